@@ -86,6 +86,8 @@ pub(crate) struct Agent {
     net: Net,
     /// Tells whoever writes assignments down.
     dirty: Arc<Notify>,
+    /// URLs of all masters, for whoever writes them down.
+    masters: watch::Sender<Vec<String>>,
     /// Tells whoever removes the data of volumes.
     doomed: Arc<Notify>,
     internal: mpsc::Sender<Internal>,
@@ -129,6 +131,10 @@ impl Agent {
             Net::start(machine.network, cluster, options.node_address, &runtime, &cancel, serving);
         let (internal, internal_receiver) = mpsc::channel(1024);
         let (channel, channel_receiver) = watch::channel(None);
+        let (masters, named) = watch::channel(Vec::new());
+        if let Some(folder) = &machine.data_dir {
+            background::keep_masters(named, folder.clone(), cancel.clone());
+        }
         let outbox = Arc::new(Outbox::default());
         let dirty = Arc::new(Notify::new());
         let context = Arc::new(Context {
@@ -169,6 +175,7 @@ impl Agent {
             told_conditions: Vec::new(),
             net,
             dirty,
+            masters,
             doomed,
             internal,
             internal_receiver: Some(internal_receiver),
@@ -246,6 +253,11 @@ impl Agent {
                 for other in &welcome.master_urls {
                     self.sessions.add(other);
                 }
+                self.masters.send_if_modified(|known| {
+                    let changed = *known != welcome.master_urls;
+                    known.clone_from(&welcome.master_urls);
+                    changed
+                });
                 debug!(session, url, "session is up");
                 self.welcomed = true;
                 let named = welcome.master_urls;

@@ -65,6 +65,26 @@ pub(crate) fn network(
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
+/// Writes the masters' URLs down whenever they change, for the next start.
+pub(crate) fn keep_masters(
+    mut named: watch::Receiver<Vec<String>>,
+    data_dir: PathBuf,
+    cancel: CancellationToken,
+) {
+    let work = async move {
+        while named.changed().await.is_ok() {
+            let (urls, folder) = (named.borrow_and_update().clone(), data_dir.clone());
+            let write = move || crate::identity::keep_masters(&folder, &urls);
+            let written = tokio::task::spawn_blocking(write).await;
+            if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
+                // The next start knows those of its command line.
+                warn!(%error, "cannot write the masters' addresses down");
+            }
+        }
+    };
+    tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
 /// Passes the runtime's events on, and tells when it does not answer. The events of one that has
 /// ended end, too; one that hangs just sends none, so it is asked now and then.
 pub(crate) fn events(

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint};
 

@@ -20,6 +20,23 @@ pub const PRIVATE_DIRECTORY: u32 = 0o700;
 /// Who may read the files of an agent itself.
 pub const PRIVATE_FILE: u32 = 0o600;
 
+/// The masters' URLs, one in each line.
+const MASTERS: &str = "masters";
+
+/// The masters as they named themselves last: after years they may be others than the agent was
+/// told at its first start. None when nothing is known.
+#[must_use]
+pub fn known_masters(data_dir: &Path) -> Vec<String> {
+    let text = fs::read_to_string(data_dir.join(MASTERS)).unwrap_or_default();
+    text.lines().map(str::to_owned).collect()
+}
+
+/// Writes down what [`known_masters`] reads.
+pub(crate) fn keep_masters(data_dir: &Path, urls: &[String]) -> io::Result<()> {
+    let text = urls.join("\n") + "\n";
+    replace_file(&data_dir.join(MASTERS), text.as_bytes(), PRIVATE_FILE)
+}
+
 /// Content of identity.json.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {

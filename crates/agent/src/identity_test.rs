@@ -26,6 +26,15 @@ fn a_directory_belongs_to_one_node_of_one_cluster() {
 }
 
 #[test]
+fn the_masters_of_today_are_known_at_the_next_start() {
+    let folder = tempfile::tempdir().unwrap();
+    assert!(known_masters(folder.path()).is_empty());
+    let urls = ["https://m1:7001", "https://m4:7001"].map(str::to_owned);
+    keep_masters(folder.path(), &urls).unwrap();
+    assert_eq!(known_masters(folder.path()), urls);
+}
+
+#[test]
 fn a_later_start_has_the_greater_number_whatever_the_clock_says() {
     let folder = tempfile::tempdir().unwrap();
     let data = DataDir::open(folder.path()).unwrap();

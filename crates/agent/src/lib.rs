@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 pub use error::AgentError;
+pub use identity::known_masters;
 pub use node::parse_taint;
 pub use pods::inside::remove as remove_tree;
 pub use runtime::docker::{Purged, Subnet, purge, subnets};
@@ -75,7 +76,7 @@ pub struct AgentOptions {
     /// Id of the cluster; none: what the data directory or the first master says.
     pub cluster_id: Option<String>,
     /// Certificates; none: plain http, to masters on loopback only.
-    pub tls: Option<quorate_proto::Tls>,
+    pub tls: Option<quorate_pki::Tls>,
 }
 
 impl AgentOptions {

@@ -1,6 +1,7 @@
 //! `quorate.v1.Cluster`: the answering master's view of the cluster.
 
 use std::pin::Pin;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::{kinds, node};
@@ -12,9 +13,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status};
 
+use crate::auth::Auth;
 use crate::error::{bad_request, registry_status, status, unavailable};
 use crate::etcd::alarm_name;
+use crate::join::Joining;
 use crate::limits::{Effect, within};
+use crate::objects::caller;
 
 /// The leader has a quorum when a majority has answered within this time.
 const QUORUM_FRESH_MS: u64 = 2_000;
@@ -24,8 +28,11 @@ const PAGE_BYTES: u64 = 4096;
 pub(crate) struct ClusterService {
     pub registry: Registry,
     pub store: SharedStore,
+    pub auth: Arc<Auth>,
     pub cluster_id: String,
     pub version: String,
+    /// `None`: others cannot join by way of this master.
+    pub joining: Option<Arc<Joining>>,
 }
 
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -39,18 +46,17 @@ impl Cluster for ClusterService {
         request: Request<v1::AddMemberRequest>,
     ) -> Result<Response<v1::AddMemberResponse>, Status> {
         let (metadata, _, r) = request.into_parts();
-        let v1::AddMemberRequest { name, peer_url, client_url, learner } = r;
-        if name.is_empty() {
-            return Err(bad_request("name: a new master needs one"));
-        }
-        let add = async {
-            let new = NewMember { name, peer_url, client_url, learner };
-            let added = self.store.member_add(new).await.map_err(store_status)?;
-            let member = MemberStatus { member: added, matched_index: None, last_contact_ms: None };
-            let member = Some(describe_member(&self.store.status(), &member));
-            Ok(v1::AddMemberResponse { member })
-        };
+        let add = async { Ok(v1::AddMemberResponse { member: Some(self.add(r).await?) }) };
         within(&metadata, Effect::Write, add).await.map(Response::new)
+    }
+
+    async fn join(
+        &self,
+        request: Request<v1::JoinRequest>,
+    ) -> Result<Response<v1::JoinResponse>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        within(&metadata, Effect::Write, self.admit(caller, r)).await.map(Response::new)
     }
 
     async fn promote_member(
@@ -117,6 +123,17 @@ impl Cluster for ClusterService {
 }
 
 impl ClusterService {
+    pub(crate) async fn add(&self, new: v1::AddMemberRequest) -> Result<v1::Member, Status> {
+        let v1::AddMemberRequest { name, peer_url, client_url, learner } = new;
+        if name.is_empty() {
+            return Err(bad_request("name: a new master needs one"));
+        }
+        let new = NewMember { name, peer_url, client_url, learner };
+        let member = self.store.member_add(new).await.map_err(store_status)?;
+        let member = MemberStatus { member, matched_index: None, last_contact_ms: None };
+        Ok(describe_member(&self.store.status(), &member))
+    }
+
     fn describe(&self, s: &StoreStatus) -> v1::StatusResponse {
         let nodes = self.registry.cache().list(&kinds::NODE, None);
         let ready = nodes.iter().filter(|node| is_ready(node)).count();
@@ -150,7 +167,7 @@ impl ClusterService {
     }
 
     /// The store's status, when it tells the members; another master may know them.
-    fn known_members(&self) -> Result<StoreStatus, Status> {
+    pub(crate) fn known_members(&self) -> Result<StoreStatus, Status> {
         let status = self.store.status();
         if status.knows_itself() {
             return Ok(status);
@@ -201,7 +218,7 @@ fn store_status(error: StoreError) -> Status {
     }
 }
 
-fn members(s: &StoreStatus) -> Vec<v1::Member> {
+pub(crate) fn members(s: &StoreStatus) -> Vec<v1::Member> {
     s.members.iter().map(|member| describe_member(s, member)).collect()
 }
 

@@ -7,12 +7,13 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request;
 use futures::future::BoxFuture;
+use quorate_pki::Tls;
+use quorate_proto::FILE_DESCRIPTOR_SET;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::nodes_server::NodesServer;
 use quorate_proto::v1::objects_server::ObjectsServer;
 use quorate_proto::v1::scheduler_server::SchedulerServer;
-use quorate_proto::{FILE_DESCRIPTOR_SET, Tls};
 use quorate_registry::{Registry, RegistryError};
 use quorate_store::SharedStore;
 use tokio::sync::Semaphore;
@@ -27,6 +28,7 @@ use crate::cluster::ClusterService;
 use crate::connections;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
 use crate::gate::{GateLayer, Metrics};
+use crate::join::Joining;
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS};
 use crate::nodes::NodesService;
 use crate::objects::ObjectsService;
@@ -62,6 +64,8 @@ pub struct ApiOptions {
     pub heartbeat_interval: Duration,
     /// Every client of the etcd API is a cluster admin; has no effect with TLS.
     pub etcd_admin: bool,
+    /// How other machines join; `None`: not by way of this master.
+    pub joining: Option<Arc<Joining>>,
 }
 
 impl ApiOptions {
@@ -76,6 +80,7 @@ impl ApiOptions {
             explain: None,
             heartbeat_interval: Duration::from_millis(500),
             etcd_admin: false,
+            joining: None,
         }
     }
 }
@@ -201,8 +206,10 @@ impl Server {
         let cluster = ClusterService {
             registry: self.registry.clone(),
             store: Arc::clone(&self.store),
+            auth: Arc::clone(auth),
             cluster_id: self.options.cluster_id.clone(),
             version: self.options.version.clone(),
+            joining: self.options.joining.clone(),
         };
         let scheduler = SchedulerServer::new(SchedulerService {
             store: Arc::clone(&self.store),

@@ -6,6 +6,7 @@ mod duration;
 mod error;
 mod json;
 pub mod local;
+mod machine;
 mod manifests;
 mod merge;
 mod output;

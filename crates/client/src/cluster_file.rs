@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 use serde::Deserialize;
 
 /// A master's process.
@@ -54,6 +54,10 @@ pub struct EndpointEntry {
     pub pid: Option<u32>,
     /// Where clients reach it.
     pub url: String,
+    /// Are clients to ask it, too? For a file that nobody keeps up to date: it leads to the masters
+    /// of today when all that the file names are gone.
+    #[serde(default)]
+    pub fallback: bool,
 }
 
 /// The file, with the place it came from.
@@ -170,10 +174,16 @@ impl ClusterFile {
         state_home(std::env::var_os("XDG_STATE_HOME"), std::env::var_os("HOME"))
     }
 
-    /// The masters' client URLs.
+    /// The endpoint's URL, if it is a [fallback](EndpointEntry::fallback).
+    #[must_use]
+    pub fn fallback(&self) -> Option<String> {
+        self.endpoint.as_ref().filter(|one| one.fallback).map(|one| one.url.clone())
+    }
+
+    /// Where masters answer clients: their own URLs, then the fallback.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        self.masters.iter().map(|master| master.url.clone()).collect()
+        self.masters.iter().map(|master| master.url.clone()).chain(self.fallback()).collect()
     }
 
     /// The administrator's certificates in `pki/` beside the file; `None` for plain http.

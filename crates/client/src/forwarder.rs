@@ -1,7 +1,7 @@
 //! One address for clients that know one server only, such as kubectl: connections are passed to
 //! a master that lives. It looks at no byte of them, so TLS is between the client and the master.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -25,23 +25,28 @@ const MAX_CONNECTIONS: usize = 4096;
 const EXHAUSTED: Duration = Duration::from_millis(100);
 
 /// Masters by address, with whether they answered last.
-type Alive = HashMap<String, bool>;
+type Alive = BTreeMap<String, bool>;
 
 /// Passes connections on for as long as it is polled; dropping it ends them. The client's
-/// attempt timeout is the silence after which a master counts as dead.
+/// attempt timeout is the silence after which a master counts as dead. Masters that come later are
+/// found by those that the client knows.
 pub async fn forward(listener: TcpListener, client: Client) {
-    let addresses: Vec<String> = client.endpoints().iter().map(|url| address(url)).collect();
     // Nobody is refused before the first answers have come.
-    let all = addresses.iter().map(|address| (address.clone(), true)).collect();
+    let all = client.endpoints().iter().map(|url| (address(url), true)).collect();
     let (sender, alive) = watch::channel(all);
-    tokio::join!(probe(&client, sender), accept(listener, &addresses, alive));
+    tokio::join!(probe(client, sender), accept(listener, alive));
 }
 
-async fn probe(client: &Client, alive: watch::Sender<Alive>) {
+async fn probe(first: Client, alive: watch::Sender<Alive>) {
+    let mut client = first.clone();
     loop {
+        let mut named = BTreeSet::new();
         let answers = client.statuses().await.into_iter().map(|(url, answer)| {
             // A master that refuses lives, but one whose data is wrong refuses everything.
-            let sound = |status: StatusResponse| !status.alarms.iter().any(|a| a == "CORRUPT");
+            let sound = |status: StatusResponse| {
+                named.extend(status.members.into_iter().map(|member| member.client_url));
+                !status.alarms.iter().any(|a| a == "CORRUPT")
+            };
             let lives = answer.map_or_else(|error| error.code != Code::Unavailable, sound);
             (address(&url), lives)
         });
@@ -51,13 +56,30 @@ async fn probe(client: &Client, alive: watch::Sender<Alive>) {
             *old = answers;
             changed
         });
+        if !named.is_empty() {
+            client = follow(&first, client, named);
+        }
         sleep(PROBE).await;
     }
 }
 
-async fn accept(listener: TcpListener, addresses: &[String], alive: watch::Receiver<Alive>) {
+/// A client of the masters that were given and of those that these have named; the present one when
+/// it is that already.
+fn follow(first: &Client, present: Client, mut named: BTreeSet<String>) -> Client {
+    named.retain(|url| !url.is_empty());
+    named.extend(first.endpoints());
+    if present.endpoints().into_iter().collect::<BTreeSet<_>>() == named {
+        return present;
+    }
+    let urls = named.into_iter().collect();
+    Client::new(urls, first.options.clone()).unwrap_or_else(|error| {
+        tracing::warn!(%error, "the masters have named one that cannot be used");
+        present
+    })
+}
+
+async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
     let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-    let addresses: Arc<[String]> = addresses.into();
     let next = Arc::new(AtomicUsize::new(0));
     // Ends all connections when this future is dropped.
     let mut connections = tokio::task::JoinSet::new();
@@ -78,24 +100,19 @@ async fn accept(listener: TcpListener, addresses: &[String], alive: watch::Recei
             tracing::warn!("refused: {MAX_CONNECTIONS} connections are open");
             continue;
         };
-        let (addresses, alive, next) = (Arc::clone(&addresses), alive.clone(), Arc::clone(&next));
+        let (alive, next) = (alive.clone(), Arc::clone(&next));
         // Task "forwarded connection": ends with its connection.
         connections.spawn(async move {
             let _place = place;
-            pass(stream, &addresses, alive, &next).await;
+            pass(stream, alive, &next).await;
         });
     }
 }
 
 /// Passes one connection on, until either side closes it or the master is dead.
-async fn pass(
-    mut stream: TcpStream,
-    addresses: &[String],
-    mut alive: watch::Receiver<Alive>,
-    next: &AtomicUsize,
-) {
+async fn pass(mut stream: TcpStream, mut alive: watch::Receiver<Alive>, next: &AtomicUsize) {
     let now = alive.borrow().clone();
-    let Some((address, mut master)) = connect(addresses, &now, next).await else {
+    let Some((address, mut master)) = connect(&now, next).await else {
         tracing::warn!("no master takes connections");
         return;
     };
@@ -103,7 +120,7 @@ async fn pass(
     let _ = (stream.set_nodelay(true), master.set_nodelay(true));
     let dead = async {
         // One that took the connection though it had not answered counts as dead again only
-        // after it has answered.
+        // after it has answered. One that is no master any more ends its connections itself.
         let lives = |alive: &Alive| alive.get(&address).copied().unwrap_or(true);
         if alive.wait_for(lives).await.is_ok() {
             let _ = alive.wait_for(|alive| !lives(alive)).await;
@@ -118,16 +135,12 @@ async fn pass(
 }
 
 /// A connection to a master: one that lives, or else any that takes it. Masters take turns.
-async fn connect(
-    addresses: &[String],
-    alive: &Alive,
-    next: &AtomicUsize,
-) -> Option<(String, TcpStream)> {
-    let first = next.fetch_add(1, Ordering::Relaxed);
-    let turn = |i: usize| &addresses[(first + i) % addresses.len()];
-    let mut order: Vec<&String> = (0..addresses.len()).map(turn).collect();
-    order.sort_by_key(|address| !alive.get(*address).copied().unwrap_or(true));
-    for address in order {
+async fn connect(alive: &Alive, next: &AtomicUsize) -> Option<(String, TcpStream)> {
+    let mut order: Vec<(&String, &bool)> = alive.iter().collect();
+    let first = next.fetch_add(1, Ordering::Relaxed) % order.len().max(1);
+    order.rotate_left(first);
+    order.sort_by_key(|(_, lives)| !**lives);
+    for (address, _) in order {
         if let Ok(Ok(stream)) = timeout(CONNECT, TcpStream::connect(address)).await {
             return Some((address.clone(), stream));
         }

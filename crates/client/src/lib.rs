@@ -7,6 +7,7 @@ mod cluster_file;
 mod error;
 mod forwarder;
 mod http;
+mod invitation;
 mod list_watch;
 mod node;
 mod object;
@@ -18,11 +19,12 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 
 pub use cluster_file::{ClusterFile, ClusterFileError, EndpointEntry, MasterEntry, NodeEntry};
 pub use error::{Attempt, ClientError, Field};
 pub use forwarder::forward;
+pub use invitation::Invitation;
 pub use list_watch::{Difference, ListWatch};
 pub use node::{LogStream, PodInput, PodOutput, PodStream};
 pub use object::{Deleted, List, Object};
@@ -73,7 +75,8 @@ impl Client {
     /// # Errors
     /// When there is no URL, or one is malformed.
     pub fn new(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
-        let pool = pool::Pool::new(&endpoints, options.tls.as_ref())?;
+        let tls = options.tls.as_ref().map(Tls::client);
+        let pool = pool::Pool::new(&endpoints, tls.as_ref())?;
         Ok(Self { pool: Arc::new(pool), options })
     }
 

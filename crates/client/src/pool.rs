@@ -3,9 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_proto::Tls;
 use tonic::Code;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 
 use crate::ClientError;
 
@@ -31,7 +30,7 @@ pub(crate) struct Pool {
 }
 
 impl Pool {
-    pub(crate) fn new(urls: &[String], tls: Option<&Tls>) -> Result<Self, ClientError> {
+    pub(crate) fn new(urls: &[String], tls: Option<&ClientTlsConfig>) -> Result<Self, ClientError> {
         if urls.is_empty() {
             let text = "no master is known; give --cluster, or set QUORATE_CLUSTER";
             return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
@@ -66,7 +65,7 @@ impl Pool {
     }
 }
 
-fn connect(url: &str, tls: Option<&Tls>) -> Result<Master, ClientError> {
+fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientError> {
     let bad = |problem: String| {
         let text = format!("{url:?} is not the URL of a master: {problem}");
         ClientError::new(Code::InvalidArgument, "BadRequest", text)
@@ -86,7 +85,7 @@ fn connect(url: &str, tls: Option<&Tls>) -> Result<Master, ClientError> {
             let tls = tls.ok_or_else(|| {
                 bad("https needs certificates; pki/ beside cluster.json has them".into())
             })?;
-            endpoint = endpoint.tls_config(tls.client()).map_err(|e| bad(e.to_string()))?;
+            endpoint = endpoint.tls_config(tls.clone()).map_err(|e| bad(e.to_string()))?;
         }
         _ => return Err(bad("it must begin with http:// or https://".into())),
     }

@@ -16,6 +16,7 @@ use tracing::Instrument as _;
 use crate::account_tokens::AccountTokens;
 use crate::api_access::{ApiService, RootCa};
 use crate::autoscaler::Autoscalers;
+use crate::bootstrap_tokens::BootstrapTokens;
 use crate::context::Context;
 use crate::controller::{self, Controller};
 use crate::cron_job::CronJobs;
@@ -224,6 +225,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("disruption-controller", &|c| Arc::new(DisruptionBudgets::new(c)));
     add("resourcequota-controller", &|c| Arc::new(Quotas::new(c)));
     add("serviceaccount-controller", &|c| Arc::new(ServiceAccounts::new(c)));
+    add("token-cleaner", &|c| Arc::new(BootstrapTokens::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Claims::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));
     add("ephemeral-volume-controller", &|c| Arc::new(EphemeralClaims::new(c)));

@@ -4,6 +4,7 @@
 mod account_tokens;
 mod api_access;
 mod autoscaler;
+mod bootstrap_tokens;
 mod context;
 mod controller;
 mod cron_job;

@@ -2,6 +2,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md. (Who edits it need not compile.)")]
 
 pub mod affinity;
+pub mod bootstrap_token;
 pub mod custom;
 mod decode;
 mod error;

@@ -1,5 +1,5 @@
 //! Code generated from `proto/`: messages, clients and servers of Quorate's own services, and of
-//! etcd's; the decoder of Kubernetes' protobuf; TLS files; what a failed call has certainly not done;
+//! etcd's; the decoder of Kubernetes' protobuf; what a failed call has certainly not done;
 //! what browsers send for pages of others; files that are replaced whole.
 #![allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 
@@ -7,12 +7,10 @@ mod browser;
 mod failed;
 mod file;
 pub mod kubernetes;
-mod tls;
 
 pub use browser::{ForeignPage, check_browser};
 pub use failed::never_sent;
 pub use file::replace_file;
-pub use tls::{MASTERS, Subject, Tls};
 
 /// The public API, `quorate.v1`.
 pub mod v1 {

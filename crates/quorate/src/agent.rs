@@ -9,7 +9,7 @@ use clap::{Args, ValueEnum};
 use k8s_openapi::api::core::v1::Taint;
 use quorate_agent::{AgentOptions, DEFAULT_DOCKER, parse_taint};
 use quorate_objects::quantity::Quantity;
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 
 use crate::{endpoint, shutdown};
 
@@ -97,10 +97,13 @@ fn load_tls(folder: &Path, name: &str) -> std::io::Result<Tls> {
 ///
 /// # Errors
 /// What keeps the agent from starting or going on, in words for an operator.
-pub async fn run(args: AgentArgs) -> anyhow::Result<()> {
+pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
     let cancel = shutdown::on_signal()?;
     if let Some(data_dir) = &args.data_dir {
         quorate_clock::obey(data_dir);
+        // All of those on the command line may have been replaced since.
+        let known = quorate_agent::known_masters(data_dir).into_iter();
+        args.masters.extend(known.filter(|url| !args.masters.contains(url)).collect::<Vec<_>>());
     }
     let tls = args.tls_dir.as_deref().map(|folder| load_tls(folder, &args.name)).transpose()?;
     if let Some(listen) = args.endpoint {

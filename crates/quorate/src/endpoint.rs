@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use quorate_client::{Client, ClientOptions, forward};
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 use tokio::net::TcpListener;
 
 use crate::listen::{bind, check_insecure};

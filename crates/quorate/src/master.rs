@@ -1,7 +1,7 @@
 //! `quorate master`: one of the masters. Composition only: store, registry, leader work, API.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use quorate_api::{ApiOptions, Server};
+use quorate_api::{ApiOptions, Joining, Server};
 use quorate_controllers::{ApiAccess, LeaderOptions, RebalanceOptions, lead};
 use quorate_objects::net::Ipv4Net;
-use quorate_proto::Tls;
+use quorate_pki::{Authority, Tls};
 use quorate_raftstore::{AutoCompaction, InitialMember, Options, RaftStore};
 use quorate_registry::{Registry, RegistryOptions};
 use quorate_scheduler::score::Weights;
@@ -298,6 +298,35 @@ fn leader_options(args: &MasterArgs, explainer: Explainer, access: ApiAccess) ->
     LeaderOptions { pod_cidr: args.pod_cidr, scheduler, rebalance, api, ..LeaderOptions::default() }
 }
 
+/// How machines join by way of this master; not at all when the authority's key is elsewhere.
+fn joining(args: &MasterArgs) -> Option<Arc<Joining>> {
+    let authority = match Authority::load(args.tls_dir.as_deref()?) {
+        Ok(authority) => authority?,
+        Err(error) => {
+            tracing::warn!("no machine can join by way of this master: {error}");
+            return None;
+        }
+    };
+    let service = args.service_cidr.nth(1).map(IpAddr::from);
+    Some(Arc::new(Joining { authority, service, master_options: common_options(args) }))
+}
+
+/// What must be the same on all masters.
+fn common_options(args: &MasterArgs) -> Vec<String> {
+    let weights = args.score_weights.to_string();
+    let weights = (!weights.is_empty()).then(|| format!("--score-weights={weights}"));
+    let all = [
+        format!("--pod-cidr={}", args.pod_cidr),
+        format!("--service-cidr={}", args.service_cidr),
+        format!("--size-budget-mb={}", args.size_budget_mb),
+        format!("--history-minutes={}", args.history_minutes),
+        format!("--rebalance-max-moves={}", args.rebalance_max_moves),
+        format!("--heartbeat-ms={}", args.heartbeat_ms),
+        format!("--election-ms={}", args.election_ms),
+    ];
+    all.into_iter().chain(weights).collect()
+}
+
 fn api_options(
     args: &MasterArgs,
     explainer: &Explainer,
@@ -309,6 +338,7 @@ fn api_options(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         explain: Some(explain(explainer.clone())),
         etcd_admin: args.etcd_admin,
+        joining: joining(args),
         ..ApiOptions::new(listener, &args.cluster_id)
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use quorate_pki::{Authority, Profile, Tls};
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::{
     Command, Consistency, KeyRange, RangeRequest, Store, StoreError, TxnRequest, WatchRequest,
@@ -536,20 +537,12 @@ async fn no_other_user_of_the_machine_reads_what_a_master_keeps() {
 }
 
 /// Certificates of one authority, for each of these organisations.
-fn certificates<const N: usize>(organisations: [&str; N]) -> [quorate_proto::Tls; N] {
-    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
-    let ca_key = KeyPair::generate().unwrap();
-    let mut ca = CertificateParams::new(Vec::new()).unwrap();
-    ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    let ca_pem = ca.self_signed(&ca_key).unwrap().pem();
-    let issuer = Issuer::new(ca, ca_key);
+fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
+    let authority = Authority::new().unwrap();
     organisations.map(|organisation| {
-        let key = KeyPair::generate().unwrap();
-        let mut params = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
-        params.distinguished_name.push(DnType::CommonName, "somebody");
-        params.distinguished_name.push(DnType::OrganizationName, organisation);
-        let cert = params.signed_by(&key, &issuer).unwrap().pem();
-        quorate_proto::Tls { ca: ca_pem.clone(), cert, key: key.serialize_pem() }
+        let (common_name, hosts) = ("somebody".to_owned(), vec!["127.0.0.1".to_owned()]);
+        let organisation = organisation.to_owned();
+        authority.issue(&Profile { common_name, organisation, hosts }).unwrap()
     })
 }
 

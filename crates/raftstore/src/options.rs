@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 
 use crate::error::RaftStoreError;
 

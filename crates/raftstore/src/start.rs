@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 use quorate_store::{Leadership, MemberId, Term};
 use rocksdb::Cache;
 use tokio::net::TcpListener;

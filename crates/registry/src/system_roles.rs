@@ -1,5 +1,6 @@
 //! The roles and bindings that every cluster has, as users of Kubernetes know them.
 
+use quorate_objects::bootstrap_token;
 use serde_json::{Value, json};
 
 const GROUP: &str = "rbac.authorization.k8s.io/v1";
@@ -215,6 +216,9 @@ pub(crate) fn all() -> Vec<Value> {
         "/",
     ];
     let public = ["/healthz", "/livez", "/readyz", "/version", "/version/"];
+    let join = |resources: &[&str]| {
+        vec![json!({"apiGroups": ["quorate.dev"], "resources": resources, "verbs": ["join"]})]
+    };
     vec![
         role("cluster-admin", everything, &[]),
         aggregate("admin", "aggregate-to-admin", &[]),
@@ -228,6 +232,8 @@ pub(crate) fn all() -> Vec<Value> {
         role("system:discovery", paths(&discovery), &[]),
         role("system:monitoring", paths(&["/metrics", "/metrics/*"]), &[]),
         role("system:public-info-viewer", paths(&public), &[]),
+        role("system:quorate:join-as-master", join(&["masters", "nodes"]), &[]),
+        role("system:quorate:join-as-node", join(&["nodes"]), &[]),
         binding("cluster-admin", "cluster-admin", &["system:masters"]),
         binding("system:basic-user", "system:basic-user", &["system:authenticated"]),
         binding("system:discovery", "system:discovery", &["system:authenticated"]),
@@ -236,6 +242,16 @@ pub(crate) fn all() -> Vec<Value> {
             "system:public-info-viewer",
             "system:public-info-viewer",
             &["system:authenticated", "system:unauthenticated"],
+        ),
+        binding(
+            "system:quorate:join-as-master",
+            "system:quorate:join-as-master",
+            &[bootstrap_token::MASTERS],
+        ),
+        binding(
+            "system:quorate:join-as-node",
+            "system:quorate:join-as-node",
+            &[bootstrap_token::NODES],
         ),
     ]
 }

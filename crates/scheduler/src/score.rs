@@ -2,6 +2,7 @@
 //!
 //! Each part is brought to 0 to 100 over the nodes that would do, and counts with its weight.
 
+use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::str::FromStr;
 use std::sync::Arc;
@@ -96,6 +97,17 @@ impl FromStr for Weights {
             *weights.parts_mut()[part] = weight;
         }
         Ok(weights)
+    }
+}
+
+impl fmt::Display for Weights {
+    /// What differs from the defaults, as [`Weights::from_str`] reads it.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut own, mut usual) = (*self, Self::default());
+        let parts = PARTS.iter().zip(own.parts_mut()).zip(usual.parts_mut());
+        let differ = parts.filter(|((_, own), usual)| own != usual);
+        let differ: Vec<_> = differ.map(|((name, own), _)| format!("{name}={own}")).collect();
+        f.write_str(&differ.join(","))
     }
 }
 

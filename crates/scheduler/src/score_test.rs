@@ -148,6 +148,8 @@ fn weights_are_read_by_the_names_of_the_scores() {
     let weights: Weights = "leastallocated=0, MostAllocated=5".parse().expect("weights");
     assert_eq!(weights, Weights { least_allocated: 0, most_allocated: 5, ..Weights::default() });
     assert_eq!("".parse(), Ok(Weights::default()));
+    assert_eq!(weights.to_string(), "LeastAllocated=0,MostAllocated=5");
+    assert_eq!(Weights::default().to_string(), "");
     for (text, message) in [
         ("MostAllocated", "\"MostAllocated\" is not NAME=NUMBER, with a number from 0 to 1000"),
         ("MostAllocated=-1", "\"MostAllocated=-1\" is not NAME=NUMBER"),

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue};
+use quorate_pki::{Authority, Profile};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_server::Objects as _;
 use quorate_registry::{Consistency, DeleteOptions, Registry, RegistryOptions, WriteOptions};
 use quorate_store::MemoryStore;
 use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
@@ -446,14 +448,11 @@ async fn tokens_for_joining() {
     }
 }
 
-fn certificate(name: &str, groups: &[&str]) -> CertificateDer<'static> {
-    let mut params = rcgen::CertificateParams::new(Vec::new()).unwrap();
-    params.distinguished_name.push(rcgen::DnType::CommonName, name);
-    for group in groups {
-        params.distinguished_name.push(rcgen::DnType::OrganizationName, *group);
-    }
-    let key = rcgen::KeyPair::generate().unwrap();
-    params.self_signed(&key).unwrap().der().clone()
+fn certificate(name: &str, group: &str) -> CertificateDer<'static> {
+    let (common_name, organisation) = (name.to_owned(), group.to_owned());
+    let profile = Profile { common_name, organisation, hosts: Vec::new() };
+    let tls = Authority::new().unwrap().issue(&profile).unwrap();
+    CertificateDer::from_pem_slice(tls.cert.as_bytes()).unwrap()
 }
 
 #[tokio::test]
@@ -461,11 +460,11 @@ async fn who_a_caller_is() {
     let f = fixture().await;
     let peer = |certificate: Option<CertificateDer<'_>>| Peer::secure(certificate.as_ref());
     let none = HeaderMap::new();
-    let shown = peer(Some(certificate("jane", &["dev"])));
+    let shown = peer(Some(certificate("jane", "dev")));
     let jane = f.auth.authenticate(&shown, &none).unwrap();
     assert_eq!((jane.name.as_str(), jane.is_in("dev")), ("jane", true));
     assert!(jane.is_in("system:authenticated"));
-    assert!(f.auth.authenticate(&peer(Some(certificate("", &[]))), &none).is_none());
+    assert!(f.auth.authenticate(&peer(Some(certificate("", "dev"))), &none).is_none());
     assert!(f.auth.authenticate(&peer(None), &none).is_none());
     let mut headers = HeaderMap::new();
     headers.insert("authorization", HeaderValue::from_static("Bearer nonsense"));
@@ -545,7 +544,7 @@ async fn what_a_decision_costs() {
         f.auth.tokens.authenticate(&token).unwrap();
     }
     eprintln!("and then: {:?}", started.elapsed() / ROUNDS);
-    let certificate = certificate("jane", &["dev"]);
+    let certificate = certificate("jane", "dev");
     let peer = Peer::secure(Some(&certificate));
     let started = std::time::Instant::now();
     for _ in 0..ROUNDS {

@@ -27,6 +27,8 @@ pub(crate) fn wanted(path: &str) -> Option<Attributes> {
         ("quorate.v1.Cluster", "/quorate.v1.Cluster/Status" | "/quorate.v1.Cluster/Members") => {
             None
         }
+        // Checked where it is known as what somebody joins.
+        ("quorate.v1.Cluster", "/quorate.v1.Cluster/Join") => None,
         ("quorate.v1.Cluster", _) => Some(of("update", "masters")),
         ("quorate.v1.Scheduler", _) => Some(of("get", "decisions")),
         // Checked where the object is known.

@@ -28,20 +28,17 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use quorate_objects::{Kind, kinds};
-use quorate_proto::Subject;
+use quorate_pki::Subject;
 use quorate_registry::{Admission, Consistency, Registry, RegistryError};
 
 use crate::connections::Peer;
 
-pub(crate) use quorate_proto::MASTERS;
+pub(crate) use grpc::GROUP;
+pub(crate) use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
 pub(crate) use review::Review;
 pub use token::secret_token;
 pub(crate) use token::{Issued, TokenError, Wanted, account_of};
 
-/// Agents of nodes are in it.
-pub(crate) const NODES: &str = "system:nodes";
-/// Names of agents: `system:node:NAME`.
-pub(crate) const NODE_PREFIX: &str = "system:node:";
 /// Names of service accounts: `system:serviceaccount:NAMESPACE:NAME`.
 pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 const AUTHENTICATED: &str = "system:authenticated";

@@ -8,6 +8,7 @@ use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
+use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::kinds;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, Object, Registry, RegistryError, WriteOptions};
 use ring::rand::SystemRandom;
@@ -33,9 +34,6 @@ const MAX_KNOWN: usize = 4096;
 const KEY_NAMESPACE: &str = "kube-system";
 const KEY_SECRET: &str = "service-account-key";
 const KEY_FIELD: &str = "key.der";
-/// Groups that tokens for joining may give.
-const BOOTSTRAPPERS_PREFIX: &str = "system:bootstrappers:";
-const BOOTSTRAP_TYPE: &str = "bootstrap.kubernetes.io/token";
 
 /// Why there is no token, or why it does not count.
 #[derive(Debug, thiserror::Error)]
@@ -269,32 +267,20 @@ impl Tokens {
 
     /// `ID.SECRET`, as in the Secret `bootstrap-token-ID` of kube-system.
     fn bootstrap(&self, token: &str) -> Result<User, TokenError> {
-        let (id, secret) = token.split_once('.').ok_or_else(|| invalid("no such token"))?;
-        let name = format!("bootstrap-token-{id}");
-        let object = self.registry.cache().get(&kinds::SECRET, KEY_NAMESPACE, &name);
-        let object = object.ok_or_else(|| invalid("no such token"))?;
-        let stored = object.typed::<Secret>()?;
-        let text = |field: &str| {
-            let data = stored.data.as_ref().and_then(|data| data.get(field));
-            data.map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned()).unwrap_or_default()
+        let unknown = || invalid("no such token");
+        let (id, secret) = token.split_once('.').ok_or_else(unknown)?;
+        let (name, kind) = (BootstrapToken::name_of(id), &kinds::SECRET);
+        let object = self.registry.cache().get(kind, bootstrap_token::NAMESPACE, &name);
+        let stored = object.ok_or_else(unknown)?.typed::<Secret>()?;
+        let counts = |known: &BootstrapToken| {
+            known.id == id
+                && known.authenticates
+                && !secret.is_empty()
+                && same_secret(&known.secret, secret)
+                && !known.is_over(quorate_objects::time::timestamp())
         };
-        let usable = stored.type_.as_deref() == Some(BOOTSTRAP_TYPE)
-            && text("token-id") == id
-            && text("usage-bootstrap-authentication") == "true"
-            && same_secret(&text("token-secret"), secret);
-        let expires = text("expiration");
-        let over = !expires.is_empty()
-            && expires
-                .parse::<Timestamp>()
-                .map_or(true, |until| until <= quorate_objects::time::timestamp());
-        if !usable || over || secret.is_empty() {
-            return Err(invalid("no such token"));
-        }
-        let extra = text("auth-extra-groups");
-        // Others would make everybody who may write Secrets there a member of any group.
-        let extra = extra.split(',').map(str::trim);
-        let extra = extra.filter(|group| group.starts_with(BOOTSTRAPPERS_PREFIX));
-        let groups = ["system:bootstrappers"].into_iter().chain(extra).map(str::to_owned);
+        let known = BootstrapToken::of(&stored).filter(counts).ok_or_else(unknown)?;
+        let groups = [bootstrap_token::GROUP.to_owned()].into_iter().chain(known.groups);
         let user = User { name: format!("system:bootstrap:{id}"), ..User::default() };
         Ok(user.with_groups(groups))
     }

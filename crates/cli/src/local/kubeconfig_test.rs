@@ -12,7 +12,8 @@ fn contexts_are_the_endpoint_and_every_master() {
     let mut file = ClusterFile { masters: vec![master(1), master(2)], ..ClusterFile::default() };
     let config = of(&file, None).unwrap();
     assert_eq!(config["clusters"][0]["cluster"]["server"], "http://127.0.0.1:7001");
-    file.endpoint = Some(EndpointEntry { pid: None, url: "http://127.0.0.1:7000".into() });
+    file.endpoint =
+        Some(EndpointEntry { url: "http://127.0.0.1:7000".into(), ..Default::default() });
     let config = of(&file, None).unwrap();
     assert_eq!(config["current-context"], "quorate");
     assert_eq!(config["clusters"][0]["cluster"]["server"], "http://127.0.0.1:7000");

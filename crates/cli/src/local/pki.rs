@@ -1,89 +1,41 @@
-//! Certificates: an authority, and one certificate per role. A local cluster has them all in one
-//! folder; of a cluster of several machines each has a folder with what it needs.
+//! Files with certificates: an authority, and one certificate per role. A local cluster has them all
+//! in one folder; of a cluster of several machines each has a folder with what it needs.
 
 use std::fs;
 use std::path::Path;
 
 use quorate_objects::net::Ipv4Net;
-use quorate_proto::MASTERS;
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, date_time_ymd,
-};
+use quorate_pki::{Authority, Profile, Tls};
 
 use crate::error::{CliError, Result};
 use crate::local::file::{ClusterSpec, write_atomically};
 
-/// How masters are called on their own machine, where `quorate endpoint` passes connections to
-/// them, and how they are called in pods.
-const MASTER_HOSTS: [&str; 6] = [
-    "localhost",
-    "127.0.0.1",
-    "kubernetes",
-    "kubernetes.default",
-    "kubernetes.default.svc",
-    "kubernetes.default.svc.cluster.local",
-];
-/// The organisation of agents.
-const NODES: &str = "system:nodes";
-/// The organisation of those who may read a master's metrics, and nothing else.
-const MONITORING: &str = "system:monitoring";
 /// The authority's files.
 const AUTHORITY: [&str; 2] = ["ca.crt", "ca.key"];
 
-/// A certificate: its subject is who the bearer is to the masters, user and groups.
-struct Wanted {
-    /// Name of the files.
-    file: String,
-    common_name: String,
-    organisation: &'static str,
-    /// The names and addresses under which it may serve: a master's, nobody else's.
-    hosts: Vec<String>,
+/// A certificate, and the name of its files.
+type Wanted = (String, Profile);
+
+fn is_missing(dir: &Path, (file, _): &Wanted) -> bool {
+    !dir.join(format!("{file}.key")).exists()
 }
 
-impl Wanted {
-    fn new(file: &str, common_name: &str, organisation: &'static str) -> Self {
-        Self {
-            file: file.to_owned(),
-            common_name: common_name.to_owned(),
-            organisation,
-            hosts: Vec::new(),
-        }
-    }
-
-    fn master(file: &str, hosts: &[String], services: Option<Ipv4Net>) -> Self {
-        // Of the Service `kubernetes`.
-        let service = services.and_then(|net| net.nth(1)).map(|address| address.to_string());
-        let own = MASTER_HOSTS.iter().map(|host| (*host).to_owned());
-        let hosts = own.chain(service).chain(hosts.iter().cloned()).collect();
-        Self { hosts, ..Self::new(file, "system:quorate:master", MASTERS) }
-    }
-
-    fn node(file: &str, name: &str, organisation: &'static str) -> Self {
-        Self::new(file, &format!("system:node:{name}"), organisation)
-    }
-
-    fn admin() -> Self {
-        Self::new("admin", "kubernetes-admin", MASTERS)
-    }
-
-    fn endpoint() -> Self {
-        Self::new("node", "system:quorate:endpoint", "system:quorate:endpoints")
-    }
-
-    fn is_missing(&self, dir: &Path) -> bool {
-        !dir.join(format!("{}.key", self.file)).exists()
-    }
+/// The address of the Service `kubernetes`.
+fn service(services: Ipv4Net) -> Option<std::net::IpAddr> {
+    services.nth(1).map(Into::into)
 }
 
-/// The certificates of a local cluster. A process of hollow nodes speaks for all of them and is an
-/// administrator: it is there for tests only.
+/// The certificates of a local cluster.
 fn wanted(spec: &ClusterSpec) -> Vec<Wanted> {
-    let master = Wanted::master("master", &[], spec.service_cidr.parse().ok());
-    let mut all = vec![master, Wanted::endpoint(), Wanted::admin()];
+    let service = spec.service_cidr.parse().ok().and_then(service);
+    let mut all = vec![
+        ("master".to_owned(), Profile::master(&[], service)),
+        ("node".to_owned(), Profile::endpoint()),
+        ("admin".to_owned(), Profile::admin()),
+    ];
     all.extend(spec.nodes.iter().map(|node| {
-        let organisation = if node.hollow > 0 { MASTERS } else { NODES };
-        Wanted::node(&format!("node-{}", node.name), &node.name, organisation)
+        let profile = if node.hollow > 0 { Profile::hollow_nodes } else { Profile::node };
+        (format!("node-{}", node.name), profile(&node.name))
     }));
     all
 }
@@ -97,12 +49,12 @@ pub fn ensure(dir: &Path, spec: &ClusterSpec) -> Result<()> {
     let mut missing = wanted(spec);
     // Without its key nothing can be added to an authority: then all are made anew.
     if AUTHORITY.iter().all(|file| dir.join(file).exists()) {
-        missing.retain(|one| one.is_missing(dir));
+        missing.retain(|one| is_missing(dir, one));
         if missing.is_empty() {
             return Ok(());
         }
     }
-    create(dir, &missing)
+    create(dir, &missing).map(drop)
 }
 
 /// Machines that are to have certificates.
@@ -132,102 +84,71 @@ pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
             dir.join(file).display()
         )));
     }
-    let monitoring = Wanted::new("monitoring", "system:quorate:monitoring", MONITORING);
-    let mut missing = vec![Wanted::admin(), monitoring, Wanted::endpoint()];
+    let mut missing = vec![
+        ("admin".to_owned(), Profile::admin()),
+        ("monitoring".to_owned(), Profile::monitoring()),
+        ("node".to_owned(), Profile::endpoint()),
+    ];
     missing.extend(machines.masters.iter().map(|(name, hosts)| {
-        Wanted::master(&format!("{name}/master"), hosts, Some(machines.services))
+        (format!("{name}/master"), Profile::master(hosts, service(machines.services)))
     }));
-    let node = |name: &String| Wanted::node(&format!("{name}/node-{name}"), name, NODES);
+    let node = |name: &String| (format!("{name}/node-{name}"), Profile::node(name));
     missing.extend(machines.nodes.iter().map(node));
-    missing.retain(|one| one.is_missing(dir));
-    create(dir, &missing)?;
-    let authority = read(&dir.join(AUTHORITY[0]))?;
+    missing.retain(|one| is_missing(dir, one));
+    let authority = create(dir, &missing)?;
     for name in machines.masters.iter().map(|(name, _)| name).chain(&machines.nodes) {
-        write_atomically(&dir.join(name).join(AUTHORITY[0]), authority.as_bytes(), 0o644)?;
+        write_atomically(
+            &dir.join(name).join(AUTHORITY[0]),
+            authority.certificate().as_bytes(),
+            0o644,
+        )?;
     }
-    Ok(missing.into_iter().map(|one| one.file).collect())
+    Ok(missing.into_iter().map(|(file, _)| file).collect())
 }
 
-fn read(path: &Path) -> Result<String> {
-    fs::read_to_string(path)
-        .map_err(|e| CliError::local(format!("cannot read {}: {e}", path.display())))
-}
-
-fn create(dir: &Path, certificates: &[Wanted]) -> Result<()> {
-    make(dir, certificates).map_err(|e| match e {
-        PkiError::Make(e) => CliError::local(format!("cannot make certificates: {e}")),
-        PkiError::Write(e) => e,
-    })
-}
-
-enum PkiError {
-    Make(rcgen::Error),
-    Write(CliError),
-}
-
-impl From<rcgen::Error> for PkiError {
-    fn from(error: rcgen::Error) -> Self {
-        Self::Make(error)
-    }
-}
-
-impl From<CliError> for PkiError {
-    fn from(error: CliError) -> Self {
-        Self::Write(error)
-    }
-}
-
-fn make(dir: &Path, certificates: &[Wanted]) -> Result<(), PkiError> {
-    let folder = |path: &Path| {
-        let made = fs::create_dir_all(path);
-        made.map_err(|e| CliError::local(format!("cannot create {}: {e}", path.display())))
-    };
-    folder(dir)?;
-    let issuer = authority(dir)?;
-    for Wanted { file, common_name, organisation, hosts } in certificates {
-        let mut params = base(common_name, hosts.clone())?;
-        params.distinguished_name.push(DnType::OrganizationName, *organisation);
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if !hosts.is_empty() {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+/// Makes these certificates, and the authority if there is none.
+fn create(dir: &Path, certificates: &[Wanted]) -> Result<Authority> {
+    let refused = |error| CliError::local(format!("cannot make certificates: {error}"));
+    let present = Authority::load(dir).map_err(|error| CliError::local(error.to_string()))?;
+    let authority = match present {
+        Some(authority) => authority,
+        None => {
+            let new = Authority::new().map_err(refused)?;
+            write_authority(dir, &new)?;
+            new
         }
-        let key = KeyPair::generate()?;
-        let certificate = params.signed_by(&key, &issuer)?;
-        let path = dir.join(file);
-        folder(path.parent().unwrap_or(dir))?;
-        // The key comes last: its presence says that the pair is complete.
-        write_atomically(&dir.join(format!("{file}.crt")), certificate.pem().as_bytes(), 0o644)?;
-        write_atomically(&dir.join(format!("{file}.key")), key.serialize_pem().as_bytes(), 0o600)?;
+    };
+    for (file, profile) in certificates {
+        write(dir, file, &authority.issue(profile).map_err(refused)?)?;
     }
-    Ok(())
+    Ok(authority)
 }
 
-/// The authority in the folder, which may be one that somebody else has made; a new one when there
-/// is none.
-fn authority(dir: &Path) -> Result<Issuer<'static, KeyPair>, PkiError> {
-    let [certificate, key] = AUTHORITY.map(|file| dir.join(file));
-    if certificate.exists() && key.exists() {
-        let pair = KeyPair::from_pem(&read(&key)?)?;
-        return Ok(Issuer::from_ca_cert_pem(&read(&certificate)?, pair)?);
-    }
-    let mut params = base("quorate cluster authority", Vec::new())?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let pair = KeyPair::generate()?;
-    let signed = params.self_signed(&pair)?;
-    write_atomically(&certificate, signed.pem().as_bytes(), 0o644)?;
-    write_atomically(&key, pair.serialize_pem().as_bytes(), 0o600)?;
-    Ok(Issuer::new(params, pair))
+/// Writes `ca.crt` and `ca.key`.
+///
+/// # Errors
+/// When the disk refuses.
+pub fn write_authority(dir: &Path, authority: &Authority) -> Result<()> {
+    folder(dir)?;
+    write_atomically(&dir.join(AUTHORITY[0]), authority.certificate().as_bytes(), 0o644)?;
+    write_atomically(&dir.join(AUTHORITY[1]), authority.key().as_bytes(), 0o600)
 }
 
-fn base(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, rcgen::Error> {
-    let mut params = CertificateParams::new(hosts)?;
-    params.distinguished_name.push(DnType::CommonName, common_name);
-    // Nobody renews them: a cluster shall not die of its certificates.
-    params.not_before = date_time_ymd(2024, 1, 1);
-    params.not_after = date_time_ymd(2044, 1, 1);
-    Ok(params)
+/// Writes `NAME.crt` and `NAME.key`.
+///
+/// # Errors
+/// When the disk refuses.
+pub fn write(dir: &Path, name: &str, tls: &Tls) -> Result<()> {
+    let path = dir.join(name);
+    folder(path.parent().unwrap_or(dir))?;
+    // The key comes last: its presence says that the pair is complete.
+    write_atomically(&dir.join(format!("{name}.crt")), tls.cert.as_bytes(), 0o644)?;
+    write_atomically(&dir.join(format!("{name}.key")), tls.key.as_bytes(), 0o600)
+}
+
+fn folder(path: &Path) -> Result<()> {
+    fs::create_dir_all(path)
+        .map_err(|e| CliError::local(format!("cannot create {}: {e}", path.display())))
 }
 
 #[cfg(test)]

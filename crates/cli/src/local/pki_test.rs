@@ -1,5 +1,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+
 use super::*;
 use crate::local::file::NodeSpec;
 
@@ -23,7 +25,7 @@ fn der(pki: &Path, file: &str) -> Vec<u8> {
 }
 
 fn subject(pki: &Path, file: &str) -> (String, Vec<String>) {
-    let subject = quorate_proto::Subject::of(&der(pki, file)).unwrap();
+    let subject = quorate_pki::Subject::of(&der(pki, file)).unwrap();
     (subject.common_name, subject.organisations)
 }
 
@@ -78,7 +80,7 @@ fn keys_are_private_and_made_once() {
     assert_eq!(read(), first);
     assert_eq!(fs::read_to_string(pki.join("ca.crt")).unwrap(), authority);
     for role in ["master", "node", "admin", "node-n1", "node-n2"] {
-        quorate_proto::Tls::load(&pki, role).unwrap();
+        Tls::load(&pki, role).unwrap();
     }
 }
 
@@ -99,7 +101,7 @@ fn each_machine_has_a_folder_with_what_it_needs() {
         assert_eq!(mode & 0o777, 0o600, "{file}.key");
     }
     for role in ["master", "node-m1"] {
-        quorate_proto::Tls::load(&pki.join("m1"), role).unwrap();
+        Tls::load(&pki.join("m1"), role).unwrap();
     }
     let (master, node) = (der(&pki, "m1/master"), der(&pki, "m1/node-m1"));
     // Its URL's host, the endpoint's, and the Service `kubernetes`.
@@ -116,7 +118,8 @@ fn each_machine_has_a_folder_with_what_it_needs() {
 fn an_authority_is_never_replaced() {
     let dir = tempfile::tempdir().unwrap();
     // Somebody else has made it.
-    let mut params = base("Example Ltd", Vec::new()).unwrap();
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, "Example Ltd");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let key = KeyPair::generate().unwrap();
     let authority = params.self_signed(&key).unwrap().pem();

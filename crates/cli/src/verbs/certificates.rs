@@ -10,6 +10,7 @@ use quorate_objects::net::Ipv4Net;
 
 use crate::error::Result;
 use crate::local::pki::{self, Machines};
+use crate::machine::parse_name;
 use crate::output::print;
 
 /// Makes the certificates of a cluster of several machines: an authority, an administrator's, one
@@ -49,11 +50,6 @@ impl Certificates {
         }
         Ok(ExitCode::SUCCESS)
     }
-}
-
-/// A name that nodes may have, too; it becomes a folder's.
-fn parse_name(text: &str) -> Result<String, String> {
-    dns1123_subdomain(text).map(|()| text.to_owned())
 }
 
 fn parse_master(text: &str) -> Result<(String, Vec<String>), String> {

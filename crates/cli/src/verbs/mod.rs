@@ -15,6 +15,8 @@ mod drain;
 mod events;
 mod exec;
 mod get;
+mod init;
+mod join;
 mod kubeconfig;
 mod label;
 mod logs;
@@ -28,6 +30,7 @@ mod scale;
 mod set;
 mod snapshot;
 mod status;
+mod token;
 mod top;
 mod up;
 mod version;
@@ -50,6 +53,12 @@ pub enum Command {
     Down(down::Down),
     /// Show masters, leader, nodes, and how much may still fail
     Status(status::Status),
+    /// Make this machine the first of a new cluster
+    Init(init::Init),
+    /// Make this machine a part of a cluster
+    Join(join::Join),
+    /// Look after the tokens with which machines join
+    Token(token::Token),
     /// Look after the masters
     Members(members::Members),
     /// Save the cluster's state, and make a new cluster from it
@@ -125,6 +134,9 @@ impl Command {
             Self::Up(verb) => Box::pin(verb.run(context)).await,
             Self::Down(verb) => Box::pin(verb.run(context)).await,
             Self::Status(verb) => Box::pin(verb.run(context)).await,
+            Self::Init(verb) => Box::pin(verb.run()).await,
+            Self::Join(verb) => Box::pin(verb.run(context)).await,
+            Self::Token(verb) => Box::pin(verb.run(context)).await,
             Self::Members(verb) => Box::pin(verb.run(context)).await,
             Self::Snapshot(verb) => Box::pin(verb.run(context)).await,
             Self::Certificates(verb) => verb.run(),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_store::MemberId;
 use tokio::runtime::Handle;

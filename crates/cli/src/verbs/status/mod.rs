@@ -10,7 +10,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use futures::future::{join, join_all};
 use quorate_client::{Client, ClientOptions, ClusterFile, MasterEntry, Object};
-use quorate_proto::Tls;
+use quorate_pki::Tls;
 use tokio::time::timeout;
 
 use crate::context::Context;
@@ -62,7 +62,11 @@ async fn gather(file: &ClusterFile) -> Result<Report> {
     let tls = tls.as_ref();
     let mut asked = ask_all(file.masters.clone(), tls).await;
     // The file may not know masters that came later.
-    let unknown = report::unasked(&asked);
+    let mut unknown = report::unasked(&asked, &asked);
+    if let Some(url) = file.fallback().filter(|_| asked.iter().all(|one| one.answer.is_err())) {
+        let somebody = ask(MasterEntry { url, ..MasterEntry::default() }, tls).await;
+        unknown = report::unasked(&[somebody], &asked);
+    }
     asked.extend(ask_all(unknown, tls).await);
     // Any master that answers has nodes and pods in its caches; old is better than nothing.
     let answering = asked.iter().find(|master| master.answer.is_ok());

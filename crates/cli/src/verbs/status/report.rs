@@ -39,9 +39,9 @@ fn entry(member: &Member) -> MasterEntry {
     MasterEntry { name, url: client_url, ..MasterEntry::default() }
 }
 
-/// Members that nobody has asked.
-pub fn unasked(asked: &[Asked]) -> Vec<MasterEntry> {
-    let unknown = members(asked).iter().filter(|member| !asked.iter().any(|one| one.is(member)));
+/// Members that `answers` tell of, and that nobody has asked.
+pub fn unasked(answers: &[Asked], asked: &[Asked]) -> Vec<MasterEntry> {
+    let unknown = members(answers).iter().filter(|member| !asked.iter().any(|one| one.is(member)));
     unknown.map(entry).collect()
 }
 

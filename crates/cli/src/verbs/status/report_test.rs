@@ -104,10 +104,10 @@ fn the_members_count_and_not_the_file() {
     let members: Vec<_> = voters.into_iter().chain([("m5", true)]).map(member).collect();
     let leader = master("m1", Ok(StatusResponse { members, ..answer("m1", "leader", 5) }));
     let mut asked = vec![leader, alive("m2", "follower"), dead("m3")];
-    let unknown: Vec<_> = unasked(&asked).into_iter().map(|entry| entry.url).collect();
+    let unknown: Vec<_> = unasked(&asked, &asked).into_iter().map(|entry| entry.url).collect();
     assert_eq!(unknown, ["http://m4", "http://m5"]);
     asked.extend([elsewhere(alive("m4", "follower")), elsewhere(dead("m5"))]);
-    assert!(unasked(&asked).is_empty());
+    assert!(unasked(&asked, &asked).is_empty());
 
     let r = report(asked);
     let names: Vec<_> = r.masters.iter().map(|m| (m.name.as_str(), m.learner)).collect();

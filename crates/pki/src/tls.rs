@@ -92,9 +92,12 @@ impl Tls {
     /// For a caller; the server's certificate must name the host in its URL.
     #[must_use]
     pub fn client(&self) -> ClientTlsConfig {
-        ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(&self.ca))
-            .identity(Identity::from_pem(&self.cert, &self.key))
-            .timeout(HANDSHAKE)
+        Self::anonymous(&self.ca).identity(Identity::from_pem(&self.cert, &self.key))
+    }
+
+    /// For a caller without a certificate, who knows the authority's (PEM).
+    #[must_use]
+    pub fn anonymous(ca: &str) -> ClientTlsConfig {
+        ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).timeout(HANDSHAKE)
     }
 }

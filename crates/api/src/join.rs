@@ -1,0 +1,106 @@
+//! `Cluster.Join`: a machine that shows a token gets a certificate, or a place among the masters.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use quorate_objects::kinds;
+use quorate_objects::names::dns1123_subdomain;
+use quorate_pki::{Authority, Profile};
+use quorate_proto::v1;
+use quorate_proto::v1::join_request::Machine;
+use quorate_registry::{Consistency, RegistryError};
+use tonic::{Code, Status};
+
+use crate::auth::{Attributes, GROUP, User};
+use crate::cluster::{ClusterService, members};
+use crate::error::{bad_request, registry_status, status, unavailable};
+use crate::objects::require;
+
+/// What a master needs to let others join.
+#[derive(Debug)]
+pub struct Joining {
+    /// Signs their certificates.
+    pub authority: Authority,
+    /// Address of the Service `kubernetes`, at which masters serve, too.
+    pub service: Option<IpAddr>,
+    /// Options of `quorate master` that must be the same on all.
+    pub master_options: Vec<String>,
+}
+
+impl ClusterService {
+    pub(crate) async fn admit(
+        &self,
+        caller: Option<Arc<User>>,
+        request: v1::JoinRequest,
+    ) -> Result<v1::JoinResponse, Status> {
+        let machine = request
+            .machine
+            .ok_or_else(|| bad_request("machine: say whether it is a node or a master"))?;
+        let (resource, name) = match &machine {
+            Machine::Node(new) => ("nodes", &new.name),
+            Machine::Master(new) => ("masters", &new.name),
+        };
+        let wanted = Attributes {
+            verb: "join".into(),
+            group: GROUP.into(),
+            resource: resource.into(),
+            name: name.clone(),
+            ..Attributes::default()
+        };
+        require(&self.auth, caller.as_deref(), &wanted)?;
+        dns1123_subdomain(name)
+            .map_err(|rule| bad_request(format!("name: Invalid value: {name:?}: {rule}")))?;
+        // Another master may have it.
+        let joining = self.joining.as_ref().ok_or_else(|| {
+            unavailable(
+                "this master can make no certificates, as its --tls-dir has no ca.key; make them \
+                 with `quorate certificates`",
+            )
+        })?;
+        let cluster_id = self.cluster_id.clone();
+        let mut response = v1::JoinResponse { cluster_id, ..v1::JoinResponse::default() };
+        let mut added = None;
+        match machine {
+            Machine::Node(new) => {
+                self.check_new_node(&new.name).await?;
+                let (profile, authority) = (Profile::node(&new.name), &joining.authority);
+                response.certificate = authority
+                    .sign(&profile, &new.signing_request)
+                    .map_err(|error| bad_request(format!("signing_request: {error}")))?;
+            }
+            Machine::Master(new) => {
+                added = Some(self.add(new).await?);
+                response.master = Some(v1::MasterSetup {
+                    authority_key: joining.authority.key(),
+                    service_address: joining.service.map(|s| s.to_string()).unwrap_or_default(),
+                    options: joining.master_options.clone(),
+                });
+            }
+        }
+        response.masters = members(&self.known_members()?);
+        // This master may not have heard of it yet.
+        let unheard = added.filter(|new| response.masters.iter().all(|known| known.id != new.id));
+        response.masters.extend(unheard);
+        Ok(response)
+    }
+
+    /// Whoever has a token must not get the certificate of a node that is there.
+    async fn check_new_node(&self, name: &str) -> Result<(), Status> {
+        match self.registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await {
+            Err(RegistryError::NotFound { .. }) => Ok(()),
+            Err(error) => Err(registry_status(error)),
+            Ok(_) => Err(status(
+                Code::AlreadyExists,
+                "AlreadyExists",
+                format!(
+                    "there is a node {name:?} already: choose another name for the new one, or \
+                     remove it first (`quorate delete node {name}`)"
+                ),
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "join_test.rs"]
+mod tests;

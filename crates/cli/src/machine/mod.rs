@@ -1,0 +1,271 @@
+//! This machine as a part of a cluster of several: its certificates and settings, and the units with
+//! which systemd runs its master and its agent.
+
+mod systemd;
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::PathBuf;
+
+use clap::Args;
+use quorate_client::v1;
+use quorate_objects::names::dns1123_subdomain;
+use quorate_pki::{Authority, CertificateError, Profile, Tls};
+use serde_json::json;
+
+use crate::error::{CliError, Result};
+use crate::local::file::{FILE, write_atomically};
+use crate::local::pki;
+use crate::output::print;
+pub use systemd::Unit;
+
+/// Where the units look for it.
+const CONFIG: &str = "/etc/quorate";
+const DATA: &str = "/var/lib/quorate";
+/// What the units read, beside [`FILE`].
+const SETTINGS: &str = "machine.env";
+/// Ports of a master, for clients and for other masters, and of the agent's endpoint; as in the units.
+const CLIENTS: u16 = 7001;
+const PEERS: u16 = 7101;
+const ENDPOINT: &str = "https://127.0.0.1:7000";
+
+/// Which machine this is.
+#[derive(Args, Clone, Debug)]
+pub struct Place {
+    /// Address at which the other machines reach this one
+    #[arg(long, value_name = "IP")]
+    address: Ipv4Addr,
+    /// Name of this machine's master and node [default: the host's name]
+    #[arg(long, value_parser = parse_name)]
+    name: Option<String>,
+    /// Write the files and print the commands, instead of letting systemd run them
+    #[arg(long)]
+    no_start: bool,
+    /// Folder for certificates and settings
+    #[arg(long, value_name = "DIR", default_value = CONFIG, requires = "no_start")]
+    config_dir: PathBuf,
+    /// Folder for what master and agent keep
+    #[arg(long, value_name = "DIR", default_value = DATA, requires = "no_start")]
+    data_dir: PathBuf,
+}
+
+/// A name that masters and nodes may have; it becomes a folder's, too.
+pub fn parse_name(text: &str) -> Result<String, String> {
+    dns1123_subdomain(text).map(|()| text.to_owned())
+}
+
+/// This machine.
+#[derive(Clone, Debug)]
+pub struct Machine {
+    /// Of its master and its node.
+    pub name: String,
+    address: Ipv4Addr,
+    config: PathBuf,
+    data: PathBuf,
+    /// Shall systemd start what belongs here?
+    start: bool,
+}
+
+/// What this machine is to know of its cluster.
+#[derive(Clone, Debug)]
+pub struct Cluster {
+    /// Its identity.
+    pub id: String,
+    /// All masters, with this one if it is one.
+    pub masters: Vec<v1::Member>,
+    /// Options of `quorate master`.
+    pub master_options: Vec<String>,
+}
+
+impl Machine {
+    /// Checks that this machine belongs to no cluster yet, and that `units` can run here: nothing may
+    /// be changed elsewhere for a machine that cannot take part.
+    ///
+    /// # Errors
+    /// Why it cannot.
+    pub fn new(place: Place, units: &[Unit]) -> Result<Self> {
+        let Place { address, name, no_start, config_dir: config, data_dir: data } = place;
+        let name = match name {
+            Some(name) => name,
+            None => host_name()?,
+        };
+        let machine = Self { name, address, config, data, start: !no_start };
+        let settings = machine.config.join(SETTINGS);
+        if settings.exists() {
+            return Err(CliError::local(format!(
+                "this machine belongs to a cluster already: {} is there. To take it out of that one, \
+                 see \"A machine leaves\" in docs/production.md",
+                settings.display()
+            )));
+        }
+        if machine.start {
+            systemd::check()?;
+        }
+        if units.contains(&Unit::Master) {
+            for port in [CLIENTS, PEERS] {
+                TcpListener::bind((address, port)).map_err(|error| {
+                    CliError::local(format!(
+                        "--address {address}: a master cannot listen on port {port} there: {error}"
+                    ))
+                })?;
+            }
+        }
+        Ok(machine)
+    }
+
+    /// This machine's master, as others will know it.
+    #[must_use]
+    pub fn member(&self) -> v1::Member {
+        let url = |port| format!("https://{}:{port}", self.address);
+        v1::Member {
+            name: self.name.clone(),
+            client_url: url(CLIENTS),
+            peer_url: url(PEERS),
+            ..v1::Member::default()
+        }
+    }
+
+    /// The authority whose files somebody has put here, or a new one.
+    ///
+    /// # Errors
+    /// When only half of one is here.
+    pub fn authority(&self) -> Result<Authority> {
+        let dir = self.pki();
+        if let Some(authority) = Authority::load(&dir)? {
+            return Ok(authority);
+        }
+        if dir.join("ca.crt").exists() {
+            return Err(CliError::local(format!(
+                "{} has a ca.crt without its ca.key: put that there too, or remove the file",
+                dir.display()
+            )));
+        }
+        Authority::new().map_err(refused)
+    }
+
+    /// Writes the certificates of a master, of the agent beside it, and of whoever administers the
+    /// cluster from this machine. `service` is where pods reach masters.
+    ///
+    /// # Errors
+    /// When one cannot be made or written.
+    pub fn write_master_pki(
+        &self,
+        authority: &Authority,
+        service: Option<std::net::IpAddr>,
+    ) -> Result<()> {
+        let dir = self.pki();
+        pki::write_authority(&dir, authority)?;
+        for (file, profile) in [
+            ("master".to_owned(), Profile::master(&[self.address.to_string()], service)),
+            (self.node_file(), Profile::node(&self.name)),
+            ("admin".to_owned(), Profile::admin()),
+            ("monitoring".to_owned(), Profile::monitoring()),
+        ] {
+            pki::write(&dir, &file, &authority.issue(&profile).map_err(refused)?)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the certificate that the masters have given this machine's agent.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn write_node_pki(&self, tls: &Tls) -> Result<()> {
+        pki::write(&self.pki(), &self.node_file(), tls)?;
+        write_atomically(&self.pki().join("ca.crt"), tls.ca.as_bytes(), 0o644)
+    }
+
+    /// Writes the settings, and starts `units`, or prints how to.
+    ///
+    /// # Errors
+    /// When a file cannot be written, or systemd refuses.
+    pub fn set_up(&self, cluster: &Cluster, units: &[Unit]) -> Result<()> {
+        if units.contains(&Unit::Master) {
+            self.write_cluster_file(cluster, units.contains(&Unit::Agent))?;
+        }
+        let settings = self.settings(cluster);
+        // It goes last: it says that this machine belongs to the cluster.
+        let text = systemd::environment(&settings);
+        write_atomically(&self.config.join(SETTINGS), text.as_bytes(), 0o644)?;
+        if self.start {
+            return systemd::start(units, &self.pki());
+        }
+        print::line("To start what belongs here, in a supervisor of yours:")?;
+        let folders = [(CONFIG, self.config.as_path()), (DATA, self.data.as_path())];
+        for unit in units {
+            print::line(&format!("  {}", unit.command(&settings, &folders)?))?;
+        }
+        Ok(())
+    }
+
+    /// Does systemd run what belongs here?
+    #[must_use]
+    pub fn is_started(&self) -> bool {
+        self.start
+    }
+
+    /// The folder that `--cluster` takes.
+    #[must_use]
+    pub fn config(&self) -> &std::path::Path {
+        &self.config
+    }
+
+    fn pki(&self) -> PathBuf {
+        self.config.join("pki")
+    }
+
+    fn node_file(&self) -> String {
+        format!("node-{}", self.name)
+    }
+
+    /// By which the command line finds the cluster on this machine. The agent's `endpoint` leads to a
+    /// master that lives, also when all that are there today are gone.
+    fn write_cluster_file(&self, cluster: &Cluster, endpoint: bool) -> Result<()> {
+        let master =
+            |m: &v1::Member| json!({"name": m.name, "url": m.client_url, "peer_url": m.peer_url});
+        let masters: Vec<_> = cluster.masters.iter().map(master).collect();
+        let mut file = json!({"cluster_id": cluster.id, "masters": masters});
+        if endpoint {
+            file["endpoint"] = json!({"url": ENDPOINT, "fallback": true});
+        }
+        let text = serde_json::to_string_pretty(&file)? + "\n";
+        write_atomically(&self.config.join(FILE), text.as_bytes(), 0o644)
+    }
+
+    /// The variables that the units use.
+    fn settings(&self, cluster: &Cluster) -> Vec<(&'static str, String)> {
+        let initial = |member: &v1::Member| {
+            format!("{}={},{}", member.name, member.client_url, member.peer_url)
+        };
+        let list = |of: &dyn Fn(&v1::Member) -> String, between: &str| {
+            cluster.masters.iter().map(of).collect::<Vec<_>>().join(between)
+        };
+        vec![
+            ("MASTER", self.name.clone()),
+            ("NODE", self.name.clone()),
+            ("ADDRESS", self.address.to_string()),
+            ("CLUSTER", cluster.id.clone()),
+            ("INITIAL", list(&initial, ";")),
+            ("MASTERS", list(&|member| member.client_url.clone(), ",")),
+            ("MASTER_OPTIONS", cluster.master_options.join(" ")),
+            ("AGENT_OPTIONS", String::new()),
+        ]
+    }
+}
+
+/// A certificate or a key was refused.
+pub fn refused(error: CertificateError) -> CliError {
+    CliError::local(format!("cannot make certificates: {error}"))
+}
+
+fn host_name() -> Result<String> {
+    let text = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = text.trim().to_lowercase();
+    parse_name(&name).map_err(|_| {
+        CliError::local(format!("the host's name, {name:?}, is none for a node: give --name"))
+    })
+}
+
+#[cfg(test)]
+#[path = "machine_test.rs"]
+mod tests;

@@ -1,0 +1,96 @@
+//! `quorate init`
+
+use std::net::IpAddr;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_client::{Client, ClientOptions, ClusterFile};
+use quorate_objects::net::Ipv4Net;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{CliError, Result};
+use crate::machine::{Cluster, Machine, Place, Unit};
+use crate::output::print;
+
+/// For the first answer of a master that has just been started.
+const START: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(200);
+
+/// Makes this machine the first of a new cluster, with a master and a node; others `join`. systemd
+/// runs both from now on.
+#[derive(Args, Debug)]
+pub struct Init {
+    #[command(flatten)]
+    place: Place,
+    /// Run no pods on this machine
+    #[arg(long)]
+    no_agent: bool,
+    /// Addresses of pods, cut into one /24 per node
+    #[arg(long, default_value = "10.144.0.0/16")]
+    pod_cidr: Ipv4Net,
+    /// Addresses of services
+    #[arg(long, default_value = "10.208.0.0/16")]
+    service_cidr: Ipv4Net,
+}
+
+/// What a machine with a master runs.
+pub fn units(no_agent: bool) -> &'static [Unit] {
+    if no_agent { &[Unit::Master] } else { &[Unit::Master, Unit::Agent] }
+}
+
+impl Init {
+    pub async fn run(self) -> Result<ExitCode> {
+        let Self { place, no_agent, pod_cidr, service_cidr } = self;
+        let units = units(no_agent);
+        let machine = Machine::new(place, units)?;
+        let authority = machine.authority()?;
+        machine.write_master_pki(&authority, service_cidr.nth(1).map(IpAddr::from))?;
+        let cluster = Cluster {
+            id: uuid::Uuid::new_v4().to_string(),
+            masters: vec![machine.member()],
+            master_options: vec![
+                format!("--pod-cidr={pod_cidr}"),
+                format!("--service-cidr={service_cidr}"),
+            ],
+        };
+        machine.set_up(&cluster, units)?;
+        if machine.is_started() {
+            wait(&machine).await?;
+            print::line(&format!("{} is the first machine of a new cluster", machine.name))?;
+        }
+        eprintln!(
+            "\nNext: `quorate token create --role master` prints what two other machines need for \
+             `quorate join`.\nWith three masters any one of them may die."
+        );
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Waits until the master of this machine answers and knows a leader, and makes its cluster the one
+/// that commands use here.
+///
+/// # Errors
+/// When it does not in time.
+pub async fn wait(machine: &Machine) -> Result<()> {
+    ClusterFile::make_current(machine.config())?;
+    let tls = ClusterFile::load(machine.config())?.tls()?;
+    let options = ClientOptions { tls, ..ClientOptions::default() };
+    let client = Client::new(vec![machine.member().client_url], options)?;
+    let deadline = Instant::now() + START;
+    loop {
+        let answer = match client.status().await {
+            Ok(status) if !status.leader.is_empty() => return Ok(()),
+            Ok(_) => "it knows no leader".to_owned(),
+            Err(error) => error.message,
+        };
+        if Instant::now() >= deadline {
+            return Err(CliError::local(format!(
+                "the master of this machine is not ready after {START:?}: {answer}\n  `journalctl -u \
+                 {}` says more",
+                Unit::Master.name()
+            )));
+        }
+        sleep(POLL).await;
+    }
+}

@@ -1,0 +1,91 @@
+//! `quorate join`
+
+use std::io::Read as _;
+use std::process::ExitCode;
+
+use clap::Args;
+use quorate_client::v1::join_request::Machine as Wish;
+use quorate_client::{ClientOptions, Invitation, v1};
+use quorate_pki::{Authority, Tls};
+
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::machine::{Cluster, Machine, Place, Unit, refused};
+use crate::output::print;
+use crate::verbs::init;
+
+/// Makes this machine a part of a cluster, as the token says: a node, or a master and a node. systemd
+/// runs both from now on.
+#[derive(Args, Debug)]
+pub struct Join {
+    /// What `quorate token create` has printed; -: read it from standard input
+    token: String,
+    #[command(flatten)]
+    place: Place,
+    /// Run no pods on this machine, only a master
+    #[arg(long)]
+    no_agent: bool,
+}
+
+impl Join {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let mut token = self.token;
+        if token == "-" {
+            token.clear();
+            std::io::stdin().read_to_string(&mut token)?;
+        }
+        let invitation: Invitation =
+            token.parse().map_err(|error| CliError::local(format!("the token: {error}")))?;
+        let options =
+            ClientOptions { timeout: context.globals.request_timeout, ..ClientOptions::default() };
+        if invitation.master {
+            return master(&invitation, self.place, self.no_agent, &options).await;
+        }
+        if self.no_agent {
+            let text = "--no-agent: this token is for a node, which is nothing but an agent";
+            return Err(CliError::local(text));
+        }
+        node(&invitation, self.place, &options).await
+    }
+}
+
+async fn node(invitation: &Invitation, place: Place, options: &ClientOptions) -> Result<ExitCode> {
+    let units = [Unit::Agent];
+    let machine = Machine::new(place, &units)?;
+    let (key, signing_request) = quorate_pki::request().map_err(refused)?;
+    let new = v1::JoiningNode { name: machine.name.clone(), signing_request };
+    let joined = invitation.join(Wish::Node(new), options).await?;
+    machine.write_node_pki(&Tls { ca: invitation.ca.clone(), cert: joined.certificate, key })?;
+    let v1::JoinResponse { cluster_id: id, masters, .. } = joined;
+    machine.set_up(&Cluster { id, masters, master_options: Vec::new() }, &units)?;
+    if machine.is_started() {
+        print::line(&format!("{} is a node now: see `quorate get nodes`", machine.name))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn master(
+    invitation: &Invitation,
+    place: Place,
+    no_agent: bool,
+    options: &ClientOptions,
+) -> Result<ExitCode> {
+    let units = init::units(no_agent);
+    let machine = Machine::new(place, units)?;
+    let v1::Member { name, client_url, peer_url, .. } = machine.member();
+    let new = v1::AddMemberRequest { name, client_url, peer_url, learner: false };
+    let joined = invitation.join(Wish::Master(new), options).await?;
+    let v1::MasterSetup { authority_key, service_address, options } =
+        joined.master.unwrap_or_default();
+    let authority = Authority::from_pem(invitation.ca.clone(), &authority_key).map_err(refused)?;
+    machine.write_master_pki(&authority, service_address.parse().ok())?;
+    // It says so at every start: also the first one may fail half way.
+    let master_options = ["--join".to_owned()].into_iter().chain(options).collect();
+    let cluster = Cluster { id: joined.cluster_id, masters: joined.masters, master_options };
+    machine.set_up(&cluster, units)?;
+    if machine.is_started() {
+        init::wait(&machine).await?;
+        print::line(&format!("{} is a master now: see `quorate status`", machine.name))?;
+    }
+    Ok(ExitCode::SUCCESS)
+}

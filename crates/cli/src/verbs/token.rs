@@ -1,0 +1,136 @@
+//! `quorate token`
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use quorate_client::{DeleteOptions, Invitation, ListOptions, WriteOptions};
+use quorate_objects::bootstrap_token::{self, BootstrapToken};
+use quorate_objects::k8s_openapi::api::core::v1::Secret;
+use quorate_objects::{kinds, time};
+
+use crate::context::{Context, list_all};
+use crate::duration;
+use crate::error::{CliError, Result};
+use crate::output::{print, table};
+
+/// Looks after the tokens with which machines join the cluster.
+#[derive(Args, Debug)]
+pub struct Token {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Make a token, and print what `quorate join` takes
+    Create {
+        /// What the machine may become
+        #[arg(long)]
+        role: Role,
+        /// How long it can be used; 0: until it is deleted
+        #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = duration::parse)]
+        ttl: Duration,
+    },
+    /// Show the tokens
+    List,
+    /// Make tokens void; machines that have joined stay
+    Delete {
+        /// As `quorate token list` shows them
+        #[arg(required = true)]
+        id: Vec<String>,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Role {
+    /// A node, which runs pods
+    Node,
+    /// A master. Whoever has the token can do everything in the cluster
+    Master,
+}
+
+impl Role {
+    fn group(self) -> &'static str {
+        match self {
+            Self::Node => bootstrap_token::NODES,
+            Self::Master => bootstrap_token::MASTERS,
+        }
+    }
+}
+
+impl Token {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        match self.action {
+            Action::Create { role, ttl } => create(context, role, ttl).await?,
+            Action::List => list(context).await?,
+            Action::Delete { id } => delete(context, &id).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+async fn create(context: &Context, role: Role, ttl: Duration) -> Result<()> {
+    let tls = context.cluster()?.tls()?.ok_or_else(|| {
+        CliError::local(
+            "this cluster speaks plain HTTP, on one machine only: no other machine can join it",
+        )
+    })?;
+    let end = || {
+        let end = time::timestamp().checked_add(ttl);
+        end.map_err(|_| CliError::local("--ttl: so long does nothing last; 0 is for ever"))
+    };
+    let expires = (!ttl.is_zero()).then(end).transpose()?;
+    let client = context.client()?;
+    let masters = client.members().await?.into_iter().map(|member| member.client_url).collect();
+    // 122 random bits each.
+    let random = || uuid::Uuid::new_v4().simple().to_string();
+    let token = BootstrapToken {
+        id: random().chars().take(10).collect(),
+        secret: random(),
+        expires,
+        groups: vec![role.group().to_owned()],
+        authenticates: true,
+    };
+    let secret = serde_json::to_value(token.to_secret())?;
+    client.create(&secret, &WriteOptions::default()).await?;
+    let token = format!("{}.{}", token.id, token.secret);
+    let invitation = Invitation { masters, ca: tls.ca, token, master: role == Role::Master };
+    print::line(&invitation.to_string())
+}
+
+async fn list(context: &Context) -> Result<()> {
+    let options = ListOptions {
+        namespace: bootstrap_token::NAMESPACE.to_owned(),
+        fields: format!("type={}", bootstrap_token::TYPE),
+        ..ListOptions::default()
+    };
+    let (_, secrets) = list_all(&context.client()?, &kinds::SECRET, options).await?;
+    let mut rows = vec![["ID", "ROLE", "EXPIRES"].map(str::to_owned).to_vec()];
+    for secret in secrets {
+        let secret: Secret = serde_json::from_value(secret.value)
+            .map_err(|error| CliError::local(format!("a master sent no Secret: {error}")))?;
+        let Some(token) = BootstrapToken::of(&secret) else { continue };
+        let has = |role: Role| token.groups.iter().any(|group| group == role.group());
+        let role = match (has(Role::Master), has(Role::Node)) {
+            (true, _) => "master",
+            (_, true) => "node",
+            // Somebody else's, for instance kubeadm's.
+            _ => "<none>",
+        };
+        let expires = token.expires.map_or_else(|| "never".to_owned(), time::format);
+        rows.push(vec![token.id, role.to_owned(), expires]);
+    }
+    print::text(&table::render(&rows))
+}
+
+async fn delete(context: &Context, ids: &[String]) -> Result<()> {
+    let client = context.client()?;
+    for id in ids {
+        let (namespace, name) = (bootstrap_token::NAMESPACE, BootstrapToken::name_of(id));
+        let options = DeleteOptions::default();
+        client.delete(&kinds::SECRET, namespace, &name, &options).await?;
+        print::line(&format!("token {id} deleted"))?;
+    }
+    Ok(())
+}

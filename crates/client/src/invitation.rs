@@ -1,0 +1,114 @@
+//! What a machine has to know to join a cluster, in one word that people can copy.
+
+use std::fmt;
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use quorate_pki::Tls;
+use quorate_proto::v1;
+use quorate_proto::v1::cluster_client::ClusterClient;
+use quorate_proto::v1::join_request::Machine;
+use serde::{Deserialize, Serialize};
+use tonic::Code;
+use tonic::metadata::{Ascii, MetadataValue};
+
+use crate::call::{Repeat, call};
+use crate::pool::Pool;
+use crate::{ClientError, ClientOptions};
+
+/// With what the word begins, so that people and scanners for secrets know it.
+const PREFIX: &str = "quorate-join-";
+
+/// Where the masters are, how to know them, and what to show them.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invitation {
+    /// URLs for clients.
+    pub masters: Vec<String>,
+    /// The certificate of the cluster's authority, in PEM.
+    pub ca: String,
+    /// `ID.SECRET`
+    pub token: String,
+    /// Is it for a master? The masters know it, too.
+    pub master: bool,
+}
+
+impl fmt::Debug for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Invitation").field("masters", &self.masters).finish_non_exhaustive()
+    }
+}
+
+impl fmt::Display for Invitation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = serde_json::to_vec(self).map_err(|_| fmt::Error)?;
+        write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(text))
+    }
+}
+
+impl FromStr for Invitation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = "it is not what `quorate token create` has printed, or not all of it";
+        let coded = text.trim().strip_prefix(PREFIX).ok_or(wrong)?;
+        let json = URL_SAFE_NO_PAD.decode(coded).map_err(|_| wrong)?;
+        serde_json::from_slice(&json).map_err(|_| wrong.to_owned())
+    }
+}
+
+impl Invitation {
+    /// Asks for what `machine` needs to take part; see `Cluster.Join`.
+    ///
+    /// # Errors
+    /// What every call can meet.
+    pub async fn join(
+        &self,
+        machine: Machine,
+        options: &ClientOptions,
+    ) -> Result<v1::JoinResponse, ClientError> {
+        let pool = Pool::new(&self.masters, Some(&Tls::anonymous(&self.ca)))?;
+        let bearer = format!("Bearer {}", self.token).parse::<MetadataValue<Ascii>>();
+        let bearer = bearer.map_err(|_| {
+            ClientError::new(
+                Code::InvalidArgument,
+                "BadRequest",
+                "the token has unusual characters",
+            )
+        })?;
+        // A certificate may be made twice, a member not.
+        let repeat = match machine {
+            Machine::Node(_) => Repeat::Safe,
+            Machine::Master(_) => Repeat::Unsafe,
+        };
+        let request = v1::JoinRequest { machine: Some(machine) };
+        call(&pool, options, "join", repeat, request, |channel, mut request| {
+            request.metadata_mut().insert("authorization", bearer.clone());
+            async move { ClusterClient::new(channel).join(request).await }
+        })
+        .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invitation_is_one_word() {
+        let invitation = Invitation {
+            masters: vec!["https://192.0.2.1:7001".into()],
+            ca: "-----BEGIN CERTIFICATE-----\n".into(),
+            token: "abcdef.0123456789abcdef".into(),
+            master: true,
+        };
+        let word = invitation.to_string();
+        assert!(word.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)), "{word}");
+        assert_eq!(word.parse(), Ok(invitation.clone()));
+        assert_eq!(format!("{word}\n").parse(), Ok(invitation.clone()));
+        assert!(!format!("{invitation:?}").contains("0123"), "{invitation:?}");
+        for wrong in ["", "abcdef.0123456789abcdef", &word[..word.len() - 9]] {
+            assert!(wrong.parse::<Invitation>().is_err(), "{wrong}");
+        }
+    }
+}

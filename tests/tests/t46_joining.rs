@@ -1,0 +1,191 @@
+//! Machines that form a cluster by `quorate init` and `quorate join`: each has a network and a Docker
+//! daemon of its own.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::host::{Host, Hosts};
+use quorate_testkit::ports::PortBase;
+use quorate_testkit::process::{self, Output};
+use quorate_testkit::wait_for;
+use serde_json::Value;
+use tokio::process::Child;
+
+const PATIENCE: Duration = Duration::from_secs(90);
+
+/// One machine, with what runs there by what it was told to start.
+struct Machine<'h> {
+    name: &'static str,
+    host: &'h Host,
+    folder: PathBuf,
+    running: BTreeMap<&'static str, Child>,
+    commands: BTreeMap<&'static str, String>,
+}
+
+impl Machine<'_> {
+    async fn quorate(&self, args: &[&str], input: Option<&str>) -> Result<Output> {
+        let command = self.host.command(process::binary()?);
+        let command = command.as_std();
+        let args = command.get_args().chain(args.iter().map(OsStr::new)).map(OsStr::to_owned);
+        let args: Vec<OsString> = args.collect();
+        let cluster = self.folder.join("etc");
+        let env = [("QUORATE_CLUSTER", cluster.as_os_str())];
+        process::run(command.get_program(), &args, &env, input).await
+    }
+
+    /// `quorate init` or `quorate join`, with files of this machine's own.
+    async fn become_part(&self, args: &[&str], name: &str, input: Option<&str>) -> Result<Output> {
+        let address = self.host.address().to_string();
+        let [config, data] = ["etc", "data"].map(|dir| self.folder.join(dir).display().to_string());
+        let place = ["--address", &address, "--name", name, "--no-start"];
+        let folders = ["--config-dir", &config, "--data-dir", &data];
+        self.quorate(&[args, &place, &folders].concat(), input).await
+    }
+
+    /// Takes the commands that were printed, and runs them.
+    fn run_all(&mut self, printed: &str) -> Result<()> {
+        for line in printed.lines().filter_map(|line| line.strip_prefix("  ")) {
+            let daemon = if line.contains(" master ") { "master" } else { "agent" };
+            self.commands.insert(daemon, line.to_owned());
+            self.run(daemon)?;
+        }
+        ensure!(!self.commands.is_empty(), "no command in {printed:?}");
+        Ok(())
+    }
+
+    fn run(&mut self, daemon: &'static str) -> Result<()> {
+        let line = self.commands.get(daemon).context("no such command")?;
+        let log = std::fs::File::options()
+            .create(true)
+            .append(true)
+            .open(self.folder.join(format!("{daemon}.log")))?;
+        let docker = format!("unix://{}", self.host.socket().display());
+        let mut command = self.host.command("sh");
+        command.args(["-c", &format!("exec {line}")]).env("DOCKER_HOST", docker);
+        command.stdout(log.try_clone()?).stderr(log).kill_on_drop(true);
+        self.running.insert(daemon, command.spawn()?);
+        Ok(())
+    }
+
+    async fn kill(&mut self, daemon: &str) -> Result<()> {
+        let mut child = self.running.remove(daemon).context("it does not run")?;
+        Ok(child.kill().await?)
+    }
+
+    /// Names of the masters with a vote, and of the nodes that are ready, as this machine sees it.
+    async fn seen(&self) -> Result<(Vec<String>, Vec<String>)> {
+        let members = self.quorate(&["members", "list", "-o", "json"], None).await?.json()?;
+        let nodes = self.quorate(&["get", "nodes", "-o", "json"], None).await?.json()?;
+        let ready = |node: &&Value| {
+            let conditions = node["status"]["conditions"].as_array().cloned().unwrap_or_default();
+            conditions.iter().any(|c| c["type"] == "Ready" && c["status"] == "True")
+        };
+        let names = |of: Vec<&Value>, name: &str| {
+            let name = |one: &&Value| one.pointer(name).and_then(Value::as_str).map(str::to_owned);
+            let mut names: Vec<String> = of.iter().filter_map(name).collect();
+            names.sort();
+            names
+        };
+        let members = members.as_array().context("members")?.iter();
+        let nodes = nodes["items"].as_array().context("nodes")?.iter();
+        Ok((
+            names(members.filter(|member| member["learner"] == false).collect(), "/name"),
+            names(nodes.filter(ready).collect(), "/metadata/name"),
+        ))
+    }
+
+    async fn wait_seen(&self, masters: &[&str], nodes: &[&str]) -> Result<()> {
+        let what = format!("{} sees the masters {masters:?} and the nodes {nodes:?}", self.name);
+        let seen = wait_for(&what, PATIENCE, async || {
+            let seen = self.seen().await?;
+            ensure!(seen.0 == masters && seen.1 == nodes, "{seen:?}");
+            Ok(())
+        });
+        seen.await.map(drop).with_context(|| self.logs())
+    }
+
+    /// The end of what its daemons have said.
+    fn logs(&self) -> String {
+        let mut text = String::new();
+        for daemon in self.commands.keys() {
+            let path = self.folder.join(format!("{daemon}.log"));
+            let log = std::fs::read_to_string(path).unwrap_or_default();
+            let lines: Vec<&str> = log.lines().collect();
+            let last = lines[lines.len().saturating_sub(15)..].join("\n");
+            text += &format!("--- {daemon} of {}\n{last}\n", self.name);
+        }
+        text
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
+    let base = PortBase::reserve(0)?;
+    let names = ["a", "b", "c"];
+    let hosts = Hosts::start(base.number(), &names.map(str::to_owned), &[]).await?;
+    let folder = tempfile::tempdir()?;
+    let mut machines = names.map(|name| Machine {
+        name,
+        host: hosts.get(name).expect("it was just made"),
+        folder: folder.path().join(name),
+        running: BTreeMap::new(),
+        commands: BTreeMap::new(),
+    });
+    for machine in &machines {
+        std::fs::create_dir(&machine.folder)?;
+    }
+    let [a, b, c] = &mut machines;
+
+    let printed = a.become_part(&["init"], "a", None).await?.ok()?;
+    a.run_all(&printed)?;
+    a.wait_seen(&["a"], &["a"]).await?;
+    let again = a.become_part(&["init"], "a", None).await?;
+    again.fails_with(&["belongs to a cluster already"])?;
+
+    // A token for nodes makes nodes, and none that is there already.
+    let for_nodes = a.quorate(&["token", "create", "--role", "node"], None).await?.ok()?;
+    let taken = b.become_part(&["join", &for_nodes], "a", None).await?;
+    taken.fails_with(&["there is a node \"a\" already", "quorate delete node a"])?;
+    let printed = b.become_part(&["join", "-"], "b", Some(&for_nodes)).await?.ok()?;
+    b.run_all(&printed)?;
+    a.wait_seen(&["a"], &["a", "b"]).await?;
+
+    // The same machine as a master, too: here with other files, beside its agent.
+    let for_masters = a.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
+    b.folder = folder.path().join("b-master");
+    std::fs::create_dir(&b.folder)?;
+    let join = ["join", &for_masters, "--no-agent"];
+    let printed = b.become_part(&join, "b", None).await?.ok()?;
+    b.run_all(&printed)?;
+    let printed = c.become_part(&["join", &for_masters], "c", None).await?.ok()?;
+    c.run_all(&printed)?;
+    c.wait_seen(&["a", "b", "c"], &["a", "b", "c"]).await?;
+
+    // A token that was deleted opens nothing.
+    let listed = a.quorate(&["token", "list"], None).await?.ok()?;
+    let id = listed.lines().find(|line| line.contains("node")).context("no token for nodes")?;
+    let id = id.split_whitespace().next().unwrap_or_default();
+    a.quorate(&["token", "delete", id], None).await?.ok()?;
+    let elsewhere = folder.path().join("d").display().to_string();
+    let join = ["join", &for_nodes, "--address", "127.0.0.1", "--name", "d", "--no-start"];
+    let void = a.quorate(&[&join[..], &["--config-dir", &elsewhere]].concat(), None).await?;
+    void.fails_with(&["Unauthorized"])?;
+
+    // The first machine's agent was told of one master only, and that one is dead. What it has heard
+    // since leads it, and whoever works on that machine, to the others.
+    a.kill("master").await?;
+    a.kill("agent").await?;
+    b.wait_seen(&["a", "b", "c"], &["b", "c"]).await?;
+    a.run("agent")?;
+    a.wait_seen(&["a", "b", "c"], &["a", "b", "c"]).await?;
+    wait_for("a status with the masters' own addresses", PATIENCE, async || {
+        let status = a.quorate(&["status", "-o", "json"], None).await?.ok()?;
+        ensure!(status.contains("degraded") && !status.contains(":7000"), "{status}");
+        Ok(())
+    })
+    .await?;
+    Ok(())
+}
