@@ -116,15 +116,20 @@ async fn run(kind: Kind, args: &Args, report: &mut Report) -> Result<()> {
             report.load(kind, &format!("{workload}, {clients} clients"), &load);
         }
     }
+    let urls = servers.leader_first().await?;
     if args.watchers > 0 {
         let resident = || servers.resident_mb();
-        let watched = watchers::watch(&servers.urls, args.watchers, resident).await?;
+        // What the put itself takes of the delay.
+        let few = watchers::watch(&urls, urls.len(), resident).await?;
+        report.watch(kind, "one watcher at each server", &few.delays);
+        let watched = watchers::watch(&urls, args.watchers, resident).await?;
         report.watch(kind, &format!("{} watchers of one key", args.watchers), &watched.delays);
     }
     report.add(kind, "memory after that, three servers", "MB", servers.resident_mb());
+    report.add(kind, "the same without pages of files", "MB", servers.anonymous_mb());
     if args.watchers_on_one > 0 {
         let resident = || servers.resident_mb();
-        let watched = watchers::watch(&servers.urls[..1], args.watchers_on_one, resident).await?;
+        let watched = watchers::watch(&urls[..1], args.watchers_on_one, resident).await?;
         let name = format!("{} watchers of one key at one server", args.watchers_on_one);
         report.watch(kind, &name, &watched.delays);
         report.add(kind, &format!("{name}: more memory"), "MB", watched.more_mb);

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use quorate_proto::etcd::etcdserverpb::StatusRequest;
+use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_testkit::etcd::EtcdCluster;
 use quorate_testkit::process::processor_seconds;
 use quorate_testkit::{Options, TestCluster, wait_for};
@@ -13,7 +15,6 @@ use crate::workload::{self, Workload};
 
 /// Longest time for a start.
 const PATIENCE: Duration = Duration::from_secs(60);
-const PAGE_BYTES: f64 = 4096.0;
 const MEGABYTE: f64 = 1e6;
 
 /// Which system.
@@ -84,6 +85,20 @@ impl Servers {
         Ok(servers)
     }
 
+    /// Where clients reach them, the leader first: that is whom a lone client asks, in both systems.
+    pub async fn leader_first(&self) -> Result<Vec<String>> {
+        let mut urls = self.urls.clone();
+        for _ in 0..urls.len() {
+            let mut server = MaintenanceClient::new(client::connect(&urls[0]).await?);
+            let status = server.status(StatusRequest {}).await?.into_inner();
+            if status.header.is_some_and(|header| header.member_id == status.leader) {
+                return Ok(urls);
+            }
+            urls.rotate_left(1);
+        }
+        bail!("none of the servers of {} leads", self.kind)
+    }
+
     async fn wait_serving(&self) -> Result<()> {
         for url in &self.urls {
             wait_for(&format!("{} at {url}", self.kind), PATIENCE, async || {
@@ -138,8 +153,9 @@ impl Servers {
 
     /// Runs a load, and measures what it costs the three.
     pub async fn load(&self, what: Workload, clients: usize, time: Duration) -> Result<Load> {
+        let urls = self.leader_first().await?;
         let before = self.cpu_seconds();
-        let done = workload::run(&self.urls, what, clients, time).await?;
+        let done = workload::run(&urls, what, clients, time).await?;
         let cpu = self.cpu_seconds() - before;
         Ok(Load {
             rate: done.per_second(),
@@ -156,7 +172,17 @@ impl Servers {
 
     /// Resident memory of all three, in MB.
     pub fn resident_mb(&self) -> f64 {
-        self.pids().into_iter().filter_map(resident_pages).sum::<f64>() * PAGE_BYTES / MEGABYTE
+        self.memory_mb("VmRSS:")
+    }
+
+    /// The same without the program and other mapped files, which the kernel may take back.
+    pub fn anonymous_mb(&self) -> f64 {
+        self.memory_mb("RssAnon:")
+    }
+
+    fn memory_mb(&self, field: &str) -> f64 {
+        let all = self.pids().into_iter().filter_map(|pid| kibibytes(pid, field));
+        all.sum::<f64>() * 1024.0 / MEGABYTE
     }
 
     /// Files of all three, in MB.
@@ -177,9 +203,9 @@ impl Servers {
     }
 }
 
-fn resident_pages(pid: i32) -> Option<f64> {
-    let statm = std::fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
-    statm.split_whitespace().nth(1)?.parse().ok()
+fn kibibytes(pid: i32, field: &str) -> Option<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.split_once(field)?.1.split_whitespace().next()?.parse().ok()
 }
 
 fn size(folder: &Path) -> f64 {
