@@ -94,6 +94,14 @@ pub trait Backend: Send + Sync + 'static {
     /// Takes a snapshot. Short-lived: an implementation may hold writers off until it is dropped.
     fn view(&self) -> Self::View<'_>;
 
+    /// Reads one key as it is now; for a backend that can do so for less than a snapshot costs.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+        self.view().get(space, key)
+    }
+
     /// Applies a batch atomically.
     ///
     /// # Errors

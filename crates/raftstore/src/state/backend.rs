@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_store::{Backend, BackendError, Batch, Direction, Space, View};
+use quorate_store::{Backend, BackendError, Batch, Direction, Space, View, Write};
 use rocksdb::{
     BoundColumnFamily, Cache, ColumnFamilyDescriptor, DBWithThreadMode, FlushOptions,
     MultiThreaded, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
@@ -87,6 +87,8 @@ pub(crate) fn space_from_number(number: u8) -> Option<Space> {
 pub(crate) struct RocksBackend {
     db: Db,
     cache: Cache,
+    /// Of reads without a snapshot.
+    present: ReadOptions,
     /// Read-locked while a view collects its families, write-locked for the flip.
     live: RwLock<Generation>,
 }
@@ -116,7 +118,12 @@ impl RocksBackend {
             .filter(|name| *name != "default")
             .map(|name| ColumnFamilyDescriptor::new(name, family_options(name, cache)));
         let db = Db::open_cf_descriptors(&options, path, families).map_err(database)?;
-        let backend = Self { db, cache: cache.clone(), live: RwLock::new(Generation::A) };
+        let backend = Self {
+            db,
+            cache: cache.clone(),
+            present: ReadOptions::default(),
+            live: RwLock::new(Generation::A),
+        };
         backend.recover().map_err(|error| RaftStoreError::Database {
             path: path.to_owned(),
             reason: error.to_string(),
@@ -307,7 +314,14 @@ fn database_options() -> rocksdb::Options {
 }
 
 fn family_options(name: &str, cache: &Cache) -> rocksdb::Options {
-    let mut options = rocks::family_options(&SIZES, cache, !name.ends_with("history"));
+    // A filter helps who asks for a key that is not there; the index is only scanned.
+    let bloom = !name.ends_with("history") && !name.ends_with("index");
+    let mut options = rocks::family_options(&SIZES, cache, bloom);
+    if name.ends_with("latest") {
+        // Most keys that are asked for are not among the last ones written.
+        options.set_memtable_whole_key_filtering(true);
+        options.set_memtable_prefix_bloom_ratio(0.005);
+    }
     options.set_arena_block_size(256 << 10);
     // As all families are flushed at once, most new tables are small: of more of them at a time less
     // has to be written anew.
@@ -325,10 +339,13 @@ fn live_generation(db: &Db) -> Result<Option<Generation>, BackendError> {
     }
 }
 
+fn family<'d>(db: &'d Db, name: &str) -> Result<Family<'d>, BackendError> {
+    db.cf_handle(name).ok_or_else(|| BackendError::new(format!("no column family {name}")))
+}
+
 fn families(db: &Db, generation: Generation) -> Result<[Family<'_>; Space::COUNT], BackendError> {
-    let [latest, history, index, meta, requests, leases] = generation.families().map(|name| {
-        db.cf_handle(name).ok_or_else(|| BackendError::new(format!("no column family {name}")))
-    });
+    let [latest, history, index, meta, requests, leases] =
+        generation.families().map(|name| family(db, name));
     Ok([latest?, history?, index?, meta?, requests?, leases?])
 }
 
@@ -389,12 +406,19 @@ impl Backend for RocksBackend {
         self.view_of(*live).expect("the families of the live generation")
     }
 
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+        let family = family(&self.db, self.live.read().families()[slot(space)])?;
+        let value = self.db.get_pinned_cf_opt(&family, key, &self.present).map_err(failed)?;
+        Ok(value.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
     /// In memory only, until the tables are full or a snapshot is made: what the end of this process
     /// loses is applied again from Raft's log, which has all of it on disk.
     fn commit(&self, batch: Batch) -> Result<(), BackendError> {
         let live = self.live.read();
         let families = self.families(*live)?;
-        let mut write = WriteBatch::default();
+        let size = |(_, key, value): &Write| 16 + key.len() + value.as_ref().map_or(0, Bytes::len);
+        let mut write = WriteBatch::with_capacity_bytes(batch.ops.iter().map(size).sum());
         for (space, key, value) in batch.ops {
             let family = &families[slot(space)];
             match value {

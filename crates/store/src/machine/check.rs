@@ -136,8 +136,12 @@ fn check_txn(txn: &TxnRequest) -> Result<(), Rejection> {
         return Err(invalid("too many operations in txn request"));
     }
     check_keys(txn)?;
-    Writes::of(&txn.success)?;
-    Writes::of(&txn.failure)?;
+    for ops in [&txn.success, &txn.failure] {
+        // A put by itself, as most are, is in the way of nothing.
+        if !matches!(ops[..], [RequestOp { op: Some(Op::Put(_)) }]) {
+            Writes::of(ops)?;
+        }
+    }
     Ok(())
 }
 

@@ -141,16 +141,6 @@ pub(super) struct Change<'a> {
 }
 
 impl<'a> Change<'a> {
-    pub fn encode(self) -> Bytes {
-        let mut buffer = BytesMut::with_capacity(5 + self.key.len() + self.record.len());
-        buffer.put_u8(if self.kind == EventType::Put { PUT } else { DELETE });
-        // Commands are limited to far less than 4 GiB.
-        buffer.put_u32(self.key.len() as u32);
-        buffer.extend_from_slice(self.key);
-        buffer.extend_from_slice(self.record);
-        buffer.freeze()
-    }
-
     pub fn decode(bytes: &'a [u8]) -> Result<Self, BackendError> {
         let ([kind, length @ ..], rest) =
             bytes.split_first_chunk::<5>().ok_or_else(|| corrupt("history entry"))?;
@@ -170,6 +160,33 @@ impl<'a> Change<'a> {
     }
 }
 
+/// An encoded [`Change`], and the pieces of it that the state and the event keep: one allocation for
+/// all of them, and none holds on to the message that it came in.
+pub(super) struct Encoded {
+    pub change: Bytes,
+    pub key: Bytes,
+    /// Empty for a deletion.
+    pub record: Bytes,
+}
+
+impl Encoded {
+    /// `kv` is what the event tells.
+    pub fn new(kind: EventType, kv: &KeyValue) -> Self {
+        let key = 5..5 + kv.key.len();
+        let mut buffer = BytesMut::with_capacity(key.end + HEADER + kv.value.len());
+        buffer.put_u8(if kind == EventType::Put { PUT } else { DELETE });
+        // Commands are limited to far less than 4 GiB.
+        buffer.put_u32(kv.key.len() as u32);
+        buffer.extend_from_slice(&kv.key);
+        if kind == EventType::Put {
+            Header::of(kv).write(&mut buffer);
+            buffer.extend_from_slice(&kv.value);
+        }
+        let change = buffer.freeze();
+        Self { record: change.slice(key.end..), key: change.slice(key), change }
+    }
+}
+
 /// What an event tells of a deleted key.
 pub(super) fn tombstone(key: Bytes, revision: Revision) -> KeyValue {
     KeyValue { key, mod_revision: revision, ..KeyValue::default() }
@@ -179,9 +196,9 @@ pub(super) fn tombstone(key: Bytes, revision: Revision) -> KeyValue {
 /// end mark that sorts before every continuation, so that entries sort as keys do.
 pub(super) fn index_prefix(key: &[u8]) -> BytesMut {
     let mut prefix = BytesMut::with_capacity(key.len() + 2 + MOMENT);
-    for byte in key {
-        prefix.put_u8(*byte);
-        if *byte == 0 {
+    for part in key.split_inclusive(|byte| *byte == 0) {
+        prefix.extend_from_slice(part);
+        if part.ends_with(&[0]) {
             prefix.put_u8(0xff);
         }
     }

@@ -50,6 +50,7 @@ fn records_survive_the_encoding() {
     let record = encode_record(&kv);
     assert_eq!(decode_record("k".into(), &record).unwrap(), kv);
     assert_eq!(copy_record(b"k", &record, true).unwrap(), kv);
-    let change = Change { kind: EventType::Put, key: b"k", record: &record }.encode();
+    let Encoded { change, key, record: part } = Encoded::new(EventType::Put, &kv);
+    assert_eq!((&key, &part), (&kv.key, &record));
     assert_eq!(Change::decode(&change).unwrap().to_kv(1).unwrap(), kv);
 }

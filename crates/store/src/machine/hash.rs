@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use xxhash_rust::xxh3::{Xxh3, xxh3_64};
+use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 use super::codec::{Counters, Moment, parse_mark, split_index_key};
 use super::overlay::try_scan;
@@ -12,7 +12,7 @@ use crate::types::{EventType, Revision};
 
 /// Of the present keys and the revision.
 pub(super) fn present(view: &impl View) -> Result<u64, BackendError> {
-    let mut hash = Xxh3::new();
+    let mut hash = Xxh3Default::new();
     hash.update(&Counters::load(view)?.revision.to_be_bytes());
     view.scan(Space::Latest, &[], None, Direction::Forward, &mut |key, record| {
         hash.update(&record_hash(key, record).to_be_bytes());
@@ -33,7 +33,7 @@ pub(super) fn content(view: &impl View) -> Result<u64, BackendError> {
 
 /// Of one key with its record. A sum of these can be kept up to date record by record.
 pub(super) fn record_hash(key: &[u8], record: &[u8]) -> u64 {
-    let mut hash = Xxh3::new();
+    let mut hash = Xxh3Default::new();
     hash.update(&(key.len() as u64).to_be_bytes());
     hash.update(key);
     hash.update(record);
@@ -47,7 +47,7 @@ pub(super) fn history(
     compact_revision: Revision,
 ) -> Result<u32, BackendError> {
     let superseded = superseded(view, compact_revision)?;
-    let mut hash = Xxh3::new();
+    let mut hash = Xxh3Default::new();
     let end = Moment::first(revision + 1).encode();
     try_scan(view, Space::History, &[], Some(&end), Direction::Forward, |place, change| {
         if !superseded.contains(&Moment::decode(place)?) {

@@ -49,15 +49,22 @@ impl Published {
         self.compact_revision.load(SeqCst)
     }
 
+    /// What `read` has found, and the revisions that it belongs to unless a commit was under way.
+    pub fn beside<T>(&self, read: impl FnOnce() -> T) -> (T, Option<ReadPoint>) {
+        let before = self.epoch.load(SeqCst);
+        let found = read();
+        let at = ReadPoint { revision: self.revision(), compact_revision: self.compact_revision() };
+        let quiet = before.is_multiple_of(2) && self.epoch.load(SeqCst) == before;
+        (found, quiet.then_some(at))
+    }
+
     /// A view, and the revisions of exactly that view.
     pub fn view<'b, B: Backend>(
         &self,
         backend: &'b B,
     ) -> Result<(B::View<'b>, ReadPoint), BackendError> {
-        let before = self.epoch.load(SeqCst);
-        let view = backend.view();
-        let at = ReadPoint { revision: self.revision(), compact_revision: self.compact_revision() };
-        if before.is_multiple_of(2) && self.epoch.load(SeqCst) == before {
+        let (view, at) = self.beside(|| backend.view());
+        if let Some(at) = at {
             return Ok((view, at));
         }
         let Counters { revision, compact_revision, .. } = Counters::load(&view)?;

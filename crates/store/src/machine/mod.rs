@@ -176,6 +176,14 @@ impl<B: Backend> StateMachine<B> {
     /// [`StoreError::Internal`] when the storage fails.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, StoreError> {
         check::check_range(request)?;
+        // To take a snapshot RocksDB locks the database, and one record is consistent by itself.
+        let get = || self.backend.get(Space::Latest, &request.range.key);
+        if request.range.is_single()
+            && request.revision == 0
+            && let (record, Some(at)) = self.published.beside(get)
+        {
+            return Ok(range::single(request, record?, at)?);
+        }
         let (view, at) = self.published.view(&*self.backend)?;
         Ok(range::range(&view, request, at)?)
     }

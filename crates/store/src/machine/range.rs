@@ -48,11 +48,22 @@ pub(super) fn range<V: View>(
     if request.revision != 0 && request.revision != at.revision {
         selection.read_old(view)?;
     } else if request.range.is_single() {
-        if let Some(record) = view.get(Space::Latest, &request.range.key)? {
-            selection.offer_owned(request.range.key.clone(), &record)?;
-        }
+        return Ok(single(request, view.get(Space::Latest, &request.range.key)?, at)?);
     } else {
         selection.read_latest(view)?;
+    }
+    Ok(selection.finish(at.revision))
+}
+
+/// The answer to a request for one key, whose present record this is.
+pub(super) fn single(
+    request: &RangeRequest,
+    record: Option<Bytes>,
+    at: ReadPoint,
+) -> Result<RangeResponse, BackendError> {
+    let mut selection = Selection::new(request)?;
+    if let Some(record) = record {
+        selection.offer_owned(request.range.key.clone(), &record)?;
     }
     Ok(selection.finish(at.revision))
 }

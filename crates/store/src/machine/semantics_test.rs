@@ -550,3 +550,22 @@ fn whether_it_compacts_is_known_while_a_group_is_applied() {
         assert_eq!(answer.recv_timeout(patience), Ok(false), "it waits for the group");
     });
 }
+
+/// It is read without a snapshot, so a commit may come between the record and the revision.
+#[test]
+fn a_single_key_is_told_with_the_revision_at_which_it_was_read() {
+    const PUTS: u64 = 20_000;
+    let machine = StateMachine::open(Arc::new(MemoryBackend::default()), 64).unwrap();
+    let put = |index| {
+        let entry = Entry { term: 1, index, command: Some(TxnRequest::put("a", "1").into()) };
+        machine.apply(&[entry], Vec::new()).unwrap();
+    };
+    put(0);
+    std::thread::scope(|scope| {
+        let writer = scope.spawn(|| (1..PUTS).for_each(put));
+        while !writer.is_finished() {
+            let found = machine.range(&RangeRequest::key("a")).unwrap();
+            assert_eq!(found.kvs[0].mod_revision, found.revision);
+        }
+    });
+}

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::Refusal;
 use super::check::unknown;
 use super::codec::{
-    Change, Moment, copy_record, decode_record, encode_record, index_key, mark, tombstone,
+    Encoded, Moment, copy_record, decode_record, encode_record, index_key, mark, tombstone,
 };
 use super::hash::record_hash;
 use super::leases;
@@ -45,7 +45,8 @@ pub(super) fn execute<V: View>(
 ) -> Result<Done, Refusal> {
     let plan = Plan::new(state, request)?;
     plan.check(state, at)?;
-    let mut txn = Txn { state, at, events: Vec::new(), content: 0 };
+    let events = Vec::with_capacity(plan.steps.len());
+    let mut txn = Txn { state, at, events, content: 0 };
     let response = txn.run(&plan)?;
     let changes = Changes { events: txn.events, content: txn.content };
     Ok(Done { response, changes })
@@ -228,11 +229,12 @@ impl<V: View> Txn<'_, '_, V> {
         }
         let before = previous.as_ref().map_or(0, |previous| previous.lease);
         leases::attach(self.state, &kv.key, before, kv.lease);
-        let record = encode_record(&kv);
-        self.content = self.content.wrapping_add(record_hash(&kv.key, &record));
-        self.record_change(Change { kind: EventType::Put, key: &kv.key, record: &record });
-        self.state.put(Space::Latest, kv.key.clone(), record);
-        let prev_kv = previous.clone().filter(|_| request.prev_kv);
+        let (key, record) = self.record_change(EventType::Put, &kv);
+        self.content = self.content.wrapping_add(record_hash(&key, &record));
+        let kv = decode_record(key.clone(), &record)?;
+        let previous = previous.map(|previous| KeyValue { key: key.clone(), ..previous });
+        self.state.put(Space::Latest, key, record);
+        let prev_kv = previous.as_ref().filter(|_| request.prev_kv).cloned();
         self.events.push(Event { kind: EventType::Put, kv, prev_kv: previous });
         Ok(PutResponse { prev_kv })
     }
@@ -244,12 +246,12 @@ impl<V: View> Txn<'_, '_, V> {
         let deleted = doomed.len() as u64;
         let prev_kvs = if request.prev_kv { doomed.clone() } else { Vec::new() };
         for previous in doomed {
-            let key = previous.key.clone();
             let record = encode_record(&previous);
+            let (key, _) = self.record_change(EventType::Delete, &tombstone(previous.key, 0));
             self.content = self.content.wrapping_sub(record_hash(&key, &record));
-            self.record_change(Change { kind: EventType::Delete, key: &key, record: &[] });
             self.state.delete(Space::Latest, key.clone());
             leases::attach(self.state, &key, previous.lease, 0);
+            let previous = KeyValue { key: key.clone(), ..previous };
             let kv = tombstone(key, self.at.revision + 1);
             self.events.push(Event { kind: EventType::Delete, kv, prev_kv: Some(previous) });
         }
@@ -257,13 +259,15 @@ impl<V: View> Txn<'_, '_, V> {
     }
 
     /// Writes history; to be called before the change's event is added, as the number of events
-    /// is the sub-revision.
-    fn record_change(&mut self, change: Change<'_>) {
+    /// is the sub-revision. Returns the key and the record, to be kept in the place of those of `kv`.
+    fn record_change(&mut self, kind: EventType, kv: &KeyValue) -> (Bytes, Bytes) {
+        let Encoded { change, key, record } = Encoded::new(kind, kv);
         // Far fewer than 2^32 changes fit into memory.
         let sub = self.events.len() as u32;
         let moment = Moment { revision: self.at.revision + 1, sub };
         let place = Bytes::copy_from_slice(&moment.encode());
-        self.state.put(Space::History, place, change.encode());
-        self.state.put(Space::Index, index_key(change.key, moment), mark(change.kind));
+        self.state.put(Space::History, place, change);
+        self.state.put(Space::Index, index_key(&key, moment), mark(kind));
+        (key, record)
     }
 }
