@@ -3,6 +3,8 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
+use protox::prost_reflect::prost_types::field_descriptor_proto::Type;
+
 /// Public APIs, described to clients by gRPC reflection.
 const PUBLIC: &[&str] = &["quorate/v1", "etcd"];
 /// Between masters only.
@@ -42,12 +44,20 @@ fn generate(
     for folder in folders {
         files.extend(proto_files(&root.join(folder))?);
     }
-    let set = protox::compile(&files, [root])?;
+    let mut set = protox::compile(&files, [root])?;
     if let Some(name) = descriptors {
         use prost::Message as _;
         let out = PathBuf::from(std::env::var("OUT_DIR")?).join(name);
         std::fs::write(out, set.encode_to_vec())?;
     }
-    tonic_prost_build::configure().bytes(".").compile_fds(set)?;
+    // On the wire a message in a field is its bytes. So a master encodes an event once, and not for each
+    // of its watchers.
+    let etcd = set.file.iter_mut().filter(|file| file.package() == "etcdserverpb");
+    let fields = etcd.flat_map(|file| &mut file.message_type).flat_map(|of| &mut of.field);
+    for field in fields.filter(|field| field.type_name() == ".mvccpb.Event") {
+        field.set_type(Type::Bytes);
+        field.type_name = None;
+    }
+    tonic_prost_build::configure().bytes(".").codec_path("crate::codec::Codec").compile_fds(set)?;
     Ok(())
 }

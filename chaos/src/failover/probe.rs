@@ -168,7 +168,8 @@ async fn watch(mut client: Etcd, clock: Clock, notes: Shared, cancel: Cancellati
         };
         while let Some(Ok(response)) = cancel.run_until_cancelled(stream.next()).await {
             let seen = clock.now();
-            let puts = response.events.iter().filter_map(put_of);
+            let events = response.decode_events().unwrap_or_default();
+            let puts = events.iter().filter_map(put_of);
             let sent = puts.filter_map(|kv| text(&kv.value).parse().ok());
             lock(&notes).events.extend(sent.map(|sent| (sent, seen)));
         }

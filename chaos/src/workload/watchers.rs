@@ -121,7 +121,9 @@ pub(super) async fn run_etcd(
             if response.events.is_empty() && !response.created {
                 log.items.push(WatchItem::Bookmark(u64::try_from(at).unwrap_or(0)));
             }
-            log.items.extend(response.events.iter().filter_map(etcd_item));
+            // What cannot be read is missing, and judged so.
+            log.items
+                .extend(response.decode_events().unwrap_or_default().iter().filter_map(etcd_item));
             if let Some(WatchItem::Change { revision, .. } | WatchItem::Bookmark(revision)) =
                 log.items.last()
             {

@@ -4,6 +4,7 @@
 #![allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 
 mod browser;
+mod codec;
 mod failed;
 mod file;
 pub mod kubernetes;
@@ -36,6 +37,16 @@ pub mod etcd {
     /// The services KV, Watch, Lease, Cluster, Maintenance and Auth.
     pub mod etcdserverpb {
         tonic::include_proto!("etcdserverpb");
+
+        impl WatchResponse {
+            /// The events, which the message holds encoded (`build.rs` says why).
+            ///
+            /// # Errors
+            /// When one of them is no event.
+            pub fn decode_events(&self) -> Result<Vec<super::mvccpb::Event>, prost::DecodeError> {
+                self.events.iter().cloned().map(prost::Message::decode).collect()
+            }
+        }
     }
     /// The service Election.
     pub mod v3electionpb {

@@ -28,7 +28,7 @@ pub use machine::{
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
 pub use types::*;
-pub use watch::{History, WatchBatch, WatchHub, Watcher};
+pub use watch::{EncodedEvent, History, WatchBatch, WatchHub, Watcher};
 
 /// How many request ids (see [`Command::request_id`]) the state machine remembers.
 pub const REQUEST_IDS_KEPT: usize = 4096;

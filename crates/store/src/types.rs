@@ -455,3 +455,23 @@ pub struct Event {
     /// The record before the change; `None` when there was none, or it is compacted.
     pub prev_kv: Option<KeyValue>,
 }
+
+impl Event {
+    /// As etcd's message `mvccpb.Event`, whose `KeyValue` is ours; with the record before it or not.
+    #[must_use]
+    pub fn encode(&self, with_prev_kv: bool) -> Bytes {
+        use prost::encoding::{int32, message};
+        let prev_kv = self.prev_kv.as_ref().filter(|_| with_prev_kv);
+        let records =
+            message::encoded_len(2, &self.kv) + prev_kv.map_or(0, |kv| message::encoded_len(3, kv));
+        let mut bytes = Vec::with_capacity(2 + records);
+        if self.kind == EventType::Delete {
+            int32::encode(1, &1, &mut bytes);
+        }
+        message::encode(2, &self.kv, &mut bytes);
+        if let Some(kv) = prev_kv {
+            message::encode(3, kv, &mut bytes);
+        }
+        bytes.into()
+    }
+}

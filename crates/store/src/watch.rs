@@ -6,9 +6,10 @@
 //! only, and looks at nothing before them.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
@@ -22,8 +23,9 @@ use crate::types::{Event, EventType, KeyRange, Revision};
 const BATCH_EVENTS: usize = 512;
 /// A watcher looks at this many revisions of the ring at a time.
 const BATCH_REVISIONS: usize = 512;
-/// The ring holds at most about this many bytes of keys and values.
-const RING_BYTES: usize = 16 * 1024 * 1024;
+/// The ring holds at most about this many bytes of events, and beside them their encodings that
+/// watchers have asked for.
+const RING_BYTES: usize = 4 * 1024 * 1024;
 
 /// The past, for watchers that the ring has left behind.
 pub trait History: Send + Sync {
@@ -49,13 +51,22 @@ pub trait History: Send + Sync {
 
 /// What a [`Watcher`] hands out: all matching events of one or more whole revisions.
 #[derive(Clone, Debug, PartialEq)]
-pub struct WatchBatch {
+pub struct WatchBatch<E = Event> {
     /// Everything up to this revision has been seen; a batch without events reports progress.
     pub revision: Revision,
     /// The revision up to which history is compacted.
     pub compact_revision: Revision,
     /// The events, in order; `kv.mod_revision` tells which revision each belongs to.
-    pub events: Vec<Event>,
+    pub events: Vec<E>,
+}
+
+/// An event as it is sent; see [`Event::encode`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EncodedEvent {
+    /// The revision that it belongs to.
+    pub revision: Revision,
+    /// Shared by all watchers that keep up.
+    pub bytes: Bytes,
 }
 
 /// Distributes the events of applied transactions to watchers.
@@ -73,6 +84,8 @@ struct Change {
     revision: Revision,
     events: Vec<Event>,
     bytes: usize,
+    /// Of each event, without and with the record before it; made by the first who wants it.
+    encoded: OnceLock<Box<[[OnceLock<Bytes>; 2]]>>,
 }
 
 /// The newest revisions without gaps: the last one is the applied revision.
@@ -172,9 +185,22 @@ impl WatchHub {
 }
 
 impl Change {
-    fn new(revision: Revision, events: Vec<Event>) -> Arc<Self> {
+    fn new(revision: Revision, mut events: Vec<Event>) -> Arc<Self> {
+        events.shrink_to_fit();
         let bytes = events.iter().map(event_bytes).sum();
-        Arc::new(Self { revision, events, bytes })
+        Arc::new(Self { revision, events, bytes, encoded: OnceLock::new() })
+    }
+
+    fn event(&self, at: usize, prev_kv: bool) -> Event {
+        let event = &self.events[at];
+        let prev_kv = event.prev_kv.as_ref().filter(|_| prev_kv).cloned();
+        Event { kind: event.kind, kv: event.kv.clone(), prev_kv }
+    }
+
+    fn encoded(&self, at: usize, prev_kv: bool) -> EncodedEvent {
+        let all = self.encoded.get_or_init(|| vec![Default::default(); self.events.len()].into());
+        let bytes = all[at][usize::from(prev_kv)].get_or_init(|| self.events[at].encode(prev_kv));
+        EncodedEvent { revision: self.revision, bytes: bytes.clone() }
     }
 }
 
@@ -284,6 +310,22 @@ impl Watcher {
     /// # Errors
     /// As [`Watcher::next`].
     pub fn try_next(&mut self) -> Result<Option<WatchBatch>, StoreError> {
+        self.take(Change::event)
+    }
+
+    /// The same for who sends the events on: each is encoded once, however many watch it.
+    ///
+    /// # Errors
+    /// As [`Watcher::next`].
+    pub fn try_next_encoded(&mut self) -> Result<Option<WatchBatch<EncodedEvent>>, StoreError> {
+        self.take(Change::encoded)
+    }
+
+    /// The next batch, with what `hand_out` makes of each of its events.
+    fn take<E>(
+        &mut self,
+        hand_out: impl Fn(&Change, usize, bool) -> E,
+    ) -> Result<Option<WatchBatch<E>>, StoreError> {
         let (recent, now) = {
             let ring = self.hub.ring.read();
             if ring.closed {
@@ -306,18 +348,13 @@ impl Watcher {
         };
         let (revision, events) = match recent {
             _ if self.next > now => (now, Vec::new()),
-            Some(changes) if !changes.is_empty() => self.select(&changes),
-            _ => self.recall(now)?,
+            Some(changes) if !changes.is_empty() => self.select(&changes, hand_out),
+            _ => self.select(&self.recall(now)?, hand_out),
         };
-        Ok(Some(self.batch(revision, events)))
-    }
-
-    /// Everything up to this revision is handed out with these events.
-    fn batch(&mut self, revision: Revision, events: Vec<Event>) -> WatchBatch {
         self.next = revision + 1;
         self.progress = revision;
         let compact_revision = self.hub.history.compact_revision();
-        WatchBatch { revision, compact_revision, events }
+        Ok(Some(WatchBatch { revision, compact_revision, events }))
     }
 
     /// Everything up to this revision has been handed out, so it may be reported as progress. A
@@ -327,16 +364,19 @@ impl Watcher {
         self.progress
     }
 
-    /// The matching events of the ring's changes, and the last revision looked at.
-    fn select(&self, changes: &[Arc<Change>]) -> (Revision, Vec<Event>) {
+    /// The matching events of these changes, and the last revision looked at.
+    fn select<E>(
+        &self,
+        changes: &[Arc<Change>],
+        hand_out: impl Fn(&Change, usize, bool) -> E,
+    ) -> (Revision, Vec<E>) {
         let mut reached = self.next;
         let mut events = Vec::new();
         for change in changes {
             reached = change.revision;
-            for event in change.events.iter().filter(|event| self.request.wants(event)) {
-                let prev_kv = event.prev_kv.as_ref().filter(|_| self.request.prev_kv).cloned();
-                events.push(Event { kind: event.kind, kv: event.kv.clone(), prev_kv });
-            }
+            let wanted =
+                (0..change.events.len()).filter(|at| self.request.wants(&change.events[*at]));
+            events.extend(wanted.map(|at| hand_out(change, at, self.request.prev_kv)));
             if events.len() >= BATCH_EVENTS {
                 break;
             }
@@ -344,17 +384,16 @@ impl Watcher {
         (reached, events)
     }
 
-    /// The same from history.
-    fn recall(&self, now: Revision) -> Result<(Revision, Vec<Event>), StoreError> {
+    /// The next changes of the range, from history.
+    fn recall(&self, now: Revision) -> Result<Vec<Arc<Change>>, StoreError> {
         let WatchRequest { range, prev_kv, .. } = &self.request;
         let chunks = self.hub.history.events(range, self.next, now, BATCH_EVENTS, *prev_kv)?;
-        let Some(&(reached, _)) = chunks.last() else {
+        if chunks.is_empty() {
             return Err(
                 BackendError::new("history answered nothing for an applied revision").into()
             );
-        };
-        let events = chunks.into_iter().flat_map(|(_, events)| events);
-        Ok((reached, events.filter(|event| self.request.wants(event)).collect()))
+        }
+        Ok(chunks.into_iter().map(|(revision, events)| Change::new(revision, events)).collect())
     }
 }
 

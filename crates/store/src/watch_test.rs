@@ -288,7 +288,7 @@ fn copy(from: &Machine, to: &Machine) {
     for space in Space::ALL {
         let view = to.backend().view();
         view.scan(space, &[], None, Direction::Forward, &mut |key, _| {
-            ops.push((space, bytes::Bytes::copy_from_slice(key), None));
+            ops.push((space, Bytes::copy_from_slice(key), None));
             std::ops::ControlFlow::Continue(())
         })
         .unwrap();
@@ -364,4 +364,23 @@ fn after_a_snapshot_a_watcher_that_waits_looks_at_what_it_has_missed() {
     copy(&ahead, &behind);
     assert_eq!(bell.take().len(), 1);
     assert_eq!(revisions(&drain(&mut watcher).unwrap()), [first, second]);
+}
+
+#[test]
+fn an_event_is_encoded_once_for_all_its_watchers_and_alike_from_history() {
+    let machine = machine(2);
+    put(&machine, "a");
+    let changed = put(&machine, "a");
+    let encoded = |prev_kv| {
+        let (range, start_revision) = (KeyRange::single("a"), changed);
+        let request = WatchRequest { range, start_revision, prev_kv, ..WatchRequest::default() };
+        let batch = machine.hub().watch(request).unwrap().try_next_encoded().unwrap();
+        batch.unwrap().events.remove(0).bytes
+    };
+    let (short, long) = (encoded(false), encoded(true));
+    assert!(long.len() > short.len());
+    assert_eq!((encoded(false).as_ptr(), encoded(true).as_ptr()), (short.as_ptr(), long.as_ptr()));
+    put_many(&machine, "b", 2);
+    assert_ne!(encoded(false).as_ptr(), short.as_ptr(), "the ring has moved on");
+    assert_eq!((encoded(false), encoded(true)), (short, long));
 }

@@ -9,9 +9,8 @@ use quorate_proto::etcd::etcdserverpb::{
 use quorate_proto::etcd::mvccpb;
 use quorate_store::{
     Compare, CompareResult, CompareTarget, Consistency, DeleteRangeRequest, DeleteRangeResponse,
-    Event, EventType, KeyRange, KeyValue, MAX_TXN_OPS, Op, OpResult, PutRequest, PutResponse,
-    RangeRequest, RangeResponse, RequestOp, ResponseOp, SortOrder, SortTarget, TxnRequest,
-    TxnResponse,
+    KeyRange, KeyValue, MAX_TXN_OPS, Op, OpResult, PutRequest, PutResponse, RangeRequest,
+    RangeResponse, RequestOp, ResponseOp, SortOrder, SortTarget, TxnRequest, TxnResponse,
 };
 use tonic::Status;
 
@@ -189,18 +188,6 @@ pub(crate) fn key_value(kv: KeyValue) -> mvccpb::KeyValue {
         version: signed(kv.version),
         value: kv.value,
         lease: kv.lease,
-    }
-}
-
-pub(crate) fn event(event: Event) -> mvccpb::Event {
-    let kind = match event.kind {
-        EventType::Put => mvccpb::event::EventType::Put,
-        EventType::Delete => mvccpb::event::EventType::Delete,
-    };
-    mvccpb::Event {
-        r#type: kind.into(),
-        kv: Some(key_value(event.kv)),
-        prev_kv: event.prev_kv.map(key_value),
     }
 }
 

@@ -11,18 +11,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt as _};
-use prost::Message as _;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcd::etcdserverpb::watch_server::Watch;
-use quorate_store::{Bell, KeyRange, Revision, StoreError, WatchBatch, WatchRequest, Watcher};
+use quorate_store::{
+    Bell, EncodedEvent, KeyRange, Revision, StoreError, WatchBatch, WatchRequest, Watcher,
+};
 use tokio::sync::watch::Receiver;
 use tokio::time::Interval;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::access::Caller;
 use super::contact::Contact;
-use super::convert::{event, signed, unsigned};
+use super::convert::{signed, unsigned};
 use super::{Etcd, error};
 
 /// Responses that are made ahead of the connection; a little more when a batch makes several.
@@ -198,22 +199,22 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     /// up to `now` with it stay due.
     fn pump(&mut self, now: Revision) {
         let mut again = Vec::new();
+        let header = self.etcd.header(now);
         while self.out.len() < AHEAD
             && self.out_bytes < RESPONSE_BYTES
             && let Some(id) = self.next_due()
         {
             let Some(watched) = self.watches.get_mut(&id) else { continue };
-            match watched.watcher.try_next() {
+            match watched.watcher.try_next_encoded() {
                 Ok(None) => {}
                 Ok(Some(batch)) => {
                     if batch.revision < now {
                         again.push(id);
                     }
-                    let header = self.etcd.header(batch.revision.max(now));
-                    let (responses, bytes) = watched.responses(header, id, batch);
-                    watched.quiet &= responses.is_empty();
-                    self.out.extend(responses);
-                    self.out_bytes += bytes;
+                    let revision = signed(batch.revision.max(now));
+                    let header = header.map(|header| pb::ResponseHeader { revision, ..header });
+                    watched.quiet &= batch.events.is_empty();
+                    self.out_bytes += watched.respond(header, id, batch, &mut self.out);
                 }
                 Err(error) => self.watch_ended(id, error),
             }
@@ -387,36 +388,37 @@ fn range(key: Bytes, end: Bytes) -> KeyRange {
 }
 
 impl Watched {
-    /// A batch as responses of bearable size, and about how many bytes that is. Only the last
-    /// fragment of a revision is not marked as one.
-    fn responses(
+    /// Adds a batch as responses of bearable size, and says about how many bytes that is. Only the
+    /// last fragment of a revision is not marked as one.
+    fn respond(
         &self,
         header: Option<pb::ResponseHeader>,
         id: i64,
-        batch: WatchBatch,
-    ) -> (Vec<pb::WatchResponse>, usize) {
-        let mut responses: Vec<pb::WatchResponse> = Vec::new();
+        batch: WatchBatch<EncodedEvent>,
+        responses: &mut VecDeque<pb::WatchResponse>,
+    ) -> usize {
         let (mut size, mut all, mut last) = (usize::MAX, 0, 0);
-        for change in batch.events {
-            let revision = change.kv.mod_revision;
-            let change = event(change);
+        for EncodedEvent { revision, bytes } in batch.events {
             let full = size >= RESPONSE_BYTES;
             if full && (revision != last || self.fragment) {
-                if let Some(before) = responses.last_mut() {
-                    before.fragment = revision == last;
+                if let Some(before) = responses.back_mut().filter(|_| revision == last) {
+                    before.fragment = true;
                 }
-                responses.push(pb::WatchResponse { header, watch_id: id, ..Default::default() });
+                responses.push_back(pb::WatchResponse {
+                    header,
+                    watch_id: id,
+                    ..Default::default()
+                });
                 size = 0;
             }
-            let bytes = change.encoded_len();
-            size += bytes;
-            all += bytes;
+            size += bytes.len();
+            all += bytes.len();
             last = revision;
-            if let Some(response) = responses.last_mut() {
-                response.events.push(change);
+            if let Some(response) = responses.back_mut() {
+                response.events.push(bytes);
             }
         }
-        (responses, all)
+        all
     }
 }
 

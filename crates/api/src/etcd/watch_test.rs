@@ -60,7 +60,7 @@ impl Client {
         let mut events = Vec::new();
         while events.len() < count {
             let response = self.next().await;
-            for event in response.events {
+            for event in response.decode_events().unwrap() {
                 let sign = if event.r#type() == EventType::Put { '+' } else { '-' };
                 let key = event.kv.unwrap().key;
                 let key = String::from_utf8_lossy(&key).into_owned();
@@ -112,8 +112,12 @@ async fn history_filters_and_previous_values() {
     let start = pb::WatchCreateRequest { start_revision: first, prev_kv: true, ..on("a") };
     client.create(start.clone()).await;
     let response = client.next().await;
-    let values: Vec<_> =
-        response.events.iter().map(|e| e.prev_kv.as_ref().map(|kv| kv.value.clone())).collect();
+    let values: Vec<_> = response
+        .decode_events()
+        .unwrap()
+        .iter()
+        .map(|e| e.prev_kv.as_ref().map(|kv| kv.value.clone()))
+        .collect();
     assert_eq!(values, [None, Some("1".into()), Some("2".into())]);
     assert!(response.header.unwrap().revision >= 4);
     let filtered = |filter: FilterType| pb::WatchCreateRequest {

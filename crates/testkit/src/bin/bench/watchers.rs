@@ -128,8 +128,11 @@ async fn watch_stream(
     let _ = ready.send(());
     loop {
         let answers = stream.next().await?;
+        let mut events = 0;
+        for answer in &answers {
+            events += answer.decode_events()?.len();
+        }
         let now = Instant::now();
-        let events = answers.iter().map(|answer| answer.events.len()).sum();
         if seen.send((now, events)).await.is_err() {
             return Ok(());
         }
