@@ -102,9 +102,7 @@ pub(crate) fn stored_membership_from(
 pub(crate) fn entry_to(entry: &Entry) -> pb::Entry {
     let payload = match &entry.payload {
         Payload::Blank => None,
-        Payload::Normal(proposal) => {
-            Some(pb::entry::Payload::Commands(pb::Commands { commands: proposal.0.clone() }))
-        }
+        Payload::Normal(proposal) => Some(pb::entry::Payload::Commands(proposal.0.clone())),
         Payload::Membership(membership) => {
             Some(pb::entry::Payload::Membership(membership_to(membership)))
         }
@@ -115,10 +113,8 @@ pub(crate) fn entry_to(entry: &Entry) -> pb::Entry {
 pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
     let payload = match entry.payload {
         None => Payload::Blank,
-        Some(pb::entry::Payload::Command(bytes)) => Payload::Normal(Proposal(vec![bytes])),
-        Some(pb::entry::Payload::Commands(commands)) => {
-            Payload::Normal(Proposal(commands.commands))
-        }
+        Some(pb::entry::Payload::Command(bytes)) => Payload::Normal(Proposal::new(vec![bytes])),
+        Some(pb::entry::Payload::Commands(commands)) => Payload::Normal(Proposal(commands)),
         Some(pb::entry::Payload::Membership(membership)) => {
             Payload::Membership(membership_from(membership)?)
         }

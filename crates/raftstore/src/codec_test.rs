@@ -3,7 +3,7 @@
 use super::*;
 
 fn entry(commands: Vec<Bytes>) -> Entry {
-    Entry { log_id: log_id(3, 7), payload: Payload::Normal(Proposal(commands)) }
+    Entry { log_id: log_id(3, 7), payload: Payload::Normal(Proposal::new(commands)) }
 }
 
 #[test]
@@ -12,7 +12,9 @@ fn an_entry_keeps_all_its_commands() {
     let bytes = entry_to(&entry(commands.clone())).encode_to_vec();
     let decoded = decode_entry(bytes.into()).unwrap();
     assert_eq!(decoded.log_id, log_id(3, 7));
-    assert!(matches!(decoded.payload, Payload::Normal(Proposal(found)) if found == commands));
+    assert!(
+        matches!(decoded.payload, Payload::Normal(found) if found.commands().unwrap() == commands)
+    );
 }
 
 #[test]
@@ -21,5 +23,7 @@ fn a_log_with_one_command_for_each_entry_can_still_be_read() {
     let payload = Some(pb::entry::Payload::Command(command.clone()));
     let bytes = pb::Entry { term: 3, index: 7, payload }.encode_to_vec();
     let decoded = decode_entry(bytes.into()).unwrap();
-    assert!(matches!(decoded.payload, Payload::Normal(Proposal(found)) if found == [command]));
+    assert!(
+        matches!(decoded.payload, Payload::Normal(found) if found.commands().unwrap() == [command])
+    );
 }

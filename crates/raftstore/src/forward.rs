@@ -135,8 +135,12 @@ impl Forwarded {
         command: Bytes,
         deadline: Instant,
     ) -> Result<Applied, Refusal> {
-        let none = || Err(Refusal::Unknown("a write without an outcome".into()));
-        self.propose_all(vec![stamp(&command)], deadline).await.pop().unwrap_or_else(none)
+        let outcome = match self.admit(1) {
+            Ok(_permit) => self.groups.propose_one(stamp(&command), deadline).await,
+            Err(refusal) => Err(refusal),
+        };
+        self.metrics.failed.fetch_add(u64::from(outcome.is_err()), Relaxed);
+        outcome
     }
 
     /// Proposes many commands in one step. They enter the log together, so the first is hardly

@@ -68,11 +68,17 @@ impl Groups {
                 Ok((results, index)) if results.len() == count => {
                     results.into_iter().map(|result| Ok((result, index))).collect()
                 }
-                Ok(_) => vec![Err(Refusal::Unknown("raft answered too few writes".into())); count],
+                Ok(_) => vec![Err(too_few()); count],
                 Err(refusal) => vec![Err(refusal); count],
             }
         });
         join_all(parcels).await.into_iter().flatten().collect()
+    }
+
+    /// The same for one command.
+    pub async fn propose_one(&self, command: Bytes, deadline: Instant) -> Result<Applied, Refusal> {
+        let (mut results, index) = self.parcel(vec![command], deadline).await?;
+        Ok((results.pop().ok_or_else(too_few)?, index))
     }
 
     async fn parcel(&self, commands: Vec<Bytes>, deadline: Instant) -> Outcome {
@@ -81,8 +87,8 @@ impl Groups {
         let size = commands.len();
         let mut start = self.waiting.lock().push(Parcel { number, commands, done }, size);
         loop {
-            if start && let Some(group) = self.take() {
-                self.send(group).await;
+            if start {
+                self.send_next();
             }
             let look_again = deadline.min(Instant::now() + STUCK);
             match tokio::time::timeout_at(look_again, &mut answer).await {
@@ -121,7 +127,7 @@ impl Groups {
         let groups = self.clone();
         let done = Done::new(move |result| groups.done(waiting, result));
         // When raft has ended it drops `done`, and that is the answer.
-        let _ = self.raft.client_write_ff(Proposal(commands), Some(done)).await;
+        let _ = self.raft.client_write_ff(Proposal::new(commands), Some(done)).await;
     }
 
     /// Sends what has gathered.
@@ -176,6 +182,10 @@ impl Groups {
 
 /// How many results somebody waits for.
 type Waiting = (usize, Waiter<Outcome>);
+
+fn too_few() -> Refusal {
+    Refusal::Unknown("raft answered too few writes".into())
+}
 
 fn size(commands: &[Bytes]) -> usize {
     commands.iter().map(Bytes::len).sum()

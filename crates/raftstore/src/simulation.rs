@@ -42,6 +42,8 @@ openraft::declare_raft_types!(
         AsyncRuntime = Runtime,
 );
 
+impl crate::reads::quorum::Config for Simulated {}
+
 type Raft = openraft::Raft<Simulated, Replica>;
 type Entry = openraft::type_config::alias::EntryOf<Simulated>;
 type LogId = openraft::type_config::alias::LogIdOf<Simulated>;
@@ -59,6 +61,8 @@ enum Defect {
     ForgottenVote,
     /// Reads ask nobody whether the leader still leads.
     LocalReads,
+    /// A follower confirms whatever term the leader is in.
+    FalseConfirmation,
 }
 
 /// A running master.

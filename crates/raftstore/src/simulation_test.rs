@@ -18,6 +18,7 @@ use quorate_store::{Command, MemberId, TxnRequest};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Defect, Runtime, World};
+use crate::reads::quorum;
 use crate::types::{MemberNode, Proposal};
 use crate::{InitialMember, Options};
 
@@ -51,7 +52,7 @@ fn key(client: u64) -> String {
 }
 
 fn proposal(command: &Command) -> Proposal {
-    Proposal(vec![command.encode_to_vec().into()])
+    Proposal::new(vec![command.encode_to_vec().into()])
 }
 
 /// Whom to ask after an answer.
@@ -133,6 +134,23 @@ impl Clients {
         }
     }
 
+    /// The same on the word of any two members, however late it arrives and whatever is cut.
+    async fn read_by_two(&self, client: u64) -> Option<()> {
+        let before = self.keys.lock().get(&client).copied().unwrap_or_default();
+        let follower = self.world.alive(self.anybody())?;
+        let mut said = quorum::confirmation(&follower.raft).await.ok()?;
+        sleep(self.world.delay(50..5_000)).await;
+        let leader = self.world.alive(self.anybody())?;
+        if self.world.defect == Defect::FalseConfirmation {
+            said.term = quorum::confirmation(&leader.raft).await.ok()?.term;
+        }
+        let index = quorum::confirmed_index(&leader.raft, said).await?;
+        let reader = if self.world.chance(0.5) { leader } else { follower };
+        reader.raft.wait(Some(PATIENCE)).applied_index_at_least(Some(index), "read").await.ok()?;
+        let lives = self.world.is_alive(*reader.raft.node_id(), reader.number);
+        lives.then(|| self.judge(client, before, reader.replica.get(&key(client))))
+    }
+
     fn judge(&self, client: u64, before: Known, (value, version): (u64, u64)) {
         let mut keys = self.keys.lock();
         let known = keys.entry(client).or_default();
@@ -157,6 +175,7 @@ impl Clients {
                 self.write(client, until).await;
             } else {
                 self.read(1 + self.world.dice(0..CLIENTS)).await;
+                self.read_by_two(1 + self.world.dice(0..CLIENTS)).await;
             }
             sleep(Duration::from_millis(self.world.dice(1..40))).await;
         }
@@ -445,4 +464,9 @@ fn votes_that_are_not_synced_are_caught() {
 #[test]
 fn reads_that_ask_nobody_are_caught() {
     is_caught(Defect::LocalReads, 30);
+}
+
+#[test]
+fn a_false_confirmation_is_caught() {
+    is_caught(Defect::FalseConfirmation, 30);
 }

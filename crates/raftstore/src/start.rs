@@ -13,7 +13,7 @@ use quorate_pki::Tls;
 use quorate_store::{Leadership, MemberId, Term};
 use rocksdb::Cache;
 use tokio::net::TcpListener;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -94,6 +94,7 @@ impl RaftStore {
             ends: ends.subscribe(),
             changing: Arc::default(),
         };
+        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let leadership = Leadership { term: opened.term, leader: None, ready: None };
         Self {
             id,
@@ -107,6 +108,7 @@ impl RaftStore {
             peers,
             forwarded,
             reads,
+            scans: Arc::new(Semaphore::new(processors)),
             leases,
             members,
             answers: Answers::default(),

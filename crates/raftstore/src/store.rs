@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use quorate_proto::peer::admin_request::Change;
 use quorate_proto::{never_sent, peer as pb};
 use quorate_store::{CommandResult, Leadership, LeaseId, Member, MemberId, Revision, StoreError};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -49,6 +49,8 @@ pub struct RaftStore {
     pub(crate) forwarded: Arc<Forwarded>,
     pub(crate) forwarder: Forwarder,
     pub(crate) reads: ReadIndex,
+    /// One for each range that is being read; as many as there are processors.
+    pub(crate) scans: Arc<Semaphore>,
     pub(crate) leases: Leases,
     pub(crate) members: Members,
     pub(crate) answers: Answers,
@@ -376,6 +378,21 @@ impl RaftStore {
         let state = Arc::clone(&self.state);
         let done = tokio::task::spawn_blocking(move || work(&state)).await;
         done.map_err(|error| StoreError::Internal(error.to_string()))?
+    }
+
+    /// The same for what any client may ask for: a few at a time, or their threads would crowd out Raft's.
+    async fn scan<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&State) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<T, StoreError> {
+        // Nobody closes it.
+        let permit = Arc::clone(&self.scans).acquire_owned().await;
+        // It goes with the work, which is not over when its caller gives up.
+        let work = move |state: &State| {
+            let _permit = permit;
+            work(state)
+        };
+        self.blocking(work).await
     }
 
     fn disk_bytes(&self) -> u64 {

@@ -5,24 +5,29 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::impls::leader_id_std;
+use prost::Message as _;
+use quorate_proto::peer::Commands;
 use quorate_store::{CommandResult, MemberId};
 
 /// Encoded [`quorate_store::Command`]s that have become one entry; each is independent of the
-/// others. Encoded once by whoever proposes them, then only copied (to disk, to the other masters)
-/// until `apply` decodes them.
+/// others. One piece (the message `Commands`), which is only copied, to disk and to the other masters,
+/// until `apply` decodes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposal(pub Vec<Bytes>);
+pub struct Proposal(pub Bytes);
 
 impl fmt::Display for Proposal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} commands of {} bytes", self.0.len(), self.bytes())
+        write!(f, "commands of {} bytes", self.0.len())
     }
 }
 
 impl Proposal {
-    /// Bytes of all commands.
-    pub(crate) fn bytes(&self) -> usize {
-        self.0.iter().map(Bytes::len).sum()
+    pub(crate) fn new(commands: Vec<Bytes>) -> Self {
+        Self(Commands { commands }.encode_to_vec().into())
+    }
+
+    pub(crate) fn commands(&self) -> Result<Vec<Bytes>, prost::DecodeError> {
+        Ok(Commands::decode(self.0.clone())?.commands)
     }
 }
 

@@ -36,7 +36,7 @@ use writer::{Change, Job};
 /// Jobs that may wait for the writer.
 const QUEUE: usize = 4096;
 /// Bytes of recent entries kept in memory for replication and apply.
-const TAIL_BYTES: usize = 4 << 20;
+const TAIL_BYTES: usize = 2 << 20;
 /// Bytes after which a limited read stops.
 const READ_BYTES: usize = 1 << 20;
 

@@ -24,7 +24,7 @@ use crate::codec;
 use crate::forward::Forwarded;
 use crate::leases::Leases;
 use crate::members::{self, Members};
-use crate::reads::ReadIndex;
+use crate::reads::{ReadIndex, quorum};
 use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_meta};
 use crate::types::{Raft, TypeConfig};
 
@@ -80,6 +80,8 @@ impl PeerServer {
             server = server.tls_config(tls.server())?;
         }
         server
+            // h2 makes a system call for each frame, and an entry has up to 256 KiB.
+            .max_frame_size(256 << 10)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(8 << 20)
             .http2_keepalive_interval(Some(super::KEEPALIVE_INTERVAL))
@@ -141,6 +143,7 @@ impl Peer for Handlers {
     type AppendStream = BoxStream<pb::AppendReply>;
     type AliveStream = BoxStream<pb::AliveReply>;
     type ReadIndexStream = BoxStream<pb::ReadIndexReply>;
+    type ConfirmStream = BoxStream<pb::Confirmation>;
     type ImageStream = BoxStream<pb::ImageChunk>;
 
     async fn append(
@@ -167,7 +170,7 @@ impl Peer for Handlers {
             Ok(result) => Ok(codec::append_reply_to(result)),
             Err(error) => Err(stopped(error)),
         });
-        Ok(Response::new(Box::pin(replies.take_until(self.cancel.clone().cancelled_owned()))))
+        Ok(self.while_running(replies))
     }
 
     async fn vote(
@@ -245,16 +248,36 @@ impl Peer for Handlers {
         &self,
         request: Request<Streaming<pb::ReadIndexRequest>>,
     ) -> Result<Response<Self::ReadIndexStream>, Status> {
-        let reads = self.reads.clone();
-        let replies = request.into_inner().then(move |request| {
-            let reads = reads.clone();
+        let (raft, reads) = (self.raft.clone(), self.reads.clone());
+        Ok(self.while_running(request.into_inner().then(move |request| {
+            let (raft, reads) = (raft.clone(), reads.clone());
             async move {
-                let readers = usize::try_from(request?.readers).unwrap_or(usize::MAX);
+                let pb::ReadIndexRequest { readers, confirmation } = request?;
+                if let Some(said) = confirmation
+                    && let Some(index) = quorum::confirmed_index(&raft, said).await
+                {
+                    return Ok(pb::ReadIndexReply { index });
+                }
+                let readers = usize::try_from(readers).unwrap_or(usize::MAX);
                 let index = reads.leader_index(readers).await.map_err(Status::unavailable)?;
                 Ok(pb::ReadIndexReply { index })
             }
-        });
-        Ok(Response::new(Box::pin(replies.take_until(self.cancel.clone().cancelled_owned()))))
+        })))
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<Streaming<pb::ConfirmRequest>>,
+    ) -> Result<Response<Self::ConfirmStream>, Status> {
+        self.admitted()?;
+        let raft = self.raft.clone();
+        Ok(self.while_running(request.into_inner().then(move |request| {
+            let raft = raft.clone();
+            async move {
+                request?;
+                quorum::confirmation(&raft).await.map_err(stopped)
+            }
+        })))
     }
 
     async fn lease(
@@ -323,7 +346,7 @@ impl Peer for Handlers {
             Ok(data) => Ok(pb::ImageChunk { data }),
             Err(error) => Err(Status::internal(error.to_string())),
         });
-        Ok(Response::new(Box::pin(chunks.take_until(self.cancel.clone().cancelled_owned()))))
+        Ok(self.while_running(chunks))
     }
 
     async fn alive(
@@ -333,7 +356,7 @@ impl Peer for Handlers {
         // After the first item only its end says something.
         let first = futures::stream::iter([Ok(pb::AliveReply { process: self.process })]);
         let silence = first.chain(futures::stream::pending());
-        Ok(Response::new(Box::pin(silence.take_until(self.cancel.clone().cancelled_owned()))))
+        Ok(self.while_running(silence))
     }
 
     async fn ask(
@@ -347,6 +370,14 @@ impl Peer for Handlers {
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 impl Handlers {
+    /// Answers that end when this master does.
+    fn while_running<T>(
+        &self,
+        answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    ) -> Response<BoxStream<T>> {
+        Response::new(Box::pin(answers.take_until(self.cancel.clone().cancelled_owned())))
+    }
+
     fn admitted(&self) -> Result<(), Status> {
         if *self.admitted.borrow() {
             return Ok(());

@@ -9,8 +9,9 @@ use quorate_store::{Command, single_operations};
 use crate::codec::Malformed;
 use crate::types::{Entry, Payload, TypeConfig};
 
-/// So many operations take much longer to apply than to pass on to another thread.
-const MANY: usize = 128;
+/// So many operations take much longer to apply than to pass on to another thread; and until
+/// Raft's own is free, followers do not hear that they may apply them, too.
+const MANY: usize = 16;
 
 /// What is applied in one batch.
 pub(super) struct Group {
@@ -31,7 +32,7 @@ impl Group {
         Ok(Self { items, entries, counts })
     }
 
-    /// Would heartbeats notice when the thread that sends them applied it? One command may delete
+    /// Would followers notice when the thread that talks to them applied it? One command may delete
     /// a million keys.
     pub fn may_take_long(&self) -> bool {
         let commands = self.entries.iter().filter_map(|entry| entry.command.as_ref());
@@ -46,17 +47,20 @@ fn store_entries(entry: &Entry, entries: &mut Vec<quorate_store::Entry>) -> io::
         entries.push(quorate_store::Entry { term, index, command: None });
         return Ok(1);
     };
-    for command in &proposal.0 {
-        let command = Command::decode(command.clone());
+    let commands = proposal.commands().map_err(|_| Malformed("entry of the log"))?;
+    let count = commands.len();
+    entries.reserve(count);
+    for command in commands {
+        let command = Command::decode(command);
         let command = Some(command.map_err(|_| Malformed("command in the log"))?);
         entries.push(quorate_store::Entry { term, index, command });
     }
-    Ok(proposal.0.len())
+    Ok(count)
 }
 
 pub(super) fn payload_bytes(entry: &Entry) -> usize {
     match &entry.payload {
-        Payload::Normal(proposal) => proposal.bytes(),
+        Payload::Normal(proposal) => proposal.0.len(),
         Payload::Blank | Payload::Membership(_) => 0,
     }
 }

@@ -7,7 +7,7 @@ use crate::types::{Proposal, log_id};
 
 fn may_take_long(commands: Vec<Command>) -> bool {
     let encoded = commands.iter().map(|command| command.encode_to_vec().into()).collect();
-    let entry = Entry { log_id: log_id(1, 1), payload: Payload::Normal(Proposal(encoded)) };
+    let entry = Entry { log_id: log_id(1, 1), payload: Payload::Normal(Proposal::new(encoded)) };
     Group::decode(vec![(entry, None)]).unwrap().may_take_long()
 }
 

@@ -15,6 +15,7 @@ use quorate_store::{
     Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus, NewMember,
     RangeRequest, RangeResponse, Revision, Role, Snapshot, Store, StoreError, StoreStatus,
     TxnRequest, TxnResponse, WatchRequest, Watcher, check_command, grant_lease, reads_only,
+    single_operations,
 };
 use tokio::sync::watch;
 
@@ -40,7 +41,10 @@ impl Store for RaftStore {
         if consistency == Consistency::Linearizable {
             self.catch_up().await?;
         }
-        self.state.machine.range(&request)
+        if request.range.is_single() && request.revision == 0 {
+            return self.state.machine.range(&request);
+        }
+        self.scan(move |state| state.machine.range(&request)).await
     }
 
     async fn propose(&self, command: Command) -> Result<CommandResult, StoreError> {
@@ -68,7 +72,10 @@ impl Store for RaftStore {
         self.sound()?;
         check_command(&command)?;
         self.catch_up().await?;
-        self.state.machine.read(&command)
+        if single_operations(&command).is_some() {
+            return self.state.machine.read(&command);
+        }
+        self.scan(move |state| state.machine.read(&command)).await
     }
 
     async fn read_revision(&self) -> Result<Revision, StoreError> {

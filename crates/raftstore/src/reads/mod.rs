@@ -3,26 +3,27 @@
 //! Readers that arrive while a round is under way share the next one, and wait for its index
 //! together, so the cost does not grow with their number.
 
+mod questions;
+pub(crate) mod quorum;
+
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
-use parking_lot::Mutex;
 use quorate_proto::peer as pb;
-use quorate_store::MemberId;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Status, Streaming};
 
 use crate::leadership::replaced;
-use crate::peer::{Peer, Peers};
+use crate::peer::{Client, Peer, Peers};
 use crate::state::State;
 use crate::types::Raft;
 use crate::waiters::{Waiter, answer_all};
+use questions::Questions;
 
 /// Readers that may wait for one round.
 const QUEUE: usize = 16_384;
@@ -32,6 +33,8 @@ const MANY: usize = 16;
 /// costs is then shared by more.
 const MANY_IN_ALL: usize = 128;
 const PACE: Duration = Duration::from_millis(2);
+/// When the one follower that a leader has asked says nothing for so long, it asks all.
+const ASK_ALL: Duration = Duration::from_millis(5);
 /// Longest round.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest wait until a round's index is applied; readers give up earlier by themselves.
@@ -64,12 +67,16 @@ impl ReadIndex {
         state: Arc<State>,
         cancel: &CancellationToken,
     ) -> Self {
-        let leading = {
-            let raft = raft.clone();
-            batcher(cancel.clone(), None, MANY_IN_ALL, move |_| confirm(raft.clone()))
-        };
-        let asked = leading.clone();
-        let locator = Arc::new(Locator { raft, peers, leading: asked, stream: Mutex::default() });
+        let confirmer = Arc::new(Confirmer {
+            raft: raft.clone(),
+            peers: Arc::clone(&peers),
+            turn: AtomicUsize::new(0),
+            stream: Questions::default(),
+        });
+        let round = move |_| Arc::clone(&confirmer).round();
+        let leading = batcher(cancel.clone(), None, MANY_IN_ALL, round);
+        let stream = Questions::default();
+        let locator = Arc::new(Locator { raft, peers, leading: leading.clone(), stream });
         let round = move |readers| Arc::clone(&locator).round(readers);
         let anywhere = batcher(cancel.clone(), Some(state), MANY, round);
         Self { leading, anywhere }
@@ -149,11 +156,54 @@ fn answer_readers(readers: Vec<Reader>, answer: &Answer) {
     answer_all(readers.into_iter().map(|reader| (reader.waiter, answer.clone())));
 }
 
-/// One round of this master as leader: a quorum confirms that it still leads.
-async fn confirm(raft: Raft) -> Answer {
-    match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
-        Ok(linearizer) => Ok(linearizer.read_log_id().index()),
-        Err(error) => Err(error.to_string()),
+/// Makes the rounds of this master as leader: a quorum confirms that it still leads.
+struct Confirmer {
+    raft: Raft,
+    peers: Arc<Peers>,
+    /// Which follower is asked first: the same one for as long as it answers in time.
+    turn: AtomicUsize,
+    stream: Questions<pb::ConfirmRequest, pb::Confirmation>,
+}
+
+impl Confirmer {
+    async fn round(self: Arc<Self>) -> Answer {
+        let mut one = std::pin::pin!(self.ask_one());
+        let answer = match tokio::time::timeout(ASK_ALL, &mut one).await {
+            Ok(Some(index)) => return Ok(index),
+            Ok(None) => self.ask_all().await,
+            Err(_) => tokio::select! {
+                Some(index) = one => return Ok(index),
+                answer = self.ask_all() => answer,
+            },
+        };
+        self.turn.fetch_add(1, Relaxed);
+        answer
+    }
+
+    async fn ask_one(&self) -> Option<u64> {
+        let open = |mut client: Client, questions| async move { client.confirm(questions).await };
+        let follower = self.follower()?;
+        let said = self.stream.ask(&follower, pb::ConfirmRequest {}, open).await.ok()?;
+        quorum::confirmed_index(&self.raft, said).await
+    }
+
+    /// A voter with which this master is a quorum.
+    fn follower(&self) -> Option<Arc<Peer>> {
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let (own, members) = (metrics.id, metrics.membership_config.membership());
+        let will_do = |id: &u64| *id != own && quorum::is_quorum(members, [own, *id]);
+        let all: Vec<_> = members.voter_ids().filter(will_do).collect();
+        let id = all[self.turn.load(Relaxed).checked_rem(all.len())?];
+        self.peers.get(id, members.get_node(&id)?).ok()
+    }
+
+    /// By heartbeats.
+    async fn ask_all(&self) -> Answer {
+        match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
+            Ok(linearizer) => Ok(linearizer.read_log_id().index()),
+            Err(error) => Err(error.to_string()),
+        }
     }
 }
 
@@ -163,15 +213,7 @@ struct Locator {
     peers: Arc<Peers>,
     /// Rounds of this master as leader.
     leading: mpsc::Sender<Reader>,
-    /// Open to the leader that was asked last, while nobody asks: rounds come one by one.
-    stream: Mutex<Option<LeaderStream>>,
-}
-
-/// Questions to another master: a call for each would cost it twice as much.
-struct LeaderStream {
-    leader: MemberId,
-    requests: mpsc::Sender<pb::ReadIndexRequest>,
-    replies: Streaming<pb::ReadIndexReply>,
+    stream: Questions<pb::ReadIndexRequest, pb::ReadIndexReply>,
 }
 
 impl Locator {
@@ -191,41 +233,20 @@ impl Locator {
             let info = info.ok_or("the leader is not a member")?;
             let peer = self.peers.get(leader, &info).map_err(|status| status.to_string())?;
             tokio::select! {
-                answer = self.ask_leader(leader, &peer, readers) => return answer,
+                answer = self.ask_leader(&peer, readers) => return answer,
                 // Whoever leads now can be asked as well.
                 () = replaced(&self.raft, leader) => {}
             }
         }
     }
 
-    /// When it fails or is given up its stream goes with it, so that no answer reaches a later
-    /// question.
-    async fn ask_leader(&self, leader: MemberId, peer: &Peer, readers: usize) -> Answer {
-        let kept = self.stream.lock().take().filter(|stream| stream.leader == leader);
-        let text = |status: Status| status.message().to_owned();
-        let mut stream = match kept {
-            Some(stream) => stream,
-            None => LeaderStream::open(leader, peer).await.map_err(text)?,
-        };
-        // One that has ended meanwhile costs its readers another try, on a new one.
-        let index = stream.ask(readers).await.map_err(text)?;
-        *self.stream.lock() = Some(stream);
-        Ok(index)
-    }
-}
-
-impl LeaderStream {
-    async fn open(leader: MemberId, peer: &Peer) -> Result<Self, Status> {
-        let (requests, outgoing) = mpsc::channel(1);
-        let replies = peer.urgent().read_index(ReceiverStream::new(outgoing)).await?;
-        Ok(Self { leader, requests, replies: replies.into_inner() })
-    }
-
-    async fn ask(&mut self, readers: usize) -> Result<u64, Status> {
-        let ended = || Status::unavailable("the leader has ended the stream");
-        // When nobody takes it any more, the replies say why.
-        let _ = self.requests.send(pb::ReadIndexRequest { readers: readers as u64 }).await;
-        let reply = self.replies.message().await?;
-        reply.map(|reply| reply.index).ok_or_else(ended)
+    /// A stream that has ended meanwhile costs the readers another try, on a new one.
+    async fn ask_leader(&self, leader: &Peer, readers: usize) -> Answer {
+        let confirmation = quorum::confirmation(&self.raft).await.ok();
+        let question = pb::ReadIndexRequest { readers: readers as u64, confirmation };
+        let open =
+            |mut client: Client, questions| async move { client.read_index(questions).await };
+        let reply = self.stream.ask(leader, question, open).await;
+        reply.map(|reply| reply.index).map_err(|status| status.message().to_owned())
     }
 }

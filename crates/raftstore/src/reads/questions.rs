@@ -1,0 +1,56 @@
+//! [`Questions`]: a stream to another master that stays open. A call for each question would cost
+//! twice as much.
+
+use parking_lot::Mutex;
+use quorate_store::MemberId;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Response, Status, Streaming};
+
+use crate::peer::{Client, Peer};
+
+/// Open to the member that was asked last. Questions come one by one.
+pub(super) struct Questions<Q, A>(Mutex<Option<Open<Q, A>>>);
+
+struct Open<Q, A> {
+    member: MemberId,
+    questions: mpsc::Sender<Q>,
+    answers: Streaming<A>,
+}
+
+impl<Q, A> Default for Questions<Q, A> {
+    fn default() -> Self {
+        Self(Mutex::new(None))
+    }
+}
+
+impl<Q, A> Questions<Q, A> {
+    /// `open` makes the call, if there is none yet. When this fails or is given up the stream goes
+    /// with it, so that no answer reaches a later question.
+    pub async fn ask<F>(
+        &self,
+        peer: &Peer,
+        question: Q,
+        open: impl FnOnce(Client, ReceiverStream<Q>) -> F,
+    ) -> Result<A, Status>
+    where
+        F: Future<Output = Result<Response<Streaming<A>>, Status>>,
+    {
+        let kept = self.0.lock().take().filter(|open| open.member == peer.id);
+        let mut stream = match kept {
+            Some(stream) => stream,
+            None => {
+                let (questions, outgoing) = mpsc::channel(1);
+                // Rare, and much larger than the rest of this future.
+                let answers = Box::pin(open(peer.urgent(), ReceiverStream::new(outgoing))).await?;
+                Open { member: peer.id, questions, answers: answers.into_inner() }
+            }
+        };
+        // When nobody takes it any more, the answers say why.
+        let _ = stream.questions.send(question).await;
+        let ended = || Status::unavailable("the other master has ended the stream");
+        let answer = stream.answers.message().await?.ok_or_else(ended)?;
+        *self.0.lock() = Some(stream);
+        Ok(answer)
+    }
+}

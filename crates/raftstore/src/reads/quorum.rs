@@ -1,0 +1,71 @@
+//! When two members are enough to give readers an index.
+//!
+//! A reader must see what was acknowledged before it came. The leader's commit index covers that,
+//! unless a later leader had been elected by then (Ongaro, "Consensus: Bridging Theory and Practice",
+//! 6.4). None had, if a quorum is still in the leader's term *after* the reader came. Nobody has to
+//! be asked by the leader for that: of three members, the leader and a follower that brings its term
+//! along are a quorum. No clock is involved.
+
+use std::collections::BTreeSet;
+
+use openraft::errors::Fatal;
+use openraft::impls::leader_id_std::LeaderId;
+use openraft::storage::RaftStateMachine;
+use openraft::{Raft, RaftTypeConfig, ServerState};
+use quorate_proto::peer::Confirmation;
+use quorate_store::MemberId;
+
+use crate::types::{MemberNode, Membership, Vote};
+
+/// The masters' Raft, and that of the simulation.
+pub(crate) trait Config:
+    RaftTypeConfig<
+        NodeId = MemberId,
+        Node = MemberNode,
+        Term = u64,
+        LeaderId = LeaderId<u64, MemberId>,
+        Vote = Vote,
+    >
+{
+}
+
+impl Config for crate::types::TypeConfig {}
+
+/// This member's term. Raft itself is asked: its metrics may be older than a vote that it has sent.
+pub(crate) async fn confirmation<C: Config>(
+    raft: &Raft<C, impl RaftStateMachine<C>>,
+) -> Result<Confirmation, Fatal<C>> {
+    let term = raft.with_raft_state(|state| state.vote_ref().leader_id.term).await?;
+    Ok(Confirmation { member: *raft.node_id(), term })
+}
+
+/// The index for readers who came before `other` was said; `None` when this member does not lead in
+/// that term, has committed nothing in it yet, or needs more than one other member.
+pub(crate) async fn confirmed_index<C: Config>(
+    raft: &Raft<C, impl RaftStateMachine<C>>,
+    other: Confirmation,
+) -> Option<u64> {
+    let pair = [*raft.node_id(), other.member];
+    let index = raft.with_raft_state(move |state| {
+        let leads = state.server_state == ServerState::Leader
+            && *state.vote_ref() == Vote::new_committed(other.term, pair[0]);
+        // Before an entry of its own is committed, a leader does not know all that is.
+        let committed = state.local_committed().filter(|id| id.leader_id.term == other.term)?;
+        let members = [state.membership_state.committed(), state.membership_state.effective()];
+        let enough = members.iter().all(|stored| is_quorum(stored.membership(), pair));
+        (leads && enough).then_some(committed.index)
+    });
+    index.await.ok().flatten()
+}
+
+/// Are they most of the voters, and while those change, of both sets?
+pub(super) fn is_quorum(membership: &Membership, pair: [MemberId; 2]) -> bool {
+    let most = |voters: &BTreeSet<MemberId>| {
+        2 * voters.iter().filter(|voter| pair.contains(voter)).count() > voters.len()
+    };
+    membership.get_joint_config().iter().all(most)
+}
+
+#[cfg(test)]
+#[path = "quorum_test.rs"]
+mod tests;

@@ -1,0 +1,62 @@
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use quorate_store::{Store as _, StoreError};
+
+use super::*;
+use crate::cluster_test::Cluster;
+
+#[test]
+fn two_are_a_quorum_of_three_voters_at_most() {
+    let of = |sets: &[&[MemberId]], pair| {
+        let sets = sets.iter().map(|set| set.iter().copied().collect()).collect();
+        is_quorum(&Membership::new_with_defaults(sets, 1..=5), pair)
+    };
+    assert!(of(&[&[1, 2, 3]], [1, 3]));
+    assert!(!of(&[&[1, 2, 3]], [1, 1]), "one member twice");
+    assert!(!of(&[&[1, 2, 3]], [1, 4]), "a learner");
+    assert!(!of(&[&[1, 2, 3, 4]], [1, 2]));
+    assert!(of(&[&[1, 2, 3], &[1, 2, 4]], [1, 2]));
+    assert!(!of(&[&[1, 2, 3], &[1, 2, 4]], [1, 3]), "of the old voters only");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_the_leader_of_that_very_term_is_confirmed() {
+    let cluster = Cluster::start(|_| {}).await;
+    let (leader, term) = cluster.leader().await;
+    let follower = cluster.other_than(leader);
+    cluster.put(follower, "k", "v").await.unwrap();
+    let (leader, follower) = (cluster.store(leader), cluster.store(follower));
+    let written = follower.state.next_index() - 1;
+    let said = confirmation(&follower.raft).await.unwrap();
+    assert!(confirmed_index(&leader.raft, said).await.unwrap() >= written);
+    let own = confirmation(&leader.raft).await.unwrap();
+    let (later, stranger) =
+        (Confirmation { term: term + 1, ..said }, Confirmation { member: 9, term });
+    for other in [later, stranger, own] {
+        assert_eq!(confirmed_index(&leader.raft, other).await, None, "{other:?}");
+    }
+    assert_eq!(confirmed_index(&follower.raft, own).await, None);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_reads_with_either_follower_and_not_without_both() {
+    let mut cluster = Cluster::start(|o| o.request_timeout = Duration::from_secs(5)).await;
+    let (leader, _) = cluster.leader().await;
+    cluster.put(leader, "k", "v").await.unwrap();
+    let followers = [(leader + 1) % 3, (leader + 2) % 3];
+    for follower in followers {
+        cluster.kill(follower);
+        assert_eq!(cluster.get(leader, "k").await.as_deref(), Some("v"));
+        cluster.restart(follower).await;
+    }
+    for follower in followers {
+        cluster.on(follower, |store| async move { store.shutdown().await }).await;
+        cluster.kill(follower);
+    }
+    let alone = cluster.on(leader, |store| async move { store.read_revision().await }).await;
+    assert!(matches!(alone, Err(StoreError::Unavailable { .. })), "{alone:?}");
+    cluster.kill(leader);
+}
