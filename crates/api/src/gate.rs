@@ -306,7 +306,7 @@ where
             let code = response.status().as_u16();
             let (method, path) = (&entry.method, &entry.path);
             tracing::debug!(%method, path, code, failed, elapsed = ?start.elapsed(), "request");
-            let response = reword(response, path);
+            let response = if failed { reword(response, path) } else { response };
             entry.answered(code, failed);
             // A stream is open until its body is dropped, not until its headers are sent.
             Ok(if shape.stream && !failed { hold(response, ticket) } else { response })

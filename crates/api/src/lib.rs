@@ -3,7 +3,6 @@
 
 mod audit;
 mod auth;
-mod authority;
 mod cluster;
 mod connections;
 mod convert;
@@ -14,7 +13,6 @@ mod join;
 mod limits;
 mod nodes;
 mod objects;
-mod patient;
 mod plain;
 mod prometheus;
 mod prompt;

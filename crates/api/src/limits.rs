@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use nix::sys::resource::{Resource, getrlimit};
 use tonic::{Code, Status, metadata::MetadataMap};
 
@@ -48,12 +49,13 @@ pub(crate) enum Effect {
 }
 
 /// Carries out `work` within the request's deadline; `Err` with the deadline when it passes.
-pub(crate) async fn deadline<T>(
+/// (An `async fn` would have room for `work` twice.)
+pub(crate) fn deadline<T>(
     metadata: &MetadataMap,
     work: impl Future<Output = T>,
-) -> Result<T, Duration> {
+) -> impl Future<Output = Result<T, Duration>> {
     let limit = client_timeout(metadata).map_or(REQUEST_TIMEOUT, |t| t.min(REQUEST_TIMEOUT));
-    tokio::time::timeout(limit, work).await.map_err(|_| limit)
+    tokio::time::timeout(limit, work).map_err(move |_| limit)
 }
 
 /// The same with a status of ours.

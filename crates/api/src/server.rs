@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::Request;
-use futures::future::BoxFuture;
+use futures::TryFutureExt as _;
+use futures::future::{BoxFuture, Either};
 use quorate_pki::Tls;
 use quorate_proto::FILE_DESCRIPTOR_SET;
 use quorate_proto::v1;
@@ -21,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
-use tower::Layer as _;
+use tower::{Layer as _, Service as _};
 
 use crate::auth::Auth;
 use crate::cluster::ClusterService;
@@ -140,11 +141,21 @@ impl Server {
         let auth = Arc::new(Auth::new(self.registry.clone()));
         let nodes = self.nodes(&auth, &cancel);
         let rest = Arc::new(self.rest(&nodes, &auth, &cancel));
-        let routes = self.routes(nodes, &reporter, &auth, &cancel).await?.into_axum_router();
+        let etcd = self.etcd(&auth, &cancel).await?;
+        let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
         let (store, registry) = (Arc::clone(&self.store), self.registry.clone());
         let routes = prometheus::routes(routes, store, self.metrics(), registry);
         let routes =
             routes.fallback(move |request: Request<Body>| Arc::clone(&rest).serve(request));
+        let (mut kv, mut routes) = (etcd.kv(), routes);
+        // The router allocates more for a request than KV does. Both are always ready.
+        let routes = tower::service_fn(move |request: Request<Body>| {
+            if etcd::is_kv(request.uri().path()) {
+                Either::Left(kv.call(request).map_ok(|response| response.map(Body::new)))
+            } else {
+                Either::Right(Box::pin(routes.call(request)))
+            }
+        });
         let health = report_health(&reporter, &self.registry, &cancel);
         let roles = Arc::clone(&auth);
         let beside = async { tokio::join!(health, roles.catch_up()).0 };
@@ -185,9 +196,10 @@ impl Server {
         }
     }
 
-    async fn routes(
+    fn routes(
         &self,
         nodes: NodesService,
+        etcd: &Etcd,
         reporter: &HealthReporter,
         auth: &Arc<Auth>,
         cancel: &CancellationToken,
@@ -224,7 +236,7 @@ impl Server {
             .add_service(tonic_health::pb::health_server::HealthServer::new(health))
             .add_service(reflection().build_v1()?)
             .add_service(reflection().build_v1alpha()?);
-        self.etcd(auth, cancel).await?.register(&mut routes);
+        etcd.register(&mut routes);
         Ok(routes.routes())
     }
 

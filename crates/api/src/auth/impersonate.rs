@@ -19,6 +19,9 @@ const AUTHENTICATION: &str = "authentication.k8s.io";
 /// # Errors
 /// When they name groups, an uid or extras, and no user.
 pub(super) fn wanted(headers: &HeaderMap) -> Result<Option<User>, String> {
+    if !headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
+        return Ok(None);
+    }
     let all = |name: &str| -> Vec<String> {
         let values = headers.get_all(name).iter();
         values.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()).collect()

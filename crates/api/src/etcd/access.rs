@@ -69,9 +69,11 @@ impl Etcd {
     /// # Errors
     /// As [`Self::judge`], and when that cannot be known for want of a leader.
     pub(crate) async fn guard<T>(&self, request: &Request<T>) -> Result<Guard, Status> {
-        let known = tokio::time::timeout(PATIENCE, self.auth.caught_up());
-        let known = deadline(request.metadata(), known).await;
-        known.ok().and_then(Result::ok).ok_or_else(no_leader)?;
+        if !self.auth.has_caught_up() {
+            let known = tokio::time::timeout(PATIENCE, self.auth.caught_up());
+            let known = Box::pin(deadline(request.metadata(), known)).await;
+            known.ok().and_then(Result::ok).ok_or_else(no_leader)?;
+        }
         self.guard_stale(request)
     }
 

@@ -27,6 +27,7 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryFutureExt as _;
 use quorate_objects::fnv;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::auth_server::AuthServer;
@@ -68,6 +69,11 @@ const PROGRESS_NOTIFY: Duration = Duration::from_secs(10 * 60);
 /// Is this a path of etcd's API?
 pub(crate) fn is_etcd(path: &str) -> bool {
     ["/etcdserverpb.", "/v3electionpb.", "/v3lockpb."].iter().any(|p| path.starts_with(p))
+}
+
+/// Is it of the service KV? That one is called most, and only passes keys on to the store.
+pub(crate) fn is_kv(path: &str) -> bool {
+    path.starts_with("/etcdserverpb.KV/")
 }
 
 use auth::{AuthCache, Hasher};
@@ -147,6 +153,11 @@ impl Etcd {
         Ok(etcd)
     }
 
+    /// The service KV.
+    pub(crate) fn kv(&self) -> KvServer<Self> {
+        KvServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES)
+    }
+
     /// Adds all services.
     pub(crate) fn register(&self, routes: &mut RoutesBuilder) {
         macro_rules! add {
@@ -156,7 +167,8 @@ impl Etcd {
                 );
             )+};
         }
-        add!(KvServer, WatchServer, LeaseServer, ClusterServer, MaintenanceServer);
+        routes.add_service(self.kv());
+        add!(WatchServer, LeaseServer, ClusterServer, MaintenanceServer);
         add!(AuthServer, ElectionServer, LockServer);
     }
 
@@ -176,11 +188,11 @@ impl Etcd {
     }
 
     /// Carries out `work` within the request's deadline.
-    async fn within<T>(
+    fn within<T>(
         &self,
         metadata: &MetadataMap,
         work: impl Future<Output = Result<T, Status>>,
-    ) -> Result<T, Status> {
-        deadline(metadata, work).await.unwrap_or_else(|_| Err(error::timed_out()))
+    ) -> impl Future<Output = Result<T, Status>> {
+        deadline(metadata, work).unwrap_or_else(|_| Err(error::timed_out()))
     }
 }

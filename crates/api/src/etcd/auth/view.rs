@@ -65,11 +65,13 @@ impl AuthCache {
         self.0.send_modify(|known| known.caught_up = true);
     }
 
-    /// Waits for the first [`Self::catch_up`].
+    /// Has there been a [`Self::catch_up`]?
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.0.borrow().caught_up
+    }
+
+    /// Waits for the first one.
     pub(crate) async fn caught_up(&self) {
-        if self.0.borrow().caught_up {
-            return;
-        }
         let mut known = self.0.subscribe();
         // The sender is our own.
         let _ = known.wait_for(|known| known.caught_up).await;

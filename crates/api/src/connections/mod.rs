@@ -1,15 +1,20 @@
 //! Connections: TLS, HTTP/1.1 and HTTP/2 on one port, a bound on their number, and an end that
 //! lets requests finish.
 
+mod authority;
+mod calls;
+mod cork;
+mod patient;
+
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::{Request, Response};
+use axum::http::{Request, Response, Version};
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use quorate_pki::Tls;
 use socket2::{SockRef, TcpKeepalive};
@@ -28,11 +33,14 @@ use tokio_util::task::TaskTracker;
 use tower::{Service, ServiceExt as _};
 
 use crate::auth::User;
-use crate::authority::Lenient;
+use crate::etcd;
 use crate::gate::Metrics;
 use crate::limits::max_connections;
-use crate::patient::Patient;
 use crate::server::ApiError;
+use authority::Lenient;
+use calls::Calls;
+use cork::Corked;
+use patient::Patient;
 
 /// HTTP/2 connections that are half dead are found after at most twice this.
 const KEEPALIVE: Duration = Duration::from_secs(2);
@@ -234,13 +242,20 @@ where
     S::Future: Send + 'static,
 {
     let (peer, begun, known) = (Arc::new(peer), Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let heard = Arc::clone(&begun);
+    let (stream, calls) = (Corked::new(stream), Calls::default());
+    let (heard, socket, executor) = (Arc::clone(&begun), stream.clone(), calls.clone());
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         heard.notify_one();
+        if request.version() == Version::HTTP_2 {
+            socket.cork();
+            if etcd::is_kv(request.uri().path()) {
+                executor.next_is_light();
+            }
+        }
         request.extensions_mut().insert(Arc::clone(&peer));
         service.clone().oneshot(request)
     });
-    let mut builder = Builder::new(TokioExecutor::new());
+    let mut builder = Builder::new(calls.clone());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE);
     builder
         .http2()
@@ -248,8 +263,8 @@ where
         .keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)
         .max_concurrent_streams(MAX_CALLS_PER_CONNECTION);
-    let stream = TokioIo::new(Lenient::new(stream, Arc::clone(&known)));
-    let connection = builder.serve_connection_with_upgrades(stream, service);
+    let io = TokioIo::new(Lenient::new(stream.clone(), Arc::clone(&known)));
+    let connection = builder.serve_connection_with_upgrades(io, service);
     tokio::pin!(connection);
     let silent = async {
         if tokio::time::timeout(HANDSHAKE, known.notified()).await.is_ok() {
@@ -262,13 +277,16 @@ where
         // sent on it.
         let _ = tokio::time::timeout_at(first_request, begun.notified()).await;
     };
-    tokio::select! {
-        ended = connection.as_mut() => return ended,
-        () = silent => return Err("nothing was said on it".into()),
-        () = end => {}
-    }
-    connection.as_mut().graceful_shutdown();
-    connection.await
+    let served = std::pin::pin!(async {
+        tokio::select! {
+            ended = connection.as_mut() => return ended,
+            () = silent => return Err("nothing was said on it".into()),
+            () = end => {}
+        }
+        connection.as_mut().graceful_shutdown();
+        connection.await
+    });
+    calls.beside(stream.flushing(served)).await?
 }
 
 #[cfg(test)]

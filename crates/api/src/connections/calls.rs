@@ -1,0 +1,123 @@
+//! [`Calls`]: where the calls of one HTTP/2 connection are carried out.
+//!
+//! hyper gives each call a task. For one that only passes a key on to the store, the task, the thread
+//! that is woken to look at it and the way back to the connection are a third of its cost. Such calls
+//! run in the task of their connection.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::task::{Context, Poll, Wake, Waker};
+
+use futures::StreamExt as _;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::task::AtomicWaker;
+use parking_lot::Mutex;
+
+/// Of one turn: the connection reads, its calls answer, it writes. Then others have theirs.
+const ROUNDS: usize = 2;
+
+/// hyper's executor for one connection. Cheap to clone.
+#[derive(Clone, Default)]
+pub(super) struct Calls(Arc<Mutex<New>>);
+
+#[derive(Default)]
+struct New {
+    next_is_light: bool,
+    light: Vec<BoxFuture<'static, ()>>,
+}
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Calls {
+    fn execute(&self, call: F) {
+        let mut new = self.0.lock();
+        if std::mem::take(&mut new.next_is_light) {
+            new.light.push(Box::pin(call));
+        } else {
+            // Task "call": when it fails, its stream is reset.
+            tokio::spawn(call);
+        }
+    }
+}
+
+impl Calls {
+    /// The request that hyper is just showing to the service, and executes next, never keeps its thread
+    /// for long.
+    pub fn next_is_light(&self) {
+        self.0.lock().next_is_light = true;
+    }
+
+    /// Runs the connection, and until it ends the light calls.
+    pub async fn beside<T>(&self, connection: impl Future<Output = T>) -> T {
+        let mut connection = pin!(connection);
+        let mut light = FuturesUnordered::new();
+        let task = Arc::new(Task::default());
+        let ((io, io_waker), (calls, calls_waker)) = (Part::of(&task), Part::of(&task));
+        let turn = |context: &mut Context<'_>| {
+            task.waker.register(context.waker());
+            task.running.store(true, SeqCst);
+            for _ in 0..ROUNDS {
+                // Twice: `FuturesUnordered` wakes itself when it has looked at all that it has.
+                for _ in (0..2).take_while(|_| calls.woken.swap(false, SeqCst)) {
+                    // The budget of one task is too small for hundreds; the gate bounds their number.
+                    let all = tokio::task::unconstrained(light.by_ref().count());
+                    let _ = pin!(all).poll(&mut Context::from_waker(&calls_waker));
+                }
+                if io.woken.swap(false, SeqCst) {
+                    let ended = connection.as_mut().poll(&mut Context::from_waker(&io_waker));
+                    if ended.is_ready() {
+                        return ended;
+                    }
+                    let new = &mut self.0.lock().light;
+                    calls.woken.fetch_or(!new.is_empty(), SeqCst);
+                    light.extend(new.drain(..));
+                }
+            }
+            // In this order, the reverse of `wake_by_ref`: one of the two sees the other.
+            task.running.store(false, SeqCst);
+            if io.woken.load(SeqCst) || calls.woken.load(SeqCst) {
+                context.waker().wake_by_ref();
+            }
+            Poll::Pending
+        };
+        let ended = poll_fn(turn).await;
+        // They hold this executor, and would keep each other alive.
+        let unstarted = std::mem::take(&mut self.0.lock().light);
+        drop(unstarted);
+        ended
+    }
+}
+
+#[derive(Default)]
+struct Task {
+    waker: AtomicWaker,
+    running: AtomicBool,
+}
+
+/// The connection, or its calls. They wake each other without the runtime, which would wake another
+/// thread for a task that is woken while it runs.
+struct Part {
+    task: Arc<Task>,
+    woken: AtomicBool,
+}
+
+impl Part {
+    fn of(task: &Arc<Task>) -> (Arc<Self>, Waker) {
+        let part = Arc::new(Self { task: Arc::clone(task), woken: AtomicBool::new(true) });
+        (Arc::clone(&part), part.into())
+    }
+}
+
+impl Wake for Part {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.woken.store(true, SeqCst);
+        if !self.task.running.load(SeqCst) {
+            self.task.waker.wake();
+        }
+    }
+}

@@ -1,0 +1,76 @@
+use axum::http::StatusCode;
+use hyper::client::conn::http2;
+use hyper_util::rt::TokioExecutor;
+use tokio::io::{AsyncWriteExt as _, DuplexStream};
+use tokio::task::JoinHandle;
+
+use super::*;
+
+/// A connection that is served, seen from its client.
+fn connected() -> (DuplexStream, JoinHandle<Result<(), Failure>>) {
+    let (client, server) = tokio::io::duplex(64 * 1024);
+    let service = tower::service_fn(|_: Request<Incoming>| async {
+        Ok::<_, Infallible>(Response::new(Body::empty()))
+    });
+    let served = http(server, Peer::plain(), service, std::future::pending());
+    (client, tokio::spawn(served))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_says_nothing_is_not_waited_for() {
+    for said in [&b""[..], b"PRI * HTTP/2.0\r\n"] {
+        let (mut client, served) = connected();
+        client.write_all(said).await.unwrap();
+        let ended = tokio::time::timeout(2 * HANDSHAKE, served).await;
+        assert!(ended.expect("it has ended").unwrap().is_err());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_may_be_opened_in_advance() {
+    let (client, _served) = connected();
+    let opened = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
+    let (mut requests, connection) = opened.unwrap();
+    // Task "client": ends with the connection.
+    tokio::spawn(connection);
+    tokio::time::sleep(10 * HANDSHAKE).await;
+    let request = Request::get("http://localhost/").body(Body::empty()).unwrap();
+    let response = requests.send_request(request).await.unwrap();
+    assert_eq!(response.status(), StatusCode::OK);
+}
+
+/// Light calls and others, answered at once and by other threads, through a pipe that is often full.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_call_is_answered_and_light_ones_in_the_task_of_their_connection() {
+    use http_body_util::BodyExt as _;
+    let (client, server) = tokio::io::duplex(700);
+    let service = tower::service_fn(|request: Request<Incoming>| async move {
+        let size: usize = request.uri().query().unwrap().parse().unwrap();
+        if size.is_multiple_of(2) {
+            tokio::task::spawn_blocking(|| {}).await.unwrap();
+        }
+        let response = Response::builder().header("task", tokio::task::id().to_string());
+        Ok::<_, Infallible>(response.body(Body::from(vec![7; size])).unwrap())
+    });
+    let served = tokio::spawn(http(server, Peer::plain(), service, std::future::pending()));
+    let opened = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
+    let (requests, connection) = opened.unwrap();
+    // Task "client": ends with the connection.
+    tokio::spawn(connection);
+    let call = async |number: usize| {
+        let (light, size) = (!number.is_multiple_of(5), number * 101);
+        let path = if light { "etcdserverpb.KV/Range" } else { "api" };
+        let request = Request::post(format!("http://localhost/{path}?{size}"));
+        let response = requests.clone().send_request(request.body(Body::empty()).unwrap()).await;
+        let (head, body) = response.unwrap().into_parts();
+        assert_eq!(head.headers["task"] == served.id().to_string(), light);
+        assert_eq!(body.collect().await.unwrap().to_bytes().len(), size);
+    };
+    let all = async {
+        futures::future::join_all((0..300).map(&call)).await;
+        for number in 0..300 {
+            call(number).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
+}

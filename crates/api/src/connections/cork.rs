@@ -1,0 +1,112 @@
+//! [`Corked`]: what a connection has to say in one turn leaves in one write.
+//!
+//! h2 writes and flushes after each frame with 256 bytes of data or more: a system call, a TLS record
+//! and a wake-up of the client for each answer, though a dozen are ready.
+
+use std::io::{self, IoSlice};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+
+/// Held back at most: a full TLS record.
+const BUFFER_BYTES: usize = 16 << 10;
+
+/// A connection; its clones are the same one.
+pub(super) struct Corked<I>(Arc<Mutex<Stream<I>>>);
+
+struct Stream<I> {
+    io: BufWriter<I>,
+    corked: bool,
+}
+
+impl<I> Clone for Corked<I> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<I: AsyncWrite + Unpin> Corked<I> {
+    /// Holds nothing back yet.
+    pub fn new(io: I) -> Self {
+        let io = BufWriter::with_capacity(BUFFER_BYTES, io);
+        Self(Arc::new(Mutex::new(Stream { io, corked: false })))
+    }
+
+    /// From now on only [`Self::flushing`] flushes, so all writes must be of the future given to it. Not
+    /// for HTTP/1.1, whose connections go to other tasks when they are upgraded.
+    pub fn cork(&self) {
+        self.0.lock().corked = true;
+    }
+
+    /// Runs `writer`, and flushes each time that it has done what it can. It must write with the waker
+    /// that it is polled with: a full socket remembers only one.
+    pub async fn flushing<T>(&self, writer: impl Future<Output = T>) -> io::Result<T> {
+        let mut writer = pin!(writer);
+        let turn = |context: &mut Context<'_>| {
+            let ended = writer.as_mut().poll(context);
+            let stream = &mut *self.0.lock();
+            // An orderly end has flushed by its shutdown, and no other one waits for the client.
+            if stream.corked
+                && let Poll::Ready(Err(error)) = Pin::new(&mut stream.io).poll_flush(context)
+                && ended.is_pending()
+            {
+                return Poll::Ready(Err(error));
+            }
+            ended.map(Ok)
+        };
+        std::future::poll_fn(turn).await
+    }
+}
+
+impl<I: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<I> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.lock().io).poll_read(context, buffer)
+    }
+}
+
+impl<I: AsyncWrite + Unpin> AsyncWrite for Corked<I> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        match &mut *self.0.lock() {
+            Stream { io, corked: true } => Pin::new(io).poll_write_vectored(context, slices),
+            Stream { io, .. } => Pin::new(io.get_mut()).poll_write_vectored(context, slices),
+        }
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut *self.0.lock() {
+            Stream { corked: true, .. } => Poll::Ready(Ok(())),
+            Stream { io, .. } => Pin::new(io).poll_flush(context),
+        }
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0.lock().io).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+#[path = "cork_test.rs"]
+mod tests;
