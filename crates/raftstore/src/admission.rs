@@ -270,6 +270,9 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         let voters = answers.iter().map(|answer| answer.voters.len()).max().unwrap_or(0);
         missed = if removed > 0 && removed * 2 > voters { missed + 1 } else { 0 };
         if missed == 2 {
+            if let Err(error) = std::fs::write(store.data_dir.join(crate::identity::REMOVED), "") {
+                tracing::warn!(%error, "the next start has to find out anew that it was removed");
+            }
             return store.fatal.signal(RaftStoreError::Removed { name }.to_string());
         }
     }

@@ -14,6 +14,10 @@ use crate::error::RaftStoreError;
 /// Who may read what a master keeps: nobody else.
 pub(crate) const PRIVATE_FILE: u32 = 0o600;
 
+/// An empty file in the directory of a member that knows that it was removed. Its supervisor starts it
+/// again and again, and each time it would tell clients of the past until it has found out anew.
+pub(crate) const REMOVED: &str = "removed";
+
 /// Contents of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {

@@ -197,6 +197,11 @@ async fn a_member_is_replaced_by_a_new_one() {
     let reason = tokio::time::timeout(PATIENCE, cluster.store(leader).fatal()).await.unwrap();
     assert!(reason.contains("was removed"), "{reason}");
     cluster.kill(leader);
+    until("it does not start again", async || {
+        let again = crate::RaftStore::start(cluster.options(leader), Default::default()).await;
+        matches!(again.unwrap_err(), RaftStoreError::Removed { .. }).then_some(())
+    })
+    .await;
     cluster.put(3, "k", "x").await.unwrap();
     assert_eq!(cluster.store(3).status().members.len(), 3);
     cluster.equal_hashes().await;

@@ -24,7 +24,7 @@ use crate::duties::Duties;
 use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::forward::{Forwarded, Forwarder};
-use crate::identity::{DirectoryLock, Identity};
+use crate::identity::{DirectoryLock, Identity, REMOVED};
 use crate::leadership::LeadershipTask;
 use crate::leases::{self, Leases};
 use crate::log::{LogReader, LogStore, WriterThread};
@@ -59,6 +59,9 @@ impl RaftStore {
         std::fs::create_dir_all(data_dir)
             .map_err(|error| RaftStoreError::io("cannot create", data_dir, error))?;
         let lock = DirectoryLock::acquire(data_dir)?;
+        if data_dir.join(REMOVED).exists() {
+            return Err(RaftStoreError::Removed { name: options.name });
+        }
         // Before anything is written: a taken port must leave no trace.
         let listener = listen(&options.peer_listen)?;
         let opened = Opened::open(&options, config, lock).await?;
