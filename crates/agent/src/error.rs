@@ -21,7 +21,7 @@ pub enum AgentError {
         message: String,
     },
     /// The container runtime cannot be used.
-    #[error("{0}")]
+    #[error(transparent)]
     Runtime(#[from] RuntimeError),
     /// The masters belong to another cluster than this agent.
     #[error(

@@ -191,7 +191,7 @@ impl ClusterFile {
     /// # Errors
     /// When they are needed and cannot be read.
     pub fn tls(&self) -> io::Result<Option<Tls>> {
-        if self.masters.iter().any(|master| master.url.starts_with("https:")) {
+        if self.urls().iter().any(|url| url.starts_with("https:")) {
             Tls::load(&self.folder.join("pki"), "admin").map(Some)
         } else {
             Ok(None)

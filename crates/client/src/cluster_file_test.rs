@@ -35,6 +35,10 @@ fn certificates_are_asked_for_only_with_https() {
     file.masters[0].url = "https://127.0.0.1:1".into();
     file.folder = "/nonexistent".into();
     assert!(file.tls().unwrap_err().to_string().contains("ca.crt"));
+    // All masters that it has named have been removed.
+    let url = file.masters.remove(0).url;
+    file.endpoint = Some(EndpointEntry { pid: None, url, fallback: true });
+    assert!(file.tls().is_err());
 }
 
 /// `up` and the other commands once had two rules, and did not find each other's clusters.

@@ -8,7 +8,8 @@ use tokio::time::timeout;
 
 use crate::error::{CliError, Result};
 
-const DEFAULT: &str = "unix:///var/run/docker.sock";
+/// Where it usually is.
+pub const DEFAULT: &str = "unix:///var/run/docker.sock";
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// The daemon's address: the flag, DOCKER_HOST, or the usual socket.
@@ -26,15 +27,16 @@ pub fn address(flag: Option<&str>) -> String {
 /// agents find out.
 ///
 /// # Errors
-/// When it does not answer; the message says what to do.
-pub async fn ping(address: &str) -> Result<()> {
+/// When it does not answer; the message ends with `remedy`.
+pub async fn ping(address: &str, remedy: &str) -> Result<()> {
     let Some(path) = address.strip_prefix("unix://") else { return Ok(()) };
-    match timeout(LIMIT, ask(path)).await {
-        Ok(Ok(true)) => Ok(()),
-        Ok(Ok(false)) => Err(problem(address, "it does not answer like Docker")),
-        Ok(Err(e)) => Err(problem(address, &e.to_string())),
-        Err(_) => Err(problem(address, "no answer within 5 s")),
-    }
+    let why = match timeout(LIMIT, ask(path)).await {
+        Ok(Ok(true)) => return Ok(()),
+        Ok(Ok(false)) => "it does not answer like Docker".to_owned(),
+        Ok(Err(e)) => e.to_string(),
+        Err(_) => "no answer within 5 s".to_owned(),
+    };
+    Err(CliError::local(format!("cannot reach Docker at {address}: {why}\n  {remedy}")))
 }
 
 async fn ask(path: &str) -> std::io::Result<bool> {
@@ -44,11 +46,4 @@ async fn ask(path: &str) -> std::io::Result<bool> {
     let length = stream.read(&mut head).await?;
     let head = String::from_utf8_lossy(&head[..length]);
     Ok(head.starts_with("HTTP/1.") && head.contains(" 200"))
-}
-
-fn problem(address: &str, why: &str) -> CliError {
-    CliError::local(format!(
-        "cannot reach Docker at {address}: {why}\n  \
-         start Docker, name another socket with --docker, or start masters only with --nodes 0"
-    ))
 }

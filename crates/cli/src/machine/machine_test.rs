@@ -58,8 +58,8 @@ fn the_settings_are_read_alike_by_systemd_and_by_a_shell() {
     assert_eq!(String::from_utf8_lossy(&output.stdout), wanted);
 }
 
-#[test]
-fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
+#[tokio::test]
+async fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
     let dir = tempfile::tempdir().unwrap();
     let place = || Place {
         address: Ipv4Addr::LOCALHOST,
@@ -68,11 +68,11 @@ fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
         config_dir: dir.path().to_owned(),
         data_dir: dir.path().to_owned(),
     };
-    let machine = Machine::new(place(), &[]).unwrap();
+    let machine = Machine::new(place(), &[]).await.unwrap();
     machine.set_up(&cluster(&machine), &[Unit::Master]).unwrap();
     let found = quorate_client::ClusterFile::load(dir.path()).unwrap();
     assert_eq!(found.urls(), ["https://127.0.0.1:7001"]);
-    let refused = Machine::new(place(), &[]).unwrap_err().to_string();
+    let refused = Machine::new(place(), &[]).await.unwrap_err().to_string();
     assert!(refused.contains("belongs to a cluster already"), "{refused}");
 }
 
@@ -87,8 +87,8 @@ fn an_authority_that_is_there_is_taken_and_half_of_one_refused() {
     assert!(machine.authority().unwrap_err().to_string().contains("without its ca.key"));
 }
 
-#[test]
-fn a_master_needs_an_address_of_this_machine() {
+#[tokio::test]
+async fn a_master_needs_an_address_of_this_machine() {
     let dir = tempfile::tempdir().unwrap();
     let place = Place {
         address: [192, 0, 2, 1].into(),
@@ -97,6 +97,6 @@ fn a_master_needs_an_address_of_this_machine() {
         config_dir: dir.path().to_owned(),
         data_dir: dir.path().to_owned(),
     };
-    let refused = Machine::new(place, &[Unit::Master]).unwrap_err().to_string();
+    let refused = Machine::new(place, &[Unit::Master]).await.unwrap_err().to_string();
     assert!(refused.contains("--address 192.0.2.1"), "{refused}");
 }

@@ -15,7 +15,7 @@ use serde_json::json;
 
 use crate::error::{CliError, Result};
 use crate::local::file::{FILE, write_atomically};
-use crate::local::pki;
+use crate::local::{docker, pki};
 use crate::output::print;
 pub use systemd::Unit;
 
@@ -83,7 +83,7 @@ impl Machine {
     ///
     /// # Errors
     /// Why it cannot.
-    pub fn new(place: Place, units: &[Unit]) -> Result<Self> {
+    pub async fn new(place: Place, units: &[Unit]) -> Result<Self> {
         let Place { address, name, no_start, config_dir: config, data_dir: data } = place;
         let name = match name {
             Some(name) => name,
@@ -100,6 +100,10 @@ impl Machine {
         }
         if machine.start {
             systemd::check()?;
+            if units.contains(&Unit::Agent) {
+                let remedy = "install and start Docker; a master needs none with --no-agent";
+                docker::ping(docker::DEFAULT, remedy).await?;
+            }
         }
         if units.contains(&Unit::Master) {
             for port in [CLIENTS, PEERS] {

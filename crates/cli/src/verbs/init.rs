@@ -43,7 +43,7 @@ impl Init {
     pub async fn run(self) -> Result<ExitCode> {
         let Self { place, no_agent, pod_cidr, service_cidr } = self;
         let units = units(no_agent);
-        let machine = Machine::new(place, units)?;
+        let machine = Machine::new(place, units).await?;
         let authority = machine.authority()?;
         machine.write_master_pki(&authority, service_cidr.nth(1).map(IpAddr::from))?;
         let cluster = Cluster {

@@ -51,7 +51,7 @@ impl Join {
 
 async fn node(invitation: &Invitation, place: Place, options: &ClientOptions) -> Result<ExitCode> {
     let units = [Unit::Agent];
-    let machine = Machine::new(place, &units)?;
+    let machine = Machine::new(place, &units).await?;
     let (key, signing_request) = quorate_pki::request().map_err(refused)?;
     let new = v1::JoiningNode { name: machine.name.clone(), signing_request };
     let joined = invitation.join(Wish::Node(new), options).await?;
@@ -71,7 +71,7 @@ async fn master(
     options: &ClientOptions,
 ) -> Result<ExitCode> {
     let units = init::units(no_agent);
-    let machine = Machine::new(place, units)?;
+    let machine = Machine::new(place, units).await?;
     let v1::Member { name, client_url, peer_url, .. } = machine.member();
     let new = v1::AddMemberRequest { name, client_url, peer_url, learner: false };
     let joined = invitation.join(Wish::Master(new), options).await?;

@@ -22,6 +22,9 @@ use ready::Started;
 
 const LOG_LINES: usize = 12;
 
+const NO_DOCKER: &str =
+    "start Docker, name another socket with --docker, or start masters only with --nodes 0";
+
 /// Starts a local cluster: masters and agents as background processes. In the folder of a
 /// stopped one it starts what does not run, with its data.
 #[derive(Args, Debug)]
@@ -127,7 +130,7 @@ impl Up {
             let cluster = LocalCluster::open(dir)?;
             self.agrees(&cluster)?;
             if cluster.spec.nodes.iter().any(|node| node.hollow == 0) {
-                docker::ping(&docker::address(Some(&cluster.spec.docker))).await?;
+                docker::ping(&docker::address(Some(&cluster.spec.docker)), NO_DOCKER).await?;
             }
             for member in cluster.members().iter().filter(|member| member.pid.is_none()) {
                 match (member.role, &cluster.spec.endpoint) {
@@ -156,7 +159,7 @@ impl Up {
             text.as_deref().map(|text| range(flag, text)).transpose()?;
         }
         if wanted.nodes > 0 {
-            docker::ping(&wanted.docker).await?;
+            docker::ping(&wanted.docker, NO_DOCKER).await?;
             let taken = subnets(wanted.docker.clone()).await.map_err(CliError::local)?;
             wanted.pod_cidr = Some(self.pod_range(wanted.port_base, &taken)?);
         }
