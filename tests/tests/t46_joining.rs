@@ -176,6 +176,15 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
 
     // The first machine's agent was told of one master only, and that one is dead. What it has heard
     // since leads it, and whoever works on that machine, to the others.
+    for early in ["a", "b"] {
+        wait_for("an early agent has heard of all masters", PATIENCE, async || {
+            let known =
+                std::fs::read_to_string(folder.path().join(early).join("data/agent/masters"))?;
+            ensure!(known.lines().count() == 3, "{early}: {known}");
+            Ok(())
+        })
+        .await?;
+    }
     a.kill("master").await?;
     a.kill("agent").await?;
     b.wait_seen(&["a", "b", "c"], &["b", "c"]).await?;

@@ -250,18 +250,11 @@ impl Agent {
                 if !self.sessions.keeps(&url) {
                     return Ok(());
                 }
-                for other in &welcome.master_urls {
-                    self.sessions.add(other);
-                }
-                self.masters.send_if_modified(|known| {
-                    let changed = *known != welcome.master_urls;
-                    known.clone_from(&welcome.master_urls);
-                    changed
-                });
                 debug!(session, url, "session is up");
                 self.welcomed = true;
-                let named = welcome.master_urls;
+                let named = Vec::new();
                 self.up.insert(session, Session { url: url.clone(), named, control, channel });
+                self.learn_masters(session, welcome.master_urls);
                 self.settle(&url, &welcome.master_name);
                 self.choose_channel();
             }
@@ -278,6 +271,21 @@ impl Agent {
             Event::Message { session, message } => self.message(session, message),
         }
         Ok(())
+    }
+
+    /// The master of this session has said who the masters are.
+    fn learn_masters(&mut self, session: u64, urls: Vec<String>) {
+        let Some(session) = self.up.get_mut(&session) else { return };
+        urls.iter().for_each(|url| self.sessions.add(url));
+        session.named = urls;
+        // What all say: one that has just joined knows few, or none.
+        let named = self.up.values().flat_map(|session| &session.named);
+        let mut all: Vec<String> = named.filter(|url| !url.is_empty()).cloned().collect();
+        all.sort();
+        all.dedup();
+        if !all.is_empty() {
+            self.masters.send_if_modified(|known| std::mem::replace(known, all) != *known);
+        }
     }
 
     /// One session with each master, however many URLs lead to it.
@@ -339,7 +347,7 @@ impl Agent {
             FromMaster::Leadership(_) if self.leader == Some(session) => self.lose_leader(),
             FromMaster::Leadership(_) => {}
             FromMaster::StreamRequest(request) => self.stream(session, request),
-            FromMaster::Welcome(_) => {}
+            FromMaster::Welcome(welcome) => self.learn_masters(session, welcome.master_urls),
         }
     }
 

@@ -22,7 +22,7 @@ use quorate_proto::v1::stream_request::Kind;
 use quorate_registry::Registry;
 use quorate_registry::metrics::NodeUsage;
 use quorate_store::SharedStore;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -54,6 +54,8 @@ pub(crate) struct Shared {
     pub heartbeat_interval: Duration,
     pub table: Arc<Table>,
     pub feeds: Arc<Feeds>,
+    /// Where clients reach the masters.
+    pub masters: watch::Receiver<Vec<String>>,
     /// Nodes being written at the same time.
     pub registrations: Arc<Semaphore>,
     /// Sessions whose turn it is.
@@ -106,6 +108,7 @@ impl NodesService {
         let feeds = Feeds::start(registry.clone(), cancel.clone());
         let registrations = Arc::new(Semaphore::new(REGISTRATIONS));
         let shared = Shared {
+            masters: session::watch_masters(Arc::clone(&store), cancel.clone()),
             registry,
             auth,
             store,

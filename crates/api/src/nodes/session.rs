@@ -7,8 +7,9 @@ use futures::stream::BoxStream;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as FromAgent;
 use quorate_proto::v1::master_message::Message as ToAgent;
-use quorate_store::Leadership;
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
+use quorate_store::{Leadership, SharedStore, StoreStatus};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 use tracing::Instrument as _;
 
@@ -29,12 +30,14 @@ const SILENT_HEARTBEATS: u32 = 20;
 const STATUS_BATCHES: usize = 4;
 /// How long a session has its turn while it waits for its agent.
 const AT_ONCE: Duration = Duration::from_millis(50);
+/// Between two looks at who the masters are.
+const MASTERS_CHECK: Duration = Duration::from_millis(250);
 /// Why the sessions of a master that ends do.
 const ENDING: &str = "this master is shutting down";
 
 /// Registers the agent and starts its session.
 pub(crate) async fn open(
-    shared: Shared,
+    mut shared: Shared,
     caller: Option<Arc<User>>,
     mut inbound: Streaming<v1::AgentMessage>,
 ) -> Result<BoxStream<'static, Result<v1::MasterMessage, Status>>, Status> {
@@ -50,6 +53,7 @@ pub(crate) async fn open(
     let (session, outgoing) = shared.table.enter(&register, shared.cancel.child_token())?;
     shared.table.heard(&session, &shared.registry.heartbeats());
     let guard = Guard { shared: shared.clone(), session: Arc::clone(&session) };
+    shared.masters.mark_unchanged();
     // The queue is new and empty, so this does not wait.
     session.send(ToAgent::Welcome(welcome(&shared))).await;
     let span = tracing::info_span!("session", node = %session.node);
@@ -125,15 +129,46 @@ fn outbound(
 
 fn welcome(shared: &Shared) -> v1::Welcome {
     let store = shared.store.status();
-    let own = store.members.iter().find(|m| m.member.id == store.id);
     v1::Welcome {
         cluster_id: shared.cluster_id.to_string(),
-        master_name: own.map(|m| m.member.name.clone()).unwrap_or_default(),
+        master_name: store.name.clone(),
         heartbeat_interval_ms: u32::try_from(shared.heartbeat_interval.as_millis())
             .unwrap_or(u32::MAX),
         leadership: Some(leadership(&shared.store.leadership().borrow())),
-        master_urls: store.members.iter().map(|m| m.member.client_url.clone()).collect(),
+        master_urls: master_urls(&store),
     }
+}
+
+fn master_urls(store: &StoreStatus) -> Vec<String> {
+    store.members.iter().map(|m| m.member.client_url.clone()).collect()
+}
+
+/// Follows who the masters are, for all sessions.
+pub(super) fn watch_masters(
+    store: SharedStore,
+    cancel: CancellationToken,
+) -> watch::Receiver<Vec<String>> {
+    let (known, masters) = watch::channel(master_urls(&store.status()));
+    // Task "masters": ends with this master, and so do the sessions.
+    tokio::spawn(cancel.run_until_cancelled_owned(async move {
+        loop {
+            tokio::time::sleep(MASTERS_CHECK).await;
+            let now = master_urls(&store.status());
+            known.send_if_modified(|known| std::mem::replace(known, now) != *known);
+        }
+    }));
+    masters
+}
+
+/// Sends a new Welcome whenever the masters change: this one may be the only one that the agent knows.
+async fn tell_masters(shared: &Shared, session: &Session) -> Status {
+    let mut masters = shared.masters.clone();
+    while masters.changed().await.is_ok() {
+        if session.send(ToAgent::Welcome(welcome(shared))).await.is_none() {
+            return session.reason();
+        }
+    }
+    unavailable(ENDING)
 }
 
 fn leadership(now: &Leadership) -> v1::Leadership {
@@ -160,6 +195,7 @@ async fn run(
         reason = Box::pin(read(&shared, &session, inbound, batches)) => reason,
         reason = Box::pin(StatusWriter::new(&shared, &session).run(queue)) => reason,
         reason = Box::pin(follow(&shared, &session, &registration)) => reason,
+        reason = Box::pin(tell_masters(&shared, &session)) => reason,
     };
     tracing::info!(reason = reason.message(), "session ended");
     session.end(reason);
