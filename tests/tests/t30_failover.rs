@@ -24,6 +24,8 @@ fn main() -> ExitCode {
         a_new_client_passes_over_a_master_that_hangs,
         a_minority_refuses_writes_promptly,
         all_masters_at_once,
+        // Last: one master is left.
+        the_majority_is_lost_for_good,
     ];
     suite::main(Options::default(), cases)
 }
@@ -233,5 +235,34 @@ async fn watch_from_the_first(cluster: &TestCluster, journal: &Journal) -> Resul
         let seen = tokio::time::timeout(Duration::from_secs(30), all).await;
         seen.with_context(|| master.name.clone())?.with_context(|| master.name)?;
     }
+    Ok(())
+}
+
+async fn the_majority_is_lost_for_good(cluster: Arc<TestCluster>) -> Result<()> {
+    let before = containers_under_watch(&cluster).await?;
+    let masters = cluster.file()?.masters;
+    let [first, second, survivor] = &masters[..] else { bail!("three masters: {masters:?}") };
+    // From here on, what is acknowledged is on the survivor's disk.
+    cluster.kill(&first.name).await?;
+    let writers = Writers::start("recovered", vec![cluster.client()?]);
+    more_writes(&writers, 50).await?;
+    let data_dir = survivor.data_dir.display().to_string();
+    let recover = ["recover", "--data-dir", &data_dir];
+    cluster.quorate(&recover).await?.fails_with(&["is in use by process"])?;
+    cluster.kill(&survivor.name).await?;
+    cluster.quorate(&recover).await?.fails_with(&[&second.name, "still listens"])?;
+    cluster.kill(&second.name).await?;
+    cluster.quorate(&recover).await?.ok()?;
+    cluster.start_again(&survivor.name)?;
+    more_writes(&writers, 50).await?;
+    let (label, journal) = writers.stop().await;
+    writer::check(&cluster.client()?, &label, &journal).await?;
+    // The agents obey it, and have touched nothing.
+    cluster.quorate(&["scale", "deployment/steady", "--replicas", "4"]).await?.ok()?;
+    cluster.wait_pods_ready("app=steady", 4).await?;
+    let after = cluster.containers().await?;
+    ensure!(before.iter().all(|old| after.contains(old)), "{before:#?}\nand after: {after:#?}");
+    let status = cluster.quorate(&["status", "-o", "json"]).await?.json()?;
+    ensure!(status["quorum"] == true, "{status}");
     Ok(())
 }

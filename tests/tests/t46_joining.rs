@@ -196,5 +196,27 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
         Ok(())
     })
     .await?;
-    Ok(())
+    go_on_from(c, a, b).await
+}
+
+/// As docs/production.md has it under "Most masters are lost"; that of `a` is dead already.
+async fn go_on_from<'h>(
+    c: &mut Machine<'h>,
+    a: &mut Machine<'h>,
+    b: &mut Machine<'h>,
+) -> Result<()> {
+    b.kill("master").await?;
+    c.kill("master").await?;
+    let data_dir = c.folder.join("data/master").display().to_string();
+    c.quorate(&["recover", "--data-dir", &data_dir], None).await?.ok()?;
+    c.run("master")?;
+    c.wait_seen(&["c"], &["a", "b", "c"]).await?;
+    let token = c.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
+    for (machine, name) in [(a, "a2"), (b, "b2")] {
+        machine.folder.set_file_name(name);
+        std::fs::create_dir(&machine.folder)?;
+        let printed = machine.become_part(&["join", &token, "--no-agent"], name, None).await?;
+        machine.run_all(&printed.ok()?)?;
+    }
+    c.wait_seen(&["a2", "b2", "c"], &["a", "b", "c"]).await
 }

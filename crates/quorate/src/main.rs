@@ -8,6 +8,7 @@ mod listen;
 mod logging;
 mod master;
 mod members;
+mod recover;
 mod shutdown;
 mod snapshot;
 mod stall;
@@ -40,6 +41,8 @@ enum Command {
     Agent(Box<agent::AgentArgs>),
     /// Pass connections to a master that lives, in the foreground
     Endpoint(Box<endpoint::EndpointArgs>),
+    /// When most masters are lost for good: make one that is left the only one, keeping the cluster
+    Recover(recover::RecoverArgs),
     #[command(flatten)]
     User(Box<quorate_cli::Command>),
 }
@@ -66,6 +69,13 @@ fn main() -> ExitCode {
             Command::Master(args) => daemon(master::run(*args)).await,
             Command::Agent(args) => daemon(agent::run(*args)).await,
             Command::Endpoint(args) => daemon(endpoint::run(*args)).await,
+            Command::Recover(args) => match recover::run(args).await {
+                Ok(()) => ExitCode::SUCCESS,
+                Err(error) => {
+                    eprintln!("error: {error:#}");
+                    ExitCode::FAILURE
+                }
+            },
             Command::User(command) => quorate_cli::run::<Cli>(*command, cli.globals, host()).await,
         }
     });

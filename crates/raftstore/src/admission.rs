@@ -18,9 +18,10 @@ use quorate_store::{
 use tokio::time::Instant;
 
 use crate::codec::membership_from;
+use crate::epoch::{self, NOBODY};
 use crate::error::RaftStoreError;
 use crate::options::InitialMember;
-use crate::peer::{Client, Peers};
+use crate::peer::{Client, MEMBER_HEADER, Peers};
 use crate::store::RaftStore;
 use crate::types::MemberNode;
 
@@ -34,7 +35,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) const FORM_WAIT: Duration = Duration::from_secs(3);
 /// How long a master that is to join looks for somebody who knows it, once somebody answers.
 const JOIN_WAIT: Duration = Duration::from_secs(30);
-/// How often a member that does not lead asks whether it still is one.
+/// How often a member asks whether it still is one.
 const REMOVED_CHECK: Duration = Duration::from_secs(3);
 
 /// What the others say of a master with an empty directory.
@@ -107,16 +108,22 @@ fn judge(id: MemberId, members: usize, exists: bool, answers: &[Answer]) -> Verd
     }
 }
 
-/// What these members, all but `id`, say of themselves; who does not answer in time is left out.
+/// What these members, all but `id`, say of themselves; who does not answer in time is left out, and
+/// so is who was given up in a recovery.
 pub(crate) async fn ask(
     peers: &Peers,
     id: MemberId,
     nodes: &BTreeMap<MemberId, MemberNode>,
 ) -> Vec<pb::StateReply> {
     let others = nodes.iter().map(|(other, info)| (*other, info)).filter(|(other, _)| *other != id);
-    let ask = |mut client: Client| async move { client.state(pb::StateRequest {}).await };
-    let replies = peers.ask_all(others, ASK_TIMEOUT, ask).await;
-    replies.into_iter().map(|(_, reply)| reply).collect()
+    let ask = |mut client: Client| async move {
+        // So that those of a later epoch answer, too.
+        let mut request = tonic::Request::new(pb::StateRequest {});
+        request.metadata_mut().insert(MEMBER_HEADER, NOBODY.into());
+        client.state(request).await
+    };
+    let replies = peers.ask_all(others, ASK_TIMEOUT, ask).await.into_iter().map(|(_, reply)| reply);
+    replies.filter(|reply| epoch::of(reply.member) >= epoch::of(id)).collect()
 }
 
 /// The id under which the members know a master that is to join them.
@@ -132,7 +139,7 @@ pub(crate) async fn find_id(
     let own_url = own.map(|info| info.peer_url.clone()).unwrap_or_default();
     let (mut deadline, mut told) = (None, false);
     loop {
-        let replies = ask(peers, 0, nodes).await;
+        let replies = ask(peers, NOBODY, nodes).await;
         let (heard, now) = (!replies.is_empty(), Instant::now());
         if let Some(id) = own_id(name, &own_url, replies) {
             return Ok(id);
@@ -153,7 +160,8 @@ pub(crate) async fn find_id(
 /// is known by its address; one with another name is whoever had the address before, of whom a
 /// master that lags has not heard yet that it was removed.
 fn own_id(name: &str, own_url: &str, mut replies: Vec<pb::StateReply>) -> Option<MemberId> {
-    replies.sort_by_key(|reply| std::cmp::Reverse(reply.membership_index));
+    replies
+        .sort_by_key(|reply| std::cmp::Reverse((epoch::of(reply.member), reply.membership_index)));
     let memberships = replies.into_iter().filter_map(|reply| reply.membership);
     let members: Vec<_> = memberships.flat_map(|membership| membership.members).collect();
     let named = members.iter().find(|member| member.name == name);
@@ -245,14 +253,11 @@ pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) 
 }
 
 /// The task "removal": a member to which nobody sends anything any more would never learn why, so
-/// it asks from time to time whether it was removed.
+/// it asks from time to time whether it was removed. A leader asks as well, and all begin at once: those
+/// that a recovery has given up may be a majority among themselves.
 pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
     let mut missed = 0;
     loop {
-        tokio::time::sleep(REMOVED_CHECK).await;
-        if store.raft.is_leader() {
-            continue;
-        }
         let nodes: BTreeMap<_, _> = {
             let metrics = store.raft.server_metrics();
             let metrics = metrics.borrow_watched();
@@ -261,6 +266,7 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         };
         let applied = store.state.membership_index();
         let replies = ask(&store.peers, store.id, &nodes).await;
+        let given_up = replies.iter().any(|reply| epoch::of(reply.member) > epoch::of(store.id));
         let newer = replies.into_iter().filter(|reply| reply.membership_index >= applied);
         let answers: Vec<_> = newer.map(Answer::new).collect();
         let without =
@@ -268,13 +274,14 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         // A majority, twice: one that lags may not have applied yet that this member was added.
         let removed = answers.iter().filter(without).count();
         let voters = answers.iter().map(|answer| answer.voters.len()).max().unwrap_or(0);
-        missed = if removed > 0 && removed * 2 > voters { missed + 1 } else { 0 };
-        if missed == 2 {
+        missed = if removed * 2 > voters && !store.raft.is_leader() { missed + 1 } else { 0 };
+        if given_up || missed == 2 {
             if let Err(error) = std::fs::write(store.data_dir.join(crate::identity::REMOVED), "") {
                 tracing::warn!(%error, "the next start has to find out anew that it was removed");
             }
             return store.fatal.signal(RaftStoreError::Removed { name }.to_string());
         }
+        tokio::time::sleep(REMOVED_CHECK).await;
     }
 }
 

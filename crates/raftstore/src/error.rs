@@ -107,6 +107,15 @@ pub enum RaftStoreError {
         /// This master.
         name: String,
     },
+    /// A recovery was begun and not finished.
+    #[error("the recovery of {} was interrupted; run `quorate recover` again", path.display())]
+    Recovering {
+        /// The data directory.
+        path: PathBuf,
+    },
+    /// The cluster must not go on from this master alone.
+    #[error("nothing was recovered: {0}")]
+    NoRecovery(String),
     /// No other member has sent its state.
     #[error("the state cannot be fetched from another master: {0}")]
     Fetch(String),

@@ -17,6 +17,8 @@ pub(crate) const PRIVATE_FILE: u32 = 0o600;
 /// An empty file in the directory of a member that knows that it was removed. Its supervisor starts it
 /// again and again, and each time it would tell clients of the past until it has found out anew.
 pub(crate) const REMOVED: &str = "removed";
+/// An empty file while [`crate::recover`] is at work: the directory is of neither epoch.
+pub(crate) const RECOVERING: &str = "recovering";
 
 /// Contents of `identity.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +37,14 @@ pub(crate) struct DirectoryLock {
 }
 
 impl DirectoryLock {
+    /// Locks the directory of a master that has run before, and says whose it is.
+    pub(crate) fn of_master(directory: &Path) -> Result<(Self, Identity), RaftStoreError> {
+        let lock = Self::acquire(directory)?;
+        let nobodys = || format!("{} belongs to no master", directory.display());
+        let identity = Identity::read(directory)?;
+        Ok((lock, identity.ok_or_else(|| RaftStoreError::Options(nobodys()))?))
+    }
+
     /// Locks `directory`, which must exist.
     pub(crate) fn acquire(directory: &Path) -> Result<Self, RaftStoreError> {
         let path = directory.join("lock");

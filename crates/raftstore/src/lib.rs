@@ -12,6 +12,7 @@ mod corrupt;
 #[cfg(test)]
 mod crash_test;
 mod duties;
+mod epoch;
 mod error;
 mod failpoint;
 mod fatal;
@@ -30,6 +31,7 @@ mod metrics;
 mod options;
 mod peer;
 mod reads;
+mod recover;
 mod restore;
 mod rocks;
 #[cfg(test)]
@@ -47,5 +49,6 @@ mod writes_test;
 
 pub use error::RaftStoreError;
 pub use options::{AutoCompaction, InitialMember, Options, PeerListen};
+pub use recover::{Survivor, recover};
 pub use restore::{Restored, rebuild, restore, verify};
 pub use store::RaftStore;

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::admission::ask;
 use crate::codec::{member_info_from, member_info_to};
+use crate::epoch;
 use crate::forward::Forwarded;
 use crate::leadership::member;
 use crate::peer::Peers;
@@ -226,7 +227,7 @@ impl Members {
             return self.name(*id, MemberNode::new(info)).await;
         }
         let fresh = self.raft.write_blank().await?;
-        let id = FIRST_ADDED + fresh.log_id.index;
+        let id = epoch::start(epoch::of(self.id)) + FIRST_ADDED + fresh.log_id.index;
         self.raft.add_learner(id, info.clone(), false).await?;
         tracing::info!(id, name = info.name, peer_url = info.peer_url, "added a member");
         Ok(member(id, &info, self.metrics().membership_config.membership()))

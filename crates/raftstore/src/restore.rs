@@ -100,11 +100,7 @@ pub async fn restore(
 pub async fn rebuild(options: &Options) -> Result<Restored, RaftStoreError> {
     options.validate()?;
     let data_dir = &options.data_dir;
-    let _lock = DirectoryLock::acquire(data_dir)?;
-    let Some(identity) = Identity::read(data_dir)? else {
-        let reason = format!("{} belongs to no master", data_dir.display());
-        return Err(RaftStoreError::Options(reason));
-    };
+    let (_lock, identity) = DirectoryLock::of_master(data_dir)?;
     let peers = Peers::new(&options.cluster_id, options.tls.clone())?;
     peers.introduce(identity.member_id);
     let image = data_dir.join("rebuild.image");
@@ -182,7 +178,7 @@ fn fill(
     };
     if let Some(membership) = membership {
         meta.membership = Arc::new(StoredMembership::new(Some(log_id), membership));
-        machine.forget_members(meta.changes(true)).map_err(|error| damaged(error.to_string()))?;
+        machine.begin_anew(0, meta.changes(true)).map_err(|error| damaged(error.to_string()))?;
     }
     backend.flush().map_err(|error| damaged(error.to_string()))?;
     let restored =
@@ -191,14 +187,22 @@ fn fill(
 }
 
 /// A log that begins after the state, with a vote that makes newer terms begin after it, too.
+pub(crate) async fn begin_log_after(
+    log: &mut LogStore,
+    id: MemberId,
+    state: LogId,
+) -> io::Result<()> {
+    let leader_id = LeaderId { term: state.leader_id.term, voted_for: id };
+    log.save_vote(&Vote { leader_id, committed: false }).await?;
+    log.purge(state).await
+}
+
 async fn write_log(data_dir: &Path, id: MemberId, log_id: LogId) -> Result<(), RaftStoreError> {
     let directory = data_dir.join("log");
     let cache = Cache::new_lru_cache(CACHE_BYTES);
     let (mut log, writer) = LogStore::open(&directory, &cache, Arc::default(), Fatal::new())?;
     let failed = |error| RaftStoreError::io("cannot write", &directory, error);
-    let leader_id = LeaderId { term: log_id.leader_id.term, voted_for: id };
-    log.save_vote(&Vote { leader_id, committed: false }).await.map_err(failed)?;
-    log.purge(log_id).await.map_err(failed)?;
+    begin_log_after(&mut log, id, log_id).await.map_err(failed)?;
     drop(log);
     let ended = tokio::task::spawn_blocking(move || writer.join()).await;
     ended.map_err(|error| failed(io::Error::other(error)))

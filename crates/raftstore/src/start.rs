@@ -24,7 +24,7 @@ use crate::duties::Duties;
 use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::forward::{Forwarded, Forwarder};
-use crate::identity::{DirectoryLock, Identity, REMOVED};
+use crate::identity::{DirectoryLock, Identity, RECOVERING, REMOVED};
 use crate::leadership::LeadershipTask;
 use crate::leases::{self, Leases};
 use crate::log::{LogReader, LogStore, WriterThread};
@@ -61,6 +61,9 @@ impl RaftStore {
         let lock = DirectoryLock::acquire(data_dir)?;
         if data_dir.join(REMOVED).exists() {
             return Err(RaftStoreError::Removed { name: options.name });
+        }
+        if data_dir.join(RECOVERING).exists() {
+            return Err(RaftStoreError::Recovering { path: options.data_dir });
         }
         // Before anything is written: a taken port must leave no trace.
         let listener = listen(&options.peer_listen)?;
@@ -312,14 +315,15 @@ fn min_lease_ttl(election: Duration) -> i64 {
     i64::try_from((election * 3 / 2).as_secs_f64().ceil() as u64).unwrap_or(i64::MAX).max(1)
 }
 
-struct Storage {
-    log: LogStore,
-    reader: LogReader,
-    writer: WriterThread,
-    state: Arc<State>,
+/// The databases of a data directory.
+pub(crate) struct Storage {
+    pub log: LogStore,
+    pub reader: LogReader,
+    pub writer: WriterThread,
+    pub state: Arc<State>,
 }
 
-async fn open_storage(data_dir: &Path, fatal: Fatal) -> Result<Storage, RaftStoreError> {
+pub(crate) async fn open_storage(data_dir: &Path, fatal: Fatal) -> Result<Storage, RaftStoreError> {
     let data_dir = data_dir.to_owned();
     // Recovery may read a lot.
     let open = move || {

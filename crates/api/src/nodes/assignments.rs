@@ -215,8 +215,9 @@ impl Known {
         if is(object.kind, &kinds::POD) {
             self.references.insert(key.clone(), references(object, self.without_services));
         }
+        // What an agent holds is newer only when it was lost with a majority of the masters.
         let told =
-            |(revision, uid): &(u64, String)| uid == object.uid() && *revision >= object.revision;
+            |(revision, uid): &(u64, String)| uid == object.uid() && *revision == object.revision;
         if !self.sent.get(&key).is_some_and(told) {
             self.sent.insert(key.clone(), (object.revision, object.uid().to_owned()));
             delta.removed.remove(&key);

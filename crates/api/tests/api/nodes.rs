@@ -114,12 +114,14 @@ async fn an_agent_that_says_what_it_holds_hears_the_differences() {
     registry.create(pod("moved", Some("n2")), &options).await.unwrap();
     registry.create(pod("changed", Some("n1")), &options).await.unwrap();
     registry.create(pod("new", Some("n1")), &options).await.unwrap();
+    registry.create(pod("ahead", Some("n1")), &options).await.unwrap();
     let read = |kind, name| registry.get(kind, "default", name, Consistency::Linearizable);
     let mut objects = Vec::new();
     for (kind, name) in [
         (&kinds::POD, "own"),
         (&kinds::POD, "moved"),
         (&kinds::POD, "changed"),
+        (&kinds::POD, "ahead"),
         (&kinds::CONFIG_MAP, "used"),
         (&kinds::CONFIG_MAP, "deleted"),
         (&kinds::CONFIG_MAP, "unused"),
@@ -130,7 +132,8 @@ async fn an_agent_that_says_what_it_holds_hears_the_differences() {
             namespace: "default".into(),
             name: name.into(),
             uid: object.uid().into(),
-            revision: object.revision,
+            // As after a recovery from a master that lagged.
+            revision: object.revision + u64::from(name == "ahead"),
         });
     }
     objects.push(v1::Held { name: "gone".into(), uid: "of-gone".into(), ..objects[0].clone() });
@@ -155,7 +158,7 @@ async fn an_agent_that_says_what_it_holds_hears_the_differences() {
     assert!(first.complete && !first.full);
     let mut set: Vec<_> = first.set.iter().map(|object| object.name.as_str()).collect();
     set.sort_unstable();
-    assert_eq!(set, ["changed", "n1", "new"]);
+    assert_eq!(set, ["ahead", "changed", "n1", "new"]);
     let mut removed: Vec<_> = first.removed.iter().map(|key| key.name.as_str()).collect();
     removed.sort_unstable();
     assert_eq!(removed, ["deleted", "gone", "moved", "unused"]);

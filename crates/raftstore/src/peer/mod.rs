@@ -60,7 +60,9 @@ impl Interceptor for Identify {
     fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
         request.metadata_mut().insert(CLUSTER_HEADER, self.cluster.clone());
         let member = MetadataValue::from(self.member.load(Ordering::Relaxed));
-        request.metadata_mut().insert(MEMBER_HEADER, member);
+        if !request.metadata().contains_key(MEMBER_HEADER) {
+            request.metadata_mut().insert(MEMBER_HEADER, member);
+        }
         request.metadata_mut().insert(PROTOCOL_HEADER, MetadataValue::from_static(PROTOCOL));
         Ok(request)
     }

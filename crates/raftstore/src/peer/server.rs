@@ -11,6 +11,7 @@ use futures::{Stream, StreamExt as _};
 use quorate_pki::{MASTERS, Subject, Tls};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::peer_server::{Peer, PeerServer as Service};
+use quorate_store::MemberId;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -18,9 +19,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{CLUSTER_HEADER, PROTOCOL, PROTOCOL_HEADER};
+use super::{CLUSTER_HEADER, MEMBER_HEADER, PROTOCOL, PROTOCOL_HEADER};
 use crate::ask::Answers;
 use crate::codec;
+use crate::epoch::{self, NOBODY};
 use crate::forward::Forwarded;
 use crate::leases::Leases;
 use crate::members::{self, Members};
@@ -65,7 +67,7 @@ impl PeerServer {
         tls: Option<Tls>,
         listener: TcpListener,
     ) -> Result<(), tonic::transport::Error> {
-        let cancel = handlers.cancel.clone();
+        let (id, cancel) = (handlers.members.id, handlers.cancel.clone());
         let service = Service::new(handlers)
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX);
@@ -90,7 +92,7 @@ impl PeerServer {
                 if secure {
                     check_master(&request)?;
                 }
-                check_caller(&cluster_id, request)
+                check_caller(&cluster_id, id, request)
             }))
             .serve_with_incoming_shutdown(incoming, cancel.cancelled_owned())
             .await
@@ -111,8 +113,8 @@ fn check_master(request: &Request<()>) -> Result<(), Status> {
     )))
 }
 
-/// The caller must belong to our cluster, and speak as we do.
-fn check_caller(cluster: &str, request: Request<()>) -> Result<Request<()>, Status> {
+/// The caller must belong to our cluster and to the epoch of `own`, and speak as we do.
+fn check_caller(cluster: &str, own: MemberId, request: Request<()>) -> Result<Request<()>, Status> {
     let said = |header, unsaid: &str| {
         let value = request.metadata().get(header).and_then(|value| value.to_str().ok());
         value.unwrap_or(unsaid).to_owned()
@@ -129,6 +131,11 @@ fn check_caller(cluster: &str, request: Request<()>) -> Result<Request<()>, Stat
             "this master speaks protocol {PROTOCOL} with others, the caller {protocol}: upgrade the \
              older one"
         );
+        return Err(Status::failed_precondition(reason));
+    }
+    let caller = said(MEMBER_HEADER, "").parse().unwrap_or(NOBODY);
+    if caller != NOBODY && epoch::of(caller) != epoch::of(own) {
+        let reason = format!("the cluster was recovered without member {}", caller.min(own));
         return Err(Status::failed_precondition(reason));
     }
     Ok(request)
@@ -432,7 +439,7 @@ mod tests {
             if let Some(protocol) = protocol {
                 request.metadata_mut().insert(PROTOCOL_HEADER, protocol.parse().unwrap());
             }
-            check_caller("ours", request).map(drop)
+            check_caller("ours", 1, request).map(drop)
         };
         assert!(call(Some(PROTOCOL)).is_ok());
         assert_eq!(call(None).is_ok(), PROTOCOL == "1");

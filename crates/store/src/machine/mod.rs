@@ -330,25 +330,31 @@ impl<B: Backend> StateMachine<B> {
         self.contents.lock().at(revision)
     }
 
-    /// Turns the state into that of a new cluster: alarms and registrations of members are
-    /// forgotten, and `extra` is written with it.
+    /// Hands the state to other members: alarms and registrations are forgotten, and `extra` is
+    /// written with it. If any revisions are to be `skipped`, the history counts as compacted up to
+    /// their end, so that whoever has seen one of them elsewhere lists again.
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn forget_members(&self, extra: Vec<Write>) -> Result<(), BackendError> {
-        let mut counters = self.counters.lock();
-        let mut ops = {
-            let view = self.backend.view();
-            let mut state = Overlay::new(&view);
-            counters.alarms.clear();
-            counters.save(&mut state);
-            instances::forget(&mut state)?;
-            state.into_ops()
-        };
-        ops.extend(extra);
-        self.backend.commit(Batch { ops })?;
-        self.publish_alarms(&counters.alarms);
-        Ok(())
+    pub fn begin_anew(&self, skipped: u64, extra: Vec<Write>) -> Result<(), BackendError> {
+        self.replace(|| {
+            let mut ops = {
+                let view = self.backend.view();
+                let (mut counters, mut state) = (Counters::load(&view)?, Overlay::new(&view));
+                counters.alarms.clear();
+                if skipped > 0 {
+                    let revision = counters.revision + skipped;
+                    counters.revision = revision;
+                    let refused = |rejection| BackendError::new(StoreError::from(rejection));
+                    compact::begin(&mut counters, revision).map_err(refused)?;
+                }
+                counters.save(&mut state);
+                instances::forget(&mut state)?;
+                state.into_ops()
+            };
+            ops.extend(extra);
+            self.backend.commit(Batch { ops })
+        })
     }
 
     /// Reads everything that is there now and compares it with the hash that was kept while it

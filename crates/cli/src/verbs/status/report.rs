@@ -306,7 +306,8 @@ fn undecided(
     if reachable < needed {
         return Some(format!(
             "no majority: {reachable} of {total} masters reachable, {needed} needed; nothing can \
-             be changed, and reads work with --stale only. What runs on the nodes runs on"
+             be changed, and reads work with --stale only. What runs on the nodes runs on. If \
+             the others are lost for good, see `quorate recover --help`"
         ));
     }
     match leader {
