@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::{Relaxed, SeqCst};
 use std::time::Duration;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -136,7 +136,7 @@ impl Forwarded {
         deadline: Instant,
     ) -> Result<Applied, Refusal> {
         let outcome = match self.admit(1) {
-            Ok(_permit) => self.groups.propose_one(stamp(&command), deadline).await,
+            Ok(_permit) => self.groups.propose_one(command, deadline).await,
             Err(refusal) => Err(refusal),
         };
         self.metrics.failed.fetch_add(u64::from(outcome.is_err()), Relaxed);
@@ -165,7 +165,7 @@ impl Forwarded {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         let checked: Vec<_> = request.commands.iter().map(check).collect();
         let good = request.commands.iter().zip(&checked).filter(|(_, checked)| checked.is_ok());
-        let good = good.map(|(command, _)| stamp(command)).collect();
+        let good = good.map(|(command, _)| command.clone()).collect();
         let mut outcomes = self.propose_all(good, deadline).await.into_iter();
         let results = checked.into_iter().map(|checked| {
             // As many outcomes as good commands.
@@ -216,16 +216,6 @@ fn check(bytes: &Bytes) -> Result<(), Refusal> {
         Ok(_) => Err(Refusal::Invalid("the leader does not know this command".into())),
         Err(error) => Err(Refusal::Invalid(error.to_string())),
     }
-}
-
-/// Adds the leader's time. In protobuf the last occurrence of a field counts, so the command
-/// need not be decoded for it.
-fn stamp(command: &Bytes) -> Bytes {
-    let millis = u64::try_from(quorate_clock::since_epoch().as_millis()).unwrap_or(u64::MAX);
-    let mut stamped = BytesMut::with_capacity(command.len() + 11);
-    stamped.put_slice(command);
-    prost::encoding::uint64::encode(2, &millis, &mut stamped);
-    stamped.freeze()
 }
 
 /// A write on its way to the leader.

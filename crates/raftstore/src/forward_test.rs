@@ -1,14 +1,17 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use bytes::BytesMut;
 use quorate_store::TxnRequest;
 
 use super::*;
+use crate::types::Proposal;
 
 #[test]
 fn the_leaders_time_wins() {
     let mut command = Command::from(TxnRequest::put("k", "v"));
     command.time_ms = 1;
-    let stamped = stamp(&command.encode_to_vec().into());
+    let stamped =
+        Proposal::stamped(&[command.encode_to_vec().into()]).commands().unwrap().remove(0);
     let decoded = Command::decode(stamped).unwrap();
     assert!(decoded.time_ms > 1_600_000_000_000, "{}", decoded.time_ms);
     command.time_ms = decoded.time_ms;

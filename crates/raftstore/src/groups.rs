@@ -127,7 +127,7 @@ impl Groups {
         let groups = self.clone();
         let done = Done::new(move |result| groups.done(waiting, result));
         // When raft has ended it drops `done`, and that is the answer.
-        let _ = self.raft.client_write_ff(Proposal::new(commands), Some(done)).await;
+        let _ = self.raft.client_write_ff(Proposal::stamped(&commands), Some(done)).await;
     }
 
     /// Sends what has gathered.

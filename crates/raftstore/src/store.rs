@@ -10,9 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
+use prost::Message as _;
 use quorate_proto::peer::admin_request::Change;
 use quorate_proto::{never_sent, peer as pb};
-use quorate_store::{CommandResult, Leadership, LeaseId, Member, MemberId, Revision, StoreError};
+use quorate_store::{
+    Command, CommandKind, CommandResult, Leadership, LeaseId, Member, MemberId, Revision,
+    StoreError, check_command,
+};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -153,6 +157,9 @@ impl RaftStore {
         self.tasks.close();
         if tokio::time::timeout(TASKS_END, self.tasks.wait()).await.is_err() {
             tracing::warn!("some tasks of the store did not end in time");
+        }
+        if tokio::time::timeout(TASKS_END, self.state.settle()).await.is_err() {
+            tracing::warn!("the last entries were not applied in time");
         }
         let writer = self.writer.lock().take();
         let state = Arc::clone(&self.state);
@@ -314,11 +321,27 @@ impl RaftStore {
         StoreError::Unavailable { reason, leader: self.leader_url() }
     }
 
+    /// Checks a command and encodes it. The request that it is made of is freed here, while it is in the
+    /// processor's cache, and not after the write.
+    fn encode(&self, command: Command) -> Result<Bytes, StoreError> {
+        // A member without sound data still has something to say of itself.
+        if !matches!(command.kind, Some(CommandKind::Alarm(_))) {
+            self.sound()?;
+        }
+        self.room.check(&command)?;
+        // What would only be refused later, and more expensively.
+        check_command(&command)?;
+        Ok(command.encode_to_vec().into())
+    }
+
     async fn propose_encoded(&self, command: Bytes) -> Result<CommandResult, StoreError> {
         // Before the first attempt: a leader that is elected meanwhile is not waited for.
         let mut search = self.search();
         loop {
             match self.try_propose(&command, search.deadline).await {
+                Ok((CommandResult { rejection: Some(rejection), .. }, _)) => {
+                    return Err(rejection.into());
+                }
                 Ok((result, _)) => return Ok(result),
                 Err(Refusal::NotLeader) => {
                     if !search.again().await {

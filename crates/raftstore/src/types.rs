@@ -6,8 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use openraft::impls::leader_id_std;
 use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_proto::peer::Commands;
-use quorate_store::{CommandResult, MemberId};
+use quorate_store::{Command, CommandResult, MemberId};
 
 /// Encoded [`quorate_store::Command`]s that have become one entry; each is independent of the
 /// others. One piece (the message `Commands`), which is only copied, to disk and to the other masters,
@@ -24,6 +25,26 @@ impl fmt::Display for Proposal {
 impl Proposal {
     pub(crate) fn new(commands: Vec<Bytes>) -> Self {
         Self(Commands { commands }.encode_to_vec().into())
+    }
+
+    /// The same with the leader's time in each command. In protobuf the last occurrence of a field
+    /// counts, so it is only appended.
+    pub(crate) fn stamped(commands: &[Bytes]) -> Self {
+        /// Of `Commands.commands`.
+        const FIELD: u32 = 1;
+        /// Its key and a length, at most.
+        const FRAME_BYTES: usize = 6;
+        let time_ms = u64::try_from(quorate_clock::since_epoch().as_millis()).unwrap_or(u64::MAX);
+        let time = Command { time_ms, ..Command::default() }.encode_to_vec();
+        let size = commands.iter().map(|command| FRAME_BYTES + command.len() + time.len());
+        let mut all = Vec::with_capacity(size.sum());
+        for command in commands {
+            encode_key(FIELD, WireType::LengthDelimited, &mut all);
+            encode_varint((command.len() + time.len()) as u64, &mut all);
+            all.extend_from_slice(command);
+            all.extend_from_slice(&time);
+        }
+        Self(all.into())
     }
 
     pub(crate) fn commands(&self) -> Result<Vec<Bytes>, prost::DecodeError> {

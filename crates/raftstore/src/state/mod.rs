@@ -1,5 +1,6 @@
 //! The replicated state: `quorate_store`'s state machine on RocksDB, driven by openraft.
 
+mod applier;
 mod backend;
 mod group;
 mod meta;
@@ -25,6 +26,7 @@ use crate::failpoint::{self, Defect};
 use crate::fatal::Fatal;
 use crate::metrics::Metrics;
 use crate::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig};
+use applier::Applier;
 pub(crate) use backend::{RocksBackend, Sink};
 use group::{Group, payload_bytes};
 pub(crate) use meta::StateMeta;
@@ -34,6 +36,8 @@ pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapsho
 const GROUP_ENTRIES: usize = 512;
 /// Most bytes of commands applied in one batch.
 const GROUP_BYTES: usize = 4 << 20;
+/// From so many bytes on, a group is not even decoded on Raft's thread.
+const LARGE_BYTES: usize = 8 << 10;
 /// Events kept in memory for watchers.
 const RING_EVENTS: usize = 16_384;
 /// Chunks of an image that wait for their reader.
@@ -65,6 +69,7 @@ pub(crate) struct State {
     pub snapshots: Snapshots,
     applied: watch::Sender<Applied>,
     meta: Mutex<StateMeta>,
+    applier: Applier,
     pub metrics: Arc<Metrics>,
     /// Is this member's CORRUPT alarm on? Then it serves nobody and does not lead.
     pub corrupt: AtomicBool,
@@ -90,6 +95,9 @@ impl State {
             snapshots: Snapshots::open(snapshots)?,
             applied: watch::Sender::new(meta.applied.into()),
             meta: Mutex::new(meta),
+            applier: Applier::start().map_err(|error| {
+                RaftStoreError::io("cannot start a thread for", directory, error)
+            })?,
             backend,
             metrics,
             corrupt: AtomicBool::new(false),
@@ -141,6 +149,30 @@ impl State {
         let mut applied = self.applied.subscribe();
         // The sender lives in `self`.
         let _ = applied.wait_for(|applied| applied.next_index > index).await;
+    }
+
+    /// Here when it is little, else beside this thread.
+    async fn apply(
+        self: &Arc<Self>,
+        items: Vec<EntryResponder<TypeConfig>>,
+        bytes: usize,
+    ) -> io::Result<()> {
+        let state = Arc::clone(self);
+        // During a compaction each entry removes a little of the history as well.
+        if bytes >= LARGE_BYTES || self.machine.compacting() {
+            return self.applier.run(move || state.apply_group(Group::decode(items)?)).await;
+        }
+        let group = Group::decode(items)?;
+        if group.may_take_long() {
+            return self.applier.run(move || state.apply_group(group)).await;
+        }
+        self.apply_group(group)
+    }
+
+    /// Waits for the group that is being applied, though Raft may wait for it no longer.
+    pub(crate) async fn settle(&self) {
+        // A thread that has ended applies nothing.
+        let _ = self.applier.run(|| Ok(())).await;
     }
 
     fn apply_group(&self, group: Group) -> io::Result<()> {
@@ -274,15 +306,7 @@ impl RaftStateMachine<TypeConfig> for ReplicatedState {
                 bytes += payload_bytes(&item.0);
                 items.push(item);
             }
-            let state = Arc::clone(&self.0);
-            let applied = match Group::decode(items) {
-                // Each entry then removes a little of the history as well.
-                Ok(group) if group.may_take_long() || state.machine.compacting() => {
-                    blocking(move || state.apply_group(group)).await
-                }
-                Ok(group) => state.apply_group(group),
-                Err(error) => Err(error),
-            };
+            let applied = self.0.apply(items, bytes).await;
             applied.map_err(|error| self.0.fatal("applying the log failed", error))?;
         }
         Ok(())

@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
-use prost::Message as _;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
 use quorate_store::metrics::Text;
@@ -48,24 +47,13 @@ impl Store for RaftStore {
     }
 
     async fn propose(&self, command: Command) -> Result<CommandResult, StoreError> {
-        // A member without sound data still has something to say of itself.
-        if !matches!(command.kind, Some(CommandKind::Alarm(_))) {
-            self.sound()?;
-        }
-        self.room.check(&command)?;
-        // What would only be refused later, and more expensively.
-        check_command(&command)?;
-        let mut result = self.propose_encoded(command.encode_to_vec().into()).await?;
-        match result.rejection.take() {
-            Some(rejection) => Err(rejection.into()),
-            None => Ok(result),
-        }
+        self.propose_encoded(self.encode(command)?).await
     }
 
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StoreError> {
         let command = Command::from(request);
         if !reads_only(&command) {
-            let result = self.propose(command).await?;
+            let result = self.propose_encoded(self.encode(command)?).await?;
             let missing = || StoreError::Internal("a transaction without an answer".into());
             return result.txn.ok_or_else(missing);
         }

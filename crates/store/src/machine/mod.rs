@@ -159,7 +159,7 @@ impl<B: Backend> StateMachine<B> {
             self.backend.commit(Batch { ops })?;
             Ok(after.read_point())
         })?;
-        latest.into_iter().for_each(|(_, key, record)| self.recent.set(&key, record));
+        latest.into_iter().for_each(|(_, key, record)| self.recent.set(key, record));
         self.contents.lock().push(after.revision, contents);
         self.lessor.change(leases);
         self.publish_alarms(&after.alarms);

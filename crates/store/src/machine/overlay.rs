@@ -35,23 +35,34 @@ impl<'v, V: View> Overlay<'v, V> {
             return Ok(known);
         }
         let record = self.base.get(space, key)?;
-        recent.set(key, record.clone());
+        recent.set(Bytes::copy_from_slice(key), record.clone());
         Ok(record)
     }
 
     pub fn put(&mut self, space: Space, key: Bytes, value: Bytes) {
-        self.spaces[space as usize].insert(key, Some(value));
+        self.change(space, key, Some(value));
     }
 
     pub fn delete(&mut self, space: Space, key: Bytes) {
-        self.spaces[space as usize].insert(key, None);
+        self.change(space, key, None);
+    }
+
+    fn change(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
+        let changes = &mut self.spaces[space as usize];
+        if space == Space::Latest {
+            // The map would keep its old key, and `Recent` with it the value of which that is a piece.
+            changes.remove(&key);
+        }
+        changes.insert(key, value);
     }
 
     pub fn into_ops(self) -> Vec<Write> {
-        let spaces = Space::ALL.into_iter().zip(self.spaces);
-        spaces
-            .flat_map(|(space, map)| map.into_iter().map(move |(key, value)| (space, key, value)))
-            .collect()
+        // With room for what the replication adds.
+        let mut ops = Vec::with_capacity(self.spaces.iter().map(BTreeMap::len).sum::<usize>() + 2);
+        for (space, changes) in Space::ALL.into_iter().zip(self.spaces) {
+            ops.extend(changes.into_iter().map(|(key, value)| (space, key, value)));
+        }
+        ops
     }
 }
 

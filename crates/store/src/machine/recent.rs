@@ -41,10 +41,9 @@ impl Recent {
         self.0.lock().get(key).cloned()
     }
 
-    /// The key's record is this now.
-    pub fn set(&self, key: &[u8], record: Record) {
-        // The key may be a piece of a large message.
-        self.0.lock().insert(Bytes::copy_from_slice(key), record);
+    /// The key's record is this now. Neither may be a piece of something much larger.
+    pub fn set(&self, key: Bytes, record: Record) {
+        self.0.lock().insert(key, record);
     }
 
     /// The state has been replaced.
