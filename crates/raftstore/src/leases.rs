@@ -32,7 +32,7 @@ impl Leases {
         let found = self.lessor.remaining(request.id).map_err(not_leading)?;
         // Afterwards: if another master leads already, it may have counted for longer than we
         // would promise here.
-        self.reads.leader_index(1).await.map_err(Status::unavailable)?;
+        self.reads.leader_index().await.map_err(Status::unavailable)?;
         Ok(match found {
             None => pb::LeaseReply::default(),
             Some((granted_ttl_seconds, left)) => pb::LeaseReply {

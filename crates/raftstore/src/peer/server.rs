@@ -259,14 +259,12 @@ impl Peer for Handlers {
         Ok(self.while_running(request.into_inner().then(move |request| {
             let (raft, reads) = (raft.clone(), reads.clone());
             async move {
-                let pb::ReadIndexRequest { readers, confirmation } = request?;
-                if let Some(said) = confirmation
+                if let Some(said) = request?.confirmation
                     && let Some(index) = quorum::confirmed_index(&raft, said).await
                 {
                     return Ok(pb::ReadIndexReply { index });
                 }
-                let readers = usize::try_from(readers).unwrap_or(usize::MAX);
-                let index = reads.leader_index(readers).await.map_err(Status::unavailable)?;
+                let index = reads.leader_index().await.map_err(Status::unavailable)?;
                 Ok(pb::ReadIndexReply { index })
             }
         })))

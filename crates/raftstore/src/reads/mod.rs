@@ -5,8 +5,8 @@
 
 mod questions;
 pub(crate) mod quorum;
+mod rounds;
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
@@ -14,53 +14,34 @@ use std::time::Duration;
 use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::leadership::replaced;
 use crate::peer::{Client, Peer, Peers};
 use crate::state::State;
 use crate::types::Raft;
-use crate::waiters::{Waiter, answer_all};
 use questions::Questions;
+use rounds::Rounds;
 
-/// Readers that may wait for one round.
-const QUEUE: usize = 16_384;
-/// After a round for so many readers of this master …
-const MANY: usize = 16;
-/// … or of all, where it leads, the next one waits until [`PACE`] after its beginning: what a round
-/// costs is then shared by more.
-const MANY_IN_ALL: usize = 128;
-const PACE: Duration = Duration::from_millis(2);
+/// So many readers of this master wait for no more: their share of a round is small enough.
+const ENOUGH: usize = 128;
 /// When the one follower that a leader has asked says nothing for so long, it asks all.
 const ASK_ALL: Duration = Duration::from_millis(5);
-/// Longest round.
-const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest wait until a round's index is applied; readers give up earlier by themselves.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An index, or why there is none.
 type Answer = Result<u64, String>;
-
-/// Who waits for an index.
-struct Reader {
-    waiter: Waiter<Answer>,
-    /// For how many it asks: another master does for all of its own.
-    readers: usize,
-}
 
 /// Asks for read indexes; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     /// Rounds of this master as leader.
-    leading: mpsc::Sender<Reader>,
+    leading: Arc<Rounds>,
     /// Rounds wherever the leader is.
-    anywhere: mpsc::Sender<Reader>,
+    anywhere: Arc<Rounds>,
 }
 
 impl ReadIndex {
-    /// Starts the two tasks that make rounds; they end with `cancel`.
+    /// Makes its rounds on this runtime, until `cancel`.
     pub(crate) fn start(
         raft: Raft,
         peers: Arc<Peers>,
@@ -73,87 +54,26 @@ impl ReadIndex {
             turn: AtomicUsize::new(0),
             stream: Questions::default(),
         });
-        let round = move |_| Arc::clone(&confirmer).round();
-        let leading = batcher(cancel.clone(), None, MANY_IN_ALL, round);
+        // Its readers are masters, whose own have gathered already.
+        let leading =
+            Rounds::new(1, None, cancel.clone(), move |_| Box::pin(Arc::clone(&confirmer).round()));
         let stream = Questions::default();
         let locator = Arc::new(Locator { raft, peers, leading: leading.clone(), stream });
-        let round = move |readers| Arc::clone(&locator).round(readers);
-        let anywhere = batcher(cancel.clone(), Some(state), MANY, round);
+        let anywhere = Rounds::new(ENOUGH, Some(state), cancel.clone(), move |readers| {
+            Box::pin(Arc::clone(&locator).round(readers))
+        });
         Self { leading, anywhere }
     }
 
     /// For the leader only.
-    pub(crate) async fn leader_index(&self, readers: usize) -> Answer {
-        ask(&self.leading, readers).await
+    pub(crate) async fn leader_index(&self) -> Answer {
+        self.leading.ask().await
     }
 
     /// From this master or from the leader; it is applied here when the answer comes.
     pub(crate) async fn applied_index(&self) -> Answer {
-        ask(&self.anywhere, 1).await
+        self.anywhere.ask().await
     }
-}
-
-async fn ask(rounds: &mpsc::Sender<Reader>, readers: usize) -> Answer {
-    let (waiter, answered) = Waiter::new();
-    let reader = Reader { waiter, readers };
-    rounds.send(reader).await.map_err(|_| "this master is stopping".to_owned())?;
-    answered.await.unwrap_or_else(|_| Err("this master is stopping".into()))
-}
-
-/// With a state, answers come when the index is applied to it. After a round for `many` readers the
-/// next one takes its time.
-fn batcher<F>(
-    cancel: CancellationToken,
-    state: Option<Arc<State>>,
-    many: usize,
-    round: impl Fn(usize) -> F + Send + 'static,
-) -> mpsc::Sender<Reader>
-where
-    F: Future<Output = Answer> + Send,
-{
-    let (sender, mut waiting) = mpsc::channel::<Reader>(QUEUE);
-    // The task "read index": a panic in it closes the channel, and every reader gets an error.
-    tokio::spawn(async move {
-        let mut readers = Vec::new();
-        let mut next = None;
-        loop {
-            if let Some(next) = next.take() {
-                tokio::time::sleep_until(next).await;
-            }
-            tokio::select! {
-                () = cancel.cancelled() => return,
-                received = waiting.recv_many(&mut readers, QUEUE) => if received == 0 { return },
-            }
-            let count = readers.iter().fold(0, |sum: usize, r| sum.saturating_add(r.readers));
-            if count >= many {
-                next = Some(Instant::now() + PACE);
-            }
-            let answer = match tokio::time::timeout(ROUND_TIMEOUT, round(count)).await {
-                Ok(answer) => answer,
-                Err(_) => Err("no quorum answered in time".into()),
-            };
-            let readers = std::mem::take(&mut readers);
-            match (&state, answer) {
-                (Some(state), Ok(index)) if state.next_index() <= index => {
-                    // The task "read apply": when it fails, its readers get an error. The next
-                    // round need not wait for it.
-                    tokio::spawn(answer_applied(Arc::clone(state), index, readers));
-                }
-                (_, answer) => answer_readers(readers, &answer),
-            }
-        }
-    });
-    sender
-}
-
-async fn answer_applied(state: Arc<State>, index: u64, readers: Vec<Reader>) {
-    let applied = tokio::time::timeout(APPLY_TIMEOUT, state.wait_applied(index)).await;
-    let late = |_| "this master lags behind the leader".to_owned();
-    answer_readers(readers, &applied.map(|()| index).map_err(late));
-}
-
-fn answer_readers(readers: Vec<Reader>, answer: &Answer) {
-    answer_all(readers.into_iter().map(|reader| (reader.waiter, answer.clone())));
 }
 
 /// Makes the rounds of this master as leader: a quorum confirms that it still leads.
@@ -212,7 +132,7 @@ struct Locator {
     raft: Raft,
     peers: Arc<Peers>,
     /// Rounds of this master as leader.
-    leading: mpsc::Sender<Reader>,
+    leading: Arc<Rounds>,
     stream: Questions<pb::ReadIndexRequest, pb::ReadIndexReply>,
 }
 
@@ -228,7 +148,7 @@ impl Locator {
             };
             let Some((leader, info)) = leader else { return Err("no leader is known".into()) };
             if leader == *self.raft.node_id() {
-                return ask(&self.leading, readers).await;
+                return self.leading.ask().await;
             }
             let info = info.ok_or("the leader is not a member")?;
             let peer = self.peers.get(leader, &info).map_err(|status| status.to_string())?;
@@ -243,6 +163,7 @@ impl Locator {
     /// A stream that has ended meanwhile costs the readers another try, on a new one.
     async fn ask_leader(&self, leader: &Peer, readers: usize) -> Answer {
         let confirmation = quorum::confirmation(&self.raft).await.ok();
+        // Leaders of earlier versions pace their rounds by the number.
         let question = pb::ReadIndexRequest { readers: readers as u64, confirmation };
         let open =
             |mut client: Client, questions| async move { client.read_index(questions).await };
