@@ -26,11 +26,12 @@ unit: ## Tests inside the crates
 	cargo test --workspace --lib --bins
 
 # Processes wait for each other most of the time, so the chaos harness, which takes as long as half of
-# the others, runs beside them. Its verdicts count time: the others give way to it.
+# the others, runs beside them. Its verdicts count time: the others give way to it. And they say
+# what went wrong, which a backtrace of the test would only bury.
 e2e: clients ## Tests of the real binary: real processes, real Docker
 	cargo build --workspace --bins --tests
 	log=$$(mktemp); \
-	cargo test --workspace --test t75_chaos >"$$log" 2>&1 & chaos=$$!; \
+	RUST_LIB_BACKTRACE=0 cargo test --workspace --test t75_chaos >"$$log" 2>&1 & chaos=$$!; \
 	failed=0; \
 	nice cargo test --workspace --test 't[0-6]*' --test 't7[0-4]*' --test api --test docker \
 	    -- --test-threads=1 || failed=1; \

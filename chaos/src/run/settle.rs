@@ -1,5 +1,6 @@
 //! After the faults: the cluster must reach its goals, and shows what it holds.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -95,10 +96,9 @@ impl Window<'_> {
             let hashes = hashes(&target).await?;
             let parts = kinds().len() + usize::from(!hashes.is_empty());
             members.extend(hashes);
-            let mut revisions: Vec<_> = members.iter().map(|m| (&m.part, m.revision)).collect();
-            revisions.sort();
-            revisions.dedup();
-            ensure!(revisions.len() == parts, "{} revisions in {parts}", revisions.len());
+            let revisions: BTreeSet<_> = members.iter().map(|m| (&m.part, m.revision)).collect();
+            let seen: BTreeSet<_> = members.iter().map(|m| (&m.member, m.revision)).collect();
+            ensure!(revisions.len() == parts, "they answered as of {seen:?}");
             Ok(())
         })
         .await;

@@ -69,6 +69,18 @@ async fn a_revision_that_changed_no_object_is_there_for_who_waits_for_it() {
 }
 
 #[tokio::test]
+async fn a_stale_list_is_as_of_what_this_master_has_applied() {
+    let store = MemoryStore::new();
+    let registry = start(&store, 1024).await;
+    let options = ListOptions::default();
+    for _ in 0..3 {
+        let revision = store.txn(TxnRequest::put("elsewhere", "")).await.unwrap().revision;
+        let list = registry.list(&kinds::POD, None, &options, Consistency::Serializable);
+        assert_eq!(list.await.unwrap().revision, revision);
+    }
+}
+
+#[tokio::test]
 async fn a_cache_that_starts_knows_how_it_came_to_this() {
     let store = MemoryStore::new();
     let before = start(&store, 1024).await;

@@ -153,7 +153,8 @@ impl Registry {
         let timeout = self.inner.options.request_timeout;
         let revision = match consistency {
             Consistency::Linearizable => self.inner.store.read_revision().await?,
-            Consistency::Serializable => 1,
+            // By itself the cache stays at the last revision that changed an object.
+            Consistency::Serializable => *self.inner.store.applied().borrow(),
         };
         self.inner.cache.wait(revision, timeout).await
     }
