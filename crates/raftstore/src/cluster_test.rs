@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use quorate_pki::{Authority, Profile, Tls};
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::{
-    Command, Consistency, KeyRange, RangeRequest, Store, StoreError, TxnRequest, WatchRequest,
+    Command, Consistency, KeyRange, NewMember, RangeRequest, Store, StoreError, TxnRequest,
+    WatchRequest,
 };
 use tokio::net::TcpSocket;
 use tokio::runtime::{Builder, Runtime};
@@ -86,15 +87,26 @@ impl Cluster {
     /// Three members that do not run and have no data.
     pub fn empty(scheme: &str, tune: impl Fn(&mut Options) + Send + Sync + 'static) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let members = (1..=3)
-            .map(|id| InitialMember {
-                name: format!("m{id}"),
-                peer_url: format!("{scheme}://{}", free_address()),
-                client_url: format!("http://client-{id}"),
-            })
-            .collect();
-        let nodes = (0..3).map(|_| Node { runtime: None, store: None }).collect();
-        Self { dir, members, nodes, tune: Box::new(tune) }
+        let mut cluster =
+            Self { dir, members: Vec::new(), nodes: Vec::new(), tune: Box::new(tune) };
+        for _ in 0..3 {
+            cluster.one_more(scheme);
+        }
+        cluster
+    }
+
+    /// A place for another member, which does not run yet; and the request that adds it.
+    pub fn one_more(&mut self, scheme: &str) -> NewMember {
+        let id = self.members.len() + 1;
+        let member = InitialMember {
+            name: format!("m{id}"),
+            peer_url: format!("{scheme}://{}", free_address()),
+            client_url: format!("http://client-{id}"),
+        };
+        self.members.push(member.clone());
+        self.nodes.push(Node { runtime: None, store: None });
+        let InitialMember { name, peer_url, client_url } = member;
+        NewMember { name, peer_url, client_url, learner: false }
     }
 
     pub fn data_dir(&self, i: usize) -> PathBuf {

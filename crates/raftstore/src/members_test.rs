@@ -12,8 +12,8 @@ use quorate_store::{
 };
 
 use crate::admission::FORM_WAIT;
-use crate::cluster_test::{Cluster, Node, PATIENCE, free_address, until};
-use crate::{AutoCompaction, InitialMember, RaftStoreError};
+use crate::cluster_test::{Cluster, PATIENCE, until};
+use crate::{AutoCompaction, RaftStoreError};
 
 async fn put_leased(cluster: &Cluster, i: usize, key: &'static str, lease: LeaseId) {
     let put = PutRequest { key: key.into(), lease, ..PutRequest::default() };
@@ -130,16 +130,9 @@ async fn what_is_deleted_takes_no_room_after_a_defragmentation() {
 async fn a_member_that_was_added_without_a_name_names_itself() {
     let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
     let (leader, _) = cluster.leader().await;
-    let new = InitialMember {
-        name: "m4".into(),
-        peer_url: format!("http://{}", free_address()),
-        client_url: "http://client-4".into(),
-    };
-    let request = NewMember { peer_url: new.peer_url.clone(), ..NewMember::default() };
+    let request = NewMember { peer_url: cluster.one_more("http").peer_url, ..NewMember::default() };
     let added = cluster.on(leader, |store| async move { store.member_add(request).await }).await;
     let id = added.unwrap().id;
-    cluster.members.push(new);
-    cluster.nodes.push(Node { runtime: None, store: None });
     cluster.restart(3).await;
     until("all know its name, and it has a vote", async || {
         let knows = |i| {
@@ -158,17 +151,7 @@ async fn a_member_is_replaced_by_a_new_one() {
     let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
     let (leader, _) = cluster.leader().await;
     cluster.put(0, "k", "v").await.unwrap();
-    let new = InitialMember {
-        name: "m4".into(),
-        peer_url: format!("http://{}", free_address()),
-        client_url: "http://client-4".into(),
-    };
-    let request = NewMember {
-        name: new.name.clone(),
-        peer_url: new.peer_url.clone(),
-        client_url: new.client_url.clone(),
-        learner: false,
-    };
+    let request = cluster.one_more("http");
     let asked = cluster.other_than(leader);
     let again = request.clone();
     let added =
@@ -178,8 +161,6 @@ async fn a_member_is_replaced_by_a_new_one() {
     assert!(matches!(refused, Err(StoreError::MemberExists(_))), "{refused:?}");
     // A member that has not started costs no quorum: it has no vote.
     cluster.put(asked, "k", "w").await.unwrap();
-    cluster.members.push(new);
-    cluster.nodes.push(Node { runtime: None, store: None });
     cluster.restart(3).await;
     assert_eq!(cluster.store(3).id(), added.id);
     until("it has a vote", async || {

@@ -1,11 +1,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use quorate_store::{KeyRange, NewMember, Store as _, StoreError, WatchRequest};
+use quorate_store::{KeyRange, Store as _, StoreError, WatchRequest};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::cluster_test::{Cluster, Node, PATIENCE, free_address, until};
-use crate::{InitialMember, RaftStore};
+use crate::RaftStore;
+use crate::cluster_test::{Cluster, PATIENCE, until};
 
 /// What a killed member held is released when its last thread has ended.
 async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor, RaftStoreError> {
@@ -43,11 +43,8 @@ async fn a_survivor_goes_on_with_all_of_its_log_and_takes_new_members() {
     assert_eq!(attempt(&cluster, survivor, false).await.unwrap().lost.len(), 2);
     cluster.restart(survivor).await;
     assert_eq!(cluster.get(survivor, "last").await.as_deref(), Some("acknowledged"));
-    let (name, peer_url) = ("m4".to_owned(), format!("http://{}", free_address()));
-    let new = NewMember { name: name.clone(), peer_url: peer_url.clone(), ..NewMember::default() };
+    let new = cluster.one_more("http");
     cluster.on(survivor, |store| async move { store.member_add(new).await }).await.unwrap();
-    cluster.members.push(InitialMember { name, peer_url, client_url: String::new() });
-    cluster.nodes.push(Node { runtime: None, store: None });
     cluster.restart(3).await;
     until("two voters", async || (cluster.store(3).raft.voter_ids().count() == 2).then_some(()))
         .await;

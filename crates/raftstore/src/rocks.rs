@@ -26,9 +26,8 @@ pub(crate) fn prepare(directory: &Path) -> Result<(), RaftStoreError> {
     torn::mend(directory).map_err(|error| RaftStoreError::io("cannot mend", directory, error))
 }
 
-/// Options of a database (not of its column families).
-pub(crate) fn database_options(sizes: &Sizes) -> Options {
-    let mut options = Options::default();
+/// Adds the options of a database to those of its default column family: they are one type.
+pub(crate) fn database_options(sizes: &Sizes, mut options: Options) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
     // A torn tail is normal after a crash and tolerated; a bad record in the middle is not. With

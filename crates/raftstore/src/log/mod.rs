@@ -85,9 +85,7 @@ impl LogStore {
         fatal: Fatal,
     ) -> Result<(Self, WriterThread), RaftStoreError> {
         let database = |error| RaftStoreError::database(directory, error);
-        let mut options = rocks::family_options(&SIZES, cache, false);
-        // Family options and database options are one type, and there is only one family.
-        apply_database_options(&mut options);
+        let options = rocks::database_options(&SIZES, rocks::family_options(&SIZES, cache, false));
         rocks::prepare(directory)?;
         let db = DB::open(&options, directory).map_err(database)?;
         let tail = load(&db)
@@ -140,19 +138,6 @@ impl LogStore {
         self.enqueue(Job { change, done: IOFlushed::signal(done) }).await?;
         result.await.map_err(|_| io::Error::other("the log writer has stopped"))?
     }
-}
-
-fn apply_database_options(options: &mut rocksdb::Options) {
-    use rocksdb::DBRecoveryMode;
-    options.create_if_missing(true);
-    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
-    options.set_track_and_verify_wals_in_manifest(true);
-    options.set_recycle_log_file_num(0);
-    options.set_max_total_wal_size(SIZES.wal);
-    options.set_max_background_jobs(2);
-    options.set_max_open_files(128);
-    options.set_keep_log_file_num(3);
-    options.set_stats_dump_period_sec(0);
 }
 
 fn load(db: &DB) -> io::Result<Tail> {

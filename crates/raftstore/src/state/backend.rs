@@ -306,7 +306,7 @@ impl Checkpoint {
 }
 
 fn database_options() -> rocksdb::Options {
-    let mut options = rocks::database_options(&SIZES);
+    let mut options = rocks::database_options(&SIZES, rocksdb::Options::default());
     options.set_db_write_buffer_size(12 << 20);
     // Nothing else keeps the families together, as `commit` writes no log.
     options.set_atomic_flush(true);
