@@ -214,14 +214,17 @@ pub(crate) const BEHIND: u16 = 50;
 /// address that they have for this machine.
 pub(crate) fn links_of(dir: &Path, port_base: u16, masters: u16, hosts: Option<&Hosts>) -> Links {
     let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    let ports = (1..=masters).flat_map(|i| [(i, port_base + i), (i, port_base + 100 + i)]);
+    let all: Vec<_> = (1..=masters).map(|number| format!("m{number}")).collect();
+    let ports =
+        (1..=masters).flat_map(|i| [(i, port_base + i, &[][..]), (i, port_base + 100 + i, &all)]);
     let mut destinations = Vec::new();
-    for (number, port) in ports {
+    for (number, port, callers) in ports {
         let faces = [Some(Ipv4Addr::LOCALHOST), hosts.map(Hosts::gateway)];
         destinations.extend(faces.into_iter().flatten().map(|face| Destination {
             name: format!("m{number}"),
             advertised: SocketAddr::from((face, port + BEHIND)),
             real: local(port),
+            callers: callers.to_vec(),
         }));
     }
     let dir = dir.to_owned();

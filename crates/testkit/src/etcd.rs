@@ -238,10 +238,14 @@ fn pids(processes: &Processes) -> BTreeMap<String, i32> {
 
 fn links_of(base: u16, processes: Processes) -> Links {
     let destinations = (1..=MEMBERS).flat_map(|number| {
-        [client(base, number), peer(base, number)].map(|real| Destination {
-            name: name(number),
-            advertised: SocketAddr::new(real.ip(), real.port() + BEHIND),
-            real,
+        let all = (1..=MEMBERS).map(name).collect();
+        [(client(base, number), Vec::new()), (peer(base, number), all)].map(|(real, callers)| {
+            Destination {
+                callers,
+                name: name(number),
+                advertised: SocketAddr::new(real.ip(), real.port() + BEHIND),
+                real,
+            }
         })
     });
     Links::start(destinations.collect(), Arc::new(move || pids(&processes)), Arc::default())

@@ -4,13 +4,16 @@
 //! Each master is reached at an address of the proxy and listens on another. Who is at the
 //! other end of a connection is read from `/proc`: the process that owns the socket. What is
 //! cut behaves like a network that drops every packet: nothing arrives, nothing is refused, and
-//! when it heals the bytes on their way arrive late, as TCP's retransmissions would.
+//! when it heals the bytes on their way arrive late, as TCP's retransmissions would. Only the
+//! handshake of a connection comes before it is known whose it is: it is answered, unless all who
+//! connect to that port are cut off.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::{SockFilter, SockRef};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
@@ -34,6 +37,15 @@ const CHUNK: usize = 16 * 1024;
 const ON_THE_WAY: usize = 256;
 /// What a lost packet costs: TCP sends it again after this time.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
+
+/// Classic BPF, which sees a packet from its TCP header on. Accepted connections inherit a filter, so
+/// it lets all else pass.
+const DROP_SYN: [SockFilter; 4] = [
+    SockFilter::new(0x30, 0, 0, 13),       // ldb [13]: the flags
+    SockFilter::new(0x45, 0, 1, 0x02),     // jset #SYN
+    SockFilter::new(0x06, 0, 0, 0),        // ret #0: drop it
+    SockFilter::new(0x06, 0, 0, u32::MAX), // ret #-1: keep it
+];
 
 /// What happens to bytes that one process sends to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -69,6 +81,8 @@ pub struct Destination {
     pub advertised: SocketAddr,
     /// Where it listens.
     pub real: SocketAddr,
+    /// All who connect there, should they be started; empty when anybody may.
+    pub callers: Vec<String>,
 }
 
 /// Names of the cluster's processes by process id, as they are at the moment.
@@ -182,9 +196,12 @@ impl Proxy {
     async fn serve(&self, listener: TcpListener) {
         let gone = CancellationToken::new();
         let mut connections = JoinSet::new();
+        let mut rules = self.rules.subscribe();
+        rules.mark_changed();
         loop {
             tokio::select! {
                 () = gone.cancelled() => break,
+                Ok(()) = rules.changed() => self.filter(&listener),
                 Some(_) = connections.join_next() => {}
                 accepted = listener.accept() => {
                     let Ok((client, peer)) = accepted else { continue };
@@ -203,6 +220,27 @@ impl Proxy {
         // In this order: who sees the connection break finds a port that refuses.
         drop(listener);
         connections.shutdown().await;
+    }
+
+    /// A port that is cut off from all its callers does not even answer their handshakes.
+    fn filter(&self, listener: &TcpListener) {
+        let Destination { name, callers, advertised, .. } = &self.destination;
+        let rules = self.rules.borrow();
+        let cut = |from: &String, to: &String| {
+            rules.get(&(from.clone(), to.clone())).is_some_and(|rule| rule.cut)
+        };
+        let there = (self.processes)();
+        let others = callers.iter().filter(|caller| *caller != name && there.contains_key(*caller));
+        let mut others = others.peekable();
+        let socket = SockRef::from(listener);
+        if others.peek().is_some() && others.all(|other| cut(other, name) || cut(name, other)) {
+            if let Err(error) = socket.attach_filter(&DROP_SYN) {
+                eprintln!("links: {advertised} goes on taking connections: {error}");
+            }
+        } else {
+            // It fails when there is none.
+            let _ = socket.detach_filter();
+        }
     }
 
     fn owner(&self, peer: SocketAddr) -> String {

@@ -51,8 +51,11 @@ async fn silent(stream: &mut TcpStream) -> Result<()> {
 }
 
 fn links(advertised: SocketAddr, real: SocketAddr) -> Links {
-    let destination = Destination { name: "m1".into(), advertised, real };
-    Links::start(vec![destination], Arc::new(BTreeMap::new), Arc::default())
+    let callers = ["m1", "m2", "m3", "spare"].map(String::from).into();
+    let destination = Destination { name: "m1".into(), advertised, real, callers };
+    // No process has this id, so all connections are those of clients.
+    let processes = || ["m1", "m2", "m3"].map(|name| (name.to_owned(), 0)).into();
+    Links::start(vec![destination], Arc::new(processes), Arc::default())
 }
 
 #[tokio::test]
@@ -78,6 +81,25 @@ async fn what_is_cut_arrives_when_it_heals() -> Result<()> {
     silent(&mut stream).await?;
     links.heal();
     answer(&mut stream, "three").await
+}
+
+#[tokio::test]
+async fn a_port_that_is_cut_off_from_all_its_callers_answers_no_handshake() -> Result<()> {
+    let (advertised, real) = (closed_address()?, closed_address()?);
+    let _server = echo(real).await?;
+    let links = links(advertised, real);
+    let cut = Rule { cut: true, ..Rule::default() };
+    links.set("m2", "m1", cut);
+    exchange(&mut connect(advertised).await?, "one may still come").await?;
+    links.set("m1", "m3", cut);
+    crate::wait_for("no handshake", PATIENCE, async || {
+        let answer = timeout(Duration::from_millis(200), TcpStream::connect(advertised)).await;
+        ensure!(answer.is_err(), "{answer:?}");
+        Ok(())
+    })
+    .await?;
+    links.heal();
+    exchange(&mut connect(advertised).await?, "healed").await
 }
 
 #[tokio::test]
