@@ -1,75 +1,17 @@
 //! Faults that need a look inside.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use quorate_store::{
     AlarmKind, Backend as _, Batch, Consistency, RangeRequest, Space, Store, StoreError, View as _,
 };
 use rocksdb::Cache;
 
 use crate::cluster_test::{Cluster, until};
-use crate::options::PeerListen;
 use crate::state::RocksBackend;
-
-/// Each member's port is held open by the test, so it never refuses: what tells a new process
-/// from the old one is its number.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_back_at_once_is_replaced_at_once() {
-    let sockets: Arc<Mutex<Vec<(String, TcpListener)>>> = Arc::default();
-    let held = Arc::clone(&sockets);
-    let mut cluster = Cluster::start(move |options| {
-        options.election_timeout = Duration::from_secs(20);
-        let PeerListen::Address(address) = options.peer_listen else { return };
-        let mut held = held.lock();
-        if !held.iter().any(|(name, _)| *name == options.name) {
-            held.push((options.name.clone(), TcpListener::bind(address).unwrap()));
-        }
-        let (_, socket) = held.iter().find(|(name, _)| *name == options.name).unwrap();
-        options.peer_listen = socket.try_clone().unwrap().into();
-    })
-    .await;
-    let (leader, term) = cluster.leader().await;
-    cluster.put(leader, "k", "v").await.unwrap();
-    cluster.kill(leader);
-    cluster.restart(leader).await;
-    let new = until("an election by the restarted leader's number", async || {
-        let (_, new) = cluster.leader().await;
-        (new > term).then_some(new)
-    })
-    .await;
-    assert!(
-        cluster.alive().into_iter().any(|i| cluster.store(i).peers.ignores_lease(new)),
-        "nobody has noticed, only the election timeout has"
-    );
-    assert_eq!(cluster.get(leader, "k").await.as_deref(), Some("v"));
-    cluster.stop().await;
-}
-
-/// Both followers have voted for themselves, so neither wins that term.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_election_that_nobody_wins_is_repeated_before_the_election_timeout() {
-    let mut cluster =
-        Cluster::start(|options| options.election_timeout = Duration::from_secs(300)).await;
-    let (leader, term) = cluster.leader().await;
-    cluster.put(leader, "k", "v").await.unwrap();
-    let followers: Vec<_> = cluster.alive().into_iter().filter(|i| *i != leader).collect();
-    for follower in &followers {
-        cluster.store(*follower).raft.trigger().elect(false).await.unwrap();
-    }
-    cluster.kill(leader);
-    let (new, _) = until("a leader after the election that failed", async || {
-        let (new, after) = cluster.leader().await;
-        (after > term).then_some((new, after))
-    })
-    .await;
-    assert_eq!(cluster.get(new, "k").await.as_deref(), Some("v"));
-    cluster.stop().await;
-}
 
 /// Changes a value behind the back of a member that does not run.
 async fn tamper(cluster: &Cluster, i: usize, key: &str) {

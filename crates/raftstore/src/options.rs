@@ -67,7 +67,8 @@ pub struct Options {
     pub initial_members: Vec<InitialMember>,
     /// How often a leader shows that it lives.
     pub heartbeat: Duration,
-    /// Silence after which a follower stands for election, at least; at most a fifth longer.
+    /// Silence after which a follower stands for election, at least; at most a fifth longer. Half as
+    /// long, though five heartbeats, when the leader's machine does not answer either.
     pub election_timeout: Duration,
     /// Entries between two snapshots, at most.
     pub snapshot_every: u64,
@@ -183,6 +184,12 @@ impl Options {
     pub(crate) fn election_range(&self) -> (u64, u64) {
         let silence = u64::try_from(self.election_timeout.as_millis()).unwrap_or(u64::MAX);
         (silence.saturating_mul(2) / 5, silence.saturating_mul(3) / 5)
+    }
+
+    /// Silence after which followers look whether the leader's machine is there. Who raises either time
+    /// wants more patience.
+    pub(crate) fn leader_overdue(&self) -> Duration {
+        self.heartbeat.max(self.election_timeout / 10) * 3
     }
 
     pub(crate) fn raft_config(&self) -> Result<openraft::Config, RaftStoreError> {

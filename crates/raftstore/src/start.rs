@@ -168,6 +168,7 @@ impl RaftStore {
             peers: Arc::clone(&self.peers),
             state: Arc::clone(&self.state),
             id: self.id,
+            overdue: options.leader_overdue(),
         };
         self.tasks.spawn(watch.run(self.cancel.clone()));
         // The task "leadership": ends only with Raft, whose end is fatal.

@@ -1,24 +1,30 @@
-//! Notices at once when the leader's process is gone, instead of waiting for silence.
+//! Notices that the leader is gone before the election timeout does.
 //!
-//! A killed process resets its connections, and its port refuses new ones. That is proof enough
-//! to ask for votes in spite of the leader's lease: safety never rests on leases here, and a
-//! wrong guess costs one election. Silence alone (a partition, a paused process) is left to the
-//! election timeout. A process that is there again already gives itself away by its number.
+//! A killed process resets its connections, and its port refuses new ones; one that is there again
+//! already gives itself away by its number. A machine without power or network only falls silent, as a
+//! busy process does. But a kernel takes connections however busy its processes are: when none is
+//! taken, and a quorum misses the leader, its machine is gone.
+//!
+//! Either is reason enough to ask for votes in spite of the leader's lease: safety never rests on
+//! leases here, and a wrong guess costs one election. Silence alone is left to the election timeout.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::MemberId;
 use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
-use super::{Peer, Peers};
+use super::{Client, Peer, Peers};
+use crate::codec;
+use crate::reads::quorum::is_quorum;
 use crate::state::State;
-use crate::types::{Raft, Vote};
+use crate::types::{Membership, Raft, StoredMembership, TypeConfig, Vote};
 
 /// Pauses between two attempts to watch a leader that is there but does not serve: the first, which
 /// a process that is just ending needs to close its port after its connections, and the longest.
@@ -45,6 +51,8 @@ pub(crate) struct LeaderWatch {
     pub peers: Arc<Peers>,
     pub state: Arc<State>,
     pub id: MemberId,
+    /// Silence after which the leader's machine is probed.
+    pub overdue: Duration,
 }
 
 impl LeaderWatch {
@@ -75,13 +83,15 @@ impl LeaderWatch {
         }
     }
 
-    fn peer(&self, id: MemberId) -> Option<Arc<Peer>> {
-        let metrics = self.raft.server_metrics();
-        let info = metrics.borrow_watched().membership_config.membership().get_node(&id)?.clone();
-        self.peers.get(id, &info).ok()
+    fn members(&self) -> Arc<StoredMembership> {
+        Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
     }
 
-    /// Returns when the leader's process is gone and this master has done its part.
+    fn peer(&self, id: MemberId) -> Option<Arc<Peer>> {
+        self.peers.get(id, self.members().membership().get_node(&id)?).ok()
+    }
+
+    /// Returns when the leader is gone and this master has done its part.
     async fn watch(&self, vote: Vote, leader: MemberId) {
         let peer = loop {
             // A new member may hear of its first leader before it hears who the members are.
@@ -90,30 +100,48 @@ impl LeaderWatch {
                 None => tokio::time::sleep(LONGEST_RETRY).await,
             }
         };
-        let mut watched = None;
-        let mut pause = FIRST_RETRY;
-        loop {
-            let mut gone = false;
-            if let Ok(alive) = peer.urgent().alive(pb::AliveRequest {}).await {
-                let mut alive = alive.into_inner();
-                // Ends with the connection or with the leader's orderly shutdown.
-                while let Ok(Some(pb::AliveReply { process })) = alive.message().await {
-                    // It was quick to come back, but it does not lead any more.
-                    gone = *watched.get_or_insert(process) != process;
-                    if gone {
-                        break;
-                    }
-                    pause = FIRST_RETRY;
-                }
+        tokio::select! {
+            () = process_gone(&peer) => tracing::info!(leader, "the leader's process is gone"),
+            Some(()) = self.machine_gone(vote, &peer) => {
+                tracing::info!(leader, "the leader's machine does not answer");
             }
-            if gone || process_gone(&peer).await {
-                tracing::info!(leader, "the leader's process is gone");
-                self.stand(vote, leader).await;
-                return;
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_RETRY);
         }
+        self.stand(vote, leader).await;
+    }
+
+    /// Waits until the leader's machine takes no connection and a quorum misses it; `None` when raft
+    /// has ended.
+    async fn machine_gone(&self, vote: Vote, leader: &Peer) -> Option<()> {
+        // Two heartbeats at least, and a round trip takes less than one.
+        let patience = self.overdue * 2 / 3;
+        let silent = async || self.raft.with_raft_state(silence).await.ok();
+        loop {
+            if let Some(left) = self.overdue.checked_sub(silent().await?) {
+                tokio::time::sleep(left).await;
+                continue;
+            }
+            let (port, ()) = tokio::join!(probe(leader, patience), tokio::time::sleep(patience));
+            if port != Port::Unreachable {
+                continue;
+            }
+            let others = self.ask_followers(leader.id).await;
+            let members = self.members();
+            if silent().await? >= self.overdue
+                && quorum_misses(members.membership(), self.id, vote, self.overdue, &others)
+            {
+                return Some(());
+            }
+        }
+    }
+
+    /// How the other voters are that answer soon.
+    async fn ask_followers(&self, leader: MemberId) -> Vec<(MemberId, pb::StateReply)> {
+        let stored = self.members();
+        let members = stored.membership();
+        let others = members.voter_ids().filter(|id| *id != self.id && *id != leader);
+        let others: Vec<_> = others.filter_map(|id| Some((id, members.get_node(&id)?))).collect();
+        let ask = |mut client: Client| async move { client.state(pb::StateRequest {}).await };
+        self.peers.ask_all(others, ASK_TIMEOUT, ask).await
     }
 
     /// Stands for election, unless another follower has a better claim and uses it; and again, until
@@ -145,26 +173,13 @@ impl LeaderWatch {
     /// How many other voters have a longer log, or the same and a smaller id; `None` when raft has
     /// ended.
     async fn better_claims(&self, leader: MemberId) -> Option<u32> {
-        let voters: Vec<_> = {
-            let metrics = self.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            metrics.membership_config.membership().voter_ids().collect()
-        };
-        let others = voters.into_iter().filter(|id| *id != self.id && *id != leader);
-        let asked = others.map(|id| async move {
-            let peer = self.peer(id)?;
-            let mut client = peer.urgent();
-            let reply = tokio::time::timeout(ASK_TIMEOUT, client.state(pb::StateRequest {})).await;
-            let state = reply.ok()?.ok()?.into_inner();
-            Some((state.last.map(crate::codec::log_id_from), id))
-        });
-        let claims = futures::future::join_all(asked).await;
+        let others = self.ask_followers(leader).await;
         // Read after theirs: what the leader had sent before its end may only just arrive, and two
         // followers that both compare an old end with a new one both give way.
         let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()?;
-        let better = claims
+        let better = others
             .into_iter()
-            .flatten()
+            .map(|(id, state)| (state.last.map(codec::log_id_from), id))
             .filter(|(theirs, id)| *theirs > last || (*theirs == last && *id < self.id));
         Some(u32::try_from(better.count()).unwrap_or(1))
     }
@@ -173,8 +188,8 @@ impl LeaderWatch {
 /// Waits until somebody leads, and not as `leader` did by `vote`; false when raft has ended.
 async fn led_anew(
     metrics: &mut openraft::type_config::alias::WatchReceiverOf<
-        crate::types::TypeConfig,
-        openraft::metrics::RaftServerMetrics<crate::types::TypeConfig>,
+        TypeConfig,
+        openraft::metrics::RaftServerMetrics<TypeConfig>,
     >,
     vote: Vote,
     leader: Option<MemberId>,
@@ -192,11 +207,75 @@ async fn led_anew(
     }
 }
 
-/// Does nobody listen at the peer's port? A time-out is no proof.
-async fn process_gone(peer: &Peer) -> bool {
-    let Some(authority) = peer.authority() else { return false };
-    match tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(authority)).await {
-        Ok(Err(error)) => error.kind() == io::ErrorKind::ConnectionRefused,
-        Ok(Ok(_)) | Err(_) => false,
+/// How long ago this member has heard of the one who has its vote.
+pub(super) fn silence(state: &openraft::RaftState<TypeConfig>) -> Duration {
+    state.vote_last_modified().map_or(Duration::ZERO, |heard| heard.elapsed())
+}
+
+/// Are `own` and those of the `others` who have not heard the leader of `vote` for `overdue` a quorum?
+/// A follower that is cut off from a leader whom the others hear must not depose it.
+fn quorum_misses(
+    members: &Membership,
+    own: MemberId,
+    vote: Vote,
+    overdue: Duration,
+    others: &[(MemberId, pb::StateReply)],
+) -> bool {
+    let missing = others.iter().filter(|(_, state)| {
+        state.vote == Some(codec::vote_to(&vote))
+            && Duration::from_millis(state.silence_ms) >= overdue
+    });
+    is_quorum(members, &missing.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
+}
+
+/// Waits until the process that answers at this peer's address has ended.
+async fn process_gone(peer: &Peer) {
+    let mut watched = None;
+    let mut pause = FIRST_RETRY;
+    loop {
+        if let Ok(alive) = peer.urgent().alive(pb::AliveRequest {}).await {
+            let mut alive = alive.into_inner();
+            // Ends with the connection or with the leader's orderly shutdown.
+            while let Ok(Some(pb::AliveReply { process })) = alive.message().await {
+                // It was quick to come back, but it does not lead any more.
+                if *watched.get_or_insert(process) != process {
+                    return;
+                }
+                pause = FIRST_RETRY;
+            }
+        }
+        if probe(peer, PROBE_TIMEOUT).await == Port::Closed {
+            return;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(LONGEST_RETRY);
     }
 }
+
+/// What comes of a bare TCP connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Port {
+    Open,
+    /// The machine says that nobody listens.
+    Closed,
+    /// The machine says nothing.
+    Unreachable,
+    /// The trouble is here.
+    Unknown,
+}
+
+async fn probe(peer: &Peer, patience: Duration) -> Port {
+    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
+    let Some(authority) = peer.authority() else { return Port::Unknown };
+    let connected = tokio::time::timeout(patience, TcpStream::connect(authority)).await;
+    match connected.map(|stream| stream.map_err(|error| error.kind())) {
+        Ok(Ok(_)) => Port::Open,
+        Ok(Err(ConnectionRefused)) => Port::Closed,
+        Ok(Err(HostUnreachable | NetworkUnreachable)) | Err(_) => Port::Unreachable,
+        Ok(Err(_)) => Port::Unknown,
+    }
+}
+
+#[cfg(test)]
+#[path = "detect_test.rs"]
+mod tests;

@@ -117,7 +117,7 @@ pub(crate) struct Peers {
     /// Where the connections live, whoever is the first to use them.
     runtime: Handle,
     peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
-    /// The term of a leader whose process is gone; 0 for none.
+    /// The term of a leader that is gone; 0 for none.
     gone_term: AtomicU64,
 }
 

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::detect::silence;
 use super::{CLUSTER_HEADER, MEMBER_HEADER, PROTOCOL, PROTOCOL_HEADER};
 use crate::ask::Answers;
 use crate::codec;
@@ -309,9 +310,11 @@ impl Peer for Handlers {
         &self,
         _request: Request<pb::StateRequest>,
     ) -> Result<Response<pb::StateReply>, Status> {
-        let (vote, last) = self
+        let (vote, last, silence) = self
             .raft
-            .with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()))
+            .with_raft_state(|state| {
+                (*state.vote_ref(), state.log_ids.last().copied(), silence(state))
+            })
             .await
             .map_err(stopped)?;
         let broken = |error| Status::internal(format!("cannot read the state: {error}"));
@@ -330,6 +333,7 @@ impl Peer for Handlers {
             admitted: *self.admitted.borrow(),
             ends: *self.ends.borrow(),
             joins: self.joins,
+            silence_ms: u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
             revision,
             content,
         }))

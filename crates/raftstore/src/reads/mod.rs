@@ -112,7 +112,7 @@ impl Confirmer {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let (own, members) = (metrics.id, metrics.membership_config.membership());
-        let will_do = |id: &u64| *id != own && quorum::is_quorum(members, [own, *id]);
+        let will_do = |id: &u64| *id != own && quorum::is_quorum(members, &[own, *id]);
         let all: Vec<_> = members.voter_ids().filter(will_do).collect();
         let id = all[self.turn.load(Relaxed).checked_rem(all.len())?];
         self.peers.get(id, members.get_node(&id)?).ok()

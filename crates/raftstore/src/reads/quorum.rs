@@ -52,16 +52,16 @@ pub(crate) async fn confirmed_index<C: Config>(
         // Before an entry of its own is committed, a leader does not know all that is.
         let committed = state.local_committed().filter(|id| id.leader_id.term == other.term)?;
         let members = [state.membership_state.committed(), state.membership_state.effective()];
-        let enough = members.iter().all(|stored| is_quorum(stored.membership(), pair));
+        let enough = members.iter().all(|stored| is_quorum(stored.membership(), &pair));
         (leads && enough).then_some(committed.index)
     });
     index.await.ok().flatten()
 }
 
 /// Are they most of the voters, and while those change, of both sets?
-pub(super) fn is_quorum(membership: &Membership, pair: [MemberId; 2]) -> bool {
+pub(crate) fn is_quorum(membership: &Membership, some: &[MemberId]) -> bool {
     let most = |voters: &BTreeSet<MemberId>| {
-        2 * voters.iter().filter(|voter| pair.contains(voter)).count() > voters.len()
+        2 * voters.iter().filter(|voter| some.contains(voter)).count() > voters.len()
     };
     membership.get_joint_config().iter().all(most)
 }

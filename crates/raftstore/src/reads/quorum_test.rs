@@ -9,9 +9,9 @@ use crate::cluster_test::Cluster;
 
 #[test]
 fn two_are_a_quorum_of_three_voters_at_most() {
-    let of = |sets: &[&[MemberId]], pair| {
+    let of = |sets: &[&[MemberId]], pair: [MemberId; 2]| {
         let sets = sets.iter().map(|set| set.iter().copied().collect()).collect();
-        is_quorum(&Membership::new_with_defaults(sets, 1..=5), pair)
+        is_quorum(&Membership::new_with_defaults(sets, 1..=5), &pair)
     };
     assert!(of(&[&[1, 2, 3]], [1, 3]));
     assert!(!of(&[&[1, 2, 3]], [1, 1]), "one member twice");
