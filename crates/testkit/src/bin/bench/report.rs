@@ -209,8 +209,18 @@ fn number(value: f64) -> String {
     }
 }
 
-/// The upper one of an even number.
+/// Of an even number, between the two in the middle.
 pub fn median(values: &mut [f64]) -> f64 {
     values.sort_unstable_by(f64::total_cmp);
-    values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
+    let Some(upper) = values.get(values.len() / 2) else { return f64::NAN };
+    upper.midpoint(values[(values.len() - 1) / 2])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_median_of_an_even_number_favours_neither_side() {
+        let of = |values: &[f64]| super::median(&mut values.to_vec()).to_string();
+        assert_eq!([of(&[9.0, 1.0, 2.0]), of(&[9.0, 1.0, 4.0, 2.0]), of(&[])], ["2", "3", "NaN"]);
+    }
 }
