@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use prost::Message as _;
+use quorate_proto::peer as pb;
 use quorate_proto::peer::forward_result::Outcome;
-use quorate_proto::{never_sent, peer as pb};
 use quorate_store::{Command, CommandResult, Fit, Gather, check_known};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -21,13 +21,13 @@ use crate::groups::Groups;
 use crate::leadership::replaced;
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::peer::Peer;
+use crate::peer::{Peer, Unanswered};
 use crate::state::State;
 use crate::types::Raft;
 use crate::waiters::{Waiter, answer_all};
 
 /// Calls to the leader at the same time.
-const FORWARD_CALLS: usize = 8;
+const FORWARD_CALLS: usize = 64;
 /// Writes of one call.
 const FORWARD_COMMANDS: usize = 256;
 /// Bytes of one call, if not one write alone has more.
@@ -172,7 +172,7 @@ impl Forwarded {
             let none = || Err(Refusal::Unknown("a write without an outcome".into()));
             encode_outcome(checked.and_then(|()| outcomes.next().unwrap_or_else(none)))
         });
-        pb::ForwardReply { results: results.collect() }
+        pb::ForwardReply { results: results.collect(), ..Default::default() }
     }
 }
 
@@ -350,8 +350,8 @@ async fn forward_to(
     let request = pb::ForwardRequest {
         commands: group.iter().map(|waiting| waiting.command.clone()).collect(),
         timeout_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
+        ..Default::default()
     };
-    let mut client = leader.urgent();
     let in_vain = async {
         let replaced = async {
             replaced(raft, leader.id).await;
@@ -363,13 +363,13 @@ async fn forward_to(
     };
     let reply = tokio::select! {
         biased;
-        reply = client.forward(request) => Ok(reply),
+        reply = leader.forward(request) => Ok(reply),
         reason = in_vain => Err(reason),
     };
     let (mut results, reason) = match reply {
-        Ok(Ok(reply)) => (reply.into_inner().results, "the leader's answer is incomplete".into()),
-        Ok(Err(status)) if never_sent(&status).is_some() => return refuse(group, answered),
-        Ok(Err(status)) => (Vec::new(), format!("the leader went away: {}", status.message())),
+        Ok(Ok(reply)) => (reply.results, "the leader's answer is incomplete".into()),
+        Ok(Err(Unanswered::NotTaken)) => return refuse(group, answered),
+        Ok(Err(Unanswered::Broken(why))) => (Vec::new(), format!("the leader went away: {why}")),
         Err(reason) => (Vec::new(), reason.to_owned()),
     };
     results.reverse();

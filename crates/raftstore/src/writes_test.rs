@@ -117,7 +117,7 @@ async fn a_write_that_comes_after_the_end_is_known_not_to_be_done() {
 /// Commands, passed on together as by a follower.
 fn together(commands: impl IntoIterator<Item = Command>) -> pb::ForwardRequest {
     let commands = commands.into_iter().map(|command| command.encode_to_vec().into());
-    pb::ForwardRequest { commands: commands.collect(), timeout_ms: 10_000 }
+    pb::ForwardRequest { commands: commands.collect(), timeout_ms: 10_000, number: 0 }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,6 +5,7 @@
 //! open a third one while they run. So no heartbeat or vote waits behind bulk data.
 
 mod detect;
+mod forwards;
 mod network;
 mod server;
 
@@ -28,6 +29,8 @@ use tonic::{Response, Status};
 use crate::error::RaftStoreError;
 use crate::types::{MemberInfo, MemberNode};
 pub(crate) use detect::LeaderWatch;
+use forwards::Forwards;
+pub(crate) use forwards::Unanswered;
 pub(crate) use network::NetworkFactory;
 pub(crate) use server::{Handlers, PeerServer};
 
@@ -77,6 +80,8 @@ pub(crate) struct Peer {
     identify: Identify,
     bulk: Channel,
     urgent: Channel,
+    /// Locked while it is opened.
+    forwards: tokio::sync::Mutex<Option<Arc<Forwards>>>,
 }
 
 impl Peer {
@@ -212,6 +217,7 @@ impl Peers {
             bulk: endpoint.connect_lazy(),
             urgent: endpoint.connect_lazy(),
             endpoint,
+            forwards: tokio::sync::Mutex::default(),
         })
     }
 }

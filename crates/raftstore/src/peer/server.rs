@@ -20,7 +20,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::detect::silence;
-use super::{CLUSTER_HEADER, MEMBER_HEADER, PROTOCOL, PROTOCOL_HEADER};
+use super::{CLUSTER_HEADER, MEMBER_HEADER, PROTOCOL, PROTOCOL_HEADER, forwards};
 use crate::ask::Answers;
 use crate::codec;
 use crate::epoch::{self, NOBODY};
@@ -149,6 +149,7 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 #[tonic::async_trait]
 impl Peer for Handlers {
     type AppendStream = BoxStream<pb::AppendReply>;
+    type ForwardsStream = BoxStream<pb::ForwardReply>;
     type AliveStream = BoxStream<pb::AliveReply>;
     type ReadIndexStream = BoxStream<pb::ReadIndexReply>;
     type ConfirmStream = BoxStream<pb::Confirmation>;
@@ -243,6 +244,18 @@ impl Peer for Handlers {
         let (vote, snapshot) = self.receive_snapshot(request.into_inner()).await?;
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         Ok(Response::new(pb::SnapshotReply { vote: Some(codec::vote_to(&response.vote)) }))
+    }
+
+    async fn forwards(
+        &self,
+        request: Request<Streaming<pb::ForwardRequest>>,
+    ) -> Result<Response<Self::ForwardsStream>, Status> {
+        let requests = request.into_inner().take_until(self.cancel.clone().cancelled_owned());
+        let forwarded = Arc::clone(&self.forwarded);
+        Ok(Response::new(Box::pin(forwards::serve(requests, move |request| {
+            let forwarded = Arc::clone(&forwarded);
+            async move { forwarded.handle(request).await }
+        }))))
     }
 
     async fn forward(
