@@ -1,6 +1,6 @@
 //! Code generated from `proto/`: messages, clients and servers of Quorate's own services, and of
-//! etcd's; the decoder of Kubernetes' protobuf; what a failed call has certainly not done;
-//! what browsers send for pages of others; files that are replaced whole.
+//! etcd's; the decoder of Kubernetes' protobuf; what a failed call has certainly not done, and whether
+//! its server's machine is there; what browsers send for pages of others; files that are replaced whole.
 #![allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 
 mod browser;
@@ -8,10 +8,12 @@ mod codec;
 mod failed;
 mod file;
 pub mod kubernetes;
+mod port;
 
 pub use browser::{ForeignPage, check_browser};
 pub use failed::never_sent;
 pub use file::replace_file;
+pub use port::Port;
 
 /// The public API, `quorate.v1`.
 pub mod v1 {

@@ -8,16 +8,14 @@
 //! Either is reason enough to ask for votes in spite of the leader's lease: safety never rests on
 //! leases here, and a wrong guess costs one election. Silence alone is left to the election timeout.
 
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use quorate_proto::peer as pb;
+use quorate_proto::{Port, peer as pb};
 use quorate_store::MemberId;
-use tokio::net::TcpStream;
 use tokio_util::sync::CancellationToken;
 
 use super::{Client, Peer, Peers};
@@ -120,7 +118,7 @@ impl LeaderWatch {
                 tokio::time::sleep(left).await;
                 continue;
             }
-            let (port, ()) = tokio::join!(probe(leader, patience), tokio::time::sleep(patience));
+            let (port, ()) = tokio::join!(leader.probe(patience), tokio::time::sleep(patience));
             if port != Port::Unreachable {
                 continue;
             }
@@ -244,35 +242,11 @@ async fn process_gone(peer: &Peer) {
                 pause = FIRST_RETRY;
             }
         }
-        if probe(peer, PROBE_TIMEOUT).await == Port::Closed {
+        if peer.probe(PROBE_TIMEOUT).await == Port::Closed {
             return;
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(LONGEST_RETRY);
-    }
-}
-
-/// What comes of a bare TCP connection.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Port {
-    Open,
-    /// The machine says that nobody listens.
-    Closed,
-    /// The machine says nothing.
-    Unreachable,
-    /// The trouble is here.
-    Unknown,
-}
-
-async fn probe(peer: &Peer, patience: Duration) -> Port {
-    use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
-    let Some(authority) = peer.authority() else { return Port::Unknown };
-    let connected = tokio::time::timeout(patience, TcpStream::connect(authority)).await;
-    match connected.map(|stream| stream.map_err(|error| error.kind())) {
-        Ok(Ok(_)) => Port::Open,
-        Ok(Err(ConnectionRefused)) => Port::Closed,
-        Ok(Err(HostUnreachable | NetworkUnreachable)) | Err(_) => Port::Unreachable,
-        Ok(Err(_)) => Port::Unknown,
     }
 }
 

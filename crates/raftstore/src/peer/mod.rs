@@ -17,6 +17,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_pki::Tls;
+use quorate_proto::Port;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_store::MemberId;
 use tokio::runtime::Handle;
@@ -107,10 +108,9 @@ impl Peer {
         self.client(self.endpoint.connect_lazy())
     }
 
-    /// `host:port`, for a bare TCP connection.
-    pub(crate) fn authority(&self) -> Option<String> {
-        let uri = self.endpoint.uri();
-        Some(format!("{}:{}", uri.host()?, uri.port_u16()?))
+    /// What its machine says to a handshake.
+    async fn probe(&self, patience: Duration) -> Port {
+        Port::probe(self.endpoint.uri(), patience).await
     }
 }
 

@@ -1,0 +1,36 @@
+//! What a bare TCP connection tells of a silent server. A kernel answers handshakes however busy its
+//! processes are, so this tells a lost machine from a slow one.
+
+use std::io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tonic::transport::Uri;
+
+/// What comes of a handshake.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Port {
+    /// Somebody listens.
+    Open,
+    /// The machine says that nobody listens.
+    Closed,
+    /// The machine says nothing.
+    Unreachable,
+    /// The trouble is here, or the URL names no port.
+    Unknown,
+}
+
+impl Port {
+    /// Connects to the host and port of `url`, and hangs up. Takes `patience` at most.
+    pub async fn probe(url: &Uri, patience: Duration) -> Self {
+        let (Some(host), Some(port)) = (url.host(), url.port_u16()) else { return Self::Unknown };
+        let connect = TcpStream::connect(format!("{host}:{port}"));
+        let connected = tokio::time::timeout(patience, connect).await;
+        match connected.map(|stream| stream.map_err(|error| error.kind())) {
+            Ok(Ok(_)) => Self::Open,
+            Ok(Err(ConnectionRefused)) => Self::Closed,
+            Ok(Err(HostUnreachable | NetworkUnreachable)) | Err(_) => Self::Unreachable,
+            Ok(Err(_)) => Self::Unknown,
+        }
+    }
+}
