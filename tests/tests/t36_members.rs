@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientOptions};
+use quorate_testkit::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
-use quorate_testkit::process::{self, Output};
 use quorate_testkit::{Options, TestCluster, cases, suite, wait_for};
 use tokio::process::{Child, Command};
 
@@ -93,7 +93,7 @@ impl Master {
         let url = self.url.clone();
         let value = wait_for(&format!("an answer of {url}"), PATIENCE, async || {
             ensure!(self.child.try_wait()?.is_none(), "it has ended");
-            etcdctl(&url, &["get", key, "--print-value-only"]).await?.ok()
+            etcdctl(&url, &["get", key, "--print-value-only"], None).await?.ok()
         })
         .await;
         let log = || std::fs::read_to_string(&self.log).unwrap_or_default();
@@ -101,18 +101,10 @@ impl Master {
     }
 }
 
-async fn etcdctl(endpoints: &str, args: &[&str]) -> Result<Output> {
-    let args = [&["--endpoints", endpoints, "--command-timeout", "10s"], args].concat();
-    let env = [("ETCDCTL_API", std::ffi::OsStr::new("3"))];
-    process::run("etcdctl", &args, &env, None)
-        .await
-        .context("etcdctl is in Debian's package etcd-client; deploy/install-deps.sh installs it")
-}
-
 async fn put(cluster: &TestCluster, key: &str, value: &str) -> Result<()> {
     let urls: Vec<_> = cluster.file()?.masters.into_iter().map(|master| master.url).collect();
     wait_for("a write", PATIENCE, async || {
-        etcdctl(&urls.join(","), &["put", key, value]).await?.ok()
+        etcdctl(&urls.join(","), &["put", key, value], None).await?.ok()
     })
     .await
     .map(drop)
@@ -245,7 +237,7 @@ async fn a_state_is_rebuilt_from_the_others(cluster: Arc<TestCluster>) -> Result
     let url = url.context("its address")?.url;
     wait_for("the rebuilt master", PATIENCE, async || {
         ensure!(rebuilt.try_wait()?.is_none(), "{}", std::fs::read_to_string(&log)?);
-        let value = etcdctl(&url, &["get", "rebuilt", "--print-value-only"]).await?.ok()?;
+        let value = etcdctl(&url, &["get", "rebuilt", "--print-value-only"], None).await?.ok()?;
         ensure!(value.trim_end() == "yes", "{value:?}");
         Ok(())
     })
@@ -276,7 +268,7 @@ async fn a_master_that_is_not_admitted_names_no_members(cluster: Arc<TestCluster
     .await?;
     let error = client.members().await.err().context("it names members")?;
     ensure!(error.message.contains("has not been admitted"), "{error}");
-    let listed = etcdctl(&own.client_url(), &["member", "list"]).await?;
+    let listed = etcdctl(&own.client_url(), &["member", "list"], None).await?;
     listed.fails_with(&["member is not part of the cluster yet"])?;
     Ok(())
 }
@@ -338,7 +330,7 @@ async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()>
     let mut n1 = Master::start(&cluster, ("n1", &place), new, &data, &[])?;
     ensure!(n1.get("kept/00").await? == "before", "what was written after the snapshot");
     ensure!(n1.get("kept/49").await? == "before");
-    etcdctl(&n1.url, &["put", "kept/00", "again"]).await?.ok()?;
+    etcdctl(&n1.url, &["put", "kept/00", "again"], None).await?.ok()?;
     ensure!(n1.get("kept/00").await? == "again");
     Ok(())
 }
