@@ -5,6 +5,7 @@
 mod call;
 mod chart;
 mod client;
+mod compaction;
 mod large;
 mod report;
 mod servers;
@@ -27,7 +28,7 @@ use workload::Workload;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Clients that write beside watchers who are not concerned.
+/// Clients that write beside watchers who are not concerned, or beside compactions.
 const WRITERS: usize = 64;
 
 /// Compares Quorate's etcd API with etcd.
@@ -60,6 +61,9 @@ struct Args {
     /// 0 leaves it out
     #[arg(long, default_value_t = 10_000)]
     watchers_of_others: usize,
+    /// Leaves out the puts during a compaction
+    #[arg(long)]
+    no_compaction: bool,
     /// Keys that the large-store part writes; 0 leaves it out
     #[arg(long, default_value_t = 50_000)]
     keys: usize,
@@ -140,6 +144,9 @@ async fn run(kind: Kind, args: &Args, report: &mut Report) -> Result<()> {
         let name = format!("beside {} watchers of other keys", args.watchers_of_others);
         report.load(kind, &format!("{name}: puts, {WRITERS} clients"), &load);
         open.close().await;
+    }
+    if !args.no_compaction {
+        compaction::measure(&servers, time, report).await?;
     }
     if args.keys > 0 {
         large::measure(&mut servers, args.keys, time, report).await?;

@@ -14,7 +14,7 @@ use crate::client::{self, KEY_SPACE, Kv};
 /// Connections that many clients share, as programs with many tasks do.
 const CONNECTIONS: usize = 12;
 /// Not measured, at the beginning of each load.
-const WARM_UP: Duration = Duration::from_millis(500);
+pub const WARM_UP: Duration = Duration::from_millis(500);
 /// Operations in a transaction that fills the store.
 const FILL_OPS: usize = 100;
 /// Transactions on their way at once, while filling.

@@ -1,0 +1,38 @@
+//! Writes while history is compacted. In a cluster that runs for long every write is compacted some day,
+//! which a load of a few seconds never sees.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use quorate_proto::etcd::etcdserverpb as pb;
+
+use crate::WRITERS;
+use crate::client::{self, Kv};
+use crate::report::Report;
+use crate::servers::Servers;
+use crate::workload::{WARM_UP, Workload};
+
+/// Puts for `time`, while what was put in as much time before is compacted.
+pub async fn measure(servers: &Servers, time: Duration, report: &mut Report) -> Result<()> {
+    let url = &servers.urls[0];
+    // What earlier loads have left is not this one's to pay for.
+    compact(url).await?;
+    servers.load(Workload::Put, WRITERS, time).await?;
+    let compaction = async {
+        tokio::time::sleep(WARM_UP).await;
+        compact(url).await
+    };
+    let (load, took) = tokio::try_join!(servers.load(Workload::Put, WRITERS, time), compaction)?;
+    report.load(servers.kind, &format!("while compacting: puts, {WRITERS} clients"), &load);
+    report.add(servers.kind, "while compacting: all is removed after", "s", took.as_secs_f64());
+    Ok(())
+}
+
+/// Compacts all history; how long it takes until that is removed.
+async fn compact(url: &str) -> Result<Duration> {
+    let mut kv = Kv::new(client::connect(url).await?);
+    let revision = kv.put(client::put(0)).await?.into_inner().header.unwrap_or_default().revision;
+    let begin = Instant::now();
+    kv.compact(pb::CompactionRequest { revision, physical: true }).await?;
+    Ok(begin.elapsed())
+}
