@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
@@ -19,9 +18,6 @@ use crate::store::RaftStore;
 
 /// How often the leader looks after what is not urgent.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Entries per turn that move a compaction forward: it goes on with each entry, so without
-/// writes it would stand still.
-const COMPACTION_ENTRIES: usize = 32;
 /// A compaction by age happens this often per age.
 const AGE_STEPS: u32 = 10;
 /// How long a member gets to say what it has.
@@ -52,10 +48,6 @@ impl Duties {
             let due = compactor.due(state.machine.revision(), state.machine.compact_revision());
             if let Some(revision) = due {
                 self.compact(revision, term).await;
-            }
-            if state.machine.compacting() {
-                let entries = (0..COMPACTION_ENTRIES).map(|_| self.store.raft.write_blank());
-                join_all(entries).await;
             }
             if Instant::now() >= check_at {
                 check_at = Instant::now() + self.check_every;

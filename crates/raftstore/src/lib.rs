@@ -40,6 +40,7 @@ mod space;
 mod start;
 mod state;
 mod store;
+mod sweep;
 mod torn;
 mod trim;
 mod types;

@@ -333,7 +333,7 @@ async fn history_is_compacted_by_itself() {
             let status = store.status();
             // More than the 50, but for up to five nothing is done.
             let far = status.compact_revision + 50 + 5 >= last;
-            status.revision == last && far && !store.state.machine.compacting()
+            status.revision == last && far && store.state.machine.compaction().borrow().is_swept()
         };
         (0..3).all(done).then_some(())
     })

@@ -23,6 +23,8 @@ pub(crate) struct Metrics {
     pub snapshot_build: Histogram,
     /// Installing a received one.
     pub snapshot_install: Histogram,
+    /// Removing what a compaction has left, rests included.
+    pub sweep: Histogram,
 }
 
 /// What is known at the moment of asking, and is not in the store's status.
@@ -70,6 +72,7 @@ impl Metrics {
                 "Installing a snapshot.",
                 &self.snapshot_install,
             ),
+            ("quorate_sweep_duration_seconds", "Removing compacted history.", &self.sweep),
         ] {
             histogram.write(text, name, help);
         }

@@ -151,8 +151,8 @@ impl SpaceWatch {
 
     /// Gives back what a compaction has freed, once for each.
     async fn rewrite(&mut self) {
-        let compacted = self.store.state.machine.compact_revision();
-        if compacted == self.rewritten || self.store.state.machine.compacting() {
+        let compacted = self.store.state.machine.compaction().borrow().swept;
+        if compacted <= self.rewritten {
             return;
         }
         match self.store.defragment().await {

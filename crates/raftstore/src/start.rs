@@ -36,6 +36,7 @@ use crate::reads::ReadIndex;
 use crate::space::{Room, SpaceWatch};
 use crate::state::{ReplicatedState, State};
 use crate::store::RaftStore;
+use crate::sweep;
 use crate::trim::Trim;
 use crate::types::{MemberInfo, MemberNode, Raft};
 
@@ -198,6 +199,8 @@ impl RaftStore {
             keep_bytes: options.log_keep_bytes,
         };
         self.spawn_while_running(trim.run());
+        let sweep = sweep::run(Arc::clone(&self.state), self.fatal.clone(), self.cancel.clone());
+        self.tasks.spawn(sweep);
         let space = SpaceWatch {
             store: Arc::clone(self),
             data_dir: self.data_dir.clone(),

@@ -24,7 +24,8 @@ pub use image::read_image;
 pub use interests::Bell;
 pub use lessor::{LeaseChange, Lessor, NotLeading, Revocation, grant_lease};
 pub use machine::{
-    Entry, StateMachine, check_command, check_known, needs_space, reads_only, single_operations,
+    Compaction, Entry, StateMachine, Sweep, check_command, check_known, needs_space, reads_only,
+    single_operations,
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
 pub use types::*;

@@ -20,7 +20,7 @@ use crate::contract::{
 };
 use crate::error::StoreError;
 use crate::lessor::{NotLeading, Revocation, grant_lease};
-use crate::machine::{Entry, StateMachine, check_command};
+use crate::machine::{Entry, StateMachine, Sweep, check_command};
 use crate::metrics;
 use crate::types::{HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term};
 use crate::watch::Watcher;
@@ -220,6 +220,7 @@ impl MemoryStore {
         let index = *last_index + 1;
         let mut results = self.machine.apply(&[Entry { term, index, command }], Vec::new())?;
         *last_index = index;
+        while self.machine.sweep()? != Sweep::Done {}
         results.pop().ok_or_else(|| BackendError::new("an entry without a result"))
     }
 }
@@ -335,11 +336,8 @@ impl Store for MemoryStore {
         Ok(self.machine.lessor().ids())
     }
 
-    async fn compact(&self, revision: Revision, physical: bool) -> Result<Revision, StoreError> {
+    async fn compact(&self, revision: Revision, _physical: bool) -> Result<Revision, StoreError> {
         let result = self.propose(CommandKind::Compact(CompactRequest { revision }).into()).await?;
-        while physical && self.machine.compacting() {
-            self.apply(self.leadership.borrow().term, None)?;
-        }
         Ok(result.revision)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::*;
 use crate::backend::Direction;
 use crate::command::{Command, CommandKind, CompactRequest};
-use crate::machine::{Entry, StateMachine};
+use crate::machine::{Entry, StateMachine, Sweep};
 use crate::memory::MemoryBackend;
 use crate::types::{DeleteRangeRequest, EventType, Op, PutRequest, Term, TxnRequest};
 use crate::{Backend, Batch, Space, View};
@@ -43,6 +43,7 @@ fn delete(machine: &Machine, key: &'static str) -> Revision {
 fn compact(machine: &Machine, revision: Revision) {
     let kind = Some(CommandKind::Compact(CompactRequest { revision }));
     apply(machine, Command { kind, ..Command::default() });
+    while machine.sweep().unwrap() != Sweep::Done {}
 }
 
 fn watch(machine: &Machine, range: KeyRange, from: Revision) -> Watcher {

@@ -18,7 +18,7 @@ fn what_may_touch_any_number_of_keys_does_not_keep_heartbeats_waiting() {
     assert!(!may_take_long(vec![]));
     assert!(!may_take_long(vec![put.clone(), delete(KeyRange::single("key"))]));
     assert!(may_take_long(vec![put.clone(), delete(KeyRange::prefix("key"))]));
-    assert!(may_take_long(vec![CommandKind::Compact(CompactRequest { revision: 1 }).into()]));
+    assert!(!may_take_long(vec![CommandKind::Compact(CompactRequest { revision: 1 }).into()]));
     assert!(may_take_long(vec![CommandKind::LeaseRevoke(LeaseRevokeRequest { id: 1 }).into()]));
     assert!(may_take_long(vec![put; MANY]));
     // One transaction may be as much work as many.

@@ -158,8 +158,7 @@ impl State {
         bytes: usize,
     ) -> io::Result<()> {
         let state = Arc::clone(self);
-        // During a compaction each entry removes a little of the history as well.
-        if bytes >= LARGE_BYTES || self.machine.compacting() {
+        if bytes >= LARGE_BYTES {
             return self.applier.run(move || state.apply_group(Group::decode(items)?)).await;
         }
         let group = Group::decode(items)?;

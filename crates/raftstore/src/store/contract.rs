@@ -26,9 +26,6 @@ use crate::peer::Client;
 use crate::space::{free_bytes, room_to_rewrite};
 use crate::types::MemberNode;
 
-/// Pause of who waits for a compaction, when nothing else wakes it.
-const COMPACTION_PAUSE: Duration = Duration::from_millis(50);
-
 #[async_trait]
 impl Store for RaftStore {
     async fn range(
@@ -174,10 +171,12 @@ impl Store for RaftStore {
 
     async fn compact(&self, revision: Revision, physical: bool) -> Result<Revision, StoreError> {
         let result = self.propose(CommandKind::Compact(CompactRequest { revision }).into()).await?;
-        let mut applied = self.state.applied();
-        // The leader sees to it that there are entries, and each removes a little.
-        while physical && self.state.machine.compacting() {
-            let _ = tokio::time::timeout(COMPACTION_PAUSE, applied.changed()).await;
+        if physical {
+            let mut compaction = self.state.machine.compaction();
+            let swept = compaction.wait_for(|now| now.swept >= revision);
+            let stopped = || self.unavailable(Some("this master is shutting down".into()));
+            // The sender lives in the state.
+            drop(self.cancel.run_until_cancelled(swept).await.ok_or_else(stopped)?);
         }
         Ok(result.revision)
     }

@@ -206,7 +206,7 @@ pub fn single_operations(command: &Command) -> Option<usize> {
             })
     }
     match &command.kind {
-        Some(CommandKind::Compact(_) | CommandKind::LeaseRevoke(_)) => None,
+        Some(CommandKind::LeaseRevoke(_)) => None,
         _ => command.txns().iter().map(|txn| single(txn).then(|| operations(txn))).sum(),
     }
 }

@@ -257,14 +257,7 @@ pub(super) struct Counters {
     /// Request ids remembered so far, forgotten ones included.
     #[prost(uint64, tag = "5")]
     pub requests: u64,
-    /// Compaction has worked up to this moment of history (exclusive).
-    #[prost(uint64, tag = "6")]
-    pub compacted_to: Revision,
-    #[prost(uint32, tag = "7")]
-    pub compacted_to_sub: u32,
-    /// Is there compaction work left?
-    #[prost(bool, tag = "8")]
-    pub compacting: bool,
+    // 6 to 8 said how far a compaction had come. A version that misses them begins anew.
     /// The alarms that are on, in order.
     #[prost(message, repeated, tag = "9")]
     pub alarms: Vec<Alarm>,

@@ -1,26 +1,57 @@
-//! Compaction: at once for readers, in small steps for the storage.
+//! Compaction: at once for readers, and for the storage in a *sweep* beside `apply`.
 //!
-//! A walk over the history up to the compaction revision removes, for each change, the change
-//! of the same key before it, and tombstones. Changes *of* the compaction revision stay until the
-//! next compaction, because that revision can still be watched from: a deletion at it must not be
-//! lost (etcd #18089, #19179).
+//! Only the compaction revision is replicated. What nobody can read any more each replica removes when
+//! it finds the time, so no write waits for that. A sweep reads the index in order, where a key's changes
+//! lie side by side: to look up each change's predecessor instead means a search in every table of the backend.
+//!
+//! Changes *of* the compaction revision stay until the next compaction, because that revision can still
+//! be watched from: a deletion at it must not be lost (etcd #18089, #19179).
 
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::watch;
 
-use super::codec::{Change, Counters, Moment, index_key};
-use super::overlay::{Overlay, try_scan};
-use super::range::change_before;
-use crate::backend::{BackendError, Direction, Space, View};
+use super::codec::{Counters, Moment, parse_mark, split_index_key};
+use super::history::Published;
+use super::overlay::try_scan;
+use crate::backend::{Backend, BackendError, Batch, Direction, Space, View};
 use crate::command::Rejection;
 use crate::types::{EventType, Revision};
 
-/// Changes that one log entry's step looks at; few enough that no entry is slow.
-const STEP: usize = 128;
-/// The same for each command of an entry with many: more than ordinary ones add, so that the walk
-/// arrives.
-const STEP_OF_COMMAND: usize = 4;
+/// Changes that a step removes: `apply` may have to wait while they are written.
+const STEP: usize = 256;
+/// Changes that a step looks at.
+const LOOK: usize = 16 * 1024;
+
+/// How far history is compacted on this replica.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Compaction {
+    /// Nothing before it can be read.
+    pub revision: Revision,
+    /// The last such revision for which nothing is left to remove. Not stored: 0 after a start.
+    pub swept: Revision,
+}
+
+impl Compaction {
+    /// Is nothing left to remove?
+    #[must_use]
+    pub fn is_swept(&self) -> bool {
+        self.swept >= self.revision
+    }
+}
+
+/// What is left after a step of a sweep.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sweep {
+    /// Nothing.
+    Done,
+    /// More steps.
+    More,
+    /// More steps, and the next compaction has come already.
+    Behind,
+}
 
 /// Moves the compaction revision.
 pub(super) fn begin(counters: &mut Counters, revision: Revision) -> Result<(), Rejection> {
@@ -30,76 +61,141 @@ pub(super) fn begin(counters: &mut Counters, revision: Revision) -> Result<(), R
     if revision > counters.revision {
         return Err(Rejection::FutureRevision(counters.revision));
     }
-    // The changes of the previous compaction revision were left in place: walk over them again.
-    let walked = Moment { revision: counters.compacted_to, sub: counters.compacted_to_sub };
-    move_to(counters, walked.min(Moment::first(counters.compact_revision)));
     counters.compact_revision = revision;
-    counters.compacting = true;
     Ok(())
 }
 
-/// Does a little of what is left to do, after an entry with so many commands.
-pub(super) fn step<V: View>(
-    state: &mut Overlay<'_, V>,
-    counters: &mut Counters,
-    commands: usize,
-) -> Result<(), BackendError> {
-    if !counters.compacting {
-        return Ok(());
+/// A walk through the whole index.
+struct Pass {
+    /// The compaction revision when it began.
+    revision: Revision,
+    /// Where it goes on.
+    next: Bytes,
+}
+
+/// Removes what is compacted.
+#[derive(Default)]
+pub(super) struct Sweeper {
+    /// Locked during a step.
+    pass: Mutex<Option<Pass>>,
+    progress: watch::Sender<Compaction>,
+}
+
+impl Sweeper {
+    pub fn progress(&self) -> watch::Receiver<Compaction> {
+        self.progress.subscribe()
     }
-    let target = counters.compact_revision;
-    let start = Moment { revision: counters.compacted_to, sub: counters.compacted_to_sub };
-    let most = STEP.max(commands * STEP_OF_COMMAND);
-    let changes = changes(state, start, target, most)?;
-    for (moment, kind, key) in &changes {
-        if let Some((superseded, _)) = change_before(state, key, *moment)?
-            && superseded.revision < target
+
+    /// This compaction revision is committed.
+    pub fn compacted(&self, revision: Revision) {
+        self.progress
+            .send_if_modified(|now| std::mem::replace(&mut now.revision, revision) != revision);
+    }
+
+    /// `swap` replaces the content between two steps, and returns the new one's compaction revision. What
+    /// was garbage in the old content need not be in that, which may be older.
+    pub fn replace(
+        &self,
+        swap: impl FnOnce() -> Result<Revision, BackendError>,
+    ) -> Result<(), BackendError> {
+        let mut pass = self.pass.lock();
+        *pass = None;
+        self.progress.send_replace(Compaction { revision: swap()?, swept: 0 });
+        Ok(())
+    }
+
+    /// Removes a little.
+    pub fn step(&self, backend: &impl Backend, at: &Published) -> Result<Sweep, BackendError> {
+        let mut under_way = self.pass.lock();
+        let progress = *self.progress.borrow();
+        if progress.is_swept() {
+            return Ok(Sweep::Done);
+        }
+        let first = Pass { revision: progress.revision, next: Bytes::new() };
+        let pass = under_way.take().unwrap_or(first);
+        let (view, at) = at.view(backend)?;
+        let Found { mut garbage, next } = garbage(&view, &pass.next, at.compact_revision)?;
+        drop(view);
+        if !garbage.is_empty() {
+            // Backends take the keys of a space faster in order.
+            let index = garbage.iter().map(|change| (Space::Index, change.index_key.clone(), None));
+            let mut ops: Vec<_> = index.collect();
+            garbage.sort_unstable_by_key(|change| change.moment);
+            let place = |change: &Garbage| Bytes::copy_from_slice(&change.moment.encode());
+            ops.extend(garbage.iter().map(|change| (Space::History, place(change), None)));
+            backend.commit(Batch { ops })?;
+        }
+        let revision = pass.revision;
+        *under_way = next.map(|next| Pass { revision, next });
+        if under_way.is_none() {
+            self.progress.send_modify(|now| now.swept = revision);
+        }
+        Ok(match (revision < at.compact_revision, &*under_way) {
+            (true, _) => Sweep::Behind,
+            (false, Some(_)) => Sweep::More,
+            (false, None) => Sweep::Done,
+        })
+    }
+}
+
+/// A change that nobody can read any more.
+pub(super) struct Garbage {
+    pub moment: Moment,
+    index_key: Bytes,
+}
+
+impl Garbage {
+    fn new(moment: Moment, index_key: &[u8]) -> Self {
+        Self { moment, index_key: Bytes::copy_from_slice(index_key) }
+    }
+}
+
+/// What a step has found.
+pub(super) struct Found {
+    /// A key's older changes first: were its tombstone removed before them, it would be back.
+    pub garbage: Vec<Garbage>,
+    /// Where the next step begins; `None` at the end of the index.
+    pub next: Option<Bytes>,
+}
+
+/// One step through the index, from the entry `start` on. Of the changes before the revision `compacted`,
+/// garbage are tombstones, and those that another one follows up to that revision.
+pub(super) fn garbage(
+    view: &impl View,
+    start: &[u8],
+    compacted: Revision,
+) -> Result<Found, BackendError> {
+    let mut found = Found { garbage: Vec::new(), next: None };
+    // The entry before this one, if it is a put that is old enough.
+    let (mut put, mut put_key) = (None, Vec::new());
+    let mut looked = 0;
+    try_scan(view, Space::Index, start, None, Direction::Forward, |key, mark| {
+        let (prefix, moment) = split_index_key(key)?;
+        if let Some(before) = put.take()
+            && moment.revision <= compacted
+            && split_index_key(&put_key)?.0 == prefix
         {
-            remove(state, key, superseded);
+            found.garbage.push(Garbage::new(before, &put_key));
         }
-        if *kind == EventType::Delete && moment.revision < target {
-            remove(state, key, *moment);
+        looked += 1;
+        if looked > LOOK || found.garbage.len() >= STEP {
+            found.next = Some(Bytes::copy_from_slice(key));
+            return Ok(ControlFlow::Break(()));
         }
-    }
-    match changes.last() {
-        Some((last, ..)) if changes.len() == most => {
-            move_to(counters, Moment { sub: last.sub + 1, ..*last });
+        if moment.revision < compacted {
+            match parse_mark(mark)? {
+                EventType::Put => {
+                    put = Some(moment);
+                    key.clone_into(&mut put_key);
+                }
+                EventType::Delete => found.garbage.push(Garbage::new(moment, key)),
+            }
         }
-        _ => {
-            counters.compacting = false;
-            move_to(counters, Moment::first(target));
-        }
-    }
-    Ok(())
+        Ok::<_, BackendError>(ControlFlow::Continue(()))
+    })?;
+    Ok(found)
 }
 
-fn move_to(counters: &mut Counters, moment: Moment) {
-    counters.compacted_to = moment.revision;
-    counters.compacted_to_sub = moment.sub;
-}
-
-fn changes<V: View>(
-    state: &Overlay<'_, V>,
-    start: Moment,
-    target: Revision,
-    most: usize,
-) -> Result<Vec<(Moment, EventType, Bytes)>, BackendError> {
-    let mut changes = Vec::new();
-    let end = Moment::first(target + 1).encode();
-    let visit = |place: &[u8], change: &[u8]| {
-        let change = Change::decode(change)?;
-        let moment = Moment::decode(place)?;
-        changes.push((moment, change.kind, Bytes::copy_from_slice(change.key)));
-        let full = changes.len() == most;
-        let flow = if full { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
-        Ok::<_, BackendError>(flow)
-    };
-    let start = start.encode();
-    try_scan(state, Space::History, &start, Some(&end), Direction::Forward, visit)?;
-    Ok(changes)
-}
-
-fn remove<V: View>(state: &mut Overlay<'_, V>, key: &[u8], moment: Moment) {
-    state.delete(Space::History, Bytes::copy_from_slice(&moment.encode()));
-    state.delete(Space::Index, index_key(key, moment));
-}
+#[cfg(test)]
+#[path = "compact_test.rs"]
+mod tests;

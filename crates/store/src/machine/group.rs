@@ -43,11 +43,6 @@ impl<'v, V: View> Group<'v, V> {
         }
     }
 
-    /// The step that belongs to an entry of the log with so many commands.
-    pub fn compact(&mut self, commands: usize) -> Result<(), BackendError> {
-        compact::step(&mut self.state, &mut self.counters, commands)
-    }
-
     fn command(&mut self, command: &Command) -> Result<CommandResult, BackendError> {
         check::known(command)?;
         if command.request_id.is_empty() {

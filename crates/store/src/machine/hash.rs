@@ -3,12 +3,14 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use super::codec::{Counters, Moment, parse_mark, split_index_key};
+use super::codec::{Counters, Moment};
+use super::compact::garbage;
 use super::overlay::try_scan;
 use crate::backend::{BackendError, Direction, Space, View};
-use crate::types::{EventType, Revision};
+use crate::types::Revision;
 
 /// Of the present keys and the revision.
 pub(super) fn present(view: &impl View) -> Result<u64, BackendError> {
@@ -46,11 +48,11 @@ pub(super) fn history(
     revision: Revision,
     compact_revision: Revision,
 ) -> Result<u32, BackendError> {
-    let superseded = superseded(view, compact_revision)?;
+    let unswept = unswept(view, compact_revision)?;
     let mut hash = Xxh3Default::new();
     let end = Moment::first(revision + 1).encode();
     try_scan(view, Space::History, &[], Some(&end), Direction::Forward, |place, change| {
-        if !superseded.contains(&Moment::decode(place)?) {
+        if !unswept.contains(&Moment::decode(place)?) {
             hash.update(place);
             hash.update(&xxh3_64(change).to_be_bytes());
         }
@@ -60,35 +62,13 @@ pub(super) fn history(
     Ok(hash.digest() as u32)
 }
 
-/// What compaction has not removed yet: replicas at one revision may have come differently far.
-fn superseded(view: &impl View, compacted: Revision) -> Result<BTreeSet<Moment>, BackendError> {
-    let mut superseded = BTreeSet::new();
-    let mut last: Option<(Vec<u8>, Moment, EventType)> = None;
-    try_scan(view, Space::Index, &[], None, Direction::Forward, |key, mark| {
-        let (prefix, moment) = split_index_key(key)?;
-        if moment.revision <= compacted {
-            let kind = parse_mark(mark)?;
-            match &mut last {
-                Some((of, before, before_kind)) if of.as_slice() == prefix => {
-                    if before.revision < compacted {
-                        superseded.insert(*before);
-                    }
-                    (*before, *before_kind) = (moment, kind);
-                }
-                _ => {
-                    superseded
-                        .extend(last.take().and_then(|(_, at, kind)| buried(at, kind, compacted)));
-                    last = Some((prefix.to_vec(), moment, kind));
-                }
-            }
-        }
-        Ok::<_, BackendError>(ControlFlow::Continue(()))
-    })?;
-    superseded.extend(last.and_then(|(_, at, kind)| buried(at, kind, compacted)));
-    Ok(superseded)
-}
-
-/// A key's last change up to the compaction revision, if it is a tombstone from before it.
-fn buried(at: Moment, kind: EventType, compacted: Revision) -> Option<Moment> {
-    (kind == EventType::Delete && at.revision < compacted).then_some(at)
+/// What no sweep has removed yet: replicas at one revision may have come differently far.
+fn unswept(view: &impl View, compacted: Revision) -> Result<BTreeSet<Moment>, BackendError> {
+    let (mut all, mut next) = (BTreeSet::new(), Some(Bytes::new()));
+    while let Some(start) = next {
+        let found = garbage(view, &start, compacted)?;
+        all.extend(found.garbage.iter().map(|change| change.moment));
+        next = found.next;
+    }
+    Ok(all)
 }

@@ -160,10 +160,8 @@ fn the_hash_of_history_does_not_see_how_far_compaction_has_come() {
     for rig in [&mut ahead, &mut behind] {
         rig.command(CommandKind::Compact(CompactRequest { revision: revision - 1 }));
     }
-    while ahead.machine.compacting() {
-        ahead.blank(1);
-    }
-    assert!(behind.machine.compacting());
+    ahead.sweep();
+    assert!(!behind.machine.compaction().borrow().is_swept());
     let hash = ahead.machine.hash_kv(0).unwrap();
     assert_eq!(behind.machine.hash_kv(revision), Ok(hash));
     assert_eq!((hash.revision, hash.compact_revision), (revision, revision - 1));

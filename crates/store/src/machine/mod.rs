@@ -19,7 +19,6 @@ mod requests;
 mod txn;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -37,6 +36,8 @@ use crate::watch::WatchHub;
 
 pub use check::{check_command, check_known, needs_space, reads_only, single_operations};
 use codec::Counters;
+use compact::Sweeper;
+pub use compact::{Compaction, Sweep};
 use contents::Contents;
 use group::{Applied, Group};
 use history::{BackendHistory, Published};
@@ -55,7 +56,7 @@ pub struct Entry {
 }
 
 /// The store's state, and the only code that changes it. Shared by reference; one caller applies
-/// at a time, any number read.
+/// at a time, one sweeps, any number read.
 pub struct StateMachine<B: Backend> {
     backend: Arc<B>,
     published: Arc<Published>,
@@ -67,8 +68,7 @@ pub struct StateMachine<B: Backend> {
     counters: Mutex<Counters>,
     /// As committed too.
     recent: Recent,
-    /// Of the counters: nobody who asks for it waits for a group that is being applied.
-    compacting: AtomicBool,
+    sweeper: Sweeper,
 }
 
 /// Why an operation did not happen.
@@ -120,7 +120,7 @@ impl<B: Backend> StateMachine<B> {
             contents: Mutex::default(),
             counters: Mutex::default(),
             recent: Recent::default(),
-            compacting: AtomicBool::default(),
+            sweeper: Sweeper::default(),
         };
         machine.reload()?;
         Ok(machine)
@@ -143,12 +143,8 @@ impl<B: Backend> StateMachine<B> {
             let state = Overlay::of_applied(&view, &self.recent);
             let mut group = Group::new(state, counters.clone());
             let mut results = Vec::with_capacity(entries.len());
-            // The commands of one entry of the log.
-            for commands in entries.chunk_by(|one, next| one.index == next.index) {
-                for command in commands {
-                    results.push(group.apply(command)?);
-                }
-                group.compact(commands.len())?;
+            for entry in entries {
+                results.push(group.apply(entry)?);
             }
             (group.finish(), results)
         };
@@ -163,7 +159,7 @@ impl<B: Backend> StateMachine<B> {
         self.contents.lock().push(after.revision, contents);
         self.lessor.change(leases);
         self.publish_alarms(&after.alarms);
-        self.compacting.store(after.compacting, SeqCst);
+        self.sweeper.compacted(after.compact_revision);
         *counters = after;
         self.hub.publish(events);
         Ok(results)
@@ -211,9 +207,18 @@ impl<B: Backend> StateMachine<B> {
         self.published.compact_revision()
     }
 
-    /// Is there anything left to remove that is compacted?
-    pub fn compacting(&self) -> bool {
-        self.compacting.load(SeqCst)
+    /// The same, and whether anything is left to [`sweep`](Self::sweep).
+    pub fn compaction(&self) -> watch::Receiver<Compaction> {
+        self.sweeper.progress()
+    }
+
+    /// Removes a little of what is compacted, which changes no answer. May run beside `apply`; whoever
+    /// owns the machine has to call it until it is done.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    pub fn sweep(&self) -> Result<Sweep, BackendError> {
+        self.sweeper.step(&*self.backend, &self.published)
     }
 
     /// The leases, and on the leader the time they have left.
@@ -280,15 +285,17 @@ impl<B: Backend> StateMachine<B> {
         swap: impl FnOnce() -> Result<(), BackendError>,
     ) -> Result<(), BackendError> {
         let mut counters = self.counters.lock();
-        self.published.replace(|| {
-            swap()?;
-            self.recent.clear();
-            let view = self.backend.view();
-            *counters = Counters::load(&view)?;
-            self.lessor.reset(leases::all(&view)?);
-            Ok(counters.read_point())
+        self.sweeper.replace(|| {
+            self.published.replace(|| {
+                swap()?;
+                self.recent.clear();
+                let view = self.backend.view();
+                *counters = Counters::load(&view)?;
+                self.lessor.reset(leases::all(&view)?);
+                Ok(counters.read_point())
+            })?;
+            Ok(counters.compact_revision)
         })?;
-        self.compacting.store(counters.compacting, SeqCst);
         self.contents.lock().reset(counters.revision, counters.content);
         self.publish_alarms(&counters.alarms);
         self.hub.reset(counters.revision);

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::semantics_test::compact;
-use super::{Entry, StateMachine, check_command};
+use super::{Entry, StateMachine, Sweep, check_command};
 use crate::command::*;
 use crate::contract::WatchRequest;
 use crate::error::StoreError;
@@ -495,12 +495,16 @@ proptest! {
         ring in select(vec![0usize, 5, 1000]),
         reads in vec(range_request(), 0..8),
         watches in vec((key_range(), 1u64..40), 0..8),
+        sweeps in vec(any::<bool>(), 60),
     ) {
         let (machine, mut model) = (machine(ring), Model::new());
-        for entry in log {
+        for (entry, sweep) in log.into_iter().zip(sweeps) {
             let result = machine.apply(std::slice::from_ref(&entry), Vec::new()).unwrap().remove(0);
             prop_assert_eq!(result, model.entry(&entry), "of {:?}", entry);
             prop_assert_eq!(machine.revision(), model.revision());
+            if sweep {
+                machine.sweep().unwrap();
+            }
         }
         check_reads(&machine, &model);
         for read in &reads {
@@ -561,7 +565,7 @@ proptest! {
     }
 }
 
-/// Nothing that nobody can read stays once compaction has done its steps.
+/// Nothing that nobody can read stays after a sweep.
 #[test]
 fn compaction_leaves_what_the_model_would() {
     let runner = &mut proptest::test_runner::TestRunner::default();
@@ -571,10 +575,7 @@ fn compaction_leaves_what_the_model_would() {
             machine.apply(std::slice::from_ref(entry), Vec::new()).unwrap();
             model.entry(entry);
         }
-        let blank = Entry { term: 9, index: 0, command: None };
-        while machine.counters.lock().compacting {
-            machine.apply(std::slice::from_ref(&blank), Vec::new()).unwrap();
-        }
+        while machine.sweep().unwrap() != Sweep::Done {}
         let at = model.compact_revision;
         let kept = model.states[at as usize].values().filter(|kv| kv.mod_revision < at).count()
             + model.events.iter().filter(|event| event.kv.mod_revision >= at).count();

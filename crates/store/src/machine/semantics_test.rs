@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Entry, StateMachine, check_command};
+use super::{Entry, StateMachine, Sweep, check_command};
 use crate::backend::{Backend, BackendError, Batch, Space};
 use crate::command::*;
 use crate::error::StoreError;
@@ -46,16 +46,20 @@ impl Rig {
         rejection
     }
 
-    fn put(&mut self, key: &'static str, value: &'static str) -> Revision {
+    pub fn put(&mut self, key: &'static str, value: &'static str) -> Revision {
         self.txn(TxnRequest::put(key, value)).revision
     }
 
-    fn delete(&mut self, key: &'static str) -> Revision {
+    pub fn delete(&mut self, key: &'static str) -> Revision {
         self.txn(TxnRequest::delete(KeyRange::single(key))).revision
     }
 
-    fn compact(&mut self, revision: Revision) -> CommandResult {
+    pub fn compact(&mut self, revision: Revision) -> CommandResult {
         self.command(compact(revision))
+    }
+
+    pub fn sweep(&self) {
+        while self.machine.sweep().unwrap() != Sweep::Done {}
     }
 
     pub fn blank(&mut self, term: Term) {
@@ -77,7 +81,7 @@ impl Rig {
         self.range(all).kvs.into_iter().map(|kv| (kv.key, kv.value)).collect()
     }
 
-    fn count(&self, space: Space) -> usize {
+    pub fn count(&self, space: Space) -> usize {
         self.machine.backend().dump().iter().filter(|(s, ..)| *s == space).count()
     }
 }
@@ -306,6 +310,7 @@ fn old_revisions_stay_readable_until_compacted() {
     assert_eq!(rig.at(4), [pair("a", "2"), pair("b", "1")]);
     assert_eq!(rig.at(5), [pair("a", "2")]);
     assert_eq!(rig.compact(4).rejection, None);
+    rig.sweep();
     assert_eq!(rig.at(4), [pair("a", "2"), pair("b", "1")]);
     let old = RangeRequest { revision: 3, ..RangeRequest::key("a") };
     assert_eq!(rig.machine.range(&old), Err(StoreError::Compacted(4)));
@@ -313,44 +318,6 @@ fn old_revisions_stay_readable_until_compacted() {
     assert_eq!(rig.machine.range(&future), Err(StoreError::FutureRevision(5)));
     assert_eq!(rig.compact(4).rejection, Some(Rejection::Compacted(4)));
     assert_eq!(rig.compact(9).rejection, Some(Rejection::FutureRevision(5)));
-}
-
-#[test]
-fn compaction_removes_what_nobody_can_read_in_steps() {
-    let mut rig = Rig::new();
-    for _ in 0..300 {
-        rig.put("a", "x");
-    }
-    rig.put("gone", "x");
-    let last = rig.delete("gone");
-    assert_eq!(rig.count(Space::History), 302);
-    rig.compact(last);
-    assert!(rig.count(Space::History) > 100, "all at once");
-    while rig.machine.counters.lock().compacting {
-        rig.blank(1);
-    }
-    // The latest record of "a", and the tombstone at the compaction revision.
-    assert_eq!(rig.count(Space::History), 2);
-    assert_eq!(rig.count(Space::Index), 2);
-    let next = rig.put("b", "x");
-    rig.compact(next);
-    assert_eq!(rig.count(Space::History), 2, "the old tombstone goes, b comes");
-}
-
-#[test]
-fn an_entry_of_many_commands_is_not_slow_while_history_is_compacted() {
-    let mut rig = Rig::new();
-    let last = (0..5000).map(|_| rig.put("a", "x")).last().unwrap();
-    rig.compact(last);
-    let before = rig.count(Space::History);
-    rig.index += 1;
-    let command = || Some(TxnRequest::put("b", "x").into());
-    let entry: Vec<_> =
-        (0..256).map(|_| Entry { term: 1, index: rig.index, command: command() }).collect();
-    rig.machine.apply(&entry, Vec::new()).unwrap();
-    let removed = before + 256 - rig.count(Space::History);
-    // More than it adds, so that compaction ends however much is written.
-    assert!((512..=1024).contains(&removed), "{removed} changes were removed");
 }
 
 #[test]
@@ -535,20 +502,6 @@ fn what_not_everyone_could_decode_is_refused_before_the_log() {
     }
     let deeper = check_command(&nested(MAX_TXN_DEPTH + 1).into());
     assert!(matches!(deeper, Err(StoreError::Invalid(_))), "{deeper:?}");
-}
-
-/// An entry may take long to apply, and those who keep the cluster alive ask meanwhile.
-#[test]
-fn whether_it_compacts_is_known_while_a_group_is_applied() {
-    let rig = Rig::new();
-    let _applying = rig.machine.counters.lock();
-    std::thread::scope(|scope| {
-        let (told, answer) = std::sync::mpsc::channel();
-        let machine = &rig.machine;
-        scope.spawn(move || told.send(machine.compacting()));
-        let patience = std::time::Duration::from_secs(20);
-        assert_eq!(answer.recv_timeout(patience), Ok(false), "it waits for the group");
-    });
 }
 
 /// It is read without a snapshot, so a commit may come between the record and the revision.

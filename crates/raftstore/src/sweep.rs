@@ -1,0 +1,55 @@
+//! Removes what a compaction has made unreadable, beside Raft and at a pace that leaves writers the
+//! processors.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use quorate_store::{BackendError, Sweep};
+use tokio_util::sync::CancellationToken;
+
+use crate::fatal::Fatal;
+use crate::state::State;
+
+/// While others write, a step is followed by a rest of so many times its length.
+const REST: u32 = 3;
+/// Of a rest: a step may have waited for a snapshot to be installed.
+const LONGEST: Duration = Duration::from_millis(50);
+
+/// The task "sweep" of every member, until `cancel`. It waits for its thread, so that nothing uses the
+/// database after it. A storage that fails is fatal.
+pub(crate) async fn run(state: Arc<State>, fatal: Fatal, cancel: CancellationToken) {
+    let mut compaction = state.machine.compaction();
+    // The sender lives in the state.
+    let mut due = async || drop(compaction.wait_for(|now| !now.is_swept()).await);
+    while cancel.run_until_cancelled(due()).await.is_some() {
+        let (state, cancel) = (Arc::clone(&state), cancel.clone());
+        let reason = match tokio::task::spawn_blocking(move || sweep(&state, &cancel)).await {
+            Ok(Ok(())) => continue,
+            Ok(Err(error)) => error.to_string(),
+            Err(panic) => panic.to_string(),
+        };
+        return fatal.signal(format!("removing compacted history failed: {reason}"));
+    }
+}
+
+/// Blocking.
+fn sweep(state: &State, cancel: &CancellationToken) -> Result<(), BackendError> {
+    let begin = Instant::now();
+    let mut seen = state.machine.revision();
+    while !cancel.is_cancelled() {
+        let step = Instant::now();
+        let left = state.machine.sweep()?;
+        let now = state.machine.revision();
+        match left {
+            Sweep::Done => {
+                state.metrics.sweep.observe(begin.elapsed());
+                break;
+            }
+            Sweep::More if now != seen => std::thread::sleep((step.elapsed() * REST).min(LONGEST)),
+            // Nobody is in a hurry; or garbage comes faster than it goes.
+            Sweep::More | Sweep::Behind => {}
+        }
+        seen = now;
+    }
+    Ok(())
+}
