@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use quorate_proto::never_sent;
 use rand::Rng as _;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use crate::error::{Attempt, Outcome, classify, nobody};
-use crate::pool::Pool;
+use crate::pool::{MACHINE_GONE, Pool};
 use crate::{ClientError, ClientOptions};
 
 /// When no master takes a connection, give up after this long: all of them restarting takes
@@ -18,6 +18,8 @@ const REFUSED_EVERYWHERE: Duration = Duration::from_secs(2);
 /// When a majority of masters refuses connections: time for one of them to come back. Less than
 /// one attempt at a master that waits in vain for its majority.
 const REFUSED_BY_MAJORITY: Duration = Duration::from_millis(2_500);
+/// After this time without an answer it is looked whether the master's machine is there.
+pub(crate) const OVERDUE: Duration = Duration::from_millis(200);
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
@@ -104,6 +106,10 @@ where
     loop {
         let first = pool.preferred();
         for index in (first..first + pool.len()).map(|i| i % pool.len()) {
+            if timeout_at(deadline, pool.is_still_gone(index)).await == Ok(true) {
+                tries.note(index, false, MACHINE_GONE.into());
+                continue;
+            }
             let now = Instant::now();
             if now >= deadline {
                 return Err(tries.into_error());
@@ -115,14 +121,18 @@ where
             };
             let mut request = Request::new(request.clone());
             request.set_timeout(patience);
-            let answer = timeout(patience, send(pool.get(index).channel.clone(), request)).await;
-            match judge(&mut tries, index, repeat, answer) {
-                Some(Ok(response)) => {
+            let sent = send(pool.get(index).channel.clone(), request);
+            let outcome = match timeout(patience, pool.hear(index, OVERDUE, sent)).await {
+                Ok(Some(Ok(response))) => {
                     pool.prefer(index);
-                    return Ok(response);
+                    return Ok(response.into_inner());
                 }
-                Some(Err(error)) => return Err(error),
-                None => {}
+                Ok(Some(Err(status))) if !timed_out(&status) => classify(status),
+                Ok(None) => Outcome::Broken(MACHINE_GONE.into()),
+                Ok(Some(Err(_))) | Err(_) => Outcome::Broken("no answer in time".into()),
+            };
+            if let Some(error) = judge(&mut tries, index, repeat, outcome) {
+                return Err(error);
             }
         }
         let now = Instant::now();
@@ -134,31 +144,22 @@ where
     }
 }
 
-/// The answer of the whole call, or `None`: go on with the next master.
-fn judge<R>(
+/// The failure of the whole call, or `None`: go on with the next master.
+fn judge(
     tries: &mut Tries<'_>,
     index: usize,
     repeat: Repeat,
-    answer: Result<Result<Response<R>, Status>, tokio::time::error::Elapsed>,
-) -> Option<Result<R, ClientError>> {
+    outcome: Outcome,
+) -> Option<ClientError> {
     let endpoint = tries.pool.get(index).url.clone();
-    let unknown = |what: &str, problem: &str| {
-        Some(Err(ClientError::outcome_unknown_at(&endpoint, what, problem)))
-    };
-    let outcome = match answer {
-        Ok(Ok(response)) => return Some(Ok(response.into_inner())),
-        Ok(Err(status)) if timed_out(&status) => Outcome::Broken("no answer in time".into()),
-        Ok(Err(status)) => classify(status),
-        Err(_) => Outcome::Broken("no answer in time".into()),
-    };
     match outcome {
         Outcome::Final(error) => {
             tries.pool.prefer(index);
             // Perhaps it is refused because of what the attempt before has done.
             let in_doubt = tries.in_doubt.as_ref();
-            return Some(Err(in_doubt.map_or(error, |(endpoint, problem)| {
+            return Some(in_doubt.map_or(error, |(endpoint, problem)| {
                 ClientError::outcome_unknown_at(endpoint, tries.what, problem)
-            })));
+            }));
         }
         Outcome::Later(error) => {
             // Followers forward by themselves; the hint only says whom to ask first next time.
@@ -171,7 +172,7 @@ fn judge<R>(
         Outcome::NotSent(problem) => tries.note(index, false, problem),
         Outcome::Broken(problem) if repeat == Repeat::Unsafe => {
             tries.pool.prefer(index + 1);
-            return unknown(tries.what, &problem);
+            return Some(ClientError::outcome_unknown_at(&endpoint, tries.what, &problem));
         }
         Outcome::Broken(problem) => {
             if repeat == Repeat::Idempotent {

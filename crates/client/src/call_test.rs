@@ -1,6 +1,9 @@
 use super::*;
 
+use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+use socket2::{SockFilter, SockRef};
 
 /// Two masters; the first attempt breaks off, and what follows is answered with `then`.
 async fn broken_and(repeat: Repeat, then: Status) -> ClientError {
@@ -43,4 +46,73 @@ async fn a_refusal_after_an_attempt_in_doubt_leaves_it_in_doubt() {
     assert!(error.outcome_unknown(), "{error:?}");
     let error = broken_and(Repeat::Safe, Status::not_found("no such pod")).await;
     assert!(error.is_not_found(), "{error:?}");
+}
+
+/// Two masters' ports. That of a machine that is gone drops every packet.
+fn machines(gone: [bool; 2]) -> ([TcpListener; 2], Pool) {
+    let ports = gone.map(|gone| {
+        let port = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        if gone {
+            // Classic BPF: ret #0.
+            let drop_all = [SockFilter::new(0x06, 0, 0, 0)];
+            SockRef::from(&port).attach_filter(&drop_all).expect("a filter");
+        }
+        port
+    });
+    let url = |port: &TcpListener| format!("http://{}", port.local_addr().expect("bound"));
+    let pool = Pool::new(&ports.each_ref().map(url), None).expect("two masters");
+    (ports, pool)
+}
+
+/// A call whose first attempt is answered after `first`, and any other at once. Which attempt has
+/// answered, from 0.
+async fn answered(pool: &Pool, repeat: Repeat, first: Duration) -> Result<usize, ClientError> {
+    let minute = Duration::from_secs(60);
+    let options = ClientOptions { timeout: minute, attempt_timeout: minute, tls: None };
+    let sent = AtomicUsize::new(0);
+    let send = |_: Channel, _: Request<()>| async {
+        let attempt = sent.fetch_add(1, Ordering::Relaxed);
+        tokio::time::sleep(if attempt == 0 { first } else { Duration::ZERO }).await;
+        Ok(Response::new(attempt))
+    };
+    call(pool, &options, "call", repeat, (), send).await
+}
+
+const NEVER: Duration = Duration::from_secs(3600);
+/// Time for two probes.
+const LATE: Duration = Duration::from_millis(1500);
+
+#[tokio::test]
+async fn a_read_leaves_a_master_whose_machine_is_gone() {
+    let (_ports, pool) = machines([true, false]);
+    assert_eq!(answered(&pool, Repeat::Safe, NEVER).await.expect("the other one"), 1);
+    assert_eq!(pool.preferred(), 1);
+}
+
+#[tokio::test]
+async fn only_the_first_write_to_a_machine_that_is_gone_is_in_doubt() {
+    let ([port, _other], pool) = machines([true, false]);
+    let error = answered(&pool, Repeat::Unsafe, NEVER).await.expect_err("it was sent");
+    assert!(error.outcome_unknown() && error.message.contains(MACHINE_GONE), "{error:?}");
+    // As when the others still name it as their leader.
+    pool.prefer(0);
+    answered(&pool, Repeat::Unsafe, Duration::ZERO).await.expect("the other one");
+    assert_eq!(pool.preferred(), 1);
+
+    SockRef::from(&port).detach_filter().expect("the machine is back");
+    let back = async {
+        while pool.is_still_gone(0).await {
+            tokio::time::sleep(OVERDUE).await
+        }
+    };
+    timeout(Duration::from_secs(30), back).await.expect("it is asked again");
+}
+
+#[tokio::test]
+async fn a_slow_master_is_waited_for_and_so_is_a_network_that_reaches_none() {
+    let waits = async |gone| {
+        let (_ports, pool) = machines(gone);
+        assert_eq!(answered(&pool, Repeat::Unsafe, LATE).await.expect("the first"), 0, "{gone:?}");
+    };
+    tokio::join!(waits([false, false]), waits([false, true]), waits([true, true]));
 }

@@ -1,10 +1,14 @@
 //! The masters' endpoints and their connections.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
+use quorate_proto::Port;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep};
 use tonic::Code;
-use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
 use crate::ClientError;
 
@@ -13,6 +17,10 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connection on which nothing came for this long is asked whether it lives; it is given up
 /// when it does not answer for the same time again.
 const KEEPALIVE: Duration = Duration::from_secs(2);
+/// What a probe has found holds this long, however many calls wait for the master.
+const PROBED: Duration = Duration::from_millis(200);
+/// What is said of a master whose machine is gone.
+pub(crate) const MACHINE_GONE: &str = "its machine does not answer";
 /// Flow-control windows: large enough for a list of thousands of objects.
 const WINDOW: u32 = 4 << 20;
 
@@ -20,6 +28,11 @@ const WINDOW: u32 = 4 << 20;
 pub(crate) struct Master {
     pub(crate) url: String,
     pub(crate) channel: Channel,
+    uri: Uri,
+    /// When its machine was probed last; locked during a probe.
+    probed: Mutex<Option<Instant>>,
+    /// Was it gone then?
+    gone: AtomicBool,
 }
 
 /// All of them. Connections are made when first used and again when they break.
@@ -63,6 +76,63 @@ impl Pool {
     pub(crate) fn prefer(&self, index: usize) {
         self.preferred.store(index, Ordering::Relaxed);
     }
+
+    /// Waits for what a master is to say; `None` when its machine is gone, which is looked after each
+    /// `silence`. A machine without power resets no connection, and keep-alives must be patient enough
+    /// for a master that is only busy.
+    pub(crate) async fn hear<T>(
+        &self,
+        index: usize,
+        silence: Duration,
+        answer: impl Future<Output = T>,
+    ) -> Option<T> {
+        let gone = async {
+            sleep(silence).await;
+            while !self.is_gone(index).await {
+                sleep(silence).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = answer => Some(answer),
+            // Rarely needed, and larger than most answers.
+            () = Box::pin(gone) => None,
+        }
+    }
+
+    /// Its connection looks sound for some seconds more, and a write that is put on it is in doubt.
+    /// Costs nothing unless the machine was gone before.
+    pub(crate) async fn is_still_gone(&self, index: usize) -> bool {
+        self.get(index).gone.load(Ordering::Relaxed) && Box::pin(self.is_gone(index)).await
+    }
+
+    async fn is_gone(&self, index: usize) -> bool {
+        let master = self.get(index);
+        let mut probed = master.probed.lock().await;
+        if probed.is_none_or(|at| at.elapsed() >= PROBED) {
+            master.gone.store(self.probe(index).await, Ordering::Relaxed);
+            *probed = Some(Instant::now());
+        }
+        master.gone.load(Ordering::Relaxed)
+    }
+
+    /// A machine is gone when it answers neither of two handshakes in the time that a connection may
+    /// take, and another master's does. When none does, the trouble is on this side, and there is
+    /// nowhere to go.
+    async fn probe(&self, index: usize) -> bool {
+        let index = index % self.len();
+        let first = Port::probe(&self.masters[index].uri, CONNECT_TIMEOUT);
+        let second = async {
+            let half = CONNECT_TIMEOUT / 2;
+            sleep(half).await;
+            join_all(self.iter().map(|master| Port::probe(&master.uri, half))).await
+        };
+        tokio::select! {
+            biased;
+            Port::Open | Port::Closed | Port::Unknown = first => false,
+            ports = second => ports[index] == Port::Unreachable && ports.contains(&Port::Open),
+        }
+    }
 }
 
 fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientError> {
@@ -89,5 +159,11 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientErr
         }
         _ => return Err(bad("it must begin with http:// or https://".into())),
     }
-    Ok(Master { url: url.to_owned(), channel: endpoint.connect_lazy() })
+    Ok(Master {
+        url: url.to_owned(),
+        channel: endpoint.connect_lazy(),
+        uri: endpoint.uri().clone(),
+        probed: Mutex::default(),
+        gone: AtomicBool::default(),
+    })
 }

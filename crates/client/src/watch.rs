@@ -9,13 +9,17 @@ use quorate_proto::v1::objects_client::ObjectsClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Streaming};
 
-use crate::call::jittered;
+use crate::call::{OVERDUE, jittered};
 use crate::error::{Attempt, Outcome, classify, nobody};
 use crate::object::kind_ref;
+use crate::pool::MACHINE_GONE;
 use crate::{Client, ClientError, MAX_ANSWER_BYTES, Object};
 
 /// Masters send a bookmark at least every 10 s; one that is silent for longer is not heard.
 const LONGEST_SILENCE: Duration = Duration::from_secs(25);
+/// After this time without an event it is looked whether the master's machine is there. Longer than for
+/// a call: mostly nothing has changed.
+const QUIET: Duration = Duration::from_secs(1);
 /// How long a master may take to begin.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
@@ -143,15 +147,16 @@ impl Watch {
                 self.open().await?;
                 continue;
             };
-            match timeout(LONGEST_SILENCE, stream.message()).await {
-                Ok(Ok(Some(event))) => {
+            let message = self.client.pool.hear(self.next_master, QUIET, stream.message());
+            match timeout(LONGEST_SILENCE, message).await {
+                Ok(Some(Ok(Some(event)))) => {
                     self.failing = None;
                     if let Some(event) = self.place.take(event)? {
                         return Ok(event);
                     }
                 }
-                Ok(Ok(None)) => self.lost("the master ended the watch".into()).await?,
-                Ok(Err(status)) => match classify(status) {
+                Ok(Some(Ok(None))) => self.lost("the master ended the watch".into()).await?,
+                Ok(Some(Err(status))) => match classify(status) {
                     Outcome::Final(error) => {
                         self.stream = None;
                         return Err(error);
@@ -159,6 +164,7 @@ impl Watch {
                     Outcome::Later(error) => self.lost(error.message).await?,
                     Outcome::NotSent(text) | Outcome::Broken(text) => self.lost(text).await?,
                 },
+                Ok(None) => self.lost(MACHINE_GONE.into()).await?,
                 Err(_) => self.lost("silent for too long".into()).await?,
             }
         }
@@ -169,21 +175,23 @@ impl Watch {
         let request = v1::WatchRequest { revision: self.place.complete, ..self.request.clone() };
         let mut objects =
             ObjectsClient::new(master.channel.clone()).max_decoding_message_size(MAX_ANSWER_BYTES);
-        let (reached, problem) =
-            match timeout(OPEN_TIMEOUT, objects.watch(Request::new(request))).await {
-                Ok(Ok(response)) => {
-                    self.stream = Some(response.into_inner());
-                    self.pause = Duration::from_millis(25);
-                    return Ok(());
-                }
-                Ok(Err(status)) => match classify(status) {
-                    Outcome::Final(error) => return Err(error),
-                    Outcome::Later(error) => (true, error.message),
-                    Outcome::NotSent(problem) => (false, problem),
-                    Outcome::Broken(problem) => (true, problem),
-                },
-                Err(_) => (true, "no answer in time".into()),
-            };
+        let opened = objects.watch(Request::new(request));
+        let opened = self.client.pool.hear(self.next_master, OVERDUE, opened);
+        let (reached, problem) = match timeout(OPEN_TIMEOUT, opened).await {
+            Ok(Some(Ok(response))) => {
+                self.stream = Some(response.into_inner());
+                self.pause = Duration::from_millis(25);
+                return Ok(());
+            }
+            Ok(Some(Err(status))) => match classify(status) {
+                Outcome::Final(error) => return Err(error),
+                Outcome::Later(error) => (true, error.message),
+                Outcome::NotSent(problem) => (false, problem),
+                Outcome::Broken(problem) => (true, problem),
+            },
+            Ok(None) => (false, MACHINE_GONE.into()),
+            Err(_) => (true, "no answer in time".into()),
+        };
         self.move_on(reached, problem).await
     }
 
