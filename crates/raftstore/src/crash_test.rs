@@ -6,6 +6,7 @@
 
 use std::collections::HashSet;
 use std::net::TcpListener;
+use std::ops::ControlFlow;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -14,11 +15,13 @@ use std::time::{Duration, Instant};
 
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 use quorate_store::{
-    Backend as _, Consistency, KeyRange, RangeRequest, Space, Store as _, TxnRequest, View as _,
+    Backend as _, Consistency, Direction, KeyRange, RangeRequest, Space, Store as _, TxnRequest,
+    View as _,
 };
 use rocksdb::Cache;
 use tokio_util::sync::CancellationToken;
 
+use crate::cluster_test::until;
 use crate::failpoint::DIE_AT;
 use crate::log::LogStore;
 use crate::state::{RocksBackend, Sink};
@@ -210,4 +213,61 @@ async fn snapshots_in_quick_succession_are_one() {
     let kept = std::fs::read_dir(dir.path().join("snapshots")).unwrap().count();
     drop(store);
     assert_eq!(kept, 1);
+}
+
+/// Keys that `compacting_child` writes at each revision, which is their value.
+const KEYS: u64 = 100;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sweep_that_dies_takes_nothing_that_can_be_read_and_is_finished_later() {
+    // The later ones come after snapshots, which bring a part of a sweep to the disk.
+    for visit in [0, 7, 30, 45] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().to_owned();
+        let run = move || child("compacting_child", &path, "sweep-after-step", visit);
+        let (printed, signal) = tokio::task::spawn_blocking(run).await.unwrap();
+        assert_eq!(signal, Some(9), "step {visit} was not reached: {printed}");
+        let last = printed.lines().rev().find_map(|line| line.strip_prefix("compacted "));
+        let store = open(dir.path()).await;
+        let newest = store.read_revision().await.unwrap();
+        let compaction = store.state.machine.compaction();
+        until("all is swept", async || compaction.borrow().is_swept().then_some(())).await;
+        let compacted = compaction.borrow().revision;
+        assert!(compacted >= last.map_or(1, |last| last.parse().unwrap()), "step {visit}");
+        for revision in compacted..=newest {
+            let all = RangeRequest { revision, ..RangeRequest::new(KeyRange::all()) };
+            let found = store.range(all, Consistency::Serializable).await.unwrap();
+            let right = found.kvs.iter().filter(|kv| kv.value == revision.to_string());
+            assert_eq!(right.count() as u64, KEYS, "step {visit}, revision {revision}");
+        }
+        for space in [Space::History, Space::Index] {
+            let mut left = 0;
+            let mut count = |_: &[u8], _: &[u8]| {
+                left += 1;
+                ControlFlow::Continue(())
+            };
+            let view = store.state.backend.view();
+            view.scan(space, &[], None, Direction::Forward, &mut count).unwrap();
+            assert_eq!(left, KEYS * (newest - compacted + 1), "step {visit}, {space:?}");
+        }
+        store.shutdown().await;
+    }
+}
+
+/// No test: what the one above starts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a child process of another test"]
+async fn compacting_child() {
+    let Ok(directory) = std::env::var(DIRECTORY) else { return };
+    let store = open(Path::new(&directory)).await;
+    let begin = Instant::now();
+    for revision in (2..).take_while(|_| begin.elapsed() < PATIENCE) {
+        let put = |key| TxnRequest::put(format!("k{key}"), format!("{revision}")).success;
+        let txn = TxnRequest { success: (0..KEYS).flat_map(put).collect(), ..Default::default() };
+        assert_eq!(store.txn(txn).await.unwrap().revision, revision);
+        if revision % 10 == 0 {
+            store.compact(revision - 2, false).await.unwrap();
+            println!("compacted {}", revision - 2);
+        }
+    }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use quorate_store::{BackendError, Sweep};
 use tokio_util::sync::CancellationToken;
 
+use crate::failpoint;
 use crate::fatal::Fatal;
 use crate::state::State;
 
@@ -39,6 +40,7 @@ fn sweep(state: &State, cancel: &CancellationToken) -> Result<(), BackendError> 
     while !cancel.is_cancelled() {
         let step = Instant::now();
         let left = state.machine.sweep()?;
+        failpoint::pass("sweep-after-step");
         let now = state.machine.revision();
         match left {
             Sweep::Done => {
