@@ -35,6 +35,9 @@ const LIVE: &[u8] = b"live-generation";
 const SIZES: Sizes = Sizes { write_buffer: 8 << 20, write_buffers: 3, wal: 64 << 20 };
 /// Seconds. Most of the history is compacted away before.
 const REWRITE_DELAY: &str = "3600";
+/// So many deleted keys side by side are not left to wait for the next compaction of the files. Every
+/// range passes over them, as those of locks and queues do again and again, and within `apply`.
+const DELETED: usize = 2048;
 
 /// Takes the records of a snapshot in the order of [`SPACES`] and keys: space, key, value.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Space, &[u8], &[u8]) -> io::Result<()>;
@@ -148,11 +151,15 @@ impl RocksBackend {
             }
         }
         // History comes in order, so its files reach the last level as they are; RocksDB would write
-        // each once more at once, only to drop its sequence numbers. (The crate has no function for
-        // this option.)
-        let history = &self.families(generation)?[slot(Space::History)];
+        // each once more at once, only to drop its sequence numbers. (The crate has no functions for
+        // these options.)
+        let families = self.families(generation)?;
         let delay = [("bottommost_file_compaction_delay", REWRITE_DELAY)];
-        self.db.set_options_cf(history, &delay).map_err(failed)
+        self.db.set_options_cf(&families[slot(Space::History)], &delay).map_err(failed)?;
+        // In memory a deleted key counts twice, with its put; and the table has to have enough of them.
+        let passed = (4 * DELETED).to_string();
+        let flush = [("memtable_op_scan_flush_trigger", passed.as_str())];
+        self.db.set_options_cf(&families[slot(Space::Latest)], &flush).map_err(failed)
     }
 
     fn drop_generation(&self, generation: Generation) -> Result<(), BackendError> {
@@ -321,6 +328,7 @@ fn family_options(name: &str, cache: &Cache) -> rocksdb::Options {
         // Most keys that are asked for are not among the last ones written.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(0.005);
+        options.add_compact_on_deletion_collector_factory(2 * DELETED, DELETED, 0.0);
     }
     options.set_arena_block_size(256 << 10);
     // As all families are flushed at once, most new tables are small: of more of them at a time less

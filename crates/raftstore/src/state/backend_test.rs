@@ -1,6 +1,13 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use quorate_store::{
+    Command, CommandKind, Entry, LeaseGrantRequest, LeaseRevokeRequest, Op, PutRequest,
+    StateMachine, TxnRequest,
+};
+use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
+
 use super::*;
+use crate::cluster_test::until;
 
 fn open(dir: &Path) -> RocksBackend {
     RocksBackend::open(dir, &Cache::new_lru_cache(1 << 20)).unwrap()
@@ -110,4 +117,53 @@ fn a_checkpoint_is_the_content_of_one_moment() {
     put(&backend, Space::Latest, "b", "2");
     let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
     assert_eq!(keys(&checkpoint.view().unwrap(), "", None, Direction::Forward), "a");
+}
+
+/// How many deleted keys RocksDB passes over for `read`.
+fn passed_over(read: impl FnOnce()) -> u64 {
+    set_perf_stats(PerfStatsLevel::EnableCount);
+    let mut counters = PerfContext::default();
+    counters.reset();
+    read();
+    counters.metric(PerfMetric::InternalDeleteSkippedCount)
+}
+
+#[tokio::test]
+async fn a_range_does_not_pass_over_the_same_deleted_keys_for_ever() {
+    let dir = tempfile::tempdir().unwrap();
+    let backend = open(dir.path());
+    // Older data, beside which new tables wait for more of their kind.
+    put(&backend, Space::Latest, "a", "v");
+    put(&backend, Space::Latest, "z", "v");
+    backend.compact_files().unwrap();
+    for value in [Some(Bytes::new()), None] {
+        let op = |n| (Space::Latest, Bytes::from(format!("queue/{n:06}")), value.clone());
+        backend.commit(Batch { ops: (0..3 * DELETED).map(op).collect() }).unwrap();
+    }
+    let read =
+        || passed_over(|| assert_eq!(keys(&backend.view(), "", None, Direction::Forward), "az"));
+    assert_eq!(read(), 3 * DELETED as u64);
+    until("the deleted keys are gone", async || {
+        // What is in memory becomes a table with the next write.
+        put(&backend, Space::Latest, "a", "v");
+        (read() == 0).then_some(())
+    })
+    .await;
+}
+
+#[test]
+fn the_keys_of_a_lease_are_found_without_passing_over_those_of_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let machine = StateMachine::open(Arc::new(open(dir.path())), 0).unwrap();
+    let apply = |command: Command| {
+        let entry = Entry { term: 1, index: 1, command: Some(command) };
+        assert_eq!(machine.apply(&[entry], Vec::new()).unwrap()[0].rejection, None);
+    };
+    for id in 1..=100 {
+        apply(CommandKind::LeaseGrant(LeaseGrantRequest { id, ttl_seconds: 60 }).into());
+        let put = PutRequest { key: format!("k{id}").into(), lease: id, ..PutRequest::default() };
+        apply(TxnRequest { success: vec![Op::Put(put).into()], ..TxnRequest::default() }.into());
+    }
+    (2..=100).for_each(|id| apply(CommandKind::LeaseRevoke(LeaseRevokeRequest { id }).into()));
+    assert_eq!(passed_over(|| assert_eq!(machine.lease_keys(1).unwrap(), ["k1"])), 0);
 }

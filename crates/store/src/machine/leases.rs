@@ -12,7 +12,7 @@ use super::codec::corrupt;
 use super::overlay::{Overlay, try_scan};
 use crate::backend::{BackendError, Direction, Space, View};
 use crate::command::{LeaseGrantRequest, Rejection};
-use crate::types::LeaseId;
+use crate::types::{LeaseId, prefix_end};
 
 /// Before a lease's own record.
 const LEASE: u8 = b'l';
@@ -52,12 +52,11 @@ pub(super) fn all(view: &impl View) -> Result<Vec<(LeaseId, i64)>, BackendError>
 pub(super) fn keys(view: &impl View, id: LeaseId) -> Result<Vec<Bytes>, BackendError> {
     let mut keys = Vec::new();
     let start = key(ATTACHED, id, &[]);
-    try_scan(view, Space::Leases, &start, None, Direction::Forward, |entry, _| {
-        let Some(attached) = entry.strip_prefix(start.as_ref()) else {
-            return Ok(ControlFlow::Break(()));
-        };
-        keys.push(Bytes::copy_from_slice(attached));
-        Ok::<_, BackendError>(ControlFlow::Continue(()))
+    // Without an end the backend would pass over what all later leases have left behind.
+    let end = prefix_end(&start);
+    view.scan(Space::Leases, &start, Some(&end), Direction::Forward, &mut |entry, _| {
+        keys.push(Bytes::copy_from_slice(&entry[start.len()..]));
+        ControlFlow::Continue(())
     })?;
     Ok(keys)
 }
