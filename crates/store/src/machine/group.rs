@@ -20,9 +20,8 @@ pub(super) struct Group<'v, V: View> {
     contents: Vec<u64>,
 }
 
-/// What a group comes to.
+/// What a group comes to, beside its writes.
 pub(super) struct Applied {
-    pub ops: Vec<Write>,
     pub counters: Counters,
     pub events: Vec<(Revision, Vec<Event>)>,
     pub leases: Vec<LeaseChange>,
@@ -137,9 +136,9 @@ impl<'v, V: View> Group<'v, V> {
         CommandResult { revision: self.counters.revision, txn, rejection }
     }
 
-    pub fn finish(mut self) -> Applied {
+    pub fn finish(mut self) -> (Vec<Write>, Applied) {
         self.counters.save(&mut self.state);
         let Self { state, counters, events, leases, contents } = self;
-        Applied { ops: state.into_ops(), counters, events, leases, contents }
+        (state.into_ops(), Applied { counters, events, leases, contents })
     }
 }

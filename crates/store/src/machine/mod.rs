@@ -66,7 +66,7 @@ pub struct StateMachine<B: Backend> {
     contents: Mutex<Contents>,
     /// The counters as committed; locked while a group is applied.
     counters: Mutex<Counters>,
-    /// As committed too.
+    /// As committed too, between two groups.
     recent: Recent,
     sweeper: Sweeper,
 }
@@ -138,24 +138,9 @@ impl<B: Backend> StateMachine<B> {
         extra: Vec<Write>,
     ) -> Result<Vec<CommandResult>, BackendError> {
         let mut counters = self.counters.lock();
-        let (group, results) = {
-            let view = self.backend.view();
-            let state = Overlay::of_applied(&view, &self.recent);
-            let mut group = Group::new(state, counters.clone());
-            let mut results = Vec::with_capacity(entries.len());
-            for entry in entries {
-                results.push(group.apply(entry)?);
-            }
-            (group.finish(), results)
-        };
-        let Applied { mut ops, counters: after, events, leases, contents } = group;
-        ops.extend(extra);
-        let latest: Vec<_> = ops.iter().filter(|op| op.0 == Space::Latest).cloned().collect();
-        self.published.replace(|| {
-            self.backend.commit(Batch { ops })?;
-            Ok(after.read_point())
-        })?;
-        latest.into_iter().for_each(|(_, key, record)| self.recent.set(key, record));
+        let committed = self.commit(counters.clone(), entries, extra);
+        let (group, results) = committed.inspect_err(|_| self.recent.clear())?;
+        let Applied { counters: after, events, leases, contents } = group;
         self.contents.lock().push(after.revision, contents);
         self.lessor.change(leases);
         self.publish_alarms(&after.alarms);
@@ -163,6 +148,28 @@ impl<B: Backend> StateMachine<B> {
         *counters = after;
         self.hub.publish(events);
         Ok(results)
+    }
+
+    fn commit(
+        &self,
+        counters: Counters,
+        entries: &[Entry],
+        extra: Vec<Write>,
+    ) -> Result<(Applied, Vec<CommandResult>), BackendError> {
+        let view = self.backend.view();
+        let mut group = Group::new(Overlay::of_applied(&view, &self.recent), counters);
+        let mut results = Vec::with_capacity(entries.len());
+        for entry in entries {
+            results.push(group.apply(entry)?);
+        }
+        let (mut ops, applied) = group.finish();
+        drop(view);
+        ops.extend(extra);
+        self.published.replace(|| {
+            self.backend.commit(Batch { ops })?;
+            Ok(applied.counters.read_point())
+        })?;
+        Ok((applied, results))
     }
 
     /// Reads a range.

@@ -12,7 +12,7 @@ use crate::backend::{BackendError, Direction, Space, View, Visit, Write};
 /// is the same everywhere.
 pub(super) struct Overlay<'v, V: View> {
     base: &'v V,
-    /// What is known of `base` without reading it.
+    /// What is known of this overlay without reading `base`.
     recent: Option<&'v Recent>,
     spaces: [BTreeMap<Bytes, Option<Bytes>>; Space::COUNT],
 }
@@ -22,13 +22,18 @@ impl<'v, V: View> Overlay<'v, V> {
         Self { base, recent: None, spaces: Default::default() }
     }
 
-    /// For who applies: on top of the applied state, of which `recent` knows a part.
+    /// For who applies: on top of the applied state, of which `recent` knows a part. It learns of
+    /// the changes at once, so it is wrong until they are committed.
     pub fn of_applied(base: &'v V, recent: &'v Recent) -> Self {
         Self { recent: Some(recent), ..Self::new(base) }
     }
 
+    fn recent(&self, space: Space) -> Option<&'v Recent> {
+        self.recent.filter(|_| space == Space::Latest)
+    }
+
     fn read(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
-        let Some(recent) = self.recent.filter(|_| space == Space::Latest) else {
+        let Some(recent) = self.recent(space) else {
             return self.base.get(space, key);
         };
         if let Some(known) = recent.get(key) {
@@ -48,12 +53,11 @@ impl<'v, V: View> Overlay<'v, V> {
     }
 
     fn change(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
-        let changes = &mut self.spaces[space as usize];
-        if space == Space::Latest {
-            // The map would keep its old key, and `Recent` with it the value of which that is a piece.
-            changes.remove(&key);
+        // The key was just looked up: after the commit it would be in the processor's cache no more.
+        if let Some(recent) = self.recent(space) {
+            recent.set(key.clone(), value.clone());
         }
-        changes.insert(key, value);
+        self.spaces[space as usize].insert(key, value);
     }
 
     pub fn into_ops(self) -> Vec<Write> {

@@ -447,6 +447,7 @@ fn a_failed_commit_is_an_error_and_publishes_nothing() {
     assert_eq!(machine.revision(), 1);
     assert_eq!(*machine.hub().applied().borrow(), 1);
     assert_eq!(machine.range(&RangeRequest::key("a")).unwrap().count, 0);
+    assert_eq!(machine.recent.get(b"a"), None);
 }
 
 #[test]
