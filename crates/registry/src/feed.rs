@@ -19,8 +19,10 @@ use crate::object::{Object, ObjectKey, PREFIX};
 use crate::stored::Stored;
 use crate::warm::Warmer;
 
-/// Keys read at once.
+/// Keys read at once, at least.
 const PAGE: u64 = 1000;
+/// Pages after the first, at most: for each one the store counts all the keys that are left.
+const PAGES: u64 = 8;
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Runs until cancelled. Failures are logged and retried: reads of the cache then time out.
@@ -67,6 +69,7 @@ async fn relist(store: &SharedStore, cache: &Cache, warmer: &Warmer) -> Result<(
         let page = store.range(request.clone(), Consistency::Serializable).await?;
         if request.revision == 0 {
             request.revision = page.revision;
+            request.limit = PAGE.max(page.count / PAGES);
         }
         for kv in &page.kvs {
             if let Some((key, object)) = decode(&kv.key, &kv.value, kv.mod_revision) {
