@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use quorate_store::metrics::Text;
 use quorate_store::{
@@ -10,6 +11,9 @@ use quorate_store::{
     Snapshot, Store, StoreError, StoreStatus, WatchRequest, Watcher,
 };
 use tokio::sync::watch;
+
+/// What the renewal of a lease takes.
+pub(crate) const RENEWAL: Duration = Duration::from_millis(10);
 
 /// Healthy at first. Writes and leases always work.
 pub(crate) struct Ailing {
@@ -78,6 +82,7 @@ impl Store for Ailing {
     }
 
     async fn lease_keep_alive(&self, id: LeaseId) -> Result<i64, StoreError> {
+        tokio::time::sleep(RENEWAL).await;
         self.store.lease_keep_alive(id).await
     }
 

@@ -1,7 +1,9 @@
 //! `etcdserverpb.Lease`.
 
-use std::pin::Pin;
+use std::future::ready;
+use std::pin::{Pin, pin};
 
+use futures::future::join_all;
 use futures::{Stream, StreamExt as _};
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::lease_server::Lease;
@@ -16,8 +18,9 @@ use super::error::{lease_ttl_too_large, stopped, store_status};
 
 /// The longest time to live, in seconds (etcd's limit).
 const MAX_TTL: i64 = 9_000_000_000;
-/// Answers that wait for a client that reads slowly.
-const QUEUE: usize = 16;
+/// Renewals of one stream that are under way at once, and answers that wait for its client. Each is
+/// confirmed by a quorum: one after the other, a client with thousands of leases would lose them.
+const TOGETHER: usize = 128;
 
 type Answer = Result<pb::LeaseKeepAliveResponse, Status>;
 type Answers = Pin<Box<dyn Stream<Item = Answer> + Send>>;
@@ -66,7 +69,7 @@ impl Lease for Etcd {
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
     ) -> Result<Response<Answers>, Status> {
         self.guard(&request).await?.authenticated()?;
-        let (out, receiver) = mpsc::channel(QUEUE);
+        let (out, receiver) = mpsc::channel(TOGETHER);
         let (etcd, inbound) = (self.clone(), request.into_inner());
         // Task "etcd keep alive": ends with the stream; its failure is the stream's.
         tokio::spawn(async move {
@@ -134,23 +137,27 @@ impl Etcd {
         keys.try_for_each(|key| guard.write(&key))
     }
 
+    /// Answers in the order of the requests.
     async fn keep_alive(
         &self,
-        mut inbound: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Unpin,
+        inbound: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>>,
         out: &mpsc::Sender<Answer>,
     ) {
-        while let Some(Ok(pb::LeaseKeepAliveRequest { id })) = inbound.next().await {
-            let kept = self.store.lease_keep_alive(id).await.map_err(store_status);
-            let answer = kept.map(|ttl| pb::LeaseKeepAliveResponse {
-                header: self.header_now(),
-                id,
-                ttl: ttl.max(0),
-            });
-            let last = answer.is_err();
-            if out.send(answer).await.is_err() || last {
-                return;
+        let ids = inbound.scan((), |(), request| ready(request.ok().map(|request| request.id)));
+        let mut groups = pin!(ids.ready_chunks(TOGETHER));
+        while let Some(ids) = groups.next().await {
+            for answer in join_all(ids.into_iter().map(|id| self.renew(id))).await {
+                let last = answer.is_err();
+                if out.send(answer).await.is_err() || last {
+                    return;
+                }
             }
         }
+    }
+
+    async fn renew(&self, id: LeaseId) -> Answer {
+        let ttl = self.store.lease_keep_alive(id).await.map_err(store_status)?;
+        Ok(pb::LeaseKeepAliveResponse { header: self.header_now(), id, ttl: ttl.max(0) })
     }
 }
 

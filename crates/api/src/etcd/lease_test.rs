@@ -4,11 +4,13 @@ use futures::stream;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_server::Kv as _;
 use quorate_proto::etcd::etcdserverpb::lease_server::Lease as _;
+use quorate_store::MemoryStore;
 use tokio::sync::mpsc;
 use tonic::{Code, Request};
 
 use crate::etcd::Etcd;
-use crate::etcd::testing::{etcd, put_of, said, soon};
+use crate::etcd::ailing::{Ailing, RENEWAL};
+use crate::etcd::testing::{etcd, on, put_of, said, soon};
 
 async fn grant(etcd: &Etcd, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
     let request = pb::LeaseGrantRequest { ttl, id };
@@ -68,7 +70,7 @@ async fn leases_are_listed_and_refused_as_in_etcd() {
 }
 
 #[tokio::test]
-async fn keep_alives_answer_one_by_one() {
+async fn keep_alives_are_answered_in_order() {
     let etcd = etcd().await;
     grant(&etcd, 5, 60).await;
     let (out, mut answers) = mpsc::channel(8);
@@ -81,4 +83,21 @@ async fn keep_alives_answer_one_by_one() {
         seen.push((answer.id, answer.ttl));
     }
     assert_eq!(seen, [(5, 60), (6, 0), (5, 60)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_stream_keeps_more_leases_alive_than_it_could_one_after_the_other() {
+    const LEASES: i64 = 1000;
+    let etcd = on(Ailing::new(MemoryStore::new()), |_| {}).await;
+    let ttl = (RENEWAL * LEASES as u32 / 2).as_secs().cast_signed();
+    for id in 1..=LEASES {
+        grant(&etcd, id, ttl).await;
+    }
+    let (out, mut answers) = mpsc::channel(LEASES as usize);
+    let requests = (1..=LEASES).map(|id| Ok(pb::LeaseKeepAliveRequest { id }));
+    soon(etcd.keep_alive(stream::iter(requests), &out)).await;
+    for id in 1..=LEASES {
+        let answer = answers.try_recv().unwrap().unwrap();
+        assert_eq!((answer.id, answer.ttl), (id, ttl));
+    }
 }
