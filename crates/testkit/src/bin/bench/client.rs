@@ -1,14 +1,18 @@
 //! A client of etcd's API: the same for both systems.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use anyhow::Result;
+use bytes::Bytes;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_client::KvClient;
 use tonic::transport::{Channel, Endpoint};
 
 /// Size of each value.
 pub const VALUE_BYTES: usize = 256;
+/// The same of large puts.
+const LARGE_BYTES: usize = 32 << 10;
 /// Keys that the loads work on.
 pub const KEY_SPACE: u64 = 10_000;
 /// Longest time for one answer.
@@ -28,6 +32,15 @@ pub async fn connect(url: &str) -> Result<Channel> {
 
 pub fn key(number: u64) -> Vec<u8> {
     format!("bench/{number:012}").into_bytes()
+}
+
+/// A value that does not get smaller when it is compressed, such as Helm's releases.
+static LARGE: LazyLock<Bytes> =
+    LazyLock::new(|| (0..LARGE_BYTES + KEY_SPACE as usize).map(|_| rand::random::<u8>()).collect());
+
+pub fn large_put(number: u64) -> pb::PutRequest {
+    let value = LARGE.slice(number as usize..).split_to(LARGE_BYTES);
+    pb::PutRequest { key: key(number).into(), value, ..Default::default() }
 }
 
 pub fn put(number: u64) -> pb::PutRequest {

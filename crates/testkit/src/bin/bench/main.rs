@@ -7,6 +7,7 @@ mod chart;
 mod client;
 mod compaction;
 mod large;
+mod leases;
 mod report;
 mod servers;
 mod versus;
@@ -145,6 +146,7 @@ async fn run(kind: Kind, args: &Args, report: &mut Report) -> Result<()> {
         report.load(kind, &format!("{name}: puts, {WRITERS} clients"), &load);
         open.close().await;
     }
+    leases::measure(&servers, report).await?;
     if !args.no_compaction {
         compaction::measure(&servers, time, report).await?;
     }

@@ -27,6 +27,8 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 pub enum Workload {
     #[value(name = "puts")]
     Put,
+    #[value(name = "large-puts")]
+    LargePut,
     #[value(name = "linearizable")]
     LinearizableGet,
     #[value(name = "serializable")]
@@ -37,6 +39,7 @@ impl fmt::Display for Workload {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Put => "puts",
+            Self::LargePut => "puts of 32 KiB",
             Self::LinearizableGet => "linearizable reads",
             Self::SerializableGet => "serializable reads",
         })
@@ -76,6 +79,7 @@ impl Latencies {
 async fn operate(caller: &mut Caller, workload: Workload, number: u64) -> Result<()> {
     match workload {
         Workload::Put => caller.put(&client::put(number)).await,
+        Workload::LargePut => caller.put(&client::large_put(number)).await,
         Workload::LinearizableGet => caller.range(&client::get(number, false)).await,
         Workload::SerializableGet => caller.range(&client::get(number, true)).await,
     }

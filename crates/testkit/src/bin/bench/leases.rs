@@ -1,0 +1,48 @@
+//! One client that keeps many leases alive. etcd's clients send all renewals on one stream.
+
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::try_join_all;
+use futures::stream;
+use quorate_proto::etcd::etcdserverpb as pb;
+use quorate_proto::etcd::etcdserverpb::lease_client::LeaseClient;
+
+use crate::client;
+use crate::report::Report;
+use crate::servers::Servers;
+use crate::workload::PATIENCE;
+
+const LEASES: usize = 200;
+/// Of each one.
+const RENEWALS: usize = 25;
+/// Seconds; none ends before its servers do.
+const TTL: i64 = 3600;
+
+/// Renewals a second, at the leader and at another server.
+pub async fn measure(servers: &Servers, report: &mut Report) -> Result<()> {
+    for (url, role) in servers.leader_first().await?.iter().zip(["the leader", "a follower"]) {
+        let rate =
+            tokio::time::timeout(PATIENCE, renew(url)).await.context("renewing leases")??;
+        report.add(servers.kind, &format!("renewals of leases, one stream to {role}"), "/s", rate);
+    }
+    Ok(())
+}
+
+async fn renew(url: &str) -> Result<f64> {
+    let mut leases = LeaseClient::new(client::connect(url).await?);
+    let grant =
+        async |_| leases.clone().lease_grant(pb::LeaseGrantRequest { id: 0, ttl: TTL }).await;
+    let granted = try_join_all((0..LEASES).map(grant)).await?;
+    let renewal = |lease: &tonic::Response<pb::LeaseGrantResponse>| pb::LeaseKeepAliveRequest {
+        id: lease.get_ref().id,
+    };
+    let requests = granted.iter().map(renewal).collect::<Vec<_>>().repeat(RENEWALS);
+    let (begin, all) = (Instant::now(), requests.len());
+    let mut answers = leases.lease_keep_alive(stream::iter(requests)).await?.into_inner();
+    for _ in 0..all {
+        let answer = answers.message().await?.context("the stream has ended")?;
+        ensure!(answer.ttl == TTL, "{answer:?}");
+    }
+    Ok(all as f64 / begin.elapsed().as_secs_f64())
+}
