@@ -143,19 +143,14 @@ impl<'r> Selection<'r> {
     }
 
     fn read_old(&mut self, view: &impl View) -> Result<(), BackendError> {
-        let mut living = keys_at(view, &self.request.range, self.request.revision)?;
-        if self.direction() == Direction::Backward {
-            living.reverse();
-        }
-        for (prefix, moment) in living {
+        let RangeRequest { range, revision, .. } = self.request;
+        keys_at(view, range, *revision, self.direction(), |prefix, moment| {
             if self.kvs.len() >= self.take {
                 self.count += 1;
-                continue;
+                return Ok(());
             }
-            let record = record_at(view, moment)?;
-            self.offer_owned(unescape(&prefix)?, &record)?;
-        }
-        Ok(())
+            self.offer_owned(unescape(prefix)?, &record_at(view, moment)?)
+        })
     }
 
     fn finish(mut self, revision: Revision) -> RangeResponse {
@@ -189,31 +184,34 @@ fn compare(a: &KeyValue, b: &KeyValue, target: SortTarget) -> Ordering {
     }
 }
 
-/// The keys (as index prefixes) that existed at `revision`, in order, with their last change.
+/// Visits the keys (as index prefixes) that existed at `revision`, with their last change. Holds one
+/// of them at a time: each page of a list counts all that follow it.
 fn keys_at(
     view: &impl View,
     range: &KeyRange,
     revision: Revision,
-) -> Result<Vec<(Bytes, Moment)>, BackendError> {
-    let start = index_prefix(&range.key);
-    let end = index_end(range);
-    let mut living: Vec<(Bytes, Moment)> = Vec::new();
-    let scan = |key: &[u8], value: &[u8]| {
+    direction: Direction,
+    mut visit: impl FnMut(&[u8], Moment) -> Result<(), BackendError>,
+) -> Result<(), BackendError> {
+    let mut done = |prefix: &[u8], last| match last {
+        Some((moment, EventType::Put)) => visit(prefix, moment),
+        _ => Ok(()),
+    };
+    // The key whose changes come now, and the newest of them so far.
+    let (mut current, mut last) = (Vec::new(), None);
+    let (start, end) = (index_prefix(&range.key), index_end(range));
+    try_scan(view, Space::Index, &start, end.as_deref(), direction, |key, mark| {
         let (prefix, moment) = split_index_key(key)?;
-        if moment.revision > revision {
-            return Ok(ControlFlow::Continue(()));
+        if prefix != current {
+            done(&current, last.take())?;
+            prefix.clone_into(&mut current);
         }
-        // A key's changes come oldest first: the last one counts.
-        let same = living.last().is_some_and(|(last, _)| last.as_ref() == prefix);
-        let kept = if same { living.pop().map(|(prefix, _)| prefix) } else { None };
-        if codec::parse_mark(value)? == EventType::Put {
-            let prefix = kept.unwrap_or_else(|| Bytes::copy_from_slice(prefix));
-            living.push((prefix, moment));
+        if moment.revision <= revision && last.is_none_or(|(before, _)| before < moment) {
+            last = Some((moment, codec::parse_mark(mark)?));
         }
         Ok::<_, BackendError>(ControlFlow::Continue(()))
-    };
-    try_scan(view, Space::Index, &start, end.as_deref(), Direction::Forward, scan)?;
-    Ok(living)
+    })?;
+    done(&current, last)
 }
 
 fn index_end(range: &KeyRange) -> Option<BytesMut> {
