@@ -434,9 +434,7 @@ impl Backend for RocksBackend {
                 None => write.delete_cf(family, key),
             }
         }
-        // Keys of one family follow one another: the batch is ordered.
         let mut options = WriteOptions::default();
-        options.set_memtable_insert_hint_per_batch(true);
         options.disable_wal(true);
         self.db.write_opt(write, &options).map_err(failed)
     }

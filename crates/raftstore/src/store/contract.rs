@@ -156,7 +156,7 @@ impl Store for RaftStore {
         let keys = match with_keys {
             true => {
                 self.catch_up().await?;
-                self.state.machine.lease_keys(id)?
+                self.scan(move |state| Ok(state.machine.lease_keys(id)?)).await?
             }
             false => Vec::new(),
         };
