@@ -233,6 +233,7 @@ async fn each_watch_on_a_stream_is_judged_anew() {
         requests.send(Ok(pb::WatchRequest { request_union: Some(union) })).await.unwrap();
         let response = soon(responses.next()).await.unwrap().unwrap();
         assert!(response.created && response.canceled != response.cancel_reason.is_empty());
+        assert_eq!(response.canceled, response.watch_id == -1, "not the id of the one that runs");
         response.cancel_reason
     };
     assert_eq!(refusal().await, "");

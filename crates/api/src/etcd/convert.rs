@@ -218,25 +218,38 @@ impl Etcd {
         }
     }
 
+    /// As in etcd, the headers inside have the new revision only from the first change on.
     pub(crate) fn txn_response(&self, r: TxnResponse) -> pb::TxnResponse {
-        let op = |op: ResponseOp| pb::ResponseOp {
-            response: op.result.map(|result| self.op_response(result, r.revision)),
-        };
-        pb::TxnResponse {
-            header: self.header(r.revision),
-            succeeded: r.succeeded,
-            responses: r.responses.into_iter().map(op).collect(),
-        }
+        let mut revision = r.revision - u64::from(r.responses.iter().any(changes));
+        self.txn_from(r, &mut revision)
     }
 
-    fn op_response(&self, result: OpResult, revision: u64) -> PbResponse {
-        match result {
-            OpResult::Range(r) => PbResponse::ResponseRange(self.range_response(r)),
-            OpResult::Put(r) => PbResponse::ResponsePut(self.put_response(r, revision)),
-            OpResult::DeleteRange(r) => {
-                PbResponse::ResponseDeleteRange(self.delete_response(r, revision))
-            }
-            OpResult::Txn(r) => PbResponse::ResponseTxn(self.txn_response(r)),
-        }
+    /// `revision` is the one before `r`, and then the one after it.
+    fn txn_from(&self, r: TxnResponse, revision: &mut u64) -> pb::TxnResponse {
+        let op = |op: ResponseOp| {
+            let now = if changes(&op) { r.revision } else { *revision };
+            let response = op.result.map(|result| match result {
+                OpResult::Range(r) => PbResponse::ResponseRange(self.range_response(r)),
+                OpResult::Put(r) => PbResponse::ResponsePut(self.put_response(r, now)),
+                OpResult::DeleteRange(r) => {
+                    PbResponse::ResponseDeleteRange(self.delete_response(r, now))
+                }
+                OpResult::Txn(r) => PbResponse::ResponseTxn(self.txn_from(r, revision)),
+            });
+            *revision = now;
+            pb::ResponseOp { response }
+        };
+        let responses = r.responses.into_iter().map(op).collect();
+        pb::TxnResponse { header: self.header(r.revision), succeeded: r.succeeded, responses }
+    }
+}
+
+/// Has the operation moved the revision, unless one before it had?
+fn changes(op: &ResponseOp) -> bool {
+    match &op.result {
+        Some(OpResult::Put(_)) => true,
+        Some(OpResult::DeleteRange(r)) => r.deleted > 0,
+        Some(OpResult::Txn(r)) => r.responses.iter().any(changes),
+        Some(OpResult::Range(_)) | None => false,
     }
 }

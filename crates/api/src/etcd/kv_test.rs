@@ -230,3 +230,18 @@ async fn objects_are_read_only_unless_the_caller_is_an_admin() {
     let admin = etcd_with(|options| options.all_admins = true).await;
     admin.must_put("/registry/a", "x").await;
 }
+
+#[tokio::test]
+async fn an_operation_has_the_new_revision_only_from_the_first_change_on() {
+    let etcd = etcd().await;
+    let nothing = pb::DeleteRangeRequest { key: "none".into(), ..Default::default() };
+    let nothing = op(request_op::Request::RequestDeleteRange(nothing));
+    let success = vec![nothing.clone(), put_op("a", "1"), nothing];
+    let done = txn(&etcd, pb::TxnRequest { success, ..Default::default() }).await.unwrap();
+    let revisions = done.responses.into_iter().map(|op| match op.response.unwrap() {
+        response_op::Response::ResponseDeleteRange(r) => r.header.unwrap().revision,
+        response_op::Response::ResponsePut(r) => r.header.unwrap().revision,
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(revisions.collect::<Vec<_>>(), [1, 2, 2]);
+}

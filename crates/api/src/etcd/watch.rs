@@ -34,8 +34,8 @@ const AHEAD: usize = 64;
 const RESPONSE_BYTES: usize = 1 << 20;
 /// Watches on one stream.
 const MAX_WATCHES: usize = 10_000;
-/// The watch that answers to requests for progress are about: all of them.
-const ALL_WATCHES: i64 = -1;
+/// The id of no single watch: in answers to requests for progress, and in refusals.
+const NO_WATCH: i64 = -1;
 
 type Inbound = Result<pb::WatchRequest, Status>;
 type Responses = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
@@ -267,9 +267,10 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     }
 
     fn create(&mut self, r: pb::WatchCreateRequest) {
-        let refuse = |session: &Self, id: i64, reason: &str| pb::WatchResponse {
+        // Under any other id, clients would take it for the end of the watch that has it.
+        let refuse = |session: &Self, reason: &str| pb::WatchResponse {
             created: true,
-            ..session.canceled(id, reason)
+            ..session.canceled(NO_WATCH, reason)
         };
         let range = range(r.key, r.range_end);
         let range = match self.etcd.judge(&self.caller).and_then(|guard| guard.read(range)) {
@@ -278,19 +279,19 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
                 // The text of a Go client's error, as etcd sends it: clients compare it.
                 let (code, text) = (status.code(), status.message());
                 let text = format!("rpc error: code = {code:?} desc = {text}");
-                return self.send(refuse(self, r.watch_id, &text));
+                return self.send(refuse(self, &text));
             }
         };
         if range.end.as_ref() <= range.key.as_ref() && !range.is_single() && !range.is_unbounded() {
-            return self.send(refuse(self, ALL_WATCHES, "mvcc: watcher range is empty"));
+            return self.send(refuse(self, "mvcc: watcher range is empty"));
         }
         if self.watches.contains_key(&r.watch_id) && r.watch_id != 0 {
             let text = "mvcc: duplicate watch ID provided on the WatchStream";
-            return self.send(refuse(self, ALL_WATCHES, text));
+            return self.send(refuse(self, text));
         }
         if self.watches.len() >= MAX_WATCHES {
             let text = "etcdserver: too many watches on one stream";
-            return self.send(refuse(self, ALL_WATCHES, text));
+            return self.send(refuse(self, text));
         }
         let id = if r.watch_id == 0 { self.free_id() } else { r.watch_id };
         let filters = |kind: pb::watch_create_request::FilterType| r.filters.contains(&kind.into());
@@ -338,7 +339,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     fn answer_progress(&mut self) {
         while self.progress_wanted > 0 {
             let slowest = self.watches.values().map(|watched| watched.watcher.progress()).min();
-            let mut response = self.response(ALL_WATCHES);
+            let mut response = self.response(NO_WATCH);
             if let Some(revision) = slowest {
                 response.header = self.etcd.header(revision);
             }
