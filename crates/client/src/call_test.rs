@@ -3,7 +3,7 @@ use super::*;
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use socket2::{SockFilter, SockRef};
+use socket2::SockRef;
 
 /// Two masters; the first attempt breaks off, and what follows is answered with `then`.
 async fn broken_and(repeat: Repeat, then: Status) -> ClientError {
@@ -48,20 +48,9 @@ async fn a_refusal_after_an_attempt_in_doubt_leaves_it_in_doubt() {
     assert!(error.is_not_found(), "{error:?}");
 }
 
-/// Two masters' ports. That of a machine that is gone drops every packet.
 fn machines(gone: [bool; 2]) -> ([TcpListener; 2], Pool) {
-    let ports = gone.map(|gone| {
-        let port = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        if gone {
-            // Classic BPF: ret #0.
-            let drop_all = [SockFilter::new(0x06, 0, 0, 0)];
-            SockRef::from(&port).attach_filter(&drop_all).expect("a filter");
-        }
-        port
-    });
-    let url = |port: &TcpListener| format!("http://{}", port.local_addr().expect("bound"));
-    let pool = Pool::new(&ports.each_ref().map(url), None).expect("two masters");
-    (ports, pool)
+    let (ports, urls) = crate::testing::ports(gone);
+    (ports, Pool::new(&urls, None).expect("two masters"))
 }
 
 /// A call whose first attempt is answered after `first`, and any other at once. Which attempt has

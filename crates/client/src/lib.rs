@@ -14,6 +14,8 @@ mod object;
 mod objects;
 mod pool;
 mod scheduler;
+#[cfg(test)]
+mod testing;
 mod watch;
 
 use std::sync::Arc;

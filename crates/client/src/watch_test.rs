@@ -1,4 +1,7 @@
+use futures::StreamExt as _;
+use http_body_util::{BodyStream, Empty, StreamBody};
 use quorate_objects::kinds;
+use tonic::codec::{DecodeBuf, Decoder};
 
 use super::*;
 use crate::ClientOptions;
@@ -51,4 +54,31 @@ async fn a_break_amid_the_initial_objects_ends_the_watch() {
     watch.place.take(event(Added, "a", 30)).unwrap();
     watch.place.take(event(Bookmark, "", 31)).unwrap();
     watch.lost("all have come".into()).await.unwrap();
+}
+
+/// An open stream on which nothing comes.
+fn silence() -> Streaming<v1::WatchEvent> {
+    struct Nothing;
+    impl Decoder for Nothing {
+        type Item = v1::WatchEvent;
+        type Error = tonic::Status;
+        fn decode(&mut self, _: &mut DecodeBuf<'_>) -> Result<Option<Self::Item>, Self::Error> {
+            Ok(None)
+        }
+    }
+    let frames = BodyStream::new(Empty::<bytes::Bytes>::new()).chain(futures::stream::pending());
+    Streaming::new_empty(Nothing, StreamBody::new(frames))
+}
+
+#[tokio::test]
+async fn a_watch_leaves_a_master_whose_machine_is_gone() {
+    let (_ports, urls) = crate::testing::ports([true, false]);
+    let client = Client::new(urls.into(), ClientOptions::default()).unwrap();
+    // Without patience it ends where it would go on, and says why.
+    let options = WatchOptions { revision: 5, patience: Duration::ZERO, ..WatchOptions::default() };
+    let mut watch = client.watch(&kinds::POD, options);
+    watch.stream = Some(silence());
+    let error = watch.next().await.unwrap_err();
+    assert!(error.message.contains(MACHINE_GONE), "{error:?}");
+    assert_eq!((watch.next_master, watch.revision()), (1, 5));
 }
