@@ -75,7 +75,7 @@ fix: ## Formats, and applies what clippy can fix by itself
 	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 bench: ## Three masters against three members of Debian's etcd; BENCH=... for its options
-	deploy/install-deps.sh --bench
+	deploy/install-deps.sh --etcd
 	$(CARGO_BUILD)
 	$(BIN)/quorate-bench --out $(CARGO_TARGET_DIR)/bench $(BENCH)
 
@@ -104,6 +104,7 @@ down: ## Stops the cluster that 'make up' started
 	$(BIN)/quorate down
 
 clients:
+	@deploy/install-deps.sh --etcd
 	@deploy/install-kubectl.sh >/dev/null
 	@deploy/install-helm.sh >/dev/null
 	@deploy/install-python-client.sh >/dev/null

@@ -4,7 +4,7 @@
 #
 #   deploy/install-deps.sh           everything, Docker included
 #   deploy/install-deps.sh --build   only what compiling needs
-#   deploy/install-deps.sh --bench   everything, and the etcd that `make bench` compares with
+#   deploy/install-deps.sh --etcd    everything, and the etcd that tests and `make bench` compare with
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*" >&2; }
@@ -57,7 +57,7 @@ if [ "${1:-}" != --build ]; then
     need python3-pip have_python pip
     need python3-venv have_python ensurepip
 fi
-if [ "${1:-}" = --bench ]; then
+if [ "${1:-}" = --etcd ]; then
     need etcd-server have etcd
 fi
 
@@ -77,7 +77,7 @@ install_missing() {
     fi
     "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
         apt-get install -y -qq --no-install-recommends "${missing[@]}" </dev/null >&2
-    # Debian starts what it installs; the benchmark starts etcd itself.
+    # Debian starts what it installs; tests and the benchmark start etcd themselves.
     case " ${missing[*]} " in
         *" etcd-server "*) "${sudo[@]}" systemctl disable --now etcd >/dev/null 2>&1 || true ;;
     esac

@@ -29,7 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-cli", &["quorate-client", "quorate-objects", "quorate-pki", "quorate-proto"]),
     ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
     ("quorate-chaos", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
-    ("quorate-tests", &["quorate-client", "quorate-objects", "quorate-testkit"]),
+    ("quorate-tests", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     (
         "quorate",
         &[
@@ -75,6 +75,7 @@ const RESERVED: &[(&str, &[&str])] = &[
             "quorate-client",
             "quorate-agent",
             "quorate-testkit",
+            "quorate-tests",
         ],
     ),
 ];

@@ -1,6 +1,8 @@
 //! Clients of etcd against three masters: Debian's etcdctl, the crate `etcd-client`, and Kubernetes' API
-//! server.
+//! server. And etcd itself, for what the answers should be.
 
+#[path = "t35_etcd/beside_etcd/mod.rs"]
+mod beside_etcd;
 #[path = "t35_etcd/rust_client.rs"]
 mod rust_client;
 
@@ -10,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use beside_etcd::answers_are_those_of_etcd;
 use nix::sys::signal::Signal;
 use quorate_testkit::process::{self, Output};
 use quorate_testkit::{KubeApiserver, Options, TestCluster, cases, etcdctl, suite, wait_for};
@@ -23,6 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 fn main() -> ExitCode {
     let cases = cases![
+        answers_are_those_of_etcd,
         keys_come_and_go,
         transactions_choose_their_branch,
         watches_see_changes_from_any_revision,

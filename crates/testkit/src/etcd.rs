@@ -1,4 +1,4 @@
-//! Three of Debian's etcd on this machine, to compare with.
+//! Debian's etcd on this machine, to compare with.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -20,14 +20,13 @@ use crate::links::{Destination, Links};
 use crate::ports::PortBase;
 use crate::wait::wait_for;
 
-const MEMBERS: u16 = 3;
-
 type Processes = Arc<Mutex<BTreeMap<String, Child>>>;
 
 /// A cluster of etcd with its own settings, but for the size of its store. Dropping it kills it and
 /// removes its data.
 #[derive(Debug)]
 pub struct EtcdCluster {
+    members: u16,
     processes: Processes,
     links: Option<Links>,
     ports: PortBase,
@@ -40,22 +39,34 @@ impl EtcdCluster {
     /// # Errors
     /// When etcd is not installed, or no ports are free.
     pub fn start(links: bool) -> Result<Self> {
-        let ports = PortBase::reserve(MEMBERS)?;
+        Self::of(3, links)
+    }
+
+    /// Starts `e1` alone, which never lags and never loses an election.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn single() -> Result<Self> {
+        Self::of(1, false)
+    }
+
+    fn of(members: u16, links: bool) -> Result<Self> {
+        let ports = PortBase::reserve(members)?;
         let folder = tempfile::Builder::new().prefix("quorate-etcd-").tempdir()?;
         let processes = Processes::default();
-        let links = links.then(|| links_of(ports.number(), Arc::clone(&processes)));
-        let cluster = Self { processes, links, ports, folder };
+        let links = links.then(|| links_of(members, ports.number(), Arc::clone(&processes)));
+        let cluster = Self { members, processes, links, ports, folder };
         cluster.spawn_all()?;
         Ok(cluster)
     }
 
     fn spawn_all(&self) -> Result<()> {
-        (1..=MEMBERS).try_for_each(|number| self.spawn(number, "new"))
+        (1..=self.members).try_for_each(|number| self.spawn(number, "new"))
     }
 
     fn spawn(&self, number: u16, state: &str) -> Result<()> {
-        let all =
-            (1..=MEMBERS).map(|n| format!("{}={}", name(n), self.public(peer(self.base(), n))));
+        let all = (1..=self.members)
+            .map(|n| format!("{}={}", name(n), self.public(peer(self.base(), n))));
         let (client, peer) = (client(self.base(), number), peer(self.base(), number));
         let log = self.folder.path().join(format!("{}.log", name(number)));
         let child = Command::new("etcd")
@@ -74,7 +85,7 @@ impl EtcdCluster {
             .stderr(OpenOptions::new().create(true).append(true).open(log)?)
             .spawn()
             .context(
-                "starting etcd, of Debian's package etcd-server (deploy/install-deps.sh --bench)",
+                "starting etcd, of Debian's package etcd-server (deploy/install-deps.sh --etcd)",
             )?;
         self.lock().insert(name(number), child);
         Ok(())
@@ -101,19 +112,19 @@ impl EtcdCluster {
     /// Names of the members.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
-        (1..=MEMBERS).map(name).collect()
+        (1..=self.members).map(name).collect()
     }
 
     /// Where clients reach the members.
     #[must_use]
     pub fn urls(&self) -> Vec<String> {
-        (1..=MEMBERS).map(|number| self.public(client(self.base(), number))).collect()
+        (1..=self.members).map(|number| self.public(client(self.base(), number))).collect()
     }
 
     /// Name and URL of each member, past the proxy.
     #[must_use]
     pub fn servers(&self) -> Vec<(String, String)> {
-        (1..=MEMBERS).map(|number| (name(number), url(client(self.base(), number)))).collect()
+        (1..=self.members).map(|number| (name(number), url(client(self.base(), number)))).collect()
     }
 
     /// The proxy, when it was asked for.
@@ -148,7 +159,7 @@ impl EtcdCluster {
     /// # Errors
     /// When it does not end, or there is none of that name.
     pub async fn start_again(&self, member: &str) -> Result<()> {
-        let number = (1..=MEMBERS).find(|number| name(*number) == member);
+        let number = (1..=self.members).find(|number| name(*number) == member);
         let number = number.with_context(|| format!("no {member}"))?;
         wait_for(&format!("end of {member}"), PATIENCE, async || {
             let ended = self.lock().get_mut(member).map(Child::try_wait).transpose()?.flatten();
@@ -192,7 +203,7 @@ impl EtcdCluster {
         let first = Endpoint::from_shared(url(client(self.base(), 1)))?.timeout(PATIENCE);
         let mut cluster = ClusterClient::new(first.connect().await?);
         let members = cluster.member_list(pb::MemberListRequest::default()).await?.into_inner();
-        let name = name(MEMBERS);
+        let name = name(self.members);
         let last = members.members.into_iter().find(|member| member.name == name);
         let id = last.with_context(|| format!("no {name}"))?.id;
         // Members are not changed until all have been connected for some seconds.
@@ -202,14 +213,14 @@ impl EtcdCluster {
         .await?;
         let process = self.lock().remove(&name);
         end(&mut process.with_context(|| format!("no process of {name}"))?);
-        std::fs::remove_dir_all(self.data(MEMBERS))?;
-        let peer_ur_ls = vec![self.public(peer(self.base(), MEMBERS))];
+        std::fs::remove_dir_all(self.data(self.members))?;
+        let peer_ur_ls = vec![self.public(peer(self.base(), self.members))];
         let request = pb::MemberAddRequest { peer_ur_ls, ..Default::default() };
         wait_for("admission of a member", PATIENCE, async || {
             Ok(cluster.member_add(request.clone()).await.map(drop)?)
         })
         .await?;
-        self.spawn(MEMBERS, "existing")
+        self.spawn(self.members, "existing")
     }
 }
 
@@ -236,9 +247,9 @@ fn pids(processes: &Processes) -> BTreeMap<String, i32> {
     lock(processes).iter().filter_map(pid).collect()
 }
 
-fn links_of(base: u16, processes: Processes) -> Links {
-    let destinations = (1..=MEMBERS).flat_map(|number| {
-        let all = (1..=MEMBERS).map(name).collect();
+fn links_of(members: u16, base: u16, processes: Processes) -> Links {
+    let destinations = (1..=members).flat_map(|number| {
+        let all = (1..=members).map(name).collect();
         [(client(base, number), Vec::new()), (peer(base, number), all)].map(|(real, callers)| {
             Destination {
                 callers,
