@@ -24,6 +24,9 @@ const STATUS: Duration = Duration::from_millis(500);
 /// The same for a hash of everything, for which it reads its whole history.
 const HASH: Duration = Duration::from_secs(10);
 
+/// What a server says of a revision that it has forgotten.
+pub const COMPACTED: &str = "required revision has been compacted";
+
 /// How a write ended.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Ended<T> {
@@ -121,6 +124,22 @@ impl Etcd {
     pub async fn txn(&mut self, request: pb::TxnRequest) -> Ended<pb::TxnResponse> {
         let mut kv = KvClient::new(self.channel());
         self.ended(async { kv.txn(request).await }).await
+    }
+
+    /// All keys without their values, at a revision; 0 is the present one.
+    pub async fn all_keys(&mut self, revision: i64) -> Ended<pb::RangeResponse> {
+        let (key, range_end) = (vec![0].into(), vec![0].into());
+        let request =
+            pb::RangeRequest { key, range_end, revision, keys_only: true, ..Default::default() };
+        let mut kv = KvClient::new(self.channel());
+        self.ended(async { kv.range(request).await }).await
+    }
+
+    /// Has all that is before a revision forgotten.
+    pub async fn compact(&mut self, revision: i64) -> Ended<pb::CompactionResponse> {
+        let request = pb::CompactionRequest { revision, physical: false };
+        let mut kv = KvClient::new(self.channel());
+        self.ended(async { kv.compact(request).await }).await
     }
 
     /// Makes a lease of so many seconds; answers with its id and the seconds that it got.

@@ -25,6 +25,12 @@ pub struct Evidence {
     pub writes: Writes,
     /// What watchers saw.
     pub watches: Vec<WatchLog>,
+    /// Reads of all keys at one revision.
+    #[serde(default)]
+    pub readings: Vec<Reading>,
+    /// Compactions that were asked for.
+    #[serde(default)]
+    pub compactions: Vec<Compaction>,
     /// Contents of all members, each at one revision.
     pub members: Vec<MemberContents>,
     /// What masters said of themselves, in order of time.
@@ -149,6 +155,30 @@ impl WatchLog {
             _ => None,
         })
     }
+}
+
+/// A read of all keys at one revision, with its answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reading {
+    /// When it was sent.
+    pub sent: Nanos,
+    /// When the answer came.
+    pub answered: Nanos,
+    /// Which revision.
+    pub revision: u64,
+    /// Of the keys with their revisions, versions and leases; `None`: it was refused as compacted.
+    pub digest: Option<u64>,
+}
+
+/// A wish to forget all that is before a revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Compaction {
+    /// When it was sent.
+    pub sent: Nanos,
+    /// When it was acknowledged; `None`: it may or may not have been done.
+    pub acknowledged: Option<Nanos>,
+    /// The oldest revision that stays.
+    pub revision: u64,
 }
 
 /// Contents of one member, or a part of them.

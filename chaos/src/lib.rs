@@ -8,6 +8,7 @@ pub mod evidence;
 pub mod failover;
 pub mod faults;
 pub mod history;
+mod interrupt;
 pub mod linear;
 pub mod logs;
 pub mod meter;

@@ -3,14 +3,20 @@
 
 use std::ffi::OsStr;
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use quorate_testkit::etcdctl::etcdctl;
 use quorate_testkit::process::{self, Output};
 use quorate_testkit::{Options, TestCluster};
 use serde_json::Value;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::process::Command;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 /// Longest time of one run: hosts with Docker daemons of their own take a while to come back.
 const LIMIT: Duration = Duration::from_secs(300);
@@ -53,6 +59,8 @@ async fn a_short_run_keeps_every_promise() -> Result<()> {
         ("linearizable appends", 50),
         ("no lost acknowledged write", 100),
         ("watch: reliable", 300),
+        ("the past stays", 10),
+        ("compaction is exact", 20),
         ("one leader per term", 10),
         ("members agree", 10),
         ("bounded convergence", 5),
@@ -155,7 +163,42 @@ async fn a_running_cluster_keeps_its_own_data() -> Result<()> {
         let value = etcdctl(&urls, &["get", key, "--print-value-only"], None).await?.ok()?;
         ensure!(value.trim() == "kept", "{key}: {value:?}");
     }
+    etcdctl(&urls, &["get", keys[0], "--rev", "1"], None).await?.ok().context("its history")?;
     cluster.quorate(&["get", "job", "mine"]).await?.ok().map(drop)
+}
+
+#[tokio::test]
+async fn a_measurement_that_is_ended_leaves_its_figures_and_no_cluster() -> Result<()> {
+    let _turn = ONE.lock().await;
+    // Whatever it starts inherits this.
+    let mark = format!("QUORATE_TEST_{}", std::process::id());
+    let mut child = Command::new(process::binary()?)
+        .args(["chaos", "failover", "--kills", "1000", "--how", "kill", "--no-pods"])
+        .env(&mark, "")
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let mut lines = BufReader::new(child.stderr.take().context("stderr")?).lines();
+    let mut said = String::new();
+    while !said.contains("1/1000") {
+        let line = timeout(LIMIT, lines.next_line()).await??;
+        said += &line.with_context(|| format!("it has ended: {said}"))?;
+    }
+    ensure!(processes_with(&mark)? >= 3, "the harness and two masters at least");
+    kill(Pid::from_raw(child.id().context("it has ended")?.cast_signed()), Signal::SIGTERM)?;
+    let output = timeout(LIMIT, child.wait_with_output()).await??;
+    process::has(&String::from_utf8_lossy(&output.stdout), &["SIGKILL", "watch event"])?;
+    ensure!(processes_with(&mark)? == 0, "its cluster runs on");
+    Ok(())
+}
+
+/// How many processes have this variable in their environment.
+fn processes_with(variable: &str) -> Result<usize> {
+    let all = std::fs::read_dir("/proc")?.flatten();
+    let environments = all.filter_map(|process| std::fs::read(process.path().join("environ")).ok());
+    let has = |environment: &Vec<u8>| String::from_utf8_lossy(environment).contains(variable);
+    Ok(environments.filter(has).count())
 }
 
 /// Runs until the harness has caught the defect: a few times at most, for some defects show only

@@ -14,8 +14,10 @@ use quorate_testkit::wait_for;
 use rand::Rng as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use crate::history::Nanos;
+use crate::interrupt;
 use probe::Probe;
 use system::System;
 
@@ -84,21 +86,25 @@ pub struct Figures {
     pub failed_writes: BTreeMap<String, u64>,
 }
 
-/// Measures.
+/// Measures. SIGINT and SIGTERM end it early, with the figures so far.
 ///
 /// # Errors
 /// When a cluster does not come up, or does not recover in time.
 pub async fn measure(options: &Options) -> Result<Figures> {
     let mut figures = Figures::default();
+    let interrupted = interrupt::token()?;
     let mut systems = vec!["quorate"];
     if options.etcd {
         systems.push("etcd");
     }
     for how in &options.how {
         for system in &systems {
+            if interrupted.is_cancelled() {
+                return Ok(figures);
+            }
             let pods = options.pods && *system == "quorate";
             let mut system = System::start(system, *how == How::Cut, pods).await?;
-            series(&mut system, *how, options, &mut figures).await?;
+            series(&mut system, *how, options, &mut figures, &interrupted).await?;
         }
     }
     Ok(figures)
@@ -109,10 +115,11 @@ async fn series(
     how: How,
     options: &Options,
     figures: &mut Figures,
+    interrupted: &CancellationToken,
 ) -> Result<()> {
     let probe = Probe::start(system).await?;
     let mut found: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
-    for number in 1..=options.kills {
+    for number in (1..=options.kills).take_while(|_| !interrupted.is_cancelled()) {
         system.wait_ready().await?;
         // Not always at the same moment of the heartbeat's interval.
         let pause = rand::rng().random_range(300..900);

@@ -2,7 +2,6 @@
 //! windows, so that it needs no more memory and disk than a short one.
 
 mod cron;
-mod interrupt;
 mod pods;
 mod settle;
 mod stalls;
@@ -20,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 use crate::disk::Names;
 use crate::evidence::Evidence;
 use crate::history::Clock;
+use crate::interrupt;
 use crate::logs;
 use crate::meter::Meter;
 use crate::plan::{Abilities, Plan, Step};

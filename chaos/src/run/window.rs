@@ -87,8 +87,8 @@ impl<'a> Window<'a> {
         self.cron = Cron::start(&self.target, self.number, self.run.clock.now()).await?;
         self.load = pods::traffic(&self.target)?;
         let observer = Observer::start(&self.target, self.run.clock);
-        let load =
-            workload::Load { clients: self.run.config.clients, pods, ..workload::Load::default() };
+        let (clients, compact) = (self.run.config.clients, self.target.is_ours());
+        let load = workload::Load { clients, pods, compact, ..workload::Load::default() };
         let target = self.target.clone();
         let (client, etcd) = (|number| target.client(number), |number| target.etcd(number));
         let seed = self.run.report.seed.wrapping_add(first as u64);

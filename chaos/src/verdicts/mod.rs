@@ -17,6 +17,7 @@ mod one_node;
 mod orphans;
 mod overcommit;
 mod panics;
+mod past;
 mod progress;
 mod refused;
 mod restarts;
@@ -172,6 +173,8 @@ const PROMISES: &[Promise] = &[
     watch::resumable::PROMISE,
     watch::bookmarks::PROMISE,
     watch::previous::PROMISE,
+    past::STAYS,
+    past::COMPACTION,
     members::PROMISE,
     one_leader::PROMISE,
     elections::PROMISE,

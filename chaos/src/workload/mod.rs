@@ -2,6 +2,7 @@
 
 mod lists;
 mod locks;
+mod past;
 mod pods;
 mod registers;
 mod sets;
@@ -25,7 +26,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::etcd::{Ended, Etcd};
-use crate::evidence::{Evidence, Guarded, Held, PodSighting, WatchLog, Write, Writes};
+use crate::evidence::{
+    Compaction, Evidence, Guarded, Held, PodSighting, Reading, WatchLog, Write, Writes,
+};
 use crate::history::{Clock, History, Nanos, Operation};
 use crate::linear::{
     ListInput, ListOutput, RegisterInput, RegisterOutput, SetInput, SetOutput, TransactionInput,
@@ -78,6 +81,8 @@ pub struct Book {
     transactions: History<TransactionInput, TransactionOutput>,
     writes: Mutex<Writes>,
     watches: Mutex<Vec<WatchLog>>,
+    readings: Mutex<Vec<Reading>>,
+    compactions: Mutex<Vec<Compaction>>,
     pods: Mutex<Vec<PodSighting>>,
     /// The newest revision that every watcher has seen something of, one entry each.
     reached: Mutex<Vec<u64>>,
@@ -102,6 +107,8 @@ impl Book {
             transactions: History::default(),
             writes: Mutex::default(),
             watches: Mutex::default(),
+            readings: Mutex::default(),
+            compactions: Mutex::default(),
             pods: Mutex::default(),
             reached: Mutex::default(),
         })
@@ -243,6 +250,8 @@ impl Book {
         evidence.transactions = self.transactions.take();
         evidence.writes = std::mem::take(&mut *lock(&self.writes));
         evidence.watches = std::mem::take(&mut *lock(&self.watches));
+        evidence.readings = std::mem::take(&mut *lock(&self.readings));
+        evidence.compactions = std::mem::take(&mut *lock(&self.compactions));
         evidence.pods = std::mem::take(&mut *lock(&self.pods));
         evidence.held = std::mem::take(&mut *lock(&self.held));
         evidence.guarded = std::mem::take(&mut *lock(&self.guarded));
@@ -364,11 +373,14 @@ pub struct Load {
     pub pause: Duration,
     /// Watch pods too?
     pub pods: bool,
+    /// Compact the history, and read what is left of it? Only where nobody else needs it.
+    pub compact: bool,
 }
 
 impl Default for Load {
     fn default() -> Self {
-        Self { clients: 9, watchers: 3, pause: Duration::from_millis(10), pods: false }
+        let pause = Duration::from_millis(10);
+        Self { clients: 9, watchers: 3, pause, pods: false, compact: false }
     }
 }
 
@@ -421,6 +433,11 @@ impl Running {
             let (book, cancel) = (Arc::clone(book), watchers.cancel.clone());
             // Task "pod watcher": the same.
             watchers.tasks.spawn(pods::watch(client(1)?, book, cancel));
+        }
+        if let Some(etcd) = etcd(0)?.filter(|_| load.compact) {
+            let (book, cancel) = (Arc::clone(book), clients.cancel.clone());
+            // Task "reader of the past": the same.
+            clients.tasks.spawn(past::run(etcd, StdRng::seed_from_u64(seed), book, cancel));
         }
         for number in 0..load.clients {
             let worker = Worker {

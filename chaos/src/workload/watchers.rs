@@ -83,7 +83,8 @@ fn reach(book: &Book, place: usize, log: &WatchLog) {
 }
 
 /// Watches the keys of transactions by etcd's API until cancelled: one log, with a note where
-/// the stream broke and was resumed.
+/// the stream broke and was resumed. When what it has missed is compacted, the next log begins with the
+/// oldest revision that is left.
 pub(super) async fn run_etcd(
     number: u32,
     mut client: Etcd,
@@ -92,12 +93,13 @@ pub(super) async fn run_etcd(
     cancel: CancellationToken,
 ) {
     let place = place(&book, revision);
-    let mut log = WatchLog {
-        name: format!("etcd watcher {number}"),
+    let log_after = |from| WatchLog {
+        name: format!("etcd watcher {number} after {from}"),
         prefix: TRANSACTIONS.to_owned(),
-        from: revision,
+        from,
         items: Vec::new(),
     };
+    let mut log = log_after(revision);
     let mut complete = revision;
     while !cancel.is_cancelled() {
         let start = i64::try_from(complete + 1).unwrap_or(i64::MAX);
@@ -110,6 +112,10 @@ pub(super) async fn run_etcd(
         }
         let mut ask = tokio::time::interval(PROGRESS);
         while let Some(Ok(response)) = cancel.run_until_cancelled(stream.next()).await {
+            if response.compact_revision > 0 {
+                complete = complete.max(response.compact_revision.cast_unsigned() - 1);
+                lock(&book.watches).push(std::mem::replace(&mut log, log_after(complete)));
+            }
             if response.canceled {
                 break;
             }

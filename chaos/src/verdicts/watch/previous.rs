@@ -7,7 +7,8 @@ use crate::evidence::{Evidence, WatchItem};
 
 pub(in crate::verdicts) const PROMISE: Promise = Promise {
     name: "watch: previous values",
-    promise: "the previous value of an event is what the event before it left",
+    promise: "the previous value of an event is what the event before it left; only an event \
+              at the revision of a compaction may have none",
     judge,
 };
 
@@ -20,7 +21,8 @@ fn judge(evidence: &Evidence) -> Findings {
             let before = values.insert(key, *value);
             // Before the first event of a key the watch does not know what it held.
             let (Some(previous), Some(before)) = (previous, before) else { continue };
-            findings.expect(*previous == before, || {
+            let compacted = || evidence.compactions.iter().any(|to| to.revision == *revision);
+            findings.expect(*previous == before || previous.is_none() && compacted(), || {
                 format!(
                     "{}: {key} at revision {revision} said {previous:?} was there before, and it \
                      was {before:?}",

@@ -1,4 +1,4 @@
-use crate::evidence::{Evidence, WatchItem, WatchLog, Write, Writes};
+use crate::evidence::{Compaction, Evidence, WatchItem, WatchLog, Write, Writes};
 use crate::verdicts::{Promise, violations};
 
 fn change(revision: u64, key: &str, value: u64) -> WatchItem {
@@ -97,5 +97,11 @@ fn a_wrong_previous_value_is_found() {
     let delete = after(6, None, Some(1));
     assert_eq!(found(promise, &[first.clone(), delete.clone(), after(7, Some(2), None)]), 0);
     assert_eq!(found(promise, &[first.clone(), after(6, Some(2), Some(5))]), 1);
-    assert_eq!(found(promise, &[first, delete, after(7, Some(2), Some(1))]), 1);
+    assert_eq!(found(promise, &[first.clone(), delete, after(7, Some(2), Some(1))]), 1);
+    let compacted = |revision, previous| {
+        let watches = vec![log(&[first.clone(), after(6, Some(2), previous)])];
+        let compactions = vec![Compaction { sent: 0, acknowledged: None, revision }];
+        violations(promise, &Evidence { watches, compactions, ..Evidence::default() }).len()
+    };
+    assert_eq!([compacted(6, None), compacted(5, None), compacted(6, Some(5))], [0, 1, 1]);
 }

@@ -1,4 +1,4 @@
-//! SIGINT and SIGTERM end a run early, and its report is written all the same.
+//! SIGINT and SIGTERM end a run early: what it has started is stopped, and what it has found is told.
 
 use anyhow::{Context as _, Result};
 use tokio::signal::unix::{SignalKind, signal};
@@ -11,7 +11,7 @@ const AT_ONCE: i32 = 130;
 ///
 /// # Errors
 /// When no handler can be set.
-pub(super) fn token() -> Result<CancellationToken> {
+pub(crate) fn token() -> Result<CancellationToken> {
     let mut interrupt = signal(SignalKind::interrupt()).context("handling SIGINT")?;
     let mut terminate = signal(SignalKind::terminate()).context("handling SIGTERM")?;
     let token = CancellationToken::new();
@@ -22,7 +22,7 @@ pub(super) fn token() -> Result<CancellationToken> {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        eprintln!("\ninterrupted: mending and judging what there is; once more ends it at once");
+        eprintln!("\ninterrupted: ending with what there is; once more ends it at once");
         cancel.cancel();
         tokio::select! {
             _ = interrupt.recv() => {}
