@@ -238,6 +238,12 @@ pub trait Store: Send + Sync + 'static {
     /// Who leads, and whether leader work may run here.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
+    /// The random number that this cluster got when it was founded, which tells it from any other
+    /// cluster with the same id. A replicated store knows it before [`Leadership::ready`] is set.
+    fn incarnation(&self) -> Option<u64> {
+        None
+    }
+
     /// The master's condition.
     fn status(&self) -> StoreStatus;
 
