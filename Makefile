@@ -1,5 +1,4 @@
-# One target directory outside the checkout, shared by the demo, the tests and CI, and one
-# profile: RocksDB is 30 CPU-minutes of C++, compiled once.
+# One target directory outside the checkout and one profile, shared by the demo, the tests and CI.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorate-target
 
 SHELL := /bin/bash
@@ -7,9 +6,14 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 BIN := $(CARGO_TARGET_DIR)/debug
 
-# Every cargo call names the whole workspace: with -p, features of shared dependencies
-# differ, and cargo would compile them (RocksDB too) a second time.
-CARGO_BUILD := cargo build --workspace --bins
+# cargo with a prebuilt RocksDB. Every call names the whole workspace: with -p, features of shared
+# dependencies differ, and cargo would compile them a second time.
+CARGO := deploy/cargo.sh
+CARGO_BUILD := $(CARGO) build --workspace --bins
+
+# Scripts that are older than this check are exempt from it.
+UNCHECKED_SCRIPTS := $(patsubst %,deploy/install-%.sh,cargo-deny deps helm kube-apiserver kubectl python-client)
+SHELL_SCRIPTS := $(filter-out $(UNCHECKED_SCRIPTS),$(wildcard deploy/*.sh))
 
 .PHONY: help demo test unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release up down clients deps
 
@@ -23,17 +27,17 @@ demo: deps ## Three masters, two nodes, a web application; kills the leader, the
 test: deps unit e2e ## All tests; those of real processes last
 
 unit: ## Tests inside the crates
-	cargo test --workspace --lib --bins
+	$(CARGO) test --workspace --lib --bins
 
 # Processes wait for each other most of the time, so the chaos harness, which takes as long as half of
 # the others, runs beside them. Its verdicts count time: the others give way to it. And they say
 # what went wrong, which a backtrace of the test would only bury.
 e2e: clients ## Tests of the real binary: real processes, real Docker
-	cargo build --workspace --bins --tests
+	$(CARGO) build --workspace --bins --tests
 	log=$$(mktemp); \
-	RUST_LIB_BACKTRACE=0 cargo test --workspace --test t75_chaos >"$$log" 2>&1 & chaos=$$!; \
+	RUST_LIB_BACKTRACE=0 $(CARGO) test --workspace --test t75_chaos >"$$log" 2>&1 & chaos=$$!; \
 	failed=0; \
-	nice cargo test --workspace --test 't[0-6]*' --test 't7[0-4]*' --test api --test docker \
+	nice $(CARGO) test --workspace --test 't[0-6]*' --test 't7[0-4]*' --test api --test docker \
 	    -- --test-threads=1 || failed=1; \
 	wait $$chaos || failed=1; \
 	cat "$$log"; rm "$$log"; exit $$failed
@@ -62,9 +66,10 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 
 verify: lint test ## Everything that CI checks; changes no file of the checkout
 
-lint: deps ## Format, clippy, licences and bans of dependencies
+lint: deps ## Format, clippy, shellcheck, licences and bans of dependencies
 	cargo fmt --all --check
-	cargo clippy --workspace --all-targets -- -D warnings
+	shellcheck $(SHELL_SCRIPTS)
+	$(CARGO) clippy --workspace --all-targets -- -D warnings
 	deny=$$(deploy/install-cargo-deny.sh) && "$$deny" check bans licenses sources
 
 advisories: ## Checks dependencies against the advisory database (downloads it)
@@ -72,7 +77,7 @@ advisories: ## Checks dependencies against the advisory database (downloads it)
 
 fix: ## Formats, and applies what clippy can fix by itself
 	cargo fmt --all
-	cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
+	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 bench: ## Three masters against three members of Debian's etcd; BENCH=... for its options
 	deploy/install-deps.sh --etcd
@@ -80,7 +85,7 @@ bench: ## Three masters against three members of Debian's etcd; BENCH=... for it
 	$(BIN)/quorate-bench --out $(CARGO_TARGET_DIR)/bench $(BENCH)
 
 bench-scheduler: ## Pods decided about per second, by size of the cluster (about a minute)
-	cargo bench --profile dev --workspace --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json
+	$(CARGO) bench --profile dev --workspace --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json
 
 bench-scale: ## Three masters, many hollow nodes, 30 pods each; SCALE="--nodes 5000" for the largest step
 	$(CARGO_BUILD)
@@ -91,7 +96,7 @@ build: ## Builds the binary
 	$(CARGO_BUILD)
 	@echo "Built $(BIN)/quorate"
 
-release: ## Builds the binary for servers (see docs/production.md); RocksDB is compiled once more
+release: ## Builds the binary for servers (see docs/production.md); compiles RocksDB from source
 	deploy/install-deps.sh --build
 	cargo build --workspace --release --bin quorate
 	@echo "Built $(CARGO_TARGET_DIR)/release/quorate"

@@ -39,6 +39,8 @@ need libclang-dev have_libclang
 need g++ have g++
 need make have make
 need pkg-config have pkg-config
+# To fetch the prebuilt RocksDB.
+need python3-pip have_python pip
 if [ "${1:-}" != --build ]; then
     PATH="$PATH:/usr/sbin:/sbin"
     need iproute2 have ip
@@ -54,8 +56,8 @@ if [ "${1:-}" != --build ]; then
     # server.
     need curl have curl
     need zstd have zstd
-    need python3-pip have_python pip
     need python3-venv have_python ensurepip
+    need shellcheck have shellcheck
 fi
 if [ "${1:-}" = --etcd ]; then
     need etcd-server have etcd
