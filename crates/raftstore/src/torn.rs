@@ -1,11 +1,11 @@
 //! The end of a write-ahead log that a power cut has torn.
 //!
-//! RocksDB forgives a last record that the end of the file cuts short, but not one whose end reads
-//! as zeros: when the file's length reached the disk before all of its sectors did. Nothing in
+//! RocksDB forgives a last record that the end of the file cuts short, but not one of which some
+//! sectors read as zeros: a disk writes the file's length and its sectors in any order. Nothing in
 //! such a record was ever reported as durable, and refusing it would keep a whole cluster down
 //! after all of its machines lost power at once. So it is cut off before the database is opened.
-//! etcd does the same with its log (`isTornEntry`). Whatever else is wrong is left to RocksDB,
-//! which refuses.
+//! etcd does the same with its log (`isTornEntry`). A record is synced before the next one is
+//! written, so damage before a later record is no torn write; that is left to RocksDB, which refuses.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -18,6 +18,10 @@ const BLOCK: usize = 32 << 10;
 const HEADER: usize = 7;
 /// What a disk writes as a whole.
 const SECTOR: usize = 512;
+/// Types of physical records: a whole write, and its first and its last fragment.
+const FULL: u8 = 1;
+const FIRST: u8 = 2;
+const LAST: u8 = 4;
 
 /// Cuts a torn record off the newest write-ahead log of a database that is not open.
 pub(crate) fn mend(database: &Path) -> io::Result<()> {
@@ -54,34 +58,56 @@ fn newest_log(database: &Path) -> io::Result<Option<PathBuf>> {
     Ok(newest.map(|(_, path)| path))
 }
 
-/// Where the first bad record begins, when from one of its sectors on the file is all zeros.
+/// Where the first bad record begins, when it has a sector of zeros and belongs to the last write.
 fn torn_at(bytes: &[u8]) -> Option<usize> {
     let end_of_data = bytes.iter().rposition(|byte| *byte != 0)? + 1;
-    let zeros = end_of_data.next_multiple_of(SECTOR);
-    if zeros >= bytes.len() {
-        return None;
-    }
     let mut at = 0;
-    loop {
+    let bad = loop {
         let room = BLOCK - at % BLOCK;
         if room < HEADER {
             at += room;
             continue;
         }
+        // RocksDB passes over zeros after the last record.
+        let record = Record::at(bytes, at).filter(|_| at < end_of_data)?;
+        if !record.is_intact {
+            break record;
+        }
+        at = record.end;
+    };
+    // Of each sector, the part that this record was to fill.
+    let end = bad.end.min(bytes.len());
+    let mut parts = (at / SECTOR..end.div_ceil(SECTOR))
+        .map(|sector| at.max(sector * SECTOR)..end.min((sector + 1) * SECTOR));
+    let hole = parts.find(|part| bytes[part.clone()].iter().all(|byte| *byte == 0))?;
+    let header_is_there = hole.start >= at + HEADER;
+    let later_write = if header_is_there && matches!(bad.kind, FULL | LAST) {
+        bad.end < end_of_data
+    } else {
+        // Where this write ends is not known, so look for the beginning of another.
+        let begins = |at: &usize| matches!(bytes.get(at + HEADER - 1), Some(&(FULL | FIRST)));
+        let mut candidates = (hole.end..end_of_data).filter(begins);
+        candidates.any(|at| Record::at(bytes, at).is_some_and(|record| record.is_intact))
+    };
+    (!later_write).then_some(at)
+}
+
+/// A physical record, as its header describes it.
+struct Record {
+    kind: u8,
+    end: usize,
+    is_intact: bool,
+}
+
+impl Record {
+    fn at(bytes: &[u8], at: usize) -> Option<Self> {
         let [c0, c1, c2, c3, l0, l1, kind] = *bytes.get(at..)?.first_chunk::<HEADER>()?;
-        let length = usize::from(u16::from_le_bytes([l0, l1]));
-        if kind == 0 && length == 0 {
-            // Zeros between records: RocksDB passes over them.
-            return None;
-        }
-        let end = at + HEADER + length;
+        let end = at + HEADER + usize::from(u16::from_le_bytes([l0, l1]));
         // The checksum is of the type and what follows it.
-        let content = bytes.get(at + HEADER - 1..end).filter(|_| HEADER + length <= room);
+        let content = bytes.get(at + HEADER - 1..end).filter(|_| (end - 1) / BLOCK == at / BLOCK);
         let stored = u32::from_le_bytes([c0, c1, c2, c3]);
-        if content.is_none_or(|content| masked(crc32c::crc32c(content)) != stored) {
-            return (at < zeros && zeros < end).then_some(at);
-        }
-        at = end;
+        let is_intact = content.is_some_and(|content| masked(crc32c::crc32c(content)) == stored);
+        Some(Self { kind, end, is_intact })
     }
 }
 

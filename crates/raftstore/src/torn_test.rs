@@ -83,3 +83,27 @@ fn damage_in_the_middle_is_left_alone() {
     bytes.extend([0; 4096]);
     assert_eq!(torn_at(&bytes), None);
 }
+
+#[test]
+fn the_last_record_is_cut_off_whichever_of_its_sectors_is_lost() {
+    for last in [3_000, 100_000] {
+        let directory = tempfile::tempdir().unwrap();
+        let (log, whole) = written(directory.path(), &[700, last]);
+        let begin = Record::at(&whole, 0).unwrap().end;
+        let without = |bytes: &[u8], sector: usize| {
+            let mut bytes = bytes.to_vec();
+            let end = whole.len().min((sector + 1) * SECTOR);
+            bytes[begin.max(sector * SECTOR)..end].fill(0);
+            bytes
+        };
+        // A copy of the first record stands for a later write.
+        let followed = [&whole[..], &whole[..begin]].concat();
+        for sector in begin / SECTOR..whole.len().div_ceil(SECTOR) {
+            let torn = torn_at(&without(&whole, sector));
+            assert!(torn.is_some_and(|at| at >= begin), "sector {sector} of {last}: {torn:?}");
+            assert_eq!(torn_at(&without(&followed, sector)), None, "sector {sector} of {last}");
+        }
+        fs::write(&log, without(&whole, whole.len() / SECTOR - 2)).unwrap();
+        assert_eq!(reopened(directory.path(), 2), Ok(1));
+    }
+}
