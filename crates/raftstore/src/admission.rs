@@ -5,6 +5,9 @@
 //! could be lost. So every member registers, in the replicated state, a number that it chose
 //! when its directory was new. A master with an empty directory neither votes nor takes entries
 //! before it has heard from enough others that no data of its id has ever registered.
+//!
+//! A cluster is founded only when *every* initial member says that it has no data: a majority of
+//! empty disks proves nothing about the rest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,10 +16,12 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
-    Command, CommandKind, MemberId, NewMember, RegisterRequest, Store as _, StoreError,
+    ClusterVersion, Command, CommandKind, MemberId, NEWEST_VERSION, NewMember, RegisterRequest,
+    Store as _, StoreError,
 };
 use tokio::time::Instant;
 
+use crate::cluster::newest_version;
 use crate::codec::membership_from;
 use crate::epoch::{self, NOBODY};
 use crate::error::RaftStoreError;
@@ -61,8 +66,8 @@ struct Answer {
     members: Vec<MemberId>,
     /// Does it vote?
     admitted: bool,
-    /// Was it started to join a cluster that exists?
-    joins: bool,
+    /// Does it know that there is a cluster, though it may have applied nothing?
+    knows_cluster: bool,
 }
 
 impl Answer {
@@ -70,7 +75,8 @@ impl Answer {
         let membership = membership_from(reply.membership.unwrap_or_default()).unwrap_or_default();
         Self {
             admitted: reply.admitted,
-            joins: reply.joins,
+            // Entry 0 is the first membership; any other was written by an elected leader.
+            knows_cluster: reply.joins || reply.last.is_some_and(|last| last.index > 0),
             instances: reply.instances,
             voters: membership.voter_ids().collect(),
             members: membership.nodes().map(|(id, _)| *id).collect(),
@@ -89,9 +95,12 @@ fn judge(id: MemberId, members: usize, exists: bool, answers: &[Answer]) -> Verd
     let formed: Vec<_> = answers.iter().filter(|answer| !answer.instances.is_empty()).collect();
     if formed.is_empty() {
         // New masters that are about to join know nothing either, except that there is one.
-        let none = !exists && answers.iter().all(|answer| !answer.joins);
-        let majority = (answers.len() + 1) * 2 > members;
-        return if none && majority { Verdict::NoCluster } else { Verdict::Open };
+        let none = !exists && answers.iter().all(|answer| !answer.knows_cluster);
+        return if none && answers.len() + 1 >= members {
+            Verdict::NoCluster
+        } else {
+            Verdict::Open
+        };
     }
     // A registration is on a quorum; enough answers see at least one member of every quorum,
     // even if this member itself belonged to it.
@@ -178,11 +187,15 @@ pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, Membe
     let mut told = false;
     loop {
         let replies = ask(&store.peers, store.id, &nodes).await;
+        let version = replies.iter().map(newest_version).fold(NEWEST_VERSION, ClusterVersion::min);
         let answers: Vec<_> = replies.into_iter().map(Answer::new).collect();
         let late = begin.elapsed() >= FORM_WAIT;
         match judge(store.id, nodes.len(), store.joins, &answers) {
             Verdict::NoCluster if first && !late && !majority_votes(&answers, nodes.len()) => {}
-            Verdict::NoCluster => return form(&store, first.then_some(nodes)).await,
+            Verdict::NoCluster => {
+                store.founding_version.get_or_init(|| version);
+                return form(&store, first.then_some(nodes)).await;
+            }
             Verdict::New => {
                 tracing::info!("joining the cluster as a new member");
                 store.admitted.send_replace(true);
@@ -198,8 +211,8 @@ pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, Membe
                 told = true;
                 tracing::warn!(
                     answers = answers.len(),
-                    "this master has no data; it waits for more of the others, to make sure that \
-                     it has not lost any"
+                    "this master has no data and waits for the other masters: founding a cluster \
+                     needs all of --initial-masters, joining one needs a quorum"
                 );
             }
             Verdict::Open => {}

@@ -13,7 +13,7 @@ fn answer(instances: &[(MemberId, u64)], voters: &[MemberId]) -> Answer {
         voters: voters.to_vec(),
         members: voters.to_vec(),
         admitted: true,
-        joins: false,
+        knows_cluster: false,
     }
 }
 
@@ -22,16 +22,20 @@ fn none() -> Answer {
 }
 
 #[test]
-fn without_registrations_a_majority_forms_the_cluster() {
+fn founding_needs_every_initial_member() {
     assert_eq!(judge(1, 3, false, &[]), Verdict::Open);
-    assert_eq!(judge(1, 3, false, &[none()]), Verdict::NoCluster);
+    assert_eq!(judge(1, 3, false, &[none()]), Verdict::Open, "the third may have the data");
+    assert_eq!(judge(1, 3, false, &[none(), none()]), Verdict::NoCluster);
+    let last = Some(pb::LogId { term: 1, index: 9 });
+    let crashed = Answer::new(pb::StateReply { last, ..Default::default() });
+    assert_eq!(judge(1, 3, false, &[none(), crashed]), Verdict::Open, "its log is not applied yet");
     assert_eq!(judge(1, 1, false, &[]), Verdict::NoCluster);
     assert_eq!(judge(1, 5, false, &[none()]), Verdict::Open);
 }
 
 #[test]
 fn a_master_that_joins_is_no_witness_that_there_is_no_cluster() {
-    let joins = || Answer { joins: true, ..none() };
+    let joins = || Answer { knows_cluster: true, ..none() };
     assert_eq!(judge(1, 3, false, &[joins()]), Verdict::Open);
     assert_eq!(judge(1, 3, false, &[none(), joins()]), Verdict::Open);
     assert_eq!(judge(90, 3, true, &[none(), none()]), Verdict::Open, "it was told so itself");
@@ -108,7 +112,7 @@ async fn a_new_member_waits_for_a_cluster_that_does_not_answer() {
         MemberNode::new(MemberInfo { name, peer_url, ..MemberInfo::default() })
     };
     let nodes = BTreeMap::from([(1, info("m1")), (2, info("m2-2"))]);
-    let peers = Peers::new("test", None).unwrap();
+    let peers = Peers::new("test", None, Default::default()).unwrap();
     let find = find_id(&peers, "m2-2", &nodes);
     let waited = tokio::time::timeout(10 * JOIN_WAIT, find).await;
     assert!(waited.is_err(), "{waited:?}");

@@ -520,7 +520,7 @@ async fn wrong_starts_say_what_is_wrong() {
 
     // Another cluster's master is refused by ours and its directory by us.
     let dir = cluster.data_dir(0);
-    let peers = Peers::new("other", None).unwrap();
+    let peers = Peers::new("other", None, Default::default()).unwrap();
     let status = state(&peers, &info(&cluster, 0)).await.unwrap_err();
     assert_eq!(status.code(), tonic::Code::FailedPrecondition, "{status}");
     let mut foreign = cluster.options(0);
@@ -569,7 +569,7 @@ async fn masters_speak_tls_and_refuse_strangers() {
     cluster.put(follower, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
     let info = info(&cluster, leader);
-    let peers = |tls| Peers::new("test", Some(tls)).unwrap();
+    let peers = |tls| Peers::new("test", Some(tls), Default::default()).unwrap();
     // A certificate of another authority opens nothing, and nor does one of a node.
     let mut client = peers(foreign).get(1, &info).unwrap().urgent();
     client.state(StateRequest {}).await.unwrap_err();
@@ -588,7 +588,7 @@ async fn connections_live_on_the_threads_of_the_store() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let info = info(&cluster, leader);
-    let peers = Peers::new("test", None).unwrap();
+    let peers = Peers::new("test", None, Default::default()).unwrap();
     let caller = runtime();
     let asks = Arc::clone(&peers);
     let asked = tokio::task::spawn_blocking(move || {

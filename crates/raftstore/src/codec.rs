@@ -110,7 +110,7 @@ pub(crate) fn entry_to(entry: &Entry) -> pb::Entry {
     pb::Entry { term: entry.log_id.leader_id.term, index: entry.log_id.index, payload }
 }
 
-pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
+fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
     let payload = match entry.payload {
         None => Payload::Blank,
         Some(pb::entry::Payload::Command(bytes)) => Payload::Normal(Proposal::new(vec![bytes])),
@@ -123,7 +123,18 @@ pub(crate) fn entry_from(entry: pb::Entry) -> Result<Entry, Malformed> {
 }
 
 pub(crate) fn decode_entry(bytes: Bytes) -> Result<Entry, Malformed> {
-    entry_from(pb::Entry::decode(bytes).map_err(|_| Malformed("log entry"))?)
+    entry_from(decode_whole(bytes)?)
+}
+
+/// Decodes a part of the log. Protobuf skips unknown fields, and a replica that did so would
+/// diverge from those that know them.
+pub(crate) fn decode_whole<M: prost::Message + Default>(bytes: Bytes) -> Result<M, Malformed> {
+    let length = bytes.len();
+    let message = M::decode(bytes).map_err(|_| Malformed("log entry"))?;
+    if message.encoded_len() < length {
+        return Err(Malformed("log entry: it has fields of a newer release; upgrade this master"));
+    }
+    Ok(message)
 }
 
 pub(crate) fn decode_vote(bytes: &[u8]) -> Result<Vote, Malformed> {
@@ -140,7 +151,11 @@ pub(crate) fn append_request_to(
     pb::AppendRequest {
         vote: Some(vote_to(&request.vote)),
         previous: request.prev_log_id.map(log_id_to),
-        entries: request.entries.iter().map(entry_to).collect(),
+        entries: request
+            .entries
+            .iter()
+            .map(|entry| entry_to(entry).encode_to_vec().into())
+            .collect(),
         commit: request.leader_commit.map(log_id_to),
     }
 }
@@ -151,7 +166,7 @@ pub(crate) fn append_request_from(
     Ok(openraft::raft::AppendEntriesRequest {
         vote: vote_from(request.vote)?,
         prev_log_id: request.previous.map(log_id_from),
-        entries: request.entries.into_iter().map(entry_from).collect::<Result<_, _>>()?,
+        entries: request.entries.into_iter().map(decode_entry).collect::<Result<_, _>>()?,
         leader_commit: request.commit.map(log_id_from),
     })
 }

@@ -27,3 +27,16 @@ fn a_log_with_one_command_for_each_entry_can_still_be_read() {
         matches!(decoded.payload, Payload::Normal(found) if found.commands().unwrap() == [command])
     );
 }
+
+#[test]
+fn an_unknown_payload_is_not_taken_for_a_blank_entry() {
+    let mut bytes = pb::Entry { term: 3, index: 7, payload: None }.encode_to_vec();
+    assert!(matches!(decode_entry(bytes.clone().into()).unwrap().payload, Payload::Blank));
+    // Field 15, one byte long.
+    bytes.extend([15 << 3 | 2, 1, 0]);
+    let error = decode_entry(bytes.clone().into()).unwrap_err();
+    assert!(error.to_string().contains("newer release"), "{error}");
+    let vote = Some(pb::Vote::default());
+    let request = pb::AppendRequest { vote, entries: vec![bytes.into()], ..Default::default() };
+    assert!(append_request_from(request).is_err());
+}

@@ -1,5 +1,7 @@
-//! A member whose data is wrong: it serves nobody and does not lead, until it is rebuilt from the
-//! other members ([`crate::rebuild`]).
+//! A member whose state is corrupt serves nobody until it is rebuilt from the other members
+//! ([`crate::rebuild`]). Its log is intact and may be the only copy of a committed entry, without
+//! which nobody else can be elected. So it stands for election as a last resort, and leads only until
+//! another member has caught up.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,16 +10,17 @@ use std::time::Duration;
 use quorate_store::{Alarm, AlarmKind, Store as _};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use crate::restore;
+use crate::peer::silence;
+use crate::rebuild;
 use crate::store::RaftStore;
 
 /// Pause before something that failed is tried again.
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// The task "corruption": obeys this member's CORRUPT alarm, and looks for a reason to raise it.
-pub(crate) async fn watch(store: Arc<RaftStore>, scrub_every: Duration) {
+pub(crate) async fn watch(store: Arc<RaftStore>, scrub_every: Duration, election: Duration) {
     let own = Alarm { member: store.id, kind: AlarmKind::Corrupt.into() };
-    if restore::is_rebuilt(&store.data_dir) {
+    if rebuild::is_rebuilt(&store.data_dir) {
         lift(&store, own).await;
     }
     let mut alarms = store.alarms();
@@ -25,10 +28,14 @@ pub(crate) async fn watch(store: Arc<RaftStore>, scrub_every: Duration) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let on = alarms.borrow_and_update().contains(&own);
-        obey(&store, on).await;
+        obey(&store, on);
+        if on {
+            pass_log_on(&store, election).await;
+        }
         tokio::select! {
             // The sender lives in the store.
             _ = alarms.changed() => {}
+            () = tokio::time::sleep(PAUSE), if on => {}
             _ = tick.tick() => scrub(&store, own).await,
         }
     }
@@ -38,14 +45,14 @@ async fn lift(store: &RaftStore, own: Alarm) {
     // Rebuilt data is sound data: it may be read to learn how far it is.
     loop {
         match store.set_alarm(own, false).await {
-            Ok(()) => return restore::forget_rebuilt(&store.data_dir),
+            Ok(()) => return rebuild::forget_rebuilt(&store.data_dir),
             Err(error) => tracing::debug!(%error, "the CORRUPT alarm is not lifted yet"),
         }
         tokio::time::sleep(PAUSE).await;
     }
 }
 
-async fn obey(store: &RaftStore, corrupt: bool) {
+fn obey(store: &RaftStore, corrupt: bool) {
     if store.state.corrupt.swap(corrupt, Relaxed) == corrupt {
         return;
     }
@@ -54,9 +61,20 @@ async fn obey(store: &RaftStore, corrupt: bool) {
         tracing::info!("this member's data counts as sound again");
         return;
     }
-    tracing::error!("this member's data is wrong; it serves nobody until it is rebuilt");
-    if let Err(error) = store.hand_over().await {
-        tracing::warn!(%error, "leadership was not handed over");
+    tracing::error!(
+        "data corruption detected (CORRUPT); refusing requests until restarted with --rebuild"
+    );
+}
+
+/// Transfers leadership if this member has it, and stands for election if nobody else wins one.
+async fn pass_log_on(store: &RaftStore, election: Duration) {
+    if store.raft.is_leader() {
+        if let Err(error) = store.hand_over().await {
+            tracing::debug!(%error, "failed to transfer leadership");
+        }
+    } else if store.raft.with_raft_state(silence).await.is_ok_and(|time| time > election * 3 / 2) {
+        // With a pre-vote, which fails while there is a leader. The call fails when Raft has ended.
+        let _ = store.raft.trigger().elect(true).await;
     }
 }
 

@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
     Alarm, AlarmKind, Command, CommandKind, CompactRequest, MemberId, Revision, Store as _, Term,
@@ -13,7 +12,6 @@ use quorate_store::{
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::options::AutoCompaction;
-use crate::peer::Client;
 use crate::store::RaftStore;
 
 /// How often the leader looks after what is not urgent.
@@ -22,6 +20,8 @@ const INTERVAL: Duration = Duration::from_millis(100);
 const AGE_STEPS: u32 = 10;
 /// How long a member gets to say what it has.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+/// A member that has not answered the leader for this long is down.
+const DOWN: Duration = Duration::from_secs(2);
 
 /// The leader's task.
 pub(crate) struct Duties {
@@ -37,14 +37,18 @@ impl Duties {
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut compactor = Compactor::new(self.compaction);
         let mut check_at = Instant::now() + self.check_every;
+        let mut leads_since = Instant::now();
         loop {
             tick.tick().await;
             let state = &self.store.state;
             compactor.note(state.machine.revision(), Instant::now());
-            let Some(term) = self.store.leadership.borrow().ready else { continue };
+            let Some(term) = self.store.leadership.borrow().ready else {
+                leads_since = Instant::now();
+                continue;
+            };
             self.store.members.finish_change().await;
             self.store.members.promote_ready().await;
-            self.lift_alarms_of_removed().await;
+            self.clear_stale_alarms(leads_since.elapsed()).await;
             let due = compactor.due(state.machine.revision(), state.machine.compact_revision());
             if let Some(revision) = due {
                 self.compact(revision, term).await;
@@ -56,20 +60,25 @@ impl Duties {
         }
     }
 
-    /// Nobody else lifts them, and a member that is full keeps all from writing.
-    async fn lift_alarms_of_removed(&self) {
+    /// Clears the alarms of removed members, and the NOSPACE alarms of members that are down: nobody
+    /// else would. If the cluster is full, the members that are left raise their own.
+    async fn clear_stale_alarms(&self, led_for: Duration) {
         let mut alarms = self.store.alarms().borrow().clone();
-        {
-            let metrics = self.store.raft.server_metrics();
-            let metrics = metrics.borrow_watched();
-            let membership = metrics.membership_config.membership();
-            alarms.retain(|alarm| membership.get_node(&alarm.member).is_none());
+        if alarms.is_empty() {
+            return;
         }
+        let (members, limit) = (self.store.status().members, self.store.peers.timers.scale(DOWN));
+        alarms.retain(|alarm| {
+            members.iter().find(|status| status.member.id == alarm.member).is_none_or(|status| {
+                let silence = status.last_contact_ms.map_or(led_for, Duration::from_millis);
+                alarm.kind() == AlarmKind::NoSpace && silence > limit
+            })
+        });
         for alarm in alarms {
             let member = alarm.member;
             match self.store.set_alarm(alarm, false).await {
-                Ok(_) => tracing::info!(member, "lifted the alarm of a member that was removed"),
-                Err(error) => tracing::debug!(%error, member, "its alarm is not lifted yet"),
+                Ok(()) => tracing::info!(member, "cleared the alarm of a member that is gone"),
+                Err(error) => tracing::debug!(%error, member, "failed to clear an alarm"),
             }
         }
     }
@@ -134,8 +143,7 @@ impl Compactor {
 pub(crate) async fn compare(store: &RaftStore) {
     let others = store.others();
     let members = others.iter().map(|(id, info)| (*id, info));
-    let ask = |mut client: Client| async move { client.state(pb::StateRequest {}).await };
-    let replies = store.peers.ask_all(members, ASK_TIMEOUT, ask).await;
+    let replies = store.peers.states(members, ASK_TIMEOUT).await;
     let equal = |(id, reply): (MemberId, pb::StateReply)| {
         // The leader has applied what a follower has, unless it was too long ago.
         let ours = store.state.machine.content_at(reply.revision)?;

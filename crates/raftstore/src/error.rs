@@ -74,6 +74,36 @@ pub enum RaftStoreError {
         /// What is wrong with it.
         reason: String,
     },
+    /// A directory or a snapshot was written by a newer release.
+    #[error("cannot open {}: {reason}", path.display())]
+    TooNew {
+        /// The directory or file.
+        path: PathBuf,
+        /// Its version, and the remedy.
+        reason: String,
+    },
+    /// A snapshot file is not intact.
+    #[error("cannot use snapshot {}: {reason}", path.display())]
+    Snapshot {
+        /// The file.
+        path: PathBuf,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The directory is empty, and this master has founded its cluster before.
+    #[error(
+        "data directory {} is empty, but the cluster of master {name:?} was founded already, and \
+         it will not found a second one. If the disk is not mounted, mount it. If the data is lost, \
+         remove this master on another one (`quorate members remove {name}`) and join again under \
+         a new name; if it was the only master, use `quorate snapshot restore`",
+        path.display()
+    )]
+    AlreadyFounded {
+        /// This master.
+        name: String,
+        /// Its data directory.
+        path: PathBuf,
+    },
     /// RocksDB refused.
     #[error("database {}: {reason}", path.display())]
     Database {

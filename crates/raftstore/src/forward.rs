@@ -19,7 +19,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::groups::Groups;
 use crate::leadership::replaced;
-use crate::metrics::Metrics;
 use crate::options::Options;
 use crate::peer::{Peer, Unanswered};
 use crate::state::State;
@@ -63,7 +62,7 @@ pub(crate) struct Forwarded {
     pauses: AtomicU32,
     /// How many pauses there have been.
     begun: AtomicU32,
-    metrics: Arc<Metrics>,
+    state: Arc<State>,
 }
 
 /// While it lives, nothing is proposed on this master.
@@ -81,11 +80,11 @@ impl Drop for Pause<'_> {
 }
 
 impl Forwarded {
-    pub(crate) fn new(raft: Raft, options: &Options, metrics: Arc<Metrics>) -> Self {
-        let (limit, drain) = (options.max_in_flight, options.drain);
+    pub(crate) fn new(raft: Raft, options: &Options, state: Arc<State>) -> Self {
+        let (limit, drain) = (options.max_in_flight, options.timers().scale(options.drain));
         let (pauses, begun) = Default::default();
         let groups = Groups::new(raft);
-        Self { groups, permits: Semaphore::new(limit), limit, drain, pauses, begun, metrics }
+        Self { groups, permits: Semaphore::new(limit), limit, drain, pauses, begun, state }
     }
 
     /// Writes that are under way.
@@ -139,7 +138,7 @@ impl Forwarded {
             Ok(_permit) => self.groups.propose_one(command, deadline).await,
             Err(refusal) => Err(refusal),
         };
-        self.metrics.failed.fetch_add(u64::from(outcome.is_err()), Relaxed);
+        self.state.metrics.failed.fetch_add(u64::from(outcome.is_err()), Relaxed);
         outcome
     }
 
@@ -151,12 +150,16 @@ impl Forwarded {
         deadline: Instant,
     ) -> Vec<Result<Applied, Refusal>> {
         let count = commands.len();
+        // A corrupt member leads only to pass its log on; its results would be wrong.
+        if self.state.corrupt.load(Relaxed) {
+            return vec![Err(Refusal::NotLeader); count];
+        }
         let outcomes = match self.admit(count) {
             Ok(_permit) => self.groups.propose(commands, deadline).await,
             Err(refusal) => vec![Err(refusal); count],
         };
         let failed = outcomes.iter().filter(|outcome| outcome.is_err()).count();
-        self.metrics.failed.fetch_add(failed as u64, Relaxed);
+        self.state.metrics.failed.fetch_add(failed as u64, Relaxed);
         outcomes
     }
 
@@ -234,6 +237,8 @@ pub(crate) struct Forwarder {
     raft: Raft,
     state: Arc<State>,
     last_words: Duration,
+    /// [`FORWARD_GRACE`], scaled.
+    grace: Duration,
     /// The store's.
     runtime: Handle,
     cancel: CancellationToken,
@@ -251,7 +256,8 @@ impl Forwarder {
             waiting: Arc::new(Mutex::new(Gather::new(FORWARD_CALLS))),
             raft: raft.clone(),
             state: Arc::clone(state),
-            last_words: options.last_words,
+            last_words: options.timers().scale(options.last_words),
+            grace: options.timers().scale(FORWARD_GRACE),
             runtime: Handle::current(),
             cancel,
         }
@@ -271,7 +277,7 @@ impl Forwarder {
             self.runtime.spawn(self.clone().run());
         }
         // The leader gives up first and then says what it knows.
-        match tokio::time::timeout_at(deadline + FORWARD_GRACE, answer).await {
+        match tokio::time::timeout_at(deadline + self.grace, answer).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(Refusal::Unknown("this master is stopping".into())),
             Err(_) => Err(Refusal::Unknown("the leader did not answer in time".into())),
@@ -306,7 +312,7 @@ impl Forwarder {
     async fn call(&self, group: Vec<Waiting>) {
         let mut answered = Vec::with_capacity(group.len());
         let leader = Arc::clone(&group[0].leader);
-        forward_to(&self.raft, &leader, group, self.last_words, &mut answered).await;
+        forward_to(self, &leader, group, &mut answered).await;
         let applied = answered.iter().filter_map(|(_, outcome)| Some(outcome.as_ref().ok()?.1));
         let applied = applied.max().filter(|applied| self.state.next_index() <= *applied);
         let Some(applied) = applied else { return answer(answered) };
@@ -332,12 +338,12 @@ fn answer(answered: Vec<Answered>) {
 type Answered = (Waiting, Result<Applied, Refusal>);
 
 async fn forward_to(
-    raft: &Raft,
+    forwarder: &Forwarder,
     leader: &Peer,
     group: Vec<Waiting>,
-    last_words: Duration,
     answered: &mut Vec<Answered>,
 ) {
+    let Forwarder { raft, last_words, grace, .. } = forwarder;
     let refuse = |group: Vec<Waiting>, answered: &mut Vec<Answered>| {
         answered.extend(group.into_iter().map(|waiting| (waiting, Err(Refusal::NotLeader))));
     };
@@ -355,10 +361,10 @@ async fn forward_to(
     let in_vain = async {
         let replaced = async {
             replaced(raft, leader.id).await;
-            tokio::time::sleep(last_words).await;
+            tokio::time::sleep(*last_words).await;
             "another master leads now, and the one before has not answered"
         };
-        let late = tokio::time::timeout_at(deadline + FORWARD_GRACE, replaced).await;
+        let late = tokio::time::timeout_at(deadline + *grace, replaced).await;
         late.unwrap_or("the leader did not answer in time")
     };
     let reply = tokio::select! {

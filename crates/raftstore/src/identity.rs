@@ -1,15 +1,23 @@
 //! Whose data directory it is, and that only one process uses it.
 
+use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions, TryLockError};
 use std::io::{Read as _, Seek as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::sync::Arc;
 
 use quorate_proto::replace_file;
-use quorate_store::MemberId;
+use quorate_store::{
+    ClusterInfo, ClusterVersion, MemberId, NEWEST_VERSION, OLDEST_VERSION, too_new,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::error::RaftStoreError;
+use crate::options::Options;
+use crate::peer::Peers;
+use crate::start::initial_nodes;
+use crate::types::{MemberInfo, MemberNode};
 
 /// Who may read what a master keeps: nobody else.
 pub(crate) const PRIVATE_FILE: u32 = 0o600;
@@ -28,6 +36,34 @@ pub(crate) struct Identity {
     pub name: String,
     /// Chosen when the directory was new; see [`crate::admission`].
     pub instance: u64,
+    /// The cluster version of the directory's content. This and the following fields are copies of
+    /// replicated state, for use before the databases are open; see [`crate::cluster`].
+    #[serde(default = "oldest_version")]
+    pub version: ClusterVersion,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<u64>,
+    /// The other members.
+    #[serde(default)]
+    pub peers: Vec<KnownPeer>,
+}
+
+/// Another member, as this one last knew it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownPeer {
+    pub id: MemberId,
+    pub name: String,
+    pub peer_url: String,
+    pub voter: bool,
+}
+
+/// What every future `identity.json` has.
+#[derive(Deserialize)]
+struct Versioned {
+    version: ClusterVersion,
+}
+
+fn oldest_version() -> ClusterVersion {
+    OLDEST_VERSION
 }
 
 /// Keeps other processes out of the directory while it lives.
@@ -45,8 +81,9 @@ impl DirectoryLock {
         Ok((lock, identity.ok_or_else(|| RaftStoreError::Options(nobodys()))?))
     }
 
-    /// Locks `directory`, which must exist.
+    /// Locks `directory`, which must exist. One of a newer version is refused untouched.
     pub(crate) fn acquire(directory: &Path) -> Result<Self, RaftStoreError> {
+        Identity::read(directory)?;
         let path = directory.join("lock");
         let mut file = OpenOptions::new()
             .read(true)
@@ -79,13 +116,62 @@ impl DirectoryLock {
 }
 
 impl Identity {
+    /// The identity of a new directory.
+    pub(crate) fn new(options: &Options, member_id: MemberId) -> Self {
+        Self {
+            cluster_id: options.cluster_id.clone(),
+            member_id,
+            name: options.name.clone(),
+            instance: rand::random_range(1..=u64::MAX),
+            version: OLDEST_VERSION,
+            incarnation: None,
+            peers: Vec::new(),
+        }
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterInfo {
+        ClusterInfo { version: self.version, incarnation: self.incarnation }
+    }
+
+    /// Connections on which this member, which does not run, can ask the others.
+    pub(crate) fn connect(&self, options: &Options) -> Result<Arc<Peers>, RaftStoreError> {
+        let peers = Peers::new(&options.cluster_id, options.tls.clone(), options.timers())?;
+        peers.credentials.set(self.member_id, self.cluster());
+        Ok(peers)
+    }
+
+    /// The other members as last known. A directory that has not recorded them yet has only the
+    /// initial ones to go by.
+    pub(crate) fn others(&self, options: &Options) -> BTreeMap<MemberId, MemberNode> {
+        if self.peers.is_empty() {
+            let mut initial = initial_nodes(&options.initial_members);
+            initial.retain(|_, info| info.name != self.name);
+            return initial;
+        }
+        let node = |peer: &KnownPeer| {
+            let (name, peer_url) = (peer.name.clone(), peer.peer_url.clone());
+            (peer.id, MemberNode::new(MemberInfo { name, peer_url, ..MemberInfo::default() }))
+        };
+        self.peers.iter().map(node).collect()
+    }
+
     /// The directory's identity, if it has one.
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, RaftStoreError> {
         let path = directory.join("identity.json");
         match std::fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| {
-                RaftStoreError::Damaged { path: path.clone(), reason: error.to_string() }
-            }),
+            Ok(bytes) => {
+                if let Ok(Versioned { version }) = serde_json::from_slice(&bytes)
+                    && version > NEWEST_VERSION
+                {
+                    let path = directory.to_owned();
+                    return Err(RaftStoreError::TooNew { path, reason: too_new(version) });
+                }
+                let damaged = |error: serde_json::Error| RaftStoreError::Damaged {
+                    path,
+                    reason: error.to_string(),
+                };
+                serde_json::from_slice(&bytes).map(Some).map_err(damaged)
+            }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(RaftStoreError::io("cannot read", &path, error)),
         }

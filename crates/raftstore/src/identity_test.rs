@@ -3,7 +3,10 @@
 use super::*;
 
 fn identity(cluster: &str, name: &str) -> Identity {
-    Identity { cluster_id: cluster.into(), member_id: 2, name: name.into(), instance: 5 }
+    // As version 1 writes it.
+    let json =
+        serde_json::json!({"cluster_id": cluster, "member_id": 2, "name": name, "instance": 5});
+    serde_json::from_value(json).unwrap()
 }
 
 #[test]
@@ -37,4 +40,15 @@ fn a_directory_is_used_by_one_process() {
     assert!(error.to_string().contains(&std::process::id().to_string()), "{error}");
     drop(lock);
     DirectoryLock::acquire(dir.path()).unwrap();
+}
+
+#[test]
+fn a_newer_directory_is_refused_before_anything_is_written() {
+    assert_eq!(identity("c1", "m2").version, 1);
+    let dir = tempfile::tempdir().unwrap();
+    let newer = format!(r#"{{"version": {}, "layout": "another"}}"#, NEWEST_VERSION + 1);
+    std::fs::write(dir.path().join("identity.json"), newer).unwrap();
+    let error = DirectoryLock::acquire(dir.path()).unwrap_err();
+    assert!(error.to_string().contains("use a newer release"), "{error}");
+    assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }

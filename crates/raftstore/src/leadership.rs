@@ -135,7 +135,10 @@ impl LeadershipTask {
         let leads = server.state == ServerState::Leader && server.current_leader == Some(server.id);
         // The only voter is its own quorum: openraft counts no acknowledgements for it.
         let alone = membership.voter_ids().all(|voter| voter == server.id);
-        let ready = (leads && applied.term == term && (alone || self.in_office())).then_some(term);
+        let usable =
+            self.state.machine.cluster().incarnation.is_some() && !self.state.corrupt.load(Relaxed);
+        let ready = leads && usable && applied.term == term && (alone || self.in_office());
+        let ready = ready.then_some(term);
         Leadership { term, leader, ready }
     }
 

@@ -1,10 +1,13 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md. (Who edits it need not compile.)")]
 
+#[cfg(test)]
+mod accidents_test;
 mod admission;
 mod ask;
 #[cfg(test)]
 mod ask_test;
+mod cluster;
 #[cfg(test)]
 mod cluster_test;
 mod codec;
@@ -31,6 +34,7 @@ mod metrics;
 mod options;
 mod peer;
 mod reads;
+mod rebuild;
 mod recover;
 mod restore;
 mod rocks;
@@ -39,8 +43,10 @@ mod simulation;
 mod space;
 mod start;
 mod state;
+mod storage;
 mod store;
 mod sweep;
+mod timers;
 mod torn;
 mod trim;
 mod types;
@@ -50,6 +56,8 @@ mod writes_test;
 
 pub use error::RaftStoreError;
 pub use options::{AutoCompaction, InitialMember, Options, PeerListen};
+pub use rebuild::rebuild;
 pub use recover::{Survivor, recover};
-pub use restore::{Restored, rebuild, restore, verify};
+pub use restore::{Restored, restore, verify};
+pub use space::wait_for_disk_space;
 pub use store::RaftStore;

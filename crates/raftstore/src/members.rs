@@ -1,5 +1,7 @@
 //! Changing the members and the leader. The leader does it; others pass the wish on.
 
+mod transfer;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _, RaftMetrics};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
-use quorate_store::{Alarm, AlarmKind, Member, MemberId, NewMember, StoreError};
+use quorate_store::{Alarm, Member, MemberId, NewMember, StoreError};
 use tokio::sync::{Mutex, MutexGuard, watch};
 use tokio::time::Instant;
 
@@ -28,10 +30,6 @@ pub(crate) const FIRST_ADDED: MemberId = 1 << 16;
 const CAUGHT_UP: u64 = 256;
 /// A member that has answered within this time counts as reachable.
 const REACHABLE: Duration = Duration::from_secs(2);
-/// How long a leader waits for its successor.
-const HANDOVER: Duration = Duration::from_secs(2);
-/// How long writes wait for that.
-const PAUSE: Duration = Duration::from_millis(500);
 /// How long a change waits for the one before it, which may be that of a new member's vote.
 const UNDER_WAY: Duration = Duration::from_secs(2);
 
@@ -301,7 +299,7 @@ impl Members {
         let nodes = metrics.membership_config.membership().nodes();
         let asked = nodes.filter(|(id, _)| ids.contains(id)).map(|(id, info)| (*id, info.clone()));
         let asked: BTreeMap<_, _> = asked.collect();
-        let deadline = Instant::now() + REACHABLE;
+        let deadline = Instant::now() + self.peers.timers.scale(REACHABLE);
         loop {
             let states = ask(&self.peers, self.id, &asked).await;
             let there = states.iter().filter(|state| state.admitted && !state.ends).count();
@@ -316,61 +314,8 @@ impl Members {
 
     fn reachable(&self, metrics: &RaftMetrics<TypeConfig>, id: MemberId) -> bool {
         let contact = || metrics.heartbeat.as_ref()?.get(&id).copied()?;
-        id == self.id || contact().is_some_and(|at| at.elapsed() <= REACHABLE)
-    }
-
-    fn is_corrupt(&self, id: MemberId) -> bool {
-        let corrupt = Alarm { member: id, kind: AlarmKind::Corrupt.into() };
-        self.alarms.borrow().contains(&corrupt)
-    }
-
-    /// Hands leadership to `to`, or to the member that is furthest ahead.
-    pub(crate) async fn transfer(&self, to: Option<MemberId>) -> Result<(), AdminError> {
-        if to == Some(self.id) {
-            return Ok(());
-        }
-        let metrics = self.metrics();
-        let voters: BTreeSet<_> = metrics.membership_config.membership().voter_ids().collect();
-        let target = match to {
-            Some(to) if !voters.contains(&to) => return Err(AdminError::NotFound(to)),
-            Some(to) if self.is_corrupt(to) => {
-                let reason = format!("the data of member {to} is wrong; rebuild it first");
-                return Err(AdminError::Membership(reason));
-            }
-            Some(to) => to,
-            None => {
-                let others = voters.into_iter().filter(|id| *id != self.id);
-                let others = others.filter(|id| !self.is_corrupt(*id));
-                let best = others.filter(|id| self.reachable(&metrics, *id)).max_by_key(|id| {
-                    metrics.replication.as_ref().and_then(|all| all.get(id).copied().flatten())
-                });
-                let none = || AdminError::Unavailable("no other voter is reachable".into());
-                best.ok_or_else(none)?
-            }
-        };
-        // Until another master leads; those who want to write meanwhile wait for that.
-        let pause = self.forwarded.pause().await;
-        let mut metrics = self.raft.server_metrics();
-        let trigger = self.raft.trigger().transfer_leader(target).await;
-        trigger.map_err(|error| AdminError::Unavailable(error.to_string()))?;
-        let changed = async {
-            loop {
-                let leader = metrics.borrow_and_update().current_leader;
-                if leader.is_some_and(|leader| leader != self.id)
-                    || metrics.changed().await.is_err()
-                {
-                    return;
-                }
-            }
-        };
-        tokio::pin!(changed);
-        if tokio::time::timeout(PAUSE, &mut changed).await.is_ok() {
-            return Ok(());
-        }
-        // It does not go as it should: writes do not wait for it any longer.
-        drop(pause);
-        let late = |_| AdminError::Unavailable("no other master has taken over in time".into());
-        tokio::time::timeout(HANDOVER, changed).await.map_err(late)
+        id == self.id
+            || contact().is_some_and(|at| at.elapsed() <= self.peers.timers.scale(REACHABLE))
     }
 
     /// Finishes a change of the voters that was begun by a leader that is gone, or for a caller

@@ -297,7 +297,7 @@ async fn a_snapshot_file_makes_a_new_cluster() {
     // A damaged file leaves the directory free for the next try.
     crate::restore(&damaged, &new.options(0), false).await.unwrap_err();
     let error = crate::verify(&damaged).unwrap_err();
-    assert!(matches!(error, RaftStoreError::Damaged { .. }), "{error}");
+    assert!(matches!(error, RaftStoreError::Snapshot { .. }), "{error}");
     for i in 0..3 {
         let restored = crate::restore(&file, &new.options(i), false).await.unwrap();
         assert_eq!(restored.revision, revision);
@@ -309,7 +309,9 @@ async fn a_snapshot_file_makes_a_new_cluster() {
     }
     new.leader().await;
     assert_eq!(new.get(2, "k199").await.as_deref(), Some("v"));
-    assert!(new.put(1, "after", "v").await.unwrap() > revision);
+    assert!(new.put(1, "after", "v").await.unwrap() > revision + quorate_store::SKIPPED_REVISIONS);
+    assert!(new.store(1).status().compact_revision > revision, "old watchers must list again");
+    assert_ne!(new.store(1).incarnation(), cluster.store(1).incarnation());
     new.on(0, |store| async move { store.lease_revoke(7).await }).await.unwrap();
     assert_eq!(new.get(0, "leased").await, None);
     new.equal_hashes().await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_pki::Tls;
 
 use crate::error::RaftStoreError;
+use crate::timers::{DEFAULT_HEARTBEAT, Timers};
 
 /// Where the other masters reach this one.
 #[derive(Debug)]
@@ -65,7 +66,8 @@ pub struct Options {
     pub peer_listen: PeerListen,
     /// The first membership. Ignored once the directory holds a log.
     pub initial_members: Vec<InitialMember>,
-    /// How often a leader shows that it lives.
+    /// Interval of the leader's heartbeats, and the longest round trip between masters that is
+    /// supported. All other timeouts between masters grow with it.
     pub heartbeat: Duration,
     /// Silence after which a follower stands for election, at least; at most a fifth longer. Half as
     /// long, though five heartbeats, when the leader's machine does not answer either.
@@ -88,7 +90,8 @@ pub struct Options {
     pub max_in_flight: usize,
     /// Bytes of the state on disk at which only deletions and compaction are accepted.
     pub size_budget: u64,
-    /// Bytes that must stay free on the file system; with fewer the same holds.
+    /// Bytes that must stay free on the file system; with fewer this member steps aside, or, when
+    /// the others have no quorum without it, the same holds as at the quota.
     pub disk_reserve: u64,
     /// When history is forgotten by itself.
     pub auto_compaction: AutoCompaction,
@@ -98,6 +101,9 @@ pub struct Options {
     pub scrub_every: Duration,
     /// This master is new in a cluster that exists already, and has been added to its members.
     pub join: bool,
+    /// May this start found the cluster, if no initial member has any data? False for a master that
+    /// is known to have run before.
+    pub may_found: bool,
     /// Speak TLS with the other masters (their URLs begin with `https` then); without it
     /// everything travels in the clear, which is for loopback only.
     pub tls: Option<Tls>,
@@ -118,7 +124,7 @@ impl Options {
             name: name.into(),
             peer_listen: peer_listen.into(),
             initial_members,
-            heartbeat: Duration::from_millis(100),
+            heartbeat: DEFAULT_HEARTBEAT,
             election_timeout: Duration::from_millis(1000),
             snapshot_every: 50_000,
             snapshot_bytes: 64 << 20,
@@ -134,8 +140,18 @@ impl Options {
             check_every: Duration::from_secs(10),
             scrub_every: Duration::from_secs(3600),
             join: false,
+            may_found: true,
             tls: None,
         }
+    }
+
+    /// Is the cluster known to exist, whatever the directory holds?
+    pub(crate) fn cluster_exists(&self) -> bool {
+        self.join || !self.may_found
+    }
+
+    pub(crate) fn timers(&self) -> Timers {
+        Timers::new(self.heartbeat)
     }
 
     pub(crate) fn validate(&self) -> Result<(), RaftStoreError> {
@@ -197,18 +213,17 @@ impl Options {
         let (election_min, election_max) = self.election_range();
         openraft::Config {
             cluster_name: self.cluster_id.clone(),
-            heartbeat_interval: millis(self.heartbeat),
+            // Only the timeout of a heartbeat: see `timers::send_heartbeats`.
+            heartbeat_interval: millis(self.heartbeat * 3).min(election_min.saturating_sub(1)),
+            enable_heartbeat: false,
             election_timeout_min: election_min,
             election_timeout_max: election_max,
-            // Bounds the whole installation of a snapshot, not a chunk.
-            install_snapshot_timeout: 600_000,
             max_payload_entries: 512,
             max_append_entries: Some(4096),
             replication_lag_threshold: self.snapshot_every + self.log_keep,
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_every),
-            max_in_snapshot_log_to_keep: self.log_keep,
-            // Large batches: each one leaves a tombstone that every iterator has to pass.
-            purge_batch_size: (self.log_keep / 2).max(1),
+            // `trim.rs` purges the log: it knows what lagging members still need.
+            max_in_snapshot_log_to_keep: u64::MAX,
             api_channel_size: Some(16_384),
             notification_channel_size: Some(16_384),
             quorum_loss_probe_interval: Some(election_max * 2),
@@ -216,8 +231,9 @@ impl Options {
             backoff: "20ms 40ms 80ms ..500ms".into(),
             // The state is not flushed when it is applied: a restarted leader must be elected.
             enable_leader_restore: Some(false),
-            // A follower that lost its log must not be trusted again.
-            allow_log_reversion: Some(false),
+            // A follower that comes back with an older copy of its directory gets the rest again.
+            // One that has lost all of it is refused before it gets here: see `admission.rs`.
+            allow_log_reversion: Some(true),
             ..openraft::Config::default()
         }
         .validate()

@@ -33,3 +33,14 @@ fn every_time_that_is_allowed_makes_a_configuration() {
     let error = options(250, 100).validate().expect_err("too short").to_string();
     assert!(error.contains("three heartbeats"), "{error}");
 }
+
+#[test]
+fn timeouts_allow_for_a_round_trip_as_long_as_the_heartbeat_interval() {
+    for (election, heartbeat) in [(1_000, 100), (2_000, 200)] {
+        let options = options(election, heartbeat);
+        let config = options.raft_config().expect("a configuration");
+        assert!(config.heartbeat_interval >= 2 * heartbeat, "the timeout of a heartbeat");
+        assert_eq!(options.timers().scale(DEFAULT_HEARTBEAT), options.heartbeat);
+    }
+    assert_eq!(options(50, 10).timers().scale(DEFAULT_HEARTBEAT), DEFAULT_HEARTBEAT);
+}

@@ -14,7 +14,7 @@ use futures::TryStreamExt as _;
 use futures::future::join_all;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use quorate_proto::replace_file;
-use quorate_store::{Alarm, AlarmKind, MemberId};
+use quorate_store::{Alarm, AlarmKind, MemberId, Restart};
 use tokio::net::TcpStream;
 use tonic::transport::Uri;
 
@@ -22,15 +22,13 @@ use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::identity::{DirectoryLock, Identity, PRIVATE_FILE, RECOVERING, REMOVED};
 use crate::restore::begin_log_after;
-use crate::start::{Storage, open_storage};
 use crate::state::{ReplicatedState, State, StateMeta};
+use crate::storage::{Storage, open_storage};
 use crate::types::{MemberInfo, MemberNode, Membership, Payload, StoredMembership, log_id};
 use crate::{epoch, failpoint};
 
 /// More elections than the others can have held without the survivor.
 const TERMS: u64 = 1_000_000;
-/// The same of revisions: what etcd's guide to recovery suggests for `--bump-revision`.
-const REVISIONS: u64 = 1_000_000_000;
 /// How long another master has to show that it lives.
 const PROBE: Duration = Duration::from_secs(2);
 
@@ -68,7 +66,7 @@ pub async fn recover(data_dir: &Path, dry_run: bool) -> Result<Survivor, RaftSto
             replace_file(&mark, b"", PRIVATE_FILE).map_err(failed)?;
             let member_id = epoch::start(epoch::of(identity.member_id) + 1);
             go_on_alone(&mut storage, member_id, own).await.map_err(failed)?;
-            Identity { member_id, ..identity }.write_to(data_dir)?;
+            Identity { member_id, peers: Vec::new(), ..identity }.write_to(data_dir)?;
             failpoint::hit("recover-after-identity").map_err(failed)?;
             std::fs::remove_file(mark).map_err(failed)?;
             File::open(data_dir).and_then(|directory| directory.sync_all()).map_err(failed)?;
@@ -153,7 +151,7 @@ async fn go_on_alone(storage: &mut Storage, id: MemberId, own: MemberNode) -> io
     let alone = Membership::new(vec![[id].into()], nodes).map_err(io::Error::other)?;
     let membership = Arc::new(StoredMembership::new(Some(first), alone));
     let meta = StateMeta { applied: Some(first), membership };
-    state.machine.begin_anew(REVISIONS, meta.changes(true)).map_err(io::Error::other)?;
+    state.machine.restart(Restart::Recover, meta.changes(true)).map_err(io::Error::other)?;
     // It flushes the state, and is what new members get.
     state.snapshots.build(&state.backend)?;
     failpoint::hit("recover-after-state")?;

@@ -363,7 +363,14 @@ async fn live(seed: u64, defect: Defect) -> Outcome {
         log_keep: 20,
         ..Options::new("simulated", "simulated", "m1", address, members)
     };
-    let config = Arc::new(options.raft_config().expect("a configuration"));
+    // The tasks of a master that send heartbeats and purge the log do not run here.
+    let config = Arc::new(openraft::Config {
+        heartbeat_interval: u64::try_from(options.heartbeat.as_millis()).expect("milliseconds"),
+        enable_heartbeat: true,
+        max_in_snapshot_log_to_keep: options.log_keep,
+        purge_batch_size: options.log_keep / 2,
+        ..options.raft_config().expect("a configuration")
+    });
     for id in world.disks.keys() {
         world.start(*id, &config).await;
     }

@@ -1,21 +1,36 @@
-//! How much room is left: for the size budget, and on the disk.
+//! The storage quota and free disk space.
 //!
-//! Near the budget this member refuses new event objects, at it everything that stores something,
-//! and raises the NOSPACE alarm, so that all members do. Deletions and compaction go on.
+//! The cluster is full when no quorum of members has space. Then event objects are refused first, and
+//! at the quota everything that stores something, by the NOSPACE alarm on all members. Deletions,
+//! compaction and [essential](Command::essential) writes go on.
+//!
+//! One member alone never makes the cluster full. If its quota is smaller than the others' it ignores
+//! it; if its disk is nearly full it steps aside, and is as good as dead until there is space again.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
+use openraft::async_runtime::WatchReceiver as _;
+use quorate_proto::peer as pb;
 use quorate_store::{
-    Alarm, AlarmKind, Command, Op, RequestOp, Store as _, StoreError, needs_space,
+    Alarm, AlarmKind, Command, MemberId, Op, RequestOp, Store as _, StoreError, needs_space,
 };
 
+use crate::error::RaftStoreError;
+use crate::identity::Identity;
+use crate::options::Options;
+use crate::reads::quorum::is_quorum;
 use crate::store::RaftStore;
+use crate::types::Membership;
 
 /// How often the room is measured.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// How long the other members get to say how full they are.
+const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Essential writes may exceed the quota by a quarter, or by this much if that is more.
+const ESSENTIAL_BYTES: u64 = 256 << 20;
 /// What is left for the log while the files are rewritten.
 const REWRITE_RESERVE: u64 = 64 << 20;
 /// Where the registry keeps event objects, the first ones to be refused.
@@ -31,37 +46,75 @@ pub(crate) enum Pressure {
     Events = 2,
     /// The budget, or the disk, is used up.
     Full = 3,
+    /// So is the reserve for essential writes.
+    Exhausted = 4,
 }
 
 impl Pressure {
     fn of(bytes: u64, budget: u64, free: u64, reserve: u64) -> Self {
         let percent = |part: u64| budget / 100 * part;
+        let hard_limit = budget.saturating_add(percent(25).max(ESSENTIAL_BYTES));
         match bytes {
+            _ if free < reserve / 4 || bytes >= hard_limit => Self::Exhausted,
             _ if free < reserve || bytes >= budget => Self::Full,
             _ if bytes >= percent(90) => Self::Events,
             _ if bytes >= percent(80) || free < reserve * 2 => Self::None,
             _ => Self::Low,
         }
     }
+
+    /// The pressure that this member acts on: its own, unless a quorum of the `others` has less.
+    fn of_quorum(self, members: &Membership, others: &[(MemberId, pb::StateReply)]) -> Self {
+        let quorum_within = |level: &Self| {
+            let within = others.iter().filter(|(_, state)| state.space_pressure <= *level as u32);
+            *level < self && is_quorum(members, &serving(within).collect::<Vec<_>>())
+        };
+        [Self::Low, Self::None, Self::Events].into_iter().find(quorum_within).unwrap_or(self)
+    }
+}
+
+/// Those of these members that can be counted on.
+fn serving<'a>(
+    states: impl IntoIterator<Item = &'a (MemberId, pb::StateReply)>,
+) -> impl Iterator<Item = MemberId> {
+    let usable =
+        |state: &pb::StateReply| state.admitted && !(state.ends || state.corrupt || state.disk_low);
+    states.into_iter().filter(move |(_, state)| usable(state)).map(|(id, _)| *id)
 }
 
 /// The present pressure; asked before every proposal.
 #[derive(Debug, Default)]
-pub(crate) struct Room(AtomicU8);
+pub(crate) struct Room {
+    /// On the cluster.
+    pressure: AtomicU32,
+    /// On this member.
+    own: AtomicU32,
+    disk_low: AtomicBool,
+}
 
 impl Room {
     fn set(&self, pressure: Pressure) {
-        self.0.store(pressure as u8, Relaxed);
+        self.pressure.store(pressure as u32, Relaxed);
+    }
+
+    /// This member's [`Pressure`].
+    pub(crate) fn own_pressure(&self) -> u32 {
+        self.own.load(Relaxed)
+    }
+
+    pub(crate) fn is_disk_low(&self) -> bool {
+        self.disk_low.load(Relaxed)
     }
 
     /// Refuses what there is no room for.
     pub(crate) fn check(&self, command: &Command) -> Result<(), StoreError> {
-        let pressure = self.0.load(Relaxed);
-        if pressure >= Pressure::Full as u8 && needs_space(command) {
-            let reason = "the size budget or the disk of this member is used up";
+        let pressure = self.pressure.load(Relaxed);
+        let limit = if command.essential { Pressure::Exhausted } else { Pressure::Full };
+        if pressure >= limit as u32 && needs_space(command) {
+            let reason = "the storage quota or the disk of this master is used up";
             return Err(StoreError::NoSpace(reason.into()));
         }
-        if pressure >= Pressure::Events as u8 && stores_events(command) {
+        if pressure >= Pressure::Events as u32 && stores_events(command) {
             let reason = "more than 90 % of the size budget are used, events are refused first";
             return Err(StoreError::NoSpace(reason.into()));
         }
@@ -105,12 +158,66 @@ pub(crate) fn room_to_rewrite(bytes: u64, free: u64) -> Result<(), StoreError> {
     Err(StoreError::NoSpace(reason))
 }
 
+/// Measures this member, and steps aside if it should. Returns its own pressure and the one that it
+/// acts on from now on.
+pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
+    let (budget, reserve) = (store.budget, store.disk_reserve);
+    let (bytes, free) = (store.state.backend.disk_bytes(), free_bytes(&store.data_dir));
+    let own = Pressure::of(bytes, budget, free, reserve);
+    // Before asking: of two members that are low at the same time, neither counts on the other.
+    store.room.own.store(own as u32, Relaxed);
+    store.room.disk_low.store(free < reserve, Relaxed);
+    let mut pressure = own;
+    if own > Pressure::Low {
+        let stored = Arc::clone(&store.raft.server_metrics().borrow_watched().membership_config);
+        let (members, others) = (stored.membership(), store.others());
+        let others = store.peers.states(others.iter().map(|(id, n)| (*id, n)), ASK_TIMEOUT).await;
+        pressure = own.of_quorum(members, &others);
+        if free < reserve && is_quorum(members, &serving(&others).collect::<Vec<_>>()) {
+            tracing::error!(free, reserve, "disk nearly full; stepping aside until there is space");
+            store.step_aside.cancel();
+            // Whether the cluster is full is for the others to say.
+            pressure = Pressure::Low;
+        }
+    }
+    store.room.set(pressure);
+    (own, pressure)
+}
+
+/// Before a master starts: waits while its disk is nearly full and the other members have a quorum
+/// without it.
+///
+/// # Errors
+/// When the directory's identity cannot be read.
+pub async fn wait_for_disk_space(options: &Options) -> Result<(), RaftStoreError> {
+    let Some(identity) = Identity::read(&options.data_dir)? else { return Ok(()) };
+    let (peers, others) = (identity.connect(options)?, identity.others(options));
+    let voters = identity.peers.iter().filter(|peer| peer.voter).map(|peer| peer.id);
+    let voters: Vec<_> = voters.collect();
+    // Twice the reserve once it waits, or it would come and go with every flush.
+    let mut needed = options.disk_reserve;
+    loop {
+        let free = free_bytes(&options.data_dir);
+        if free >= needed {
+            return Ok(());
+        }
+        let states = peers.states(others.iter().map(|(id, node)| (*id, node)), ASK_TIMEOUT).await;
+        if serving(&states).filter(|id| voters.contains(id)).count() * 2 <= voters.len() + 1 {
+            tracing::warn!(free, "disk nearly full; starting because the quorum needs this master");
+            return Ok(());
+        }
+        if needed == options.disk_reserve {
+            needed *= 2;
+            let path = options.data_dir.display();
+            tracing::error!(%path, free, needed, "disk nearly full; waiting for space before starting");
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
 /// Measures the room of one member.
 pub(crate) struct SpaceWatch {
     pub store: Arc<RaftStore>,
-    pub data_dir: PathBuf,
-    pub budget: u64,
-    pub reserve: u64,
     /// The compaction after which the files were rewritten.
     pub rewritten: u64,
 }
@@ -122,28 +229,28 @@ impl SpaceWatch {
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tick.tick().await;
-            let (bytes, free) = (self.store.state.backend.disk_bytes(), free_bytes(&self.data_dir));
-            let pressure = Pressure::of(bytes, self.budget, free, self.reserve);
-            self.store.room.set(pressure);
-            if let Err(error) = self.alarm(pressure, bytes, free).await {
-                tracing::warn!(%error, "the NOSPACE alarm could not be switched yet");
+            let (own, pressure) = measure(&self.store).await;
+            if let Err(error) = self.alarm(pressure).await {
+                tracing::warn!(%error, "failed to switch the NOSPACE alarm");
             }
-            if pressure >= Pressure::Events {
+            if own >= Pressure::Events {
                 self.rewrite().await;
             }
         }
     }
 
-    async fn alarm(&self, pressure: Pressure, bytes: u64, free: u64) -> Result<(), StoreError> {
+    async fn alarm(&self, pressure: Pressure) -> Result<(), StoreError> {
         let alarm = Alarm { member: self.store.id, kind: AlarmKind::NoSpace.into() };
         let on = self.store.alarms().borrow().contains(&alarm);
-        if pressure == Pressure::Full && !on {
-            tracing::error!(bytes, self.budget, free, "no space: only deletions are accepted");
+        let (bytes, quota) = (self.store.state.backend.disk_bytes(), self.store.budget);
+        if pressure >= Pressure::Full && !on {
+            let free = free_bytes(&self.store.data_dir);
+            tracing::error!(bytes, quota, free, "out of space (NOSPACE); refusing new data");
             self.store.set_alarm(alarm, true).await?;
         } else if pressure == Pressure::Low && on {
             // Whoever raised it, it says something of this member, and an earlier life of this
             // process may have been the one: who fills a disk often dies of it.
-            tracing::info!(bytes, self.budget, free, "there is space again");
+            tracing::info!(bytes, quota, "space is available again");
             self.store.set_alarm(alarm, false).await?;
         }
         Ok(())

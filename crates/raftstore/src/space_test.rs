@@ -46,3 +46,35 @@ fn events_are_refused_first_and_deletions_never() {
     room.set(Pressure::Full);
     assert!(!taken(&event) && !taken(&nested) && !taken(&pod) && !taken(&lease) && taken(&delete));
 }
+
+#[test]
+fn essential_writes_have_a_reserve_beyond_the_quota() {
+    let room = Room::default();
+    let essential =
+        Command { essential: true, ..TxnRequest::put("/registry/pods/a/b", "v").into() };
+    let gib = 1 << 30;
+    room.set(Pressure::of(9 * gib, 8 * gib, gib, 128 << 20));
+    room.check(&essential).unwrap();
+    for (bytes, free) in [(10 * gib, gib), (0, 1 << 20)] {
+        room.set(Pressure::of(bytes, 8 * gib, free, 128 << 20));
+        room.check(&essential).unwrap_err();
+    }
+}
+
+#[test]
+fn the_cluster_is_full_only_when_no_quorum_has_space() {
+    let members = Membership::new_with_defaults(vec![(1..=3).collect()], 1..=3);
+    let with = |pressures: &[Pressure]| {
+        let state = |pressure: &Pressure| pb::StateReply {
+            admitted: true,
+            space_pressure: *pressure as u32,
+            ..Default::default()
+        };
+        let others: Vec<_> = (2..).zip(pressures.iter().map(state)).collect();
+        Pressure::Full.of_quorum(&members, &others)
+    };
+    assert_eq!(with(&[Pressure::Low, Pressure::Low]), Pressure::Low);
+    assert_eq!(with(&[Pressure::Low, Pressure::Events]), Pressure::Events);
+    assert_eq!(with(&[Pressure::Low, Pressure::Full]), Pressure::Full);
+    assert_eq!(with(&[Pressure::Low]), Pressure::Full, "the third is down");
+}

@@ -1,17 +1,14 @@
 //! Starting a [`RaftStore`], and forming the cluster the first time.
 
 use std::collections::BTreeMap;
-use std::fs::File;
 use std::net::SocketAddr;
-use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use quorate_pki::Tls;
 use quorate_store::{Leadership, MemberId, Term};
-use rocksdb::Cache;
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -19,7 +16,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::admission::{admit, find_id, notice_removal, register};
 use crate::ask::Answers;
-use crate::corrupt;
 use crate::duties::Duties;
 use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
@@ -27,21 +23,18 @@ use crate::forward::{Forwarded, Forwarder};
 use crate::identity::{DirectoryLock, Identity, RECOVERING, REMOVED};
 use crate::leadership::LeadershipTask;
 use crate::leases::{self, Leases};
-use crate::log::{LogReader, LogStore, WriterThread};
+use crate::log::{LogReader, WriterThread};
 use crate::members::Members;
-use crate::metrics::Metrics;
 use crate::options::{InitialMember, Options, PeerListen};
 use crate::peer::{Handlers, LeaderWatch, NetworkFactory, PeerServer, Peers};
 use crate::reads::ReadIndex;
-use crate::space::{Room, SpaceWatch};
+use crate::space::SpaceWatch;
 use crate::state::{ReplicatedState, State};
+use crate::storage::{Storage, open_storage};
 use crate::store::RaftStore;
-use crate::sweep;
 use crate::trim::Trim;
 use crate::types::{MemberInfo, MemberNode, Raft};
-
-/// Block cache of both databases together.
-const CACHE_BYTES: usize = 16 << 20;
+use crate::{cluster, corrupt, sweep, timers};
 
 impl RaftStore {
     /// Opens the data directory, joins the other masters, and serves them. Returns before a
@@ -57,6 +50,15 @@ impl RaftStore {
         options.validate()?;
         let config = options.raft_config()?;
         let data_dir = &options.data_dir;
+        // With nobody else to ask, there is nothing to wait for. Nothing is written where a disk may
+        // be missing.
+        let alone = options.initial_members.len() == 1;
+        if alone && options.cluster_exists() && !data_dir.join("log").exists() {
+            return Err(RaftStoreError::AlreadyFounded {
+                name: options.name,
+                path: options.data_dir,
+            });
+        }
         std::fs::create_dir_all(data_dir)
             .map_err(|error| RaftStoreError::io("cannot create", data_dir, error))?;
         let lock = DirectoryLock::acquire(data_dir)?;
@@ -70,8 +72,10 @@ impl RaftStore {
         let listener = listen(&options.peer_listen)?;
         let opened = Opened::open(&options, config, lock).await?;
         let (reader, pristine) = (opened.reader.clone(), opened.pristine);
+        let identity = opened.identity.clone();
         let store = Arc::new(Self::on(opened, &options));
-        store.spawn_peer_service(options.cluster_id.clone(), options.tls.clone(), listener);
+        store.spawn_peer_service(options.tls.clone(), listener);
+        store.spawn_while_running(cluster::record(Arc::clone(&store), identity));
         store.spawn_tasks(&options, reader);
         if pristine {
             let nodes = nodes_around(store.id, &options);
@@ -88,8 +92,7 @@ impl RaftStore {
         let cancel = CancellationToken::new();
         let reads = ReadIndex::start(raft.clone(), Arc::clone(&peers), Arc::clone(&state), &cancel);
         let leases = Leases { lessor: Arc::clone(state.machine.lessor()), reads: reads.clone() };
-        let metrics = Arc::clone(&state.metrics);
-        let forwarded = Arc::new(Forwarded::new(raft.clone(), options, metrics));
+        let forwarded = Arc::new(Forwarded::new(raft.clone(), options, Arc::clone(&state)));
         let ends = watch::Sender::new(false);
         let members = Members {
             raft: raft.clone(),
@@ -123,9 +126,12 @@ impl RaftStore {
             instance: identity.instance,
             admitted: watch::Sender::new(!opened.pristine),
             ends,
-            joins: options.join,
-            room: Room::default(),
+            joins: options.cluster_exists() || identity.incarnation.is_some(),
+            founding_version: OnceLock::new(),
+            room: Arc::default(),
             budget: options.size_budget,
+            disk_reserve: options.disk_reserve,
+            step_aside: CancellationToken::new(),
             leadership: Arc::new(watch::Sender::new(leadership)),
             fatal: opened.fatal,
             cancel,
@@ -137,7 +143,7 @@ impl RaftStore {
         }
     }
 
-    fn spawn_peer_service(&self, cluster_id: String, tls: Option<Tls>, listener: TcpListener) {
+    fn spawn_peer_service(&self, tls: Option<Tls>, listener: TcpListener) {
         let handlers = Handlers {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
@@ -150,12 +156,13 @@ impl RaftStore {
             admitted: self.admitted.subscribe(),
             ends: self.ends.subscribe(),
             joins: self.joins,
+            room: Arc::clone(&self.room),
             cancel: self.cancel.clone(),
         };
         // The task "peer service": without it this master is cut off, so its failure is fatal.
         let fatal = self.fatal.clone();
         self.tasks.spawn(async move {
-            if let Err(error) = PeerServer::run(handlers, cluster_id, tls, listener).await {
+            if let Err(error) = PeerServer::run(handlers, tls, listener).await {
                 fatal.signal(format!("the peer service has ended: {error}"));
             }
         });
@@ -195,21 +202,21 @@ impl RaftStore {
         let trim = Trim {
             raft: self.raft.clone(),
             log,
+            peers: Arc::clone(&self.peers),
+            state: Arc::clone(&self.state),
+            data_dir: self.data_dir.clone(),
             snapshot_bytes: options.snapshot_bytes,
+            keep_entries: options.log_keep,
+            min_free_bytes: options.disk_reserve.saturating_mul(4),
             keep_bytes: options.log_keep_bytes,
         };
         self.spawn_while_running(trim.run());
         let sweep = sweep::run(Arc::clone(&self.state), self.fatal.clone(), self.cancel.clone());
         self.tasks.spawn(sweep);
-        let space = SpaceWatch {
-            store: Arc::clone(self),
-            data_dir: self.data_dir.clone(),
-            budget: options.size_budget,
-            reserve: options.disk_reserve,
-            rewritten: 0,
-        };
-        self.spawn_while_running(space.run());
-        self.spawn_while_running(corrupt::watch(Arc::clone(self), options.scrub_every));
+        self.spawn_while_running(SpaceWatch { store: Arc::clone(self), rewritten: 0 }.run());
+        self.spawn_while_running(corrupt::watch(Arc::clone(self), options.scrub_every, election));
+        self.spawn_while_running(timers::send_heartbeats(self.raft.clone(), options.heartbeat));
+        self.spawn_while_running(cluster::establish(Arc::clone(self)));
         let own = options.initial_members.iter().find(|member| member.name == options.name);
         self.spawn_while_running(register(Arc::clone(self), own.cloned()));
         self.spawn_while_running(notice_removal(Arc::clone(self), options.name.clone()));
@@ -288,15 +295,16 @@ impl Opened {
         config: openraft::Config,
         lock: DirectoryLock,
     ) -> Result<Self, RaftStoreError> {
-        let peers = Peers::new(&options.cluster_id, options.tls.clone())?;
+        let peers = Peers::new(&options.cluster_id, options.tls.clone(), options.timers())?;
         let identity = identify(options, &peers).await?;
         let id = identity.member_id;
-        peers.introduce(id);
+        peers.credentials.set(id, identity.cluster());
         let fatal = Fatal::new();
         let Storage { log, reader, writer, state } =
             open_storage(&options.data_dir, fatal.clone()).await?;
         let (pristine, term) = (log.is_pristine(), log.term());
-        let network = NetworkFactory { peers: Arc::clone(&peers), id };
+        let network =
+            NetworkFactory { peers: Arc::clone(&peers), id, corrupt: Arc::clone(&state.corrupt) };
         let applied = ReplicatedState(Arc::clone(&state));
         let raft = Raft::new(id, Arc::new(config), network, log, applied)
             .await
@@ -317,54 +325,6 @@ async fn knows(raft: &Raft, term: Term, limit: Duration) -> Result<(), RaftStore
 /// Half again as long as the longest election, in whole seconds, as in etcd.
 fn min_lease_ttl(election: Duration) -> i64 {
     i64::try_from((election * 3 / 2).as_secs_f64().ceil() as u64).unwrap_or(i64::MAX).max(1)
-}
-
-/// The databases of a data directory.
-pub(crate) struct Storage {
-    pub log: LogStore,
-    pub reader: LogReader,
-    pub writer: WriterThread,
-    pub state: Arc<State>,
-}
-
-pub(crate) async fn open_storage(data_dir: &Path, fatal: Fatal) -> Result<Storage, RaftStoreError> {
-    let data_dir = data_dir.to_owned();
-    // Recovery may read a lot.
-    let open = move || {
-        let cache = Cache::new_lru_cache(CACHE_BYTES);
-        let metrics = Arc::new(Metrics::default());
-        let (log, writer) =
-            LogStore::open(&data_dir.join("log"), &cache, Arc::clone(&metrics), fatal.clone())?;
-        let (state, snapshots) = (data_dir.join("state"), data_dir.join("snapshots"));
-        let state = State::open(&state, &snapshots, &cache, metrics, fatal)?;
-        if state.next_index() > log.next_index() {
-            // What is committed may be applied before it is in the log here, and be lost there. The
-            // log then begins anew after the state, and a new member could not go on from a snapshot
-            // that is older.
-            let built = state.snapshots.build(&state.backend);
-            built.map_err(|error| {
-                RaftStoreError::io("cannot make a snapshot in", &snapshots, error)
-            })?;
-        }
-        sync_names(&data_dir)?;
-        Ok(Storage { reader: log.reader(), log, writer, state })
-    };
-    match tokio::task::spawn_blocking(open).await {
-        Ok(storage) => storage,
-        Err(error) => Err(RaftStoreError::Raft(format!("opening the databases: {error}"))),
-    }
-}
-
-/// The databases sync what is inside their directories. The names of those, and of the data
-/// directory, may be new as well: without them a power cut would leave a member without its log.
-fn sync_names(data_dir: &Path) -> Result<(), RaftStoreError> {
-    let parent = data_dir.parent().filter(|parent| !parent.as_os_str().is_empty());
-    for directory in [Some(data_dir), parent].into_iter().flatten() {
-        File::open(directory)
-            .and_then(|directory| directory.sync_all())
-            .map_err(|error| RaftStoreError::io("cannot sync", directory, error))?;
-    }
-    Ok(())
 }
 
 /// Ids are positions in the list, from 1.
@@ -392,13 +352,7 @@ async fn identify(options: &Options, peers: &Peers) -> Result<Identity, RaftStor
         }
         None => position(&options.initial_members, &options.name),
     };
-    let identity = Identity {
-        cluster_id: options.cluster_id.clone(),
-        member_id,
-        name: options.name.clone(),
-        instance: rand::random_range(1..=u64::MAX),
-    };
-    Ok(identity.claim(&options.data_dir)?.0)
+    Ok(Identity::new(options, member_id).claim(&options.data_dir)?.0)
 }
 
 /// This master under its id, and the others: their positions may be wrong in a cluster that has

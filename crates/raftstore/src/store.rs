@@ -3,8 +3,8 @@
 mod contract;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,8 +14,8 @@ use prost::Message as _;
 use quorate_proto::peer::admin_request::Change;
 use quorate_proto::{never_sent, peer as pb};
 use quorate_store::{
-    Command, CommandKind, CommandResult, Leadership, LeaseId, Member, MemberId, Revision,
-    StoreError, check_command,
+    ClusterVersion, Command, CommandKind, CommandResult, Feature, Leadership, LeaseId, Member,
+    MemberId, Revision, StoreError, check_command,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -64,10 +64,16 @@ pub struct RaftStore {
     pub(crate) admitted: watch::Sender<bool>,
     /// Has it been told to end?
     pub(crate) ends: watch::Sender<bool>,
-    /// Was it started to join a cluster that exists?
+    /// Does it know that the cluster exists, even without data?
     pub(crate) joins: bool,
-    pub(crate) room: Room,
+    /// Set when this process has taken part in founding the cluster: the newest version that all
+    /// initial members support.
+    pub(crate) founding_version: OnceLock<ClusterVersion>,
+    pub(crate) room: Arc<Room>,
     pub(crate) budget: u64,
+    pub(crate) disk_reserve: u64,
+    /// Cancelled when this member is to step aside.
+    pub(crate) step_aside: CancellationToken,
     /// Shorter leases could run out while a leader is elected.
     pub(crate) min_lease_ttl: i64,
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
@@ -98,6 +104,12 @@ impl RaftStore {
     pub fn fatal(&self) -> impl Future<Output = String> + Send + 'static {
         let fatal = self.fatal.clone();
         async move { fatal.wait().await }
+    }
+
+    /// Resolves when this master's disk is nearly full and the others have a quorum without it. It
+    /// should then shut down, and [wait for space](crate::wait_for_disk_space).
+    pub async fn should_step_aside(&self) {
+        self.step_aside.cancelled().await;
     }
 
     /// A hash over the applied state, equal on all masters that have applied the same entries.
@@ -323,7 +335,13 @@ impl RaftStore {
 
     /// Checks a command and encodes it. The request that it is made of is freed here, while it is in the
     /// processor's cache, and not after the write.
-    fn encode(&self, command: Command) -> Result<Bytes, StoreError> {
+    fn encode(&self, mut command: Command) -> Result<Bytes, StoreError> {
+        // The leader appends its own.
+        command.time_ms = 0;
+        if command.essential {
+            let version = self.state.machine.cluster().version;
+            command.essential = Feature::EssentialWrites.is_enabled(version);
+        }
         // A member without sound data still has something to say of itself.
         if !matches!(command.kind, Some(CommandKind::Alarm(_))) {
             self.sound()?;
@@ -391,6 +409,15 @@ impl RaftStore {
                 return Err(self.unavailable(Some(reason)));
             }
         }
+    }
+
+    /// Waits until the history that is compacted up to `revision` is removed here.
+    async fn swept(&self, revision: Revision) -> Result<(), StoreError> {
+        let mut compaction = self.state.machine.compaction();
+        let swept = compaction.wait_for(|now| now.swept >= revision);
+        let stopped = || self.unavailable(Some("this master is shutting down".into()));
+        // The sender lives in the state.
+        self.cancel.run_until_cancelled(swept).await.map(drop).ok_or_else(stopped)
     }
 
     /// Runs what reads a lot away from the async threads.

@@ -1,24 +1,48 @@
-//! Keeps the log short in bytes. openraft counts its entries, of which one may hold hundreds of
-//! commands: by their number alone, the log would grow to gigabytes between two snapshots.
+//! Log purging. openraft counts entries, of which one may hold hundreds of commands: by their number
+//! alone, the log would grow to gigabytes between two snapshots. And it would purge the entries that a
+//! member needs after the snapshot that it is just receiving.
 
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use tokio::time::{MissedTickBehavior, interval};
 
 use crate::log::LogReader;
-use crate::types::Raft;
+use crate::peer::Peers;
+use crate::space::free_bytes;
+use crate::state::State;
+use crate::types::{LogId, Raft};
 
 /// Between two looks.
 const INTERVAL: Duration = Duration::from_secs(1);
+/// A member that has answered a heartbeat within this time is catching up.
+const CATCHING_UP: Duration = Duration::from_secs(5);
+/// The log is kept for such members up to this size, or that of the state if it is larger: beyond
+/// that another snapshot is cheaper.
+const HOLD_BYTES: u64 = 1 << 30;
 
 pub(crate) struct Trim {
     pub raft: Raft,
     pub log: LogReader,
+    pub peers: Arc<Peers>,
+    pub state: Arc<State>,
+    pub data_dir: PathBuf,
     /// Bytes of the log between two snapshots.
     pub snapshot_bytes: u64,
-    /// Bytes that stay in the log though a snapshot has them.
+    /// Entries that stay in the log though a snapshot has them.
+    pub keep_entries: u64,
+    /// The same in bytes.
     pub keep_bytes: u64,
+    /// With less free disk space than this, nothing is kept for members that catch up.
+    pub min_free_bytes: u64,
+}
+
+fn index(id: Option<LogId>) -> u64 {
+    id.map_or(0, |id| id.index)
 }
 
 impl Trim {
@@ -36,7 +60,6 @@ impl Trim {
 
     /// `None`: raft has ended.
     async fn look(&self) -> Option<()> {
-        let index = |id: Option<crate::types::LogId>| id.map_or(0, |id| id.index);
         let (snapshot, purged) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -46,13 +69,42 @@ impl Trim {
             self.raft.trigger().snapshot().await.ok()?;
         }
         // Each removal leaves a tombstone that every iterator has to pass: rarely, and much.
-        if self.log.bytes_after(purged) >= 2 * self.keep_bytes
+        let mut upto = snapshot.saturating_sub(self.keep_entries);
+        if upto < purged + self.keep_entries / 2 {
+            upto = purged;
+        }
+        let bytes = self.log.bytes_after(purged);
+        if bytes >= 2 * self.keep_bytes
             && let Some(first) = self.log.first_of_last(self.keep_bytes)
-            && let upto = snapshot.min(first.saturating_sub(1))
-            && upto > purged
         {
+            upto = upto.max(snapshot.min(first.saturating_sub(1)));
+        }
+        if upto > purged && self.may_hold(bytes) {
+            upto = upto.min(self.replicated());
+        }
+        if upto > purged {
             self.raft.trigger().purge_log(upto).await.ok()?;
         }
         Some(())
+    }
+
+    fn may_hold(&self, log_bytes: u64) -> bool {
+        log_bytes < HOLD_BYTES.max(self.state.backend.disk_bytes())
+            && free_bytes(&self.data_dir) >= self.min_free_bytes
+    }
+
+    /// The index up to which every member that is catching up from this leader has the log.
+    fn replicated(&self) -> u64 {
+        if self.peers.transfers.load(Relaxed) > 0 {
+            return 0;
+        }
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let answers = |id| {
+            let contact = metrics.heartbeat.as_ref().and_then(|all| *all.get(id)?);
+            contact.is_some_and(|at| at.elapsed() <= self.peers.timers.scale(CATCHING_UP))
+        };
+        let members = metrics.replication.iter().flatten().filter(|(id, _)| answers(*id));
+        members.map(|(_, matched)| index(*matched)).min().unwrap_or(u64::MAX)
     }
 }

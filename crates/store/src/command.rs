@@ -2,7 +2,10 @@
 
 use bytes::Bytes;
 
+use crate::MAX_TXN_READ_BYTES;
+use crate::error::StoreError;
 use crate::types::{LeaseId, MemberId, Revision, Term, TxnRequest, TxnResponse};
+use crate::version::ClusterVersion;
 
 /// Independent transactions as one entry of the log, one after the other: each sees what those
 /// before it have done, and has a revision of its own, so that nobody can tell it from as many
@@ -87,6 +90,26 @@ pub struct RegisterRequest {
     pub instance: u64,
 }
 
+impl RegisterRequest {
+    /// No member has this id; the cluster's incarnation is registered under it. The first
+    /// registration wins, on every cluster version.
+    pub(crate) const CLUSTER: MemberId = 0;
+
+    /// Proposes `incarnation` for a cluster that has none.
+    #[must_use]
+    pub fn incarnation(incarnation: u64) -> Self {
+        Self { member: Self::CLUSTER, instance: incarnation }
+    }
+}
+
+/// Raise the cluster version. A version that is not higher changes nothing.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct UpgradeRequest {
+    /// The new version. The proposer has checked that every member supports it.
+    #[prost(uint32, tag = "1")]
+    pub version: ClusterVersion,
+}
+
 /// What a [`Command`] does.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum CommandKind {
@@ -111,6 +134,9 @@ pub enum CommandKind {
     /// Transactions. The answer is a transaction's whose results are theirs.
     #[prost(message, tag = "10")]
     Batch(BatchRequest),
+    /// A new cluster version.
+    #[prost(message, tag = "11")]
+    Upgrade(UpgradeRequest),
 }
 
 /// The only thing that changes the store's state: an entry of the Raft log.
@@ -124,12 +150,17 @@ pub struct Command {
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
     /// When not empty (16 bytes): a retry with the same id returns the first result instead of
-    /// being carried out again, as long as the id is among the last [`crate::REQUEST_IDS_KEPT`].
+    /// being carried out again, as long as the id is among the last [`crate::REQUEST_IDS_KEPT`]
+    /// or, from cluster version 2 on, younger than [`crate::REQUEST_ID_AGE_MS`].
     #[prost(bytes = "bytes", tag = "3")]
     pub request_id: Bytes,
     /// What to do. `None` (from a newer master) is fatal in `apply`.
-    #[prost(oneof = "CommandKind", tags = "4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "CommandKind", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
     pub kind: Option<CommandKind>,
+    /// Needed to free space or to keep workloads running, so accepted at the storage quota. From
+    /// cluster version 2 on.
+    #[prost(bool, tag = "12")]
+    pub essential: bool,
 }
 
 impl Command {
@@ -200,4 +231,23 @@ pub struct CommandResult {
     /// Set when the command was refused; then nothing was changed.
     #[prost(oneof = "Rejection", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub rejection: Option<Rejection>,
+}
+
+impl CommandResult {
+    /// The response of a transaction that was applied.
+    ///
+    /// # Errors
+    /// When there is none, or it lacks ranges because of [`MAX_TXN_READ_BYTES`].
+    pub fn into_txn(self) -> Result<TxnResponse, StoreError> {
+        let missing = || StoreError::Internal("a transaction without a response".into());
+        let response = self.txn.ok_or_else(missing)?;
+        if response.is_complete() {
+            return Ok(response);
+        }
+        Err(StoreError::OutcomeUnknown(format!(
+            "the transaction was applied, but its ranges read more than {} MiB, so there is no \
+             response; read large ranges in requests of their own",
+            MAX_TXN_READ_BYTES >> 20
+        )))
+    }
 }

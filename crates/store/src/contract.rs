@@ -16,6 +16,7 @@ use crate::types::{
     HashKv, KeyRange, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term, TxnRequest,
     TxnResponse,
 };
+use crate::version::{ClusterVersion, NEWEST_VERSION};
 use crate::watch::Watcher;
 
 /// How fresh a read must be.
@@ -125,6 +126,8 @@ pub struct StoreStatus {
     pub budget_bytes: u64,
     /// The alarms that are on.
     pub alarms: Vec<Alarm>,
+    /// The cluster version applied.
+    pub cluster_version: ClusterVersion,
 }
 
 impl StoreStatus {
@@ -352,6 +355,20 @@ pub trait Store: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// The other members that do not answer this one within `timeout`.
+    async fn unreachable_members(&self, _timeout: Duration) -> Vec<Member> {
+        Vec::new()
+    }
+
+    /// Raises the cluster version to the newest one that this binary supports, and returns it. With
+    /// `dry_run` it only checks.
+    ///
+    /// # Errors
+    /// [`StoreError::Membership`] when a member does not answer or does not support that version.
+    async fn finalize_upgrade(&self, _dry_run: bool) -> Result<ClusterVersion, StoreError> {
+        Ok(NEWEST_VERSION)
+    }
+
     /// From now on this member answers the questions of others so.
     fn answer_members(&self, _answerer: Answerer) {}
 
@@ -372,8 +389,7 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// As [`Store::propose`].
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StoreError> {
-        let result = self.propose(Command::from(request)).await?;
-        result.txn.ok_or_else(|| StoreError::Internal("a transaction without an answer".into()))
+        self.propose(Command::from(request)).await?.into_txn()
     }
 }
 

@@ -38,7 +38,9 @@ pub enum StoreError {
     #[error("lease {0:x} exists already")]
     LeaseExists(LeaseId),
     /// A size budget or a disk is used up. Deletions and compaction are still accepted.
-    #[error("no space: {0}; delete keys and compact, or raise the size budget")]
+    #[error(
+        "no space: {0}; delete what is not needed and run `quorate compact`, or raise --size-budget-mb"
+    )]
     NoSpace(String),
     /// This member's data differs from the other members': it serves nobody.
     #[error("this member's data is corrupt: {0}; rebuild it from the other members")]

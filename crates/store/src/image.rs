@@ -131,8 +131,13 @@ pub fn read_image(
     mut record: impl FnMut(Space, Bytes, Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
     let mut image = Hashed { from, hash: Sha256::new(), read: 0 };
-    if image.exact::<8>()? != *MAGIC {
-        return Err(damaged("it does not begin as one"));
+    match image.exact::<8>()? {
+        magic if magic == *MAGIC => {}
+        [name @ .., b'2'..=b'9'] if MAGIC.starts_with(&name) => {
+            let reason = "it has a newer snapshot format; use a newer release of quorate";
+            return Err(io::Error::new(io::ErrorKind::Unsupported, reason));
+        }
+        _ => return Err(damaged("it does not begin as one")),
     }
     loop {
         let [number] = image.exact()?;

@@ -13,6 +13,7 @@ pub mod machine;
 mod memory;
 pub mod metrics;
 mod types;
+mod version;
 mod watch;
 
 pub use backend::{Backend, BackendError, Batch, Direction, Space, View, Visit, Write};
@@ -24,15 +25,20 @@ pub use image::read_image;
 pub use interests::Bell;
 pub use lessor::{LeaseChange, Lessor, NotLeading, Revocation, grant_lease};
 pub use machine::{
-    Compaction, Entry, StateMachine, Sweep, check_command, check_known, needs_space, reads_only,
-    single_operations,
+    Compaction, Entry, Restart, SKIPPED_REVISIONS, StateMachine, Sweep, check_command, check_known,
+    drop_reads, needs_space, reads_only, single_operations, verify_image,
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
 pub use types::*;
+pub use version::{ClusterInfo, ClusterVersion, Feature, NEWEST_VERSION, OLDEST_VERSION, too_new};
 pub use watch::{EncodedEvent, History, WatchBatch, WatchHub, Watcher};
 
-/// How many request ids (see [`Command::request_id`]) the state machine remembers.
+/// How many request ids (see [`Command::request_id`]) the state machine remembers at least.
 pub const REQUEST_IDS_KEPT: usize = 4096;
+/// How long it remembers them at least, in milliseconds: far longer than any caller retries.
+pub const REQUEST_ID_AGE_MS: u64 = 30_000;
+/// Bytes that the ranges of one transaction may have read before a further one is refused.
+pub const MAX_TXN_READ_BYTES: usize = 64 << 20;
 /// Largest encoded command, in bytes (etcd's default request limit).
 pub const MAX_COMMAND_BYTES: usize = 1536 * 1024;
 /// Longest time to live of a lease, in seconds (etcd's bound, 285 years).

@@ -132,6 +132,10 @@ impl MemoryStore {
             this: this.clone(),
             expiry: Once::new(),
         });
+        let upgrade =
+            CommandKind::Upgrade(crate::UpgradeRequest { version: crate::NEWEST_VERSION });
+        #[expect(clippy::expect_used, reason = "this binary knows its own version")]
+        store.apply(0, Some(upgrade.into())).expect("the newest version");
         store.set_term(1);
         store
     }
@@ -308,6 +312,7 @@ impl Store for MemoryStore {
             state_bytes_in_use: 0,
             budget_bytes: 0,
             alarms: self.alarms().borrow().clone(),
+            cluster_version: self.machine.cluster().version,
         }
     }
 

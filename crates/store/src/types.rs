@@ -425,6 +425,17 @@ pub struct TxnResponse {
     pub responses: Vec<ResponseOp>,
 }
 
+impl TxnResponse {
+    /// Does every operation have its result? See [`crate::MAX_TXN_READ_BYTES`].
+    #[must_use]
+    pub fn is_complete(&self) -> bool {
+        self.responses.iter().all(|response| match &response.result {
+            Some(OpResult::Txn(nested)) => nested.is_complete(),
+            result => result.is_some(),
+        })
+    }
+}
+
 /// A hash of what can be read and watched, to compare members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {

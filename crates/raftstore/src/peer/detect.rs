@@ -5,7 +5,8 @@
 //! busy process does. But a kernel takes connections however busy its processes are: when none is
 //! taken, and a quorum misses the leader, its machine is gone.
 //!
-//! Either is reason enough to ask for votes in spite of the leader's lease: safety never rests on
+//! A firewall refuses or drops connections in the same way, so either finding counts only when a quorum
+//! shares it. Then a follower asks for votes in spite of the leader's lease: safety never rests on
 //! leases here, and a wrong guess costs one election. Silence alone is left to the election timeout.
 
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use quorate_proto::{Port, peer as pb};
 use quorate_store::MemberId;
 use tokio_util::sync::CancellationToken;
 
-use super::{Client, Peer, Peers};
+use super::{Peer, Peers};
 use crate::codec;
 use crate::reads::quorum::is_quorum;
 use crate::state::State;
@@ -28,20 +29,26 @@ use crate::types::{Membership, Raft, StoredMembership, TypeConfig, Vote};
 /// a process that is just ending needs to close its port after its connections, and the longest.
 const FIRST_RETRY: Duration = Duration::from_millis(5);
 const LONGEST_RETRY: Duration = Duration::from_millis(100);
-/// How long the other followers get to say how far their logs go.
-const ASK_TIMEOUT: Duration = Duration::from_millis(60);
+/// First pause before the other followers are asked again whether they miss the leader too. They
+/// notice its death at nearly the same time.
+const FIRST_ASK: Duration = Duration::from_millis(1);
+/// How long the other followers get to say how they are: a round trip, and as much to spare.
+const ASK_TIMEOUT: Duration = Duration::from_millis(200);
 /// Head start of a follower with a better claim, per such follower.
 const DEFER: Duration = Duration::from_millis(80);
 /// After this time an election that has brought forth no leader has failed: it takes some 10 ms on
 /// a quiet machine. Two followers whose logs still grew when they asked each other may both have
 /// stood, and the election timeout would let half a second go by. Each round lasts twice as long
 /// as the one before: disks may be slow.
-const ROUND: Duration = Duration::from_millis(200);
+const ROUND: Duration = Duration::from_millis(250);
 /// So often a follower stands before it leaves things to the election timeout.
 const ROUNDS: u32 = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Pause after all rounds.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
+
+/// What the other followers have answered.
+type Followers = Vec<(MemberId, pb::StateReply)>;
 
 /// The task that watches whoever leads.
 pub(crate) struct LeaderWatch {
@@ -98,18 +105,37 @@ impl LeaderWatch {
                 None => tokio::time::sleep(LONGEST_RETRY).await,
             }
         };
-        tokio::select! {
-            () = process_gone(&peer) => tracing::info!(leader, "the leader's process is gone"),
-            Some(()) = self.machine_gone(vote, &peer) => {
-                tracing::info!(leader, "the leader's machine does not answer");
+        let others = tokio::select! {
+            others = self.process_gone(vote, &peer) => {
+                tracing::info!(leader, "the leader's process is gone");
+                others
             }
+            Some(others) = self.machine_gone(vote, &peer) => {
+                tracing::info!(leader, "the leader's machine does not answer");
+                others
+            }
+        };
+        self.stand(vote, leader, others).await;
+    }
+
+    /// Waits until a quorum has found the leader's process gone.
+    async fn process_gone(&self, vote: Vote, leader: &Peer) -> Followers {
+        let (mut watched, mut pause) = (None, FIRST_ASK);
+        loop {
+            process_ended(&self.peers, leader, &mut watched).await;
+            self.peers.suspected_term.store(vote.leader_id.term, Relaxed);
+            let others = self.ask_followers(leader.id).await;
+            if quorum_suspects(self.members().membership(), self.id, vote, self.overdue, &others) {
+                return others;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_RETRY);
         }
-        self.stand(vote, leader).await;
     }
 
     /// Waits until the leader's machine takes no connection and a quorum misses it; `None` when raft
     /// has ended.
-    async fn machine_gone(&self, vote: Vote, leader: &Peer) -> Option<()> {
+    async fn machine_gone(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         // Two heartbeats at least, and a round trip takes less than one.
         let patience = self.overdue * 2 / 3;
         let silent = async || self.raft.with_raft_state(silence).await.ok();
@@ -127,32 +153,31 @@ impl LeaderWatch {
             if silent().await? >= self.overdue
                 && quorum_misses(members.membership(), self.id, vote, self.overdue, &others)
             {
-                return Some(());
+                return Some(others);
             }
         }
     }
 
     /// How the other voters are that answer soon.
-    async fn ask_followers(&self, leader: MemberId) -> Vec<(MemberId, pb::StateReply)> {
+    async fn ask_followers(&self, leader: MemberId) -> Followers {
         let stored = self.members();
         let members = stored.membership();
         let others = members.voter_ids().filter(|id| *id != self.id && *id != leader);
         let others: Vec<_> = others.filter_map(|id| Some((id, members.get_node(&id)?))).collect();
-        let ask = |mut client: Client| async move { client.state(pb::StateRequest {}).await };
-        self.peers.ask_all(others, ASK_TIMEOUT, ask).await
+        self.peers.states(others, ASK_TIMEOUT).await
     }
 
     /// Stands for election, unless another follower has a better claim and uses it; and again, until
     /// somebody leads.
-    async fn stand(&self, before: Vote, gone: MemberId) {
+    async fn stand(&self, before: Vote, gone: MemberId, mut others: Followers) {
         let mut metrics = self.raft.server_metrics();
         let mut vote = before;
         for round in 0..ROUNDS {
             if self.state.corrupt.load(Relaxed) {
                 return;
             }
-            let Some(better) = self.better_claims(gone).await else { return };
-            tokio::time::sleep(DEFER * better).await;
+            let Some(better) = self.better_claims(others).await else { return };
+            tokio::time::sleep(self.peers.timers.scale(DEFER) * better).await;
             if metrics.borrow_watched().vote == vote {
                 self.peers.leader_gone(vote.leader_id.term);
                 if let Err(error) = self.raft.trigger().elect(false).await {
@@ -161,22 +186,26 @@ impl LeaderWatch {
                 }
             }
             let led = led_anew(&mut metrics, before, Some(gone));
-            if tokio::time::timeout(ROUND * (1 << round), led).await.is_ok() {
+            if tokio::time::timeout(self.peers.timers.scale(ROUND) * (1 << round), led)
+                .await
+                .is_ok()
+            {
                 return;
             }
             vote = metrics.borrow_watched().vote;
+            others = self.ask_followers(gone).await;
         }
     }
 
     /// How many other voters have a longer log, or the same and a smaller id; `None` when raft has
     /// ended.
-    async fn better_claims(&self, leader: MemberId) -> Option<u32> {
-        let others = self.ask_followers(leader).await;
+    async fn better_claims(&self, others: Followers) -> Option<u32> {
         // Read after theirs: what the leader had sent before its end may only just arrive, and two
         // followers that both compare an old end with a new one both give way.
         let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()?;
         let better = others
             .into_iter()
+            .filter(|(_, state)| !state.corrupt)
             .map(|(id, state)| (state.last.map(codec::log_id_from), id))
             .filter(|(theirs, id)| *theirs > last || (*theirs == last && *id < self.id));
         Some(u32::try_from(better.count()).unwrap_or(1))
@@ -206,7 +235,7 @@ async fn led_anew(
 }
 
 /// How long ago this member has heard of the one who has its vote.
-pub(super) fn silence(state: &openraft::RaftState<TypeConfig>) -> Duration {
+pub(crate) fn silence(state: &openraft::RaftState<TypeConfig>) -> Duration {
     state.vote_last_modified().map_or(Duration::ZERO, |heard| heard.elapsed())
 }
 
@@ -226,9 +255,29 @@ fn quorum_misses(
     is_quorum(members, &missing.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
 }
 
-/// Waits until the process that answers at this peer's address has ended.
-async fn process_gone(peer: &Peer) {
-    let mut watched = None;
+/// Are `own`, which has found the process of the leader of `vote` gone, and those of the `others` who
+/// have lost that leader as well a quorum?
+fn quorum_suspects(
+    members: &Membership,
+    own: MemberId,
+    vote: Vote,
+    overdue: Duration,
+    others: &[(MemberId, pb::StateReply)],
+) -> bool {
+    let term = vote.leader_id.term;
+    let lost = others.iter().filter(|(_, state)| {
+        let theirs = state.vote.unwrap_or_default();
+        // The last two are all that a master of version 1 reveals.
+        state.suspected_term == term
+            || (theirs.term > term && !theirs.committed)
+            || (theirs.term == term && Duration::from_millis(state.silence_ms) >= overdue)
+    });
+    is_quorum(members, &lost.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
+}
+
+/// Waits until the process that answers at this peer's address seems to have ended. `watched` is its
+/// number, once that is known.
+async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
     let mut pause = FIRST_RETRY;
     loop {
         if let Ok(alive) = peer.urgent().alive(pb::AliveRequest {}).await {
@@ -239,10 +288,11 @@ async fn process_gone(peer: &Peer) {
                 if *watched.get_or_insert(process) != process {
                     return;
                 }
+                peers.suspected_term.store(0, Relaxed);
                 pause = FIRST_RETRY;
             }
         }
-        if peer.probe(PROBE_TIMEOUT).await == Port::Closed {
+        if peer.probe(peers.timers.scale(PROBE_TIMEOUT)).await == Port::Closed {
             return;
         }
         tokio::time::sleep(pause).await;

@@ -115,3 +115,21 @@ async fn an_election_that_nobody_wins_is_repeated_before_the_election_timeout() 
     assert_eq!(cluster.get(new, "k").await.as_deref(), Some("v"));
     cluster.stop().await;
 }
+
+#[test]
+fn one_follower_that_is_refused_by_the_leaders_port_is_no_quorum() {
+    let vote = Vote::new_committed(7, 1);
+    let suspects = |theirs: Vote, suspected_term, silence_ms| {
+        let members = Membership::new_with_defaults(vec![(1..=3).collect()], 1..=3);
+        let theirs = Some(codec::vote_to(&theirs));
+        let state =
+            pb::StateReply { vote: theirs, suspected_term, silence_ms, ..Default::default() };
+        quorum_suspects(&members, 2, vote, Duration::from_millis(300), &[(3, state)])
+    };
+    assert!(!suspects(vote, 0, 50), "the other follower reaches the leader");
+    assert!(!suspects(vote, 6, 50), "that was an earlier leader");
+    assert!(!suspects(Vote::new_committed(8, 3), 0, 500), "there is a new leader");
+    assert!(suspects(vote, 7, 0));
+    assert!(suspects(vote, 0, 300));
+    assert!(suspects(Vote::new(8, 3), 0, 0), "the other follower stands already");
+}

@@ -4,10 +4,12 @@
 //! everything small and urgent (heartbeats, votes, forwarded writes, read indexes). Snapshots
 //! open a third one while they run. So no heartbeat or vote waits behind bulk data.
 
+mod credentials;
 mod detect;
 mod forwards;
 mod network;
 mod server;
+mod snapshot;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -19,30 +21,23 @@ use parking_lot::Mutex;
 use quorate_pki::Tls;
 use quorate_proto::Port;
 use quorate_proto::peer::peer_client::PeerClient;
+use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::MemberId;
 use tokio::runtime::Handle;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
 use crate::error::RaftStoreError;
+use crate::timers::Timers;
 use crate::types::{MemberInfo, MemberNode};
-pub(crate) use detect::LeaderWatch;
+use credentials::Credentials;
+pub(crate) use credentials::MEMBER_HEADER;
+pub(crate) use detect::{LeaderWatch, silence};
 use forwards::Forwards;
 pub(crate) use forwards::Unanswered;
 pub(crate) use network::NetworkFactory;
 pub(crate) use server::{Handlers, PeerServer};
-
-pub(crate) const CLUSTER_HEADER: &str = "quorate-cluster";
-pub(crate) const MEMBER_HEADER: &str = "quorate-member";
-pub(crate) const PROTOCOL_HEADER: &str = "quorate-protocol";
-/// What masters say to each other, commands included. A new number goes with everything that an older
-/// master would misread and apply otherwise, such as a new field of a command: it acknowledges what it
-/// does not understand. Masters with other numbers then do not hear each other, and the cluster goes on
-/// with those of the new one as soon as they are a majority.
-pub(crate) const PROTOCOL: &str = "1";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connection that is silent for this long is probed...
@@ -50,27 +45,7 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// ...and given up after this long without an answer.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(crate) type Client = PeerClient<InterceptedService<Channel, Identify>>;
-
-/// Puts who we are on every call.
-#[derive(Clone, Debug)]
-pub(crate) struct Identify {
-    cluster: MetadataValue<Ascii>,
-    /// 0 while this master does not know its id yet.
-    member: Arc<AtomicU64>,
-}
-
-impl Interceptor for Identify {
-    fn call(&mut self, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, Status> {
-        request.metadata_mut().insert(CLUSTER_HEADER, self.cluster.clone());
-        let member = MetadataValue::from(self.member.load(Ordering::Relaxed));
-        if !request.metadata().contains_key(MEMBER_HEADER) {
-            request.metadata_mut().insert(MEMBER_HEADER, member);
-        }
-        request.metadata_mut().insert(PROTOCOL_HEADER, MetadataValue::from_static(PROTOCOL));
-        Ok(request)
-    }
-}
+pub(crate) type Client = PeerClient<InterceptedService<Channel, Credentials>>;
 
 /// The connections to one member. They connect when they are used, and again when they broke.
 #[derive(Debug)]
@@ -78,7 +53,7 @@ pub(crate) struct Peer {
     pub(crate) id: MemberId,
     url: String,
     endpoint: Endpoint,
-    identify: Identify,
+    credentials: Credentials,
     bulk: Channel,
     urgent: Channel,
     /// Locked while it is opened.
@@ -87,7 +62,7 @@ pub(crate) struct Peer {
 
 impl Peer {
     fn client(&self, channel: Channel) -> Client {
-        PeerClient::with_interceptor(channel, self.identify.clone())
+        PeerClient::with_interceptor(channel, self.credentials.clone())
             // What is asked is bounded, but not what is answered: all that a transaction has read.
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX)
@@ -117,7 +92,13 @@ impl Peer {
 /// All members we talk to.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    identify: Identify,
+    pub(crate) credentials: Credentials,
+    pub(crate) timers: Timers,
+    /// Snapshots that are being sent.
+    pub(crate) transfers: AtomicU64,
+    /// The term whose leader's process this master has found gone; 0 for none. It takes a quorum of
+    /// such findings to elect another leader early.
+    pub(crate) suspected_term: AtomicU64,
     tls: Option<Tls>,
     /// Where the connections live, whoever is the first to use them.
     runtime: Handle,
@@ -139,23 +120,21 @@ impl Peers {
     }
 
     /// Within the runtime that is to carry the connections.
-    pub(crate) fn new(cluster_id: &str, tls: Option<Tls>) -> Result<Arc<Self>, RaftStoreError> {
-        let cluster = MetadataValue::try_from(cluster_id).map_err(|_| {
-            RaftStoreError::Options(format!("cluster id {cluster_id:?} has unusual characters"))
-        })?;
-        let identify = Identify { cluster, member: Arc::default() };
+    pub(crate) fn new(
+        cluster_id: &str,
+        tls: Option<Tls>,
+        timers: Timers,
+    ) -> Result<Arc<Self>, RaftStoreError> {
         Ok(Arc::new(Self {
-            identify,
+            credentials: Credentials::new(cluster_id)?,
+            timers,
+            transfers: AtomicU64::new(0),
+            suspected_term: AtomicU64::new(0),
             tls,
             runtime: Handle::current(),
             peers: Mutex::new(HashMap::new()),
             gone_term: AtomicU64::new(0),
         }))
-    }
-
-    /// This master knows its id.
-    pub(crate) fn introduce(&self, id: MemberId) {
-        self.identify.member.store(id, Ordering::Relaxed);
     }
 
     /// The connections to a member; new ones when its address has changed.
@@ -171,11 +150,12 @@ impl Peers {
         Ok(peer)
     }
 
-    /// Asks all of these members at once. Who has no answer within `patience` is left out.
+    /// Asks all of these members at once. Who has no answer within `timeout`, which is scaled to the
+    /// configured timers, is left out.
     pub(crate) async fn ask_all<'a, T, F>(
         &self,
         members: impl IntoIterator<Item = (MemberId, &'a MemberNode)>,
-        patience: Duration,
+        timeout: Duration,
         ask: impl Fn(Client) -> F,
     ) -> Vec<(MemberId, T)>
     where
@@ -184,7 +164,8 @@ impl Peers {
         let asked = members.into_iter().map(|(id, info)| {
             let answer = self.get(id, info).map(|peer| ask(peer.urgent()));
             async move {
-                let reply = tokio::time::timeout(patience, answer.ok()?).await.ok()?;
+                let reply =
+                    tokio::time::timeout(self.timers.scale(timeout), answer.ok()?).await.ok()?;
                 let known = reply.inspect_err(|status| {
                     tracing::debug!(member = id, %status, "a question has no answer");
                 });
@@ -194,13 +175,23 @@ impl Peers {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
+    /// The state of those of these members that answer within `timeout`.
+    pub(crate) async fn states<'a>(
+        &self,
+        members: impl IntoIterator<Item = (MemberId, &'a MemberNode)>,
+        timeout: Duration,
+    ) -> Vec<(MemberId, StateReply)> {
+        let ask = |mut client: Client| async move { client.state(StateRequest {}).await };
+        self.ask_all(members, timeout, ask).await
+    }
+
     fn create(&self, id: MemberId, url: &str) -> Result<Peer, Status> {
         let mut endpoint = Endpoint::from_shared(url.to_owned())
             .map_err(|error| Status::invalid_argument(format!("peer address {url:?}: {error}")))?
-            .connect_timeout(CONNECT_TIMEOUT)
+            .connect_timeout(self.timers.scale(CONNECT_TIMEOUT))
             .tcp_nodelay(true)
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_TIMEOUT)
+            .http2_keep_alive_interval(self.timers.scale(KEEPALIVE_INTERVAL))
+            .keep_alive_timeout(self.timers.scale(KEEPALIVE_TIMEOUT))
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(8 << 20);
@@ -213,7 +204,7 @@ impl Peers {
         Ok(Peer {
             id,
             url: url.to_owned(),
-            identify: self.identify.clone(),
+            credentials: self.credentials.clone(),
             bulk: endpoint.connect_lazy(),
             urgent: endpoint.connect_lazy(),
             endpoint,

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
@@ -21,28 +22,26 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use super::snapshot::{self, Snapshot};
 use super::{Client, Peer, Peers};
 use crate::codec::{self, Malformed};
-use crate::state::{Digest, SnapshotData};
+use crate::state::SnapshotData;
 use crate::types::{MemberNode, TypeConfig, Vote};
 
 type RpcError = RPCError<TypeConfig>;
 type Request = AppendEntriesRequest<TypeConfig>;
-type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
 /// Appends on their way to one member.
 const PIPELINE: usize = 64;
 /// A stream of entries on which an answer takes longer than this is given up.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Chunks of a snapshot that wait to be sent.
-const SNAPSHOT_CHUNKS: usize = 4;
-/// From the first byte of a snapshot until it is installed.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Makes the clients that openraft's tasks use.
 pub(crate) struct NetworkFactory {
     pub peers: Arc<Peers>,
     pub id: MemberId,
+    /// Is this member's CORRUPT alarm on?
+    pub corrupt: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy)]
@@ -58,6 +57,7 @@ impl NetworkFactory {
         Network {
             peer: self.peers.get(target, node),
             peers: Arc::clone(&self.peers),
+            corrupt: Arc::clone(&self.corrupt),
             id: self.id,
             target,
             purpose,
@@ -83,6 +83,7 @@ pub(crate) struct Network {
     /// An address that does not parse stays an error.
     peer: Result<Arc<Peer>, Status>,
     peers: Arc<Peers>,
+    corrupt: Arc<AtomicBool>,
     id: MemberId,
     target: MemberId,
     purpose: Purpose,
@@ -127,7 +128,7 @@ impl Network {
         F: Future<Output = Result<tonic::Response<T>, Status>>,
     {
         let client = self.peer()?.urgent();
-        let limit = option.soft_ttl();
+        let limit = option.hard_ttl();
         match tokio::time::timeout(limit, call(client)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(rpc_error(&status)),
@@ -264,7 +265,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
     {
         Box::pin(async move {
             let limit = match self.purpose {
-                Purpose::Replication => APPEND_TIMEOUT,
+                Purpose::Replication => self.peers.timers.scale(APPEND_TIMEOUT),
                 Purpose::Heartbeat => option.soft_ttl(),
             };
             let mut outstanding = 0;
@@ -329,18 +330,17 @@ impl RaftNetworkV2<TypeConfig> for Network {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let client = self.peer().map_err(StreamingError::from)?.separate();
-        let sending = tokio::time::timeout(SNAPSHOT_TIMEOUT, send_snapshot(client, vote, snapshot));
+        if self.corrupt.load(Relaxed) {
+            let reason = "a corrupt member sends no snapshot";
+            return Err(RPCError::Unreachable(Unreachable::from_string(reason)).into());
+        }
+        let peer = self.peer().map_err(StreamingError::from)?;
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = sending => match sent {
-                Ok(Ok(reply)) => {
-                    let vote = codec::vote_from(reply.vote).map_err(malformed)?;
-                    Ok(SnapshotResponse::new(vote))
-                }
-                Ok(Err(status)) => Err(rpc_error(&status).into()),
-                Err(_) => Err(self.timeout(RPCTypes::InstallSnapshot, SNAPSHOT_TIMEOUT).into()),
-            },
+            sent = snapshot::send(&self.peers, peer, vote, snapshot) => {
+                let reply = sent.map_err(|status| rpc_error(&status))?;
+                Ok(SnapshotResponse::new(codec::vote_from(reply.vote).map_err(malformed)?))
+            }
         }
     }
 
@@ -372,39 +372,6 @@ impl RaftNetworkV2<TypeConfig> for Network {
             let actual = reply.actual_last.map(codec::log_id_from);
             E::LogNotFlushed { expected: expected_last, actual }
         }))
-    }
-}
-
-async fn send_snapshot(
-    mut client: Client,
-    vote: Vote,
-    snapshot: Snapshot,
-) -> Result<pb::SnapshotReply, Status> {
-    use pb::snapshot_chunk::Part;
-    let (chunks, outgoing) = mpsc::channel(SNAPSHOT_CHUNKS);
-    let header = pb::SnapshotHeader {
-        vote: Some(codec::vote_to(&vote)),
-        last: snapshot.meta.last_log_id.map(codec::log_id_to),
-        membership: Some(codec::stored_membership_to(&snapshot.meta.last_membership)),
-    };
-    // Reads the checkpoint; ends with it, or when the call is given up. Its failure closes the
-    // stream without a trailer, which the receiver refuses.
-    let reading = tokio::task::spawn_blocking(move || {
-        let send = |part| chunks.blocking_send(pb::SnapshotChunk { part: Some(part) }).is_ok();
-        if !send(Part::Header(header)) {
-            return Ok(());
-        }
-        let digest = snapshot.snapshot.send(|data| send(Part::Data(data.into())))?;
-        if let Some(Digest { records, checksum }) = digest {
-            send(Part::Trailer(pb::SnapshotTrailer { records, checksum }));
-        }
-        Ok::<_, std::io::Error>(())
-    });
-    let reply = client.install_snapshot(ReceiverStream::new(outgoing)).await;
-    match reading.await {
-        Ok(Ok(())) => Ok(reply?.into_inner()),
-        Ok(Err(error)) => Err(Status::internal(format!("cannot read the snapshot: {error}"))),
-        Err(error) => Err(Status::internal(format!("cannot read the snapshot: {error}"))),
     }
 }
 

@@ -26,7 +26,8 @@ async fn a_heartbeat_is_sent_before_anything_is_answered() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peer_url = format!("http://{}", listener.local_addr().unwrap());
     let info = MemberNode::new(MemberInfo { name: "m2".into(), peer_url, ..MemberInfo::default() });
-    let factory = NetworkFactory { peers: Peers::new("test", None).unwrap(), id: 1 };
+    let peers = Peers::new("test", None, Default::default()).unwrap();
+    let factory = NetworkFactory { peers, id: 1, corrupt: Arc::default() };
     let mut network = factory.network(2, &info, Purpose::Heartbeat);
     // Who takes everything and says nothing.
     let hear = async {

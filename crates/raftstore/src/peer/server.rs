@@ -1,7 +1,5 @@
 //! The peer service: incoming calls of the other masters.
 
-use std::fs::File;
-use std::io::Write as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,7 +9,7 @@ use futures::{Stream, StreamExt as _};
 use quorate_pki::{MASTERS, Subject, Tls};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::peer_server::{Peer, PeerServer as Service};
-use quorate_store::MemberId;
+use quorate_store::NEWEST_VERSION;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
@@ -20,15 +18,15 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::detect::silence;
-use super::{CLUSTER_HEADER, MEMBER_HEADER, PROTOCOL, PROTOCOL_HEADER, forwards};
+use super::{forwards, snapshot};
 use crate::ask::Answers;
 use crate::codec;
-use crate::epoch::{self, NOBODY};
 use crate::forward::Forwarded;
 use crate::leases::Leases;
 use crate::members::{self, Members};
 use crate::reads::{ReadIndex, quorum};
-use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_meta};
+use crate::space::Room;
+use crate::state::State;
 use crate::types::{Raft, TypeConfig};
 
 /// How long a call waits for the end of a lease that is just being revoked.
@@ -52,8 +50,9 @@ pub(crate) struct Handlers {
     pub admitted: watch::Receiver<bool>,
     /// Has this master been told to end?
     pub ends: watch::Receiver<bool>,
-    /// Was it started to join a cluster that exists?
+    /// Does it know that the cluster exists, even without data?
     pub joins: bool,
+    pub room: Arc<Room>,
     pub cancel: CancellationToken,
 }
 
@@ -64,11 +63,10 @@ impl PeerServer {
     /// Serves until `handlers.cancel`.
     pub(crate) async fn run(
         handlers: Handlers,
-        cluster_id: String,
         tls: Option<Tls>,
         listener: TcpListener,
     ) -> Result<(), tonic::transport::Error> {
-        let (id, cancel) = (handlers.members.id, handlers.cancel.clone());
+        let (peers, cancel) = (Arc::clone(&handlers.members.peers), handlers.cancel.clone());
         let service = Service::new(handlers)
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX);
@@ -87,13 +85,13 @@ impl PeerServer {
             .max_frame_size(256 << 10)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(8 << 20)
-            .http2_keepalive_interval(Some(super::KEEPALIVE_INTERVAL))
-            .http2_keepalive_timeout(Some(super::KEEPALIVE_TIMEOUT))
+            .http2_keepalive_interval(Some(peers.timers.scale(super::KEEPALIVE_INTERVAL)))
+            .http2_keepalive_timeout(Some(peers.timers.scale(super::KEEPALIVE_TIMEOUT)))
             .add_service(InterceptedService::new(service, move |request: Request<()>| {
                 if secure {
                     check_master(&request)?;
                 }
-                check_caller(&cluster_id, id, request)
+                peers.credentials.check(&request).map(|()| request)
             }))
             .serve_with_incoming_shutdown(incoming, cancel.cancelled_owned())
             .await
@@ -112,34 +110,6 @@ fn check_master(request: &Request<()>) -> Result<(), Status> {
     Err(Status::permission_denied(format!(
         "{name:?} is no master: its certificate must have the organisation {MASTERS}"
     )))
-}
-
-/// The caller must belong to our cluster and to the epoch of `own`, and speak as we do.
-fn check_caller(cluster: &str, own: MemberId, request: Request<()>) -> Result<Request<()>, Status> {
-    let said = |header, unsaid: &str| {
-        let value = request.metadata().get(header).and_then(|value| value.to_str().ok());
-        value.unwrap_or(unsaid).to_owned()
-    };
-    // Masters from before this header speak 1.
-    let (theirs, protocol) = (said(CLUSTER_HEADER, "none"), said(PROTOCOL_HEADER, "1"));
-    if theirs != cluster {
-        let reason =
-            format!("this master belongs to cluster {cluster:?}, the caller to {theirs:?}");
-        return Err(Status::failed_precondition(reason));
-    }
-    if protocol != PROTOCOL {
-        let reason = format!(
-            "this master speaks protocol {PROTOCOL} with others, the caller {protocol}: upgrade the \
-             older one"
-        );
-        return Err(Status::failed_precondition(reason));
-    }
-    let caller = said(MEMBER_HEADER, "").parse().unwrap_or(NOBODY);
-    if caller != NOBODY && epoch::of(caller) != epoch::of(own) {
-        let reason = format!("the cluster was recovered without member {}", caller.min(own));
-        return Err(Status::failed_precondition(reason));
-    }
-    Ok(request)
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
@@ -241,7 +211,7 @@ impl Peer for Handlers {
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotReply>, Status> {
         self.admitted()?;
-        let (vote, snapshot) = self.receive_snapshot(request.into_inner()).await?;
+        let (vote, snapshot) = snapshot::receive(&self.state, request.into_inner()).await?;
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         Ok(Response::new(pb::SnapshotReply { vote: Some(codec::vote_to(&response.vote)) }))
     }
@@ -349,6 +319,11 @@ impl Peer for Handlers {
             silence_ms: u64::try_from(silence.as_millis()).unwrap_or(u64::MAX),
             revision,
             content,
+            newest_version: NEWEST_VERSION,
+            suspected_term: self.members.peers.suspected_term.load(Relaxed),
+            space_pressure: self.room.own_pressure(),
+            disk_low: self.room.is_disk_low(),
+            corrupt: self.state.corrupt.load(Relaxed),
         }))
     }
 
@@ -389,8 +364,6 @@ impl Peer for Handlers {
     }
 }
 
-type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
-
 impl Handlers {
     /// Answers that end when this master does.
     fn while_running<T>(
@@ -405,60 +378,5 @@ impl Handlers {
             return Ok(());
         }
         Err(Status::unavailable("this master does not know yet whether it has lost its data"))
-    }
-
-    /// Stores the stream in a file; nothing of the state is touched before it is complete.
-    async fn receive_snapshot(
-        &self,
-        mut chunks: Streaming<pb::SnapshotChunk>,
-    ) -> Result<(crate::types::Vote, Snapshot), Status> {
-        use pb::snapshot_chunk::Part;
-        let cut = || Status::invalid_argument("the snapshot stream was cut");
-        let header = match chunks.message().await?.and_then(|chunk| chunk.part) {
-            Some(Part::Header(header)) => header,
-            _ => return Err(cut()),
-        };
-        let vote = codec::vote_from(header.vote)?;
-        let meta = snapshot_meta(header)?;
-        let received = ReceivedFile { path: self.state.snapshots.name("receiving") };
-        let disk = |error| Status::internal(format!("cannot store the snapshot: {error}"));
-        let mut file = File::create(&received.path).map_err(disk)?;
-        let mut digest = Digest::new();
-        let trailer = loop {
-            match chunks.message().await?.and_then(|chunk| chunk.part) {
-                Some(Part::Data(data)) => {
-                    digest.update(&data);
-                    // At most half a megabyte into the page cache.
-                    file.write_all(&data).map_err(disk)?;
-                }
-                Some(Part::Trailer(trailer)) => break trailer,
-                Some(Part::Header(_)) | None => return Err(cut()),
-            }
-        };
-        if trailer.checksum != digest.checksum {
-            return Err(Status::data_loss("the snapshot's checksum is wrong"));
-        }
-        Ok((vote, Snapshot { meta, snapshot: SnapshotData::Received(received) }))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_master_that_would_misread_us_is_refused() {
-        let call = |protocol: Option<&'static str>| {
-            let mut request = Request::new(());
-            request.metadata_mut().insert(CLUSTER_HEADER, "ours".parse().unwrap());
-            if let Some(protocol) = protocol {
-                request.metadata_mut().insert(PROTOCOL_HEADER, protocol.parse().unwrap());
-            }
-            check_caller("ours", 1, request).map(drop)
-        };
-        assert!(call(Some(PROTOCOL)).is_ok());
-        assert_eq!(call(None).is_ok(), PROTOCOL == "1");
-        let refused = call(Some("0")).unwrap_err();
-        assert!(refused.message().contains("upgrade"), "{refused}");
     }
 }

@@ -3,10 +3,9 @@
 use std::io;
 
 use openraft::storage::EntryResponder;
-use prost::Message as _;
-use quorate_store::{Command, single_operations};
+use quorate_store::{Command, drop_reads, single_operations};
 
-use crate::codec::Malformed;
+use crate::codec::{Malformed, decode_whole};
 use crate::types::{Entry, Payload, TypeConfig};
 
 /// So many operations take much longer to apply than to pass on to another thread; and until
@@ -26,8 +25,12 @@ impl Group {
     pub fn decode(items: Vec<EntryResponder<TypeConfig>>) -> io::Result<Self> {
         let mut entries = Vec::with_capacity(items.len());
         let mut counts = Vec::with_capacity(items.len());
-        for (entry, _) in &items {
+        for (entry, responder) in &items {
+            let first = entries.len();
             counts.push(store_entries(entry, &mut entries)?);
+            if responder.is_none() {
+                entries[first..].iter_mut().filter_map(|e| e.command.as_mut()).for_each(drop_reads);
+            }
         }
         Ok(Self { items, entries, counts })
     }
@@ -51,8 +54,7 @@ fn store_entries(entry: &Entry, entries: &mut Vec<quorate_store::Entry>) -> io::
     let count = commands.len();
     entries.reserve(count);
     for command in commands {
-        let command = Command::decode(command);
-        let command = Some(command.map_err(|_| Malformed("command in the log"))?);
+        let command = Some(decode_whole::<Command>(command)?);
         entries.push(quorate_store::Entry { term, index, command });
     }
     Ok(count)

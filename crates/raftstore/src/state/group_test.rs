@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use prost::Message as _;
 use quorate_store::{CommandKind, CompactRequest, KeyRange, LeaseRevokeRequest, TxnRequest};
 
 use super::*;

@@ -11,7 +11,7 @@ use quorate_store::{Space, View};
 use crate::codec;
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
 
-const APPLIED: &[u8] = b"raft/applied";
+pub(crate) const APPLIED: &[u8] = b"raft/applied";
 const MEMBERSHIP: &[u8] = b"raft/membership";
 
 /// One change of the backend, as `StateMachine::apply` takes it.

@@ -29,7 +29,7 @@ use crate::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembership, T
 use applier::Applier;
 pub(crate) use backend::{RocksBackend, Sink};
 use group::{Group, payload_bytes};
-pub(crate) use meta::StateMeta;
+pub(crate) use meta::{APPLIED, StateMeta};
 pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
 
 /// Most entries applied in one batch.
@@ -72,7 +72,7 @@ pub(crate) struct State {
     applier: Applier,
     pub metrics: Arc<Metrics>,
     /// Is this member's CORRUPT alarm on? Then it serves nobody and does not lead.
-    pub corrupt: AtomicBool,
+    pub corrupt: Arc<AtomicBool>,
     fatal: Fatal,
 }
 
@@ -100,7 +100,7 @@ impl State {
             })?,
             backend,
             metrics,
-            corrupt: AtomicBool::new(false),
+            corrupt: Arc::default(),
             fatal,
         }))
     }

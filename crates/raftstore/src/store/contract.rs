@@ -10,11 +10,11 @@ use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
 use quorate_store::metrics::Text;
 use quorate_store::{
-    Alarm, Answerer, Command, CommandKind, CommandResult, CompactRequest, Consistency, HashKv,
-    Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus, NewMember,
-    RangeRequest, RangeResponse, Revision, Role, Snapshot, Store, StoreError, StoreStatus,
-    TxnRequest, TxnResponse, WatchRequest, Watcher, check_command, grant_lease, reads_only,
-    single_operations,
+    Alarm, Answerer, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest,
+    Consistency, HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId,
+    MemberStatus, NewMember, RangeRequest, RangeResponse, Revision, Role, Snapshot, Store,
+    StoreError, StoreStatus, TxnRequest, TxnResponse, WatchRequest, Watcher, check_command,
+    grant_lease, reads_only, single_operations,
 };
 use tokio::sync::watch;
 
@@ -23,7 +23,7 @@ use crate::leadership;
 use crate::members;
 use crate::metrics::Now;
 use crate::peer::Client;
-use crate::space::{free_bytes, room_to_rewrite};
+use crate::space::{free_bytes, measure, room_to_rewrite};
 use crate::types::MemberNode;
 
 #[async_trait]
@@ -50,9 +50,7 @@ impl Store for RaftStore {
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StoreError> {
         let command = Command::from(request);
         if !reads_only(&command) {
-            let result = self.propose_encoded(self.encode(command)?).await?;
-            let missing = || StoreError::Internal("a transaction without an answer".into());
-            return result.txn.ok_or_else(missing);
+            return self.propose_encoded(self.encode(command)?).await?.into_txn();
         }
         self.sound()?;
         check_command(&command)?;
@@ -80,6 +78,10 @@ impl Store for RaftStore {
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
+    }
+
+    fn incarnation(&self) -> Option<u64> {
+        self.state.machine.cluster().incarnation
     }
 
     fn status(&self) -> StoreStatus {
@@ -129,6 +131,7 @@ impl Store for RaftStore {
             state_bytes_in_use: self.state.backend.live_bytes(),
             budget_bytes: self.budget,
             alarms: self.alarms().borrow().clone(),
+            cluster_version: self.state.machine.cluster().version,
         }
     }
 
@@ -172,11 +175,7 @@ impl Store for RaftStore {
     async fn compact(&self, revision: Revision, physical: bool) -> Result<Revision, StoreError> {
         let result = self.propose(CommandKind::Compact(CompactRequest { revision }).into()).await?;
         if physical {
-            let mut compaction = self.state.machine.compaction();
-            let swept = compaction.wait_for(|now| now.swept >= revision);
-            let stopped = || self.unavailable(Some("this master is shutting down".into()));
-            // The sender lives in the state.
-            drop(self.cancel.run_until_cancelled(swept).await.ok_or_else(stopped)?);
+            self.swept(revision).await?;
         }
         Ok(result.revision)
     }
@@ -208,12 +207,17 @@ impl Store for RaftStore {
     }
 
     async fn defragment(&self) -> Result<(), StoreError> {
+        // What is compacted and not removed yet would be rewritten with the rest.
+        self.swept(self.state.machine.compact_revision()).await?;
         let free = free_bytes(&self.data_dir);
         self.blocking(move |state| {
             let rewritten = room_to_rewrite(state.backend.live_bytes(), free);
             rewritten.and_then(|()| state.defragment())
         })
-        .await
+        .await?;
+        // So that the next write finds the space.
+        measure(self).await;
+        Ok(())
     }
 
     fn write_metrics(&self, text: &mut Text) {
@@ -236,6 +240,17 @@ impl Store for RaftStore {
         };
         let replies = self.peers.ask_all(members, patience, ask).await;
         replies.into_iter().map(|(id, reply)| (id, reply.answer)).collect()
+    }
+
+    async fn unreachable_members(&self, timeout: Duration) -> Vec<Member> {
+        let others = self.others();
+        let states = self.peers.states(others.iter().map(|(id, info)| (*id, info)), timeout).await;
+        let members = self.status().members.into_iter().map(|status| status.member);
+        members.filter(|m| m.id != self.id && states.iter().all(|(id, _)| *id != m.id)).collect()
+    }
+
+    async fn finalize_upgrade(&self, dry_run: bool) -> Result<ClusterVersion, StoreError> {
+        crate::cluster::finalize(self, dry_run).await
     }
 
     fn answer_members(&self, answerer: Answerer) {

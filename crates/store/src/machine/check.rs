@@ -90,8 +90,12 @@ pub(super) fn known(command: &Command) -> Result<(), BackendError> {
             Ok(_) => Ok(()),
             Err(_) => Err(unknown("alarm")),
         },
+        Some(CommandKind::Upgrade(request)) if request.version > crate::NEWEST_VERSION => {
+            Err(unknown("cluster version"))
+        }
         Some(
-            CommandKind::Compact(_)
+            CommandKind::Upgrade(_)
+            | CommandKind::Compact(_)
             | CommandKind::LeaseGrant(_)
             | CommandKind::LeaseRevoke(_)
             | CommandKind::Register(_),

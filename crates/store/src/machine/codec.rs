@@ -8,6 +8,7 @@ use super::range::ReadPoint;
 use crate::backend::{BackendError, Space, View};
 use crate::command::{Alarm, AlarmKind, AlarmRequest};
 use crate::types::{EventType, KeyValue, LeaseId, MemberId, Revision, Term};
+use crate::version::{ClusterVersion, NEWEST_VERSION, OLDEST_VERSION, too_new};
 
 /// Four counters of eight bytes before the value.
 const HEADER: usize = 32;
@@ -238,9 +239,12 @@ pub(super) fn corrupt(what: &str) -> BackendError {
     BackendError::new(format_args!("a damaged {what}"))
 }
 
-/// The layout of the spaces that this version reads and writes.
-const FORMAT: u32 = 2;
-const COUNTERS_KEY: &[u8] = b"machine/counters";
+/// The state format of a cluster version. A binary refuses formats that it does not know.
+const fn format_of(version: ClusterVersion) -> u32 {
+    version + 1
+}
+
+pub(super) const COUNTERS_KEY: &[u8] = b"machine/counters";
 
 /// What the state machine knows besides keys and history.
 #[derive(Clone, PartialEq, Message)]
@@ -264,22 +268,45 @@ pub(super) struct Counters {
     /// The sum of the hashes of all records in [`Space::Latest`].
     #[prost(fixed64, tag = "10")]
     pub content: u64,
+    /// How many of `requests` are forgotten. From cluster version 2 on.
+    #[prost(uint64, tag = "11")]
+    pub requests_forgotten: u64,
 }
 
 impl Counters {
     /// Reads them; an empty backend is at revision 1, as in etcd.
     pub fn load(view: &impl View) -> Result<Self, BackendError> {
         let Some(bytes) = view.get(Space::Meta, COUNTERS_KEY)? else {
-            return Ok(Self { format: FORMAT, revision: 1, ..Self::default() });
+            return Ok(Self { format: format_of(OLDEST_VERSION), revision: 1, ..Self::default() });
         };
+        Self::parse(bytes)
+    }
+
+    /// Decodes them, and refuses a format that this binary does not know.
+    pub fn parse(bytes: Bytes) -> Result<Self, BackendError> {
         let counters = Self::decode(bytes).map_err(|_| corrupt("set of counters"))?;
-        if counters.format != FORMAT {
-            return Err(BackendError::new(format_args!(
-                "the data is in format {}, this version of quorate reads format {FORMAT}",
-                counters.format
-            )));
+        match counters.version() {
+            OLDEST_VERSION..=NEWEST_VERSION => Ok(counters),
+            version if version > NEWEST_VERSION => Err(BackendError::new(format_args!(
+                "state format {}: {}",
+                counters.format,
+                too_new(version)
+            ))),
+            _ => Err(BackendError::new(format_args!("unknown state format {}", counters.format))),
         }
-        Ok(counters)
+    }
+
+    /// The cluster version.
+    pub fn version(&self) -> ClusterVersion {
+        self.format.saturating_sub(1)
+    }
+
+    /// Raises the cluster version, and migrates the state to its format.
+    pub fn upgrade(&mut self, version: ClusterVersion) {
+        if self.version() == 1 && version > 1 {
+            self.requests_forgotten = self.requests.saturating_sub(crate::REQUEST_IDS_KEPT as u64);
+        }
+        self.format = self.format.max(format_of(version));
     }
 
     /// The member whose NOSPACE alarm is on.

@@ -5,10 +5,12 @@ use super::codec::Counters;
 use super::overlay::Overlay;
 use super::txn::{self, Changes};
 use super::{Entry, Refusal, compact, instances, leases, requests};
+use crate::MAX_TXN_READ_BYTES;
 use crate::backend::{BackendError, View, Write};
 use crate::command::{Command, CommandKind, CommandResult, LeaseGrantRequest, Rejection};
 use crate::lessor::LeaseChange;
 use crate::types::{Event, OpResult, Revision, TxnRequest, TxnResponse};
+use crate::version::Feature;
 
 /// A group of entries on its way: each sees the effects of those before it.
 pub(super) struct Group<'v, V: View> {
@@ -52,7 +54,7 @@ impl<'v, V: View> Group<'v, V> {
             return Ok(first);
         }
         let result = self.decide(command)?;
-        requests::remember(&mut self.state, &mut self.counters, &command.request_id, &result)?;
+        requests::remember(&mut self.state, &mut self.counters, command, &result)?;
         Ok(result)
     }
 
@@ -71,13 +73,17 @@ impl<'v, V: View> Group<'v, V> {
         check::check(command)?;
         if let Some(member) = self.counters.no_space()
             && needs_space(command)
+            && !(command.essential && Feature::EssentialWrites.is_enabled(self.counters.version()))
         {
             return Err(Rejection::NoSpace(member).into());
         }
         let at = self.counters.read_point();
         match &command.kind {
             Some(CommandKind::Txn(request)) => {
-                let done = txn::execute(&mut self.state, request, at)?;
+                // A remembered result is replicated state, so it must be whole on every version.
+                let limited = command.request_id.is_empty();
+                let read_limit = if limited { MAX_TXN_READ_BYTES } else { usize::MAX };
+                let done = txn::execute(&mut self.state, request, at, read_limit)?;
                 self.changed(done.changes);
                 Ok(Some(done.response))
             }
@@ -106,6 +112,10 @@ impl<'v, V: View> Group<'v, V> {
                 compact::begin(&mut self.counters, request.revision)?;
                 Ok(None)
             }
+            Some(CommandKind::Upgrade(request)) => {
+                self.counters.upgrade(request.version);
+                Ok(None)
+            }
             None => Err(check::unknown("command").into()),
         }
     }
@@ -114,7 +124,8 @@ impl<'v, V: View> Group<'v, V> {
     fn batch(&mut self, txns: &[TxnRequest]) -> Result<TxnResponse, Refusal> {
         let mut responses = Vec::with_capacity(txns.len());
         for request in txns {
-            let done = txn::execute(&mut self.state, request, self.counters.read_point())?;
+            let at = self.counters.read_point();
+            let done = txn::execute(&mut self.state, request, at, usize::MAX)?;
             self.changed(done.changes);
             responses.push(OpResult::Txn(done.response).into());
         }

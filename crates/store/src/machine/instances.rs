@@ -27,13 +27,23 @@ fn number(bytes: &[u8]) -> Result<u64, BackendError> {
     Ok(u64::from_be_bytes(bytes.try_into().map_err(|_| corrupt("member's instance"))?))
 }
 
+/// The registrations of the members.
 pub(super) fn all(view: &impl View) -> Result<Vec<(MemberId, u64)>, BackendError> {
     let mut instances = Vec::new();
-    try_scan(view, Space::Meta, PREFIX, Some(AFTER), Direction::Forward, |key, instance| {
+    let first = key(RegisterRequest::CLUSTER + 1);
+    try_scan(view, Space::Meta, &first, Some(AFTER), Direction::Forward, |key, instance| {
         instances.push((number(&key[PREFIX.len()..])?, number(instance)?));
         Ok::<_, BackendError>(ControlFlow::Continue(()))
     })?;
     Ok(instances)
+}
+
+pub(super) fn incarnation(view: &impl View) -> Result<Option<u64>, BackendError> {
+    view.get(Space::Meta, &key(RegisterRequest::CLUSTER))?.map(|bytes| number(&bytes)).transpose()
+}
+
+pub(super) fn forget_incarnation<V: View>(state: &mut Overlay<'_, V>) {
+    state.delete(Space::Meta, key(RegisterRequest::CLUSTER));
 }
 
 pub(super) fn register<V: View>(
@@ -54,7 +64,7 @@ pub(super) fn register<V: View>(
     }
 }
 
-/// Nobody has registered.
+/// No member has registered.
 pub(super) fn forget<V: View>(state: &mut Overlay<'_, V>) -> Result<(), BackendError> {
     for (member, _) in all(state)? {
         state.delete(Space::Meta, key(member));

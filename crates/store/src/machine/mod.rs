@@ -17,6 +17,7 @@ mod range;
 mod recent;
 mod requests;
 mod txn;
+mod verify;
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::MAX_TXN_READ_BYTES;
 use crate::backend::{Backend, BackendError, Batch, Space, Write};
 use crate::command::{Alarm, Command, CommandKind, CommandResult, Rejection};
 use crate::error::StoreError;
@@ -32,6 +34,7 @@ use crate::lessor::Lessor;
 use crate::types::{
     HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term, TxnResponse,
 };
+use crate::version::ClusterInfo;
 use crate::watch::WatchHub;
 
 pub use check::{check_command, check_known, needs_space, reads_only, single_operations};
@@ -43,6 +46,21 @@ use group::{Applied, Group};
 use history::{BackendHistory, Published};
 use overlay::Overlay;
 use recent::Recent;
+pub use txn::drop_reads;
+pub use verify::verify_image;
+
+/// How far revisions jump at a [`Restart`]: beyond any that clients can have seen from members that
+/// were further ahead. etcd's guide to recovery suggests this number for `--bump-revision`.
+pub const SKIPPED_REVISIONS: Revision = 1_000_000_000;
+
+/// Why a state is handed to new members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restart {
+    /// The same cluster goes on after the loss of its quorum.
+    Recover,
+    /// A new cluster begins from a snapshot, and gets an incarnation of its own.
+    Restore,
+}
 
 /// One entry of the log, as the state machine sees it.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,6 +81,7 @@ pub struct StateMachine<B: Backend> {
     hub: Arc<WatchHub>,
     lessor: Arc<Lessor>,
     alarms: watch::Sender<Vec<Alarm>>,
+    cluster: watch::Sender<ClusterInfo>,
     contents: Mutex<Contents>,
     /// The counters as committed; locked while a group is applied.
     counters: Mutex<Counters>,
@@ -117,6 +136,7 @@ impl<B: Backend> StateMachine<B> {
             hub,
             lessor: Arc::default(),
             alarms: watch::Sender::default(),
+            cluster: watch::Sender::default(),
             contents: Mutex::default(),
             counters: Mutex::default(),
             recent: Recent::default(),
@@ -146,6 +166,10 @@ impl<B: Backend> StateMachine<B> {
         self.publish_alarms(&after.alarms);
         self.sweeper.compacted(after.compact_revision);
         *counters = after;
+        let mut kinds = entries.iter().filter_map(|entry| entry.command.as_ref()?.kind.as_ref());
+        if kinds.any(|kind| matches!(kind, CommandKind::Register(_) | CommandKind::Upgrade(_))) {
+            self.publish_cluster(&counters)?;
+        }
         self.hub.publish(events);
         Ok(results)
     }
@@ -201,7 +225,15 @@ impl<B: Backend> StateMachine<B> {
             return Err(StoreError::Invalid("not a transaction that only reads".into()));
         };
         let (view, at) = self.published.view(&*self.backend)?;
-        Ok(txn::execute(&mut Overlay::new(&view), request, at)?.response)
+        let done = txn::execute(&mut Overlay::new(&view), request, at, MAX_TXN_READ_BYTES)?;
+        if !done.response.is_complete() {
+            return Err(StoreError::Invalid(format!(
+                "the transaction's ranges read more than {} MiB; read large ranges in requests of \
+                 their own",
+                MAX_TXN_READ_BYTES >> 20
+            )));
+        }
+        Ok(done.response)
     }
 
     /// The newest revision.
@@ -264,6 +296,23 @@ impl<B: Backend> StateMachine<B> {
         });
     }
 
+    /// The cluster's version and incarnation.
+    pub fn cluster(&self) -> ClusterInfo {
+        *self.cluster.borrow()
+    }
+
+    /// The same, and its changes.
+    pub fn watch_cluster(&self) -> watch::Receiver<ClusterInfo> {
+        self.cluster.subscribe()
+    }
+
+    fn publish_cluster(&self, counters: &Counters) -> Result<(), BackendError> {
+        let incarnation = instances::incarnation(&self.backend.view())?;
+        let now = ClusterInfo { version: counters.version(), incarnation };
+        self.cluster.send_if_modified(|cluster| std::mem::replace(cluster, now) != now);
+        Ok(())
+    }
+
     /// Where watchers are.
     pub fn hub(&self) -> &Arc<WatchHub> {
         &self.hub
@@ -306,7 +355,7 @@ impl<B: Backend> StateMachine<B> {
         self.contents.lock().reset(counters.revision, counters.content);
         self.publish_alarms(&counters.alarms);
         self.hub.reset(counters.revision);
-        Ok(())
+        self.publish_cluster(&counters)
     }
 
     /// A complete image of the state: `begin` learns its revision, then `send` gets the chunks in
@@ -345,22 +394,23 @@ impl<B: Backend> StateMachine<B> {
     }
 
     /// Hands the state to other members: alarms and registrations are forgotten, and `extra` is
-    /// written with it. If any revisions are to be `skipped`, the history counts as compacted up to
-    /// their end, so that whoever has seen one of them elsewhere lists again.
+    /// written with it. The revision jumps by [`SKIPPED_REVISIONS`] and the history counts as
+    /// compacted up to there, so that whoever has seen a later revision elsewhere lists again.
     ///
     /// # Errors
     /// When the storage fails.
-    pub fn begin_anew(&self, skipped: u64, extra: Vec<Write>) -> Result<(), BackendError> {
+    pub fn restart(&self, why: Restart, extra: Vec<Write>) -> Result<(), BackendError> {
         self.replace(|| {
             let mut ops = {
                 let view = self.backend.view();
                 let (mut counters, mut state) = (Counters::load(&view)?, Overlay::new(&view));
                 counters.alarms.clear();
-                if skipped > 0 {
-                    let revision = counters.revision + skipped;
-                    counters.revision = revision;
-                    let refused = |rejection| BackendError::new(StoreError::from(rejection));
-                    compact::begin(&mut counters, revision).map_err(refused)?;
+                let revision = counters.revision + SKIPPED_REVISIONS;
+                counters.revision = revision;
+                let refused = |rejection| BackendError::new(StoreError::from(rejection));
+                compact::begin(&mut counters, revision).map_err(refused)?;
+                if why == Restart::Restore {
+                    instances::forget_incarnation(&mut state);
                 }
                 counters.save(&mut state);
                 instances::forget(&mut state)?;
@@ -402,3 +452,5 @@ mod leases_test;
 mod model_test;
 #[cfg(test)]
 mod semantics_test;
+#[cfg(test)]
+mod version_test;

@@ -98,7 +98,7 @@ impl Model {
                 }
                 Ok(None)
             }
-            CommandKind::Register(_) => Ok(None),
+            CommandKind::Register(_) | CommandKind::Upgrade(_) => Ok(None),
             CommandKind::Alarm(AlarmRequest { alarm, active }) => {
                 self.full = active.then_some(alarm.member);
                 Ok(None)

@@ -5,9 +5,17 @@ use prost::Message;
 
 use super::codec::{Counters, corrupt};
 use super::overlay::Overlay;
-use crate::REQUEST_IDS_KEPT;
 use crate::backend::{BackendError, Space, View};
-use crate::command::CommandResult;
+use crate::command::{Command, CommandResult};
+use crate::version::Feature;
+use crate::{REQUEST_ID_AGE_MS, REQUEST_IDS_KEPT};
+
+/// Beyond this many ids the oldest is forgotten whatever its age.
+const MOST_IDS: u64 = 1 << 20;
+/// Key prefix of a queue entry that holds an id (cluster version 1).
+const UNTIMED: u8 = b'q';
+/// Key prefix of a queue entry that holds the command's time and then its id.
+const TIMED: u8 = b't';
 
 /// The result of the command that came first with this id, if it is still remembered.
 pub(super) fn recall(view: &impl View, id: &[u8]) -> Result<Option<CommandResult>, BackendError> {
@@ -15,24 +23,67 @@ pub(super) fn recall(view: &impl View, id: &[u8]) -> Result<Option<CommandResult
     CommandResult::decode(bytes).map(Some).map_err(|_| corrupt("remembered result"))
 }
 
-/// Remembers a result, and forgets the oldest one when there are too many.
+/// Remembers a result, and forgets the oldest ones that have expired.
 pub(super) fn remember<V: View>(
     state: &mut Overlay<'_, V>,
     counters: &mut Counters,
-    id: &Bytes,
+    command: &Command,
     result: &CommandResult,
 ) -> Result<(), BackendError> {
+    let (id, sequence) = (&command.request_id, counters.requests);
     state.put(Space::Requests, id_key(id), result.encode_to_vec().into());
-    state.put(Space::Requests, queue_key(counters.requests), id.clone());
-    if let Some(oldest) = counters.requests.checked_sub(REQUEST_IDS_KEPT as u64) {
-        let place = queue_key(oldest);
-        let id =
-            state.get(Space::Requests, &place)?.ok_or_else(|| corrupt("queue of request ids"))?;
-        state.delete(Space::Requests, id_key(&id));
-        state.delete(Space::Requests, place);
-    }
     counters.requests += 1;
+    if !Feature::RequestIdAge.is_enabled(counters.version()) {
+        state.put(Space::Requests, queue_key(UNTIMED, sequence), id.clone());
+        if let Some(oldest) = sequence.checked_sub(REQUEST_IDS_KEPT as u64) {
+            Queued::load(state, oldest)?.forget(state);
+        }
+        return Ok(());
+    }
+    let entry = [&command.time_ms.to_be_bytes(), id.as_ref()].concat();
+    state.put(Space::Requests, queue_key(TIMED, sequence), entry.into());
+    // Two for each new one, so that a burst drains again at a bounded cost per command.
+    for _ in 0..2 {
+        let kept = counters.requests - counters.requests_forgotten;
+        if kept <= REQUEST_IDS_KEPT as u64 {
+            break;
+        }
+        let oldest = Queued::load(state, counters.requests_forgotten)?;
+        // In either direction: a leader's clock may have been ahead.
+        if oldest.time_ms.abs_diff(command.time_ms) < REQUEST_ID_AGE_MS && kept <= MOST_IDS {
+            break;
+        }
+        oldest.forget(state);
+        counters.requests_forgotten += 1;
+    }
     Ok(())
+}
+
+/// An entry of the queue of ids.
+struct Queued {
+    key: Bytes,
+    id: Bytes,
+    /// 0 for an entry from cluster version 1.
+    time_ms: u64,
+}
+
+impl Queued {
+    fn load(view: &impl View, sequence: u64) -> Result<Self, BackendError> {
+        let damaged = || corrupt("queue of request ids");
+        let key = queue_key(TIMED, sequence);
+        if let Some(entry) = view.get(Space::Requests, &key)? {
+            let time_ms = u64::from_be_bytes(*entry.first_chunk().ok_or_else(damaged)?);
+            return Ok(Self { key, id: entry.slice(size_of::<u64>()..), time_ms });
+        }
+        let key = queue_key(UNTIMED, sequence);
+        let id = view.get(Space::Requests, &key)?.ok_or_else(damaged)?;
+        Ok(Self { key, id, time_ms: 0 })
+    }
+
+    fn forget<V: View>(self, state: &mut Overlay<'_, V>) {
+        state.delete(Space::Requests, id_key(&self.id));
+        state.delete(Space::Requests, self.key);
+    }
 }
 
 /// Where an id's result is.
@@ -44,9 +95,9 @@ fn id_key(id: &[u8]) -> Bytes {
 }
 
 /// Where the id that came as number `sequence` is.
-fn queue_key(sequence: u64) -> Bytes {
+fn queue_key(prefix: u8, sequence: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
-    key.put_u8(b'q');
+    key.put_u8(prefix);
     key.put_u64(sequence);
     key.freeze()
 }

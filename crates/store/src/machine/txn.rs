@@ -14,11 +14,11 @@ use super::leases;
 use super::overlay::{Overlay, try_scan};
 use super::range::{ReadPoint, range};
 use crate::backend::{BackendError, Direction, Space, View};
-use crate::command::Rejection;
+use crate::command::{Command, CommandKind, Rejection};
 use crate::types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, Event,
     EventType, KeyRange, KeyValue, LeaseId, Op, OpResult, PutRequest, PutResponse, RangeRequest,
-    RequestOp, Revision, TxnRequest, TxnResponse,
+    RequestOp, ResponseOp, Revision, TxnRequest, TxnResponse,
 };
 
 /// What a transaction did.
@@ -37,19 +37,44 @@ pub(super) struct Changes {
 }
 
 /// Carries out a transaction that [`super::check`] found sensible. After the first write only
-/// the storage can fail, so a refusal leaves no trace.
+/// the storage can fail, so a refusal leaves no trace. Ranges that come after `read_limit` bytes
+/// were read have no result.
 pub(super) fn execute<V: View>(
     state: &mut Overlay<'_, V>,
     request: &TxnRequest,
     at: ReadPoint,
+    read_limit: usize,
 ) -> Result<Done, Refusal> {
     let plan = Plan::new(state, request)?;
     plan.check(state, at)?;
     let events = Vec::with_capacity(plan.steps.len());
-    let mut txn = Txn { state, at, events, content: 0 };
+    let mut txn = Txn { state, at, events, content: 0, read_left: read_limit };
     let response = txn.run(&plan)?;
     let changes = Changes { events: txn.events, content: txn.content };
     Ok(Done { response, changes })
+}
+
+/// Makes the ranges of a command trivial, for a replica that responds to nobody. The command has the
+/// same effect and is refused for the same reasons.
+pub fn drop_reads(command: &mut Command) {
+    fn strip(txn: &mut TxnRequest) {
+        for op in txn.success.iter_mut().chain(&mut txn.failure) {
+            match &mut op.op {
+                Some(Op::Range(request)) => {
+                    request.range = KeyRange::single(request.range.key.clone());
+                    request.count_only = true;
+                }
+                Some(Op::Txn(nested)) => strip(nested),
+                _ => {}
+            }
+        }
+    }
+    // The result of a command with a request id is stored.
+    if command.request_id.is_empty()
+        && let Some(CommandKind::Txn(txn)) = &mut command.kind
+    {
+        strip(txn);
+    }
 }
 
 /// Ends a lease: its keys are deleted at one revision, which is a new one if there were any.
@@ -61,7 +86,7 @@ pub(super) fn revoke<V: View>(
     if leases::ttl(state, lease)?.is_none() {
         return Err(Rejection::LeaseNotFound(lease).into());
     }
-    let mut txn = Txn { state, at, events: Vec::new(), content: 0 };
+    let mut txn = Txn { state, at, events: Vec::new(), content: 0, read_left: 0 };
     for key in leases::keys(txn.state, lease)? {
         txn.delete(&DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false })?;
     }
@@ -175,6 +200,8 @@ struct Txn<'t, 'v, V: View> {
     at: ReadPoint,
     events: Vec<Event>,
     content: u64,
+    /// Bytes that ranges may still read.
+    read_left: usize,
 }
 
 impl<V: View> Txn<'_, '_, V> {
@@ -187,9 +214,18 @@ impl<V: View> Txn<'_, '_, V> {
         let mut responses = Vec::with_capacity(plan.steps.len());
         for step in &plan.steps {
             let result = match step {
+                Step::Range(_) if self.read_left == 0 => {
+                    responses.push(ResponseOp { result: None });
+                    continue;
+                }
                 Step::Range(request) => {
                     let at = ReadPoint { revision: self.revision(), ..self.at };
-                    OpResult::Range(range(self.state, request, at)?)
+                    let response = range(self.state, request, at)?;
+                    let size =
+                        |kv: &KeyValue| size_of::<KeyValue>() + kv.key.len() + kv.value.len();
+                    let bytes = response.kvs.iter().map(size).sum();
+                    self.read_left = self.read_left.saturating_sub(bytes);
+                    OpResult::Range(response)
                 }
                 Step::Put(request) => OpResult::Put(self.put(request)?),
                 Step::Delete(request) => OpResult::DeleteRange(self.delete(request)?),

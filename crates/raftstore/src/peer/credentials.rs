@@ -1,0 +1,107 @@
+//! The metadata that identifies a caller, and the check that the receiver makes of it.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use parking_lot::Mutex;
+use quorate_store::{ClusterInfo, MemberId, NEWEST_VERSION, OLDEST_VERSION};
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+use crate::epoch::{self, NOBODY};
+use crate::error::RaftStoreError;
+
+const CLUSTER_HEADER: &str = "quorate-cluster";
+pub(crate) const MEMBER_HEADER: &str = "quorate-member";
+const INCARNATION_HEADER: &str = "quorate-incarnation";
+/// The oldest version that the caller speaks, which is its cluster version. A master that knows only
+/// version 1 demands exactly "1" here, so it takes part until the upgrade is finalized.
+const PROTOCOL_HEADER: &str = "quorate-protocol";
+/// The newest version that the caller speaks.
+const PROTOCOL_MAX_HEADER: &str = "quorate-protocol-max";
+
+/// Who this master is. Clones share what it learns later.
+#[derive(Clone, Debug)]
+pub(crate) struct Credentials {
+    cluster_id: MetadataValue<Ascii>,
+    /// [`NOBODY`] while this master does not know its id yet.
+    member: Arc<AtomicU64>,
+    cluster: Arc<Mutex<ClusterInfo>>,
+}
+
+impl Credentials {
+    pub(crate) fn new(cluster_id: &str) -> Result<Self, RaftStoreError> {
+        let cluster_id = MetadataValue::try_from(cluster_id).map_err(|_| {
+            RaftStoreError::Options(format!("cluster id {cluster_id:?} has unusual characters"))
+        })?;
+        Ok(Self { cluster_id, member: Arc::default(), cluster: Arc::default() })
+    }
+
+    pub(crate) fn set(&self, member: MemberId, cluster: ClusterInfo) {
+        self.member.store(member, Relaxed);
+        *self.cluster.lock() = cluster;
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterInfo {
+        *self.cluster.lock()
+    }
+
+    /// The caller must belong to our cluster, incarnation and epoch, and share a version with us.
+    pub(crate) fn check(&self, request: &Request<()>) -> Result<(), Status> {
+        let text = |header| request.metadata().get(header).and_then(|value| value.to_str().ok());
+        let number = |header| text(header).and_then(|text| text.parse::<u64>().ok());
+        let refuse = |reason: String| Err(Status::failed_precondition(reason));
+        let (own, ours) = (self.member.load(Relaxed), self.cluster());
+        let theirs = text(CLUSTER_HEADER).unwrap_or("none");
+        if self.cluster_id != theirs {
+            let ours = &self.cluster_id;
+            return refuse(format!(
+                "this master belongs to cluster {ours:?}, the caller to {theirs:?}"
+            ));
+        }
+        if let (Some(ours), Some(theirs)) = (ours.incarnation, number(INCARNATION_HEADER))
+            && ours != theirs
+        {
+            return refuse(format!(
+                "two clusters have this id: this master belongs to incarnation {ours:016x}, the \
+                 caller to {theirs:016x}"
+            ));
+        }
+        let oldest = number(PROTOCOL_HEADER).unwrap_or(OLDEST_VERSION.into());
+        let newest = number(PROTOCOL_MAX_HEADER).unwrap_or(oldest);
+        if oldest > NEWEST_VERSION.into() || newest < ours.version.into() {
+            return refuse(format!(
+                "this master speaks versions {} to {NEWEST_VERSION}, the caller {oldest} to \
+                 {newest}: upgrade the older one",
+                ours.version
+            ));
+        }
+        let caller = number(MEMBER_HEADER).unwrap_or(NOBODY);
+        if caller != NOBODY && epoch::of(caller) != epoch::of(own) {
+            return refuse(format!("the cluster was recovered without member {}", caller.min(own)));
+        }
+        Ok(())
+    }
+}
+
+impl Interceptor for Credentials {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let ClusterInfo { version, incarnation } = self.cluster();
+        let metadata = request.metadata_mut();
+        metadata.insert(CLUSTER_HEADER, self.cluster_id.clone());
+        if !metadata.contains_key(MEMBER_HEADER) {
+            metadata.insert(MEMBER_HEADER, self.member.load(Relaxed).into());
+        }
+        if let Some(incarnation) = incarnation {
+            metadata.insert(INCARNATION_HEADER, incarnation.into());
+        }
+        metadata.insert(PROTOCOL_HEADER, version.into());
+        metadata.insert(PROTOCOL_MAX_HEADER, NEWEST_VERSION.into());
+        Ok(request)
+    }
+}
+
+#[cfg(test)]
+#[path = "credentials_test.rs"]
+mod tests;

@@ -1,0 +1,212 @@
+//! The transfer of a snapshot to a member that lags behind the log.
+//!
+//! A transfer may take any time as long as it makes progress.
+
+use std::fs::File;
+use std::io::Write as _;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::peer as pb;
+use quorate_proto::peer::snapshot_chunk::Part;
+use quorate_store::{Feature, MAX_COMMAND_BYTES};
+use tokio::sync::{mpsc, watch};
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Status, Streaming};
+
+use super::{Peer, Peers};
+use crate::codec;
+use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_meta};
+use crate::types::{TypeConfig, Vote};
+
+pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
+
+/// Chunks that wait to be sent.
+const QUEUED_CHUNKS: usize = 4;
+/// A transfer that moves no chunk for this long has stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Bytes a second at which the receiver is expected to install a snapshot, at least.
+const INSTALL_RATE: u64 = 1 << 20;
+/// The most that a chunk may expand to. It ends with one record, which may hold a whole batch's
+/// remembered result.
+const MAX_CHUNK_BYTES: usize = 1024 * MAX_COMMAND_BYTES;
+
+/// How much of a snapshot has been handed to the connection.
+#[derive(Clone, Copy, Debug, Default)]
+struct Progress {
+    bytes: u64,
+    wire_bytes: u64,
+}
+
+/// Counts as one of [`Peers::transfers`] while it lives.
+struct Transfer<'a>(&'a Peers);
+
+impl<'a> Transfer<'a> {
+    fn begin(peers: &'a Peers) -> Self {
+        peers.transfers.fetch_add(1, Relaxed);
+        Self(peers)
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.0.transfers.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Sends a snapshot, and waits until it is installed.
+pub(super) async fn send(
+    peers: &Peers,
+    peer: &Peer,
+    vote: Vote,
+    snapshot: Snapshot,
+) -> Result<pb::SnapshotReply, Status> {
+    let (member, index) = (peer.id, snapshot.meta.last_log_id.map(|id| id.index));
+    let mut client = peer.separate();
+    // A member that is down holds no log back, and fills no log file.
+    let answer = timeout(STALL_TIMEOUT, client.state(pb::StateRequest {})).await;
+    answer.map_err(|_| Status::deadline_exceeded("the member does not answer"))??;
+    let (_transfer, begin) = (Transfer::begin(peers), Instant::now());
+    tracing::info!(member, index, "snapshot transfer started");
+    let compress = Feature::CompressedSnapshots.is_enabled(peers.credentials.cluster().version);
+    let (chunks, outgoing) = mpsc::channel(QUEUED_CHUNKS);
+    let (report, progress) = watch::channel(Progress::default());
+    // Ends with the checkpoint, or when the call is given up. Its failure closes the stream without
+    // a trailer, which the receiver refuses.
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = read(vote, &snapshot, compress, &chunks, &report) {
+            tracing::error!(%error, "failed to read the snapshot");
+        }
+    });
+    let sent = tokio::select! {
+        reply = client.install_snapshot(ReceiverStream::new(outgoing)) => reply,
+        stalled = stalled(progress.clone()) => Err(stalled),
+    };
+    let Progress { bytes, wire_bytes } = *progress.borrow();
+    let seconds = begin.elapsed().as_secs_f32();
+    match &sent {
+        Ok(_) => tracing::info!(member, bytes, wire_bytes, seconds, "snapshot transfer finished"),
+        Err(status) => {
+            tracing::warn!(
+                member,
+                bytes,
+                seconds,
+                error = status.message(),
+                "failed to send a snapshot"
+            );
+        }
+    }
+    sent.map(tonic::Response::into_inner)
+}
+
+/// Cuts the snapshot into chunks. Blocking.
+fn read(
+    vote: Vote,
+    snapshot: &Snapshot,
+    compress: bool,
+    chunks: &mpsc::Sender<pb::SnapshotChunk>,
+    progress: &watch::Sender<Progress>,
+) -> std::io::Result<()> {
+    let send = |part| chunks.blocking_send(pb::SnapshotChunk { part: Some(part) }).is_ok();
+    let header = pb::SnapshotHeader {
+        vote: Some(codec::vote_to(&vote)),
+        last: snapshot.meta.last_log_id.map(codec::log_id_to),
+        membership: Some(codec::stored_membership_to(&snapshot.meta.last_membership)),
+    };
+    if !send(Part::Header(header)) {
+        return Ok(());
+    }
+    let digest = snapshot.snapshot.send(|data| {
+        let bytes = data.len() as u64;
+        let data = if compress { lz4_flex::compress_prepend_size(&data) } else { data };
+        progress.send_modify(|progress| {
+            progress.bytes += bytes;
+            progress.wire_bytes += data.len() as u64;
+        });
+        send(if compress { Part::Lz4Data(data.into()) } else { Part::Data(data.into()) })
+    })?;
+    if let Some(Digest { records, checksum }) = digest {
+        send(Part::Trailer(pb::SnapshotTrailer { records, checksum }));
+    }
+    Ok(())
+}
+
+/// Resolves when chunks have stopped moving, or the installation after the last one is overdue.
+async fn stalled(mut progress: watch::Receiver<Progress>) -> Status {
+    loop {
+        match timeout(STALL_TIMEOUT, progress.changed()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(_)) => break,
+            Err(_) => return Status::deadline_exceeded("the transfer has stalled"),
+        }
+    }
+    let installation = Duration::from_secs(progress.borrow().bytes / INSTALL_RATE);
+    tokio::time::sleep(STALL_TIMEOUT + installation).await;
+    Status::deadline_exceeded("the member has not installed the snapshot in time")
+}
+
+/// Stores the stream in a file; nothing of the state is touched before it is complete.
+pub(super) async fn receive(
+    state: &State,
+    mut chunks: Streaming<pb::SnapshotChunk>,
+) -> Result<(Vote, Snapshot), Status> {
+    let cut = || Status::invalid_argument("the snapshot stream was cut");
+    let mut next = async || {
+        let chunk = timeout(STALL_TIMEOUT, chunks.message()).await;
+        let chunk = chunk.map_err(|_| Status::deadline_exceeded("the transfer has stalled"))??;
+        chunk.and_then(|chunk| chunk.part).ok_or_else(cut)
+    };
+    let Part::Header(header) = next().await? else { return Err(cut()) };
+    let vote = codec::vote_from(header.vote)?;
+    let meta = snapshot_meta(header)?;
+    tracing::info!(index = meta.last_log_id.map(|id| id.index), "receiving a snapshot");
+    let received = ReceivedFile { path: state.snapshots.name("receiving") };
+    let disk = |error| Status::internal(format!("cannot store the snapshot: {error}"));
+    let mut file = File::create(&received.path).map_err(disk)?;
+    let mut digest = Digest::new();
+    let trailer = loop {
+        let data = match next().await? {
+            Part::Data(data) => data,
+            Part::Lz4Data(data) => decompress(&data)?,
+            Part::Trailer(trailer) => break trailer,
+            Part::Header(_) => return Err(cut()),
+        };
+        digest.update(&data);
+        // About half a megabyte into the page cache.
+        file.write_all(&data).map_err(disk)?;
+    };
+    if trailer.checksum != digest.checksum {
+        return Err(Status::data_loss("the snapshot's checksum is wrong"));
+    }
+    Ok((vote, Snapshot { meta, snapshot: SnapshotData::Received(received) }))
+}
+
+fn decompress(chunk: &[u8]) -> Result<Bytes, Status> {
+    let damaged = || Status::data_loss("a chunk of the snapshot does not decompress");
+    let (size, block) = lz4_flex::block::uncompressed_size(chunk).map_err(|_| damaged())?;
+    if size > MAX_CHUNK_BYTES {
+        return Err(damaged());
+    }
+    lz4_flex::decompress(block, size).map(Bytes::from).map_err(|_| damaged())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_transfer_times_out_by_progress_not_by_duration() {
+        let (report, progress) = watch::channel(Progress::default());
+        let mut stalled = std::pin::pin!(stalled(progress));
+        for _ in 0..1000 {
+            report.send_modify(|progress| progress.bytes += 1);
+            assert!((&mut stalled).now_or_never().is_none());
+            tokio::time::sleep(STALL_TIMEOUT / 2).await;
+        }
+        assert!(stalled.await.message().contains("stalled"));
+    }
+}

@@ -1,0 +1,126 @@
+//! Replaces the corrupt state of a master that does not run by a copy of another member's.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::time::Duration;
+
+use openraft::storage::RaftLogStorage as _;
+use quorate_proto::{peer as pb, replace_file};
+
+use crate::error::RaftStoreError;
+use crate::identity::{DirectoryLock, Identity, PRIVATE_FILE};
+use crate::options::Options;
+use crate::peer::{Client, Peers};
+use crate::restore::{Restored, fill, remove, verify, with_log};
+
+/// Says that the state was rebuilt, so that the member's CORRUPT alarm may be lifted.
+const REBUILT: &str = "rebuilt";
+/// How long another master may be silent.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Replaces a member's state by that of another member, for a member whose data is wrong. Votes
+/// and log stay, so it takes part under its old id; entries that contradict the new state are dropped
+/// at the next start.
+///
+/// # Errors
+/// When no other member sends its state; then everything stays as it was.
+pub async fn rebuild(options: &Options) -> Result<Restored, RaftStoreError> {
+    options.validate()?;
+    let data_dir = &options.data_dir;
+    let (_lock, identity) = DirectoryLock::of_master(data_dir)?;
+    let peers = identity.connect(options)?;
+    let image = data_dir.join("rebuild.image");
+    fetch(&peers, options, &identity, &image).await?;
+    let restored = verify(&image)?;
+    let log = with_log(data_dir, async |log| log.get_log_state().await).await?;
+    if log.last_purged_log_id.is_some_and(|purged| purged.index > restored.index) {
+        remove(&image)?;
+        let reason = "the masters that answer lag behind this one's log; start the others";
+        return Err(RaftStoreError::Fetch(reason.into()));
+    }
+    let (new, old, present) =
+        (data_dir.join("state.new"), data_dir.join("state.old"), data_dir.join("state"));
+    remove(&new)?;
+    remove(&old)?;
+    fill(&image, &new, None)?;
+    let failed = |error| RaftStoreError::io("cannot exchange the state in", data_dir, error);
+    // Snapshots first: none of them may ever be newer than the state, or wrong as it was.
+    remove(&data_dir.join("snapshots"))?;
+    match std::fs::rename(&present, &old) {
+        // An earlier attempt died here.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+        renamed => renamed.map_err(failed)?,
+    }
+    std::fs::rename(&new, &present).map_err(failed)?;
+    replace_file(&data_dir.join(REBUILT), b"", PRIVATE_FILE).map_err(failed)?;
+    remove(&old)?;
+    remove(&image)?;
+    Ok(restored)
+}
+
+pub(crate) fn is_rebuilt(data_dir: &Path) -> bool {
+    data_dir.join(REBUILT).exists()
+}
+
+pub(crate) fn forget_rebuilt(data_dir: &Path) {
+    if let Err(error) = std::fs::remove_file(data_dir.join(REBUILT)) {
+        tracing::warn!(%error, "cannot remove the mark of the rebuilt state");
+    }
+}
+
+/// Fetches the state of the other member that is furthest ahead, of those with sound data.
+async fn fetch(
+    peers: &Peers,
+    options: &Options,
+    identity: &Identity,
+    image: &Path,
+) -> Result<(), RaftStoreError> {
+    let nodes = identity.others(options);
+    if nodes.is_empty() {
+        let reason = "this master knows of no other; if there is one, start this master once \
+                      without --rebuild, so that it records the members";
+        return Err(RaftStoreError::Fetch(reason.into()));
+    }
+    let (mut reasons, mut there) = (Vec::new(), Vec::new());
+    for (id, info) in nodes {
+        let peer = match peers.get(id, &info) {
+            Ok(peer) => peer,
+            Err(status) => {
+                reasons.push(status.message().to_owned());
+                continue;
+            }
+        };
+        let mut client = peer.urgent();
+        let asked = tokio::time::timeout(FETCH_TIMEOUT, client.state(pb::StateRequest {})).await;
+        match asked.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("no answer"))) {
+            Ok(reply) => there.push((reply.into_inner().revision, info.name.clone(), peer)),
+            Err(status) => reasons.push(format!("{}: {}", info.name, status.message())),
+        }
+    }
+    there.sort_by_key(|(revision, ..)| std::cmp::Reverse(*revision));
+    for (_, name, peer) in there {
+        match copy(peer.separate(), image).await {
+            Err(RaftStoreError::Fetch(reason)) => reasons.push(format!("{name}: {reason}")),
+            copied => return copied,
+        }
+    }
+    Err(RaftStoreError::Fetch(reasons.join("; ")))
+}
+
+async fn copy(mut from: Client, image: &Path) -> Result<(), RaftStoreError> {
+    let gone = |status: tonic::Status| RaftStoreError::Fetch(status.message().to_owned());
+    let mut chunks = from.image(pb::ImageRequest {}).await.map_err(gone)?.into_inner();
+    let failed = |error| RaftStoreError::io("cannot write", image, error);
+    let mut new = OpenOptions::new();
+    new.write(true).create(true).truncate(true).mode(PRIVATE_FILE);
+    let mut file = new.open(image).map_err(failed)?;
+    loop {
+        let next = tokio::time::timeout(FETCH_TIMEOUT, chunks.message()).await;
+        let late = |_| RaftStoreError::Fetch("it sends nothing any more".into());
+        let Some(chunk) = next.map_err(late)?.map_err(gone)? else { break };
+        file.write_all(&chunk.data).map_err(failed)?;
+    }
+    file.sync_all().map_err(failed)
+}

@@ -1,0 +1,39 @@
+//! Verification of a snapshot file in one pass, without a database.
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+
+use super::codec::{COUNTERS_KEY, Counters};
+use super::hash::record_hash;
+use crate::backend::Space;
+use crate::image::read_image;
+use crate::types::Revision;
+
+/// Checks an image's checksum, its version and its content hash, and returns its revision. `meta`
+/// gets the records of [`Space::Meta`].
+///
+/// # Errors
+/// [`io::ErrorKind::Unsupported`] for a version that this binary does not read; else when the image
+/// is damaged or cannot be read.
+pub fn verify_image(from: impl Read, mut meta: impl FnMut(Bytes, Bytes)) -> io::Result<Revision> {
+    let (mut content, mut counters) = (0_u64, None);
+    read_image(from, |space, key, value| {
+        match space {
+            Space::Latest => content = content.wrapping_add(record_hash(&key, &value)),
+            Space::Meta if key == COUNTERS_KEY => counters = Some(value),
+            Space::Meta => meta(key, value),
+            _ => {}
+        }
+        Ok(())
+    })?;
+    let damaged = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
+    let counters = counters.ok_or_else(|| damaged("it holds no state"))?;
+    // The checksum is right, so counters that do not parse are another release's.
+    let counters = Counters::parse(counters)
+        .map_err(|error| io::Error::new(io::ErrorKind::Unsupported, error.to_string()))?;
+    if counters.content != content {
+        return Err(damaged("its content does not match its own hash"));
+    }
+    Ok(counters.revision)
+}

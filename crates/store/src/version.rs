@@ -1,0 +1,59 @@
+//! Cluster versions: which commands, fields and `apply` semantics the members may use.
+//!
+//! The version is replicated state. It only rises, by [`crate::CommandKind::Upgrade`], and only when
+//! every member supports the new one. Until then a newer binary writes and sends nothing that an
+//! older one would misread, so the operator can go back. `docs/upgrades.md` lists the versions.
+
+/// The version of a cluster, and with it of its peer protocol, data directories and snapshots.
+pub type ClusterVersion = u32;
+
+/// The version of an empty state, and the oldest one that this binary reads.
+pub const OLDEST_VERSION: ClusterVersion = 1;
+/// The newest version that this binary supports.
+pub const NEWEST_VERSION: ClusterVersion = 2;
+
+/// Behaviour that needs a cluster version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// [`crate::Command::essential`] passes the NOSPACE alarm.
+    EssentialWrites,
+    /// Request ids expire by age, not only by count.
+    RequestIdAge,
+    /// Snapshots are compressed between masters.
+    CompressedSnapshots,
+}
+
+impl Feature {
+    /// Whether a cluster at `version` may use it.
+    #[must_use]
+    pub fn is_enabled(self, version: ClusterVersion) -> bool {
+        let since = match self {
+            Self::EssentialWrites | Self::RequestIdAge | Self::CompressedSnapshots => 2,
+        };
+        version >= since
+    }
+}
+
+/// What the replicated state says about the cluster itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterInfo {
+    /// The cluster version.
+    pub version: ClusterVersion,
+    /// See [`crate::Store::incarnation`]. `None` until a leader has chosen one.
+    pub incarnation: Option<u64>,
+}
+
+impl Default for ClusterInfo {
+    fn default() -> Self {
+        Self { version: OLDEST_VERSION, incarnation: None }
+    }
+}
+
+/// The message for data of a newer cluster version.
+#[must_use]
+pub fn too_new(version: ClusterVersion) -> String {
+    format!(
+        "it has cluster version {version}, and this binary supports versions {OLDEST_VERSION} to \
+         {NEWEST_VERSION}; use a newer release of quorate"
+    )
+}
