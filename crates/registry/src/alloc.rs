@@ -126,7 +126,7 @@ impl Allocations {
         if asked == "None" || held.contains(&key) {
             return Ok(());
         }
-        let network = registry.inner.options.service_cidr;
+        let network = registry.known_service_cidr();
         // Text that is no address is refused by the validation that follows.
         if asked.parse::<Ipv4Addr>().is_ok_and(|address| !network.contains(address)) {
             let message = format!("the provided IP is not in the valid range {network}");
@@ -310,7 +310,7 @@ fn free_address(registry: &Registry) -> Option<Ipv4Addr> {
         let services = view.iter(&kinds::SERVICE, None);
         services.filter_map(|s| s.field("spec.clusterIP")).map(str::to_owned).collect()
     });
-    let network = registry.inner.options.service_cidr;
+    let network = registry.known_service_cidr();
     // Neither the network's own address, nor the first (the API's own), nor the broadcast.
     let last = network.size().saturating_sub(2);
     if last < 2 {

@@ -13,6 +13,7 @@ use serde_json::Value;
 
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey, look, without_revision};
+use crate::proposer::Conditions;
 use crate::registry::Registry;
 use crate::stored::Stored;
 
@@ -25,6 +26,8 @@ pub(crate) struct Plan {
     compare: Vec<Compare>,
     success: Vec<Op>,
     failure: Vec<Op>,
+    /// Is it accepted at the storage quota?
+    pub essential: bool,
 }
 
 impl Plan {
@@ -65,7 +68,11 @@ impl Registry {
             success: plan.success.into_iter().map(Into::into).collect(),
             failure: plan.failure.into_iter().map(Into::into).collect(),
         };
-        let response = self.inner.proposer.propose(txn, fence).await?;
+        let response = self
+            .inner
+            .proposer
+            .propose(txn, Conditions { fence, essential: plan.essential })
+            .await?;
         if response.succeeded {
             return Ok(Outcome::Done(response.revision));
         }

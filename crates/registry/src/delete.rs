@@ -86,6 +86,7 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
         let mut plan = Plan::default();
+        plan.essential = true;
         plan.expect(key.store_key(), old.revision);
         if gone {
             plan.delete(key.store_key());
@@ -234,3 +235,7 @@ pub(crate) fn may_go(kind: &Kind, value: &Value) -> bool {
         && empty(&meta["finalizers"])
         && (kind != &kinds::NAMESPACE || empty(&value["spec"]["finalizers"]))
 }
+
+#[cfg(test)]
+#[path = "delete_test.rs"]
+mod tests;

@@ -16,7 +16,8 @@ use crate::error::RegistryError;
 /// Settings of a [`crate::Registry`].
 #[derive(Clone, Debug)]
 pub struct RegistryOptions {
-    /// Where Services get their addresses.
+    /// Where Services get their addresses, unless the cluster has decided otherwise: see
+    /// [`crate::Registry::service_cidr`].
     pub service_cidr: Ipv4Net,
     /// Where Services get their node ports.
     pub node_ports: RangeInclusive<u16>,

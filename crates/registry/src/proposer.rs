@@ -27,10 +27,19 @@ const BATCH_BYTES: usize = 512 * 1024;
 
 type Answer = Result<TxnResponse, RegistryError>;
 
+/// Under which conditions the store accepts a transaction.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Conditions {
+    /// See [`Command::fence`].
+    pub fence: Option<Term>,
+    /// See [`Command::essential`].
+    pub essential: bool,
+}
+
 /// A transaction that waits for its turn.
 struct Waiting {
     txn: TxnRequest,
-    fence: Option<Term>,
+    conditions: Conditions,
     deadline: Instant,
     done: oneshot::Sender<Answer>,
 }
@@ -66,10 +75,10 @@ impl Proposer {
 
     /// Carries out a transaction, once, whatever happens to leaders meanwhile, and independently
     /// of those that travel with it.
-    pub async fn propose(&self, txn: TxnRequest, fence: Option<Term>) -> Answer {
+    pub async fn propose(&self, txn: TxnRequest, conditions: Conditions) -> Answer {
         let deadline = Instant::now() + self.timeout;
         let (done, mut answer) = oneshot::channel();
-        let mut start = self.waiting.lock().push(Waiting { txn, fence, deadline, done }, 1);
+        let mut start = self.waiting.lock().push(Waiting { txn, conditions, deadline, done }, 1);
         let lost = |text: &str| Err(RegistryError::OutcomeUnknown(text.to_owned()));
         loop {
             if start {
@@ -119,12 +128,13 @@ impl Proposer {
                 if group.len() == MAX_BATCH {
                     return Fit::Full;
                 }
-                let other = next.fence.is_some() && fence.is_some() && next.fence != fence;
+                let theirs = next.conditions.fence;
+                let other = theirs.is_some() && fence.is_some() && theirs != fence;
                 if other || (!group.is_empty() && bytes + size > BATCH_BYTES) {
                     return Fit::No;
                 }
                 bytes += size;
-                fence = fence.or(next.fence);
+                fence = fence.or(theirs);
                 Fit::Yes
             },
         )
@@ -133,8 +143,10 @@ impl Proposer {
     async fn send(&self, group: Vec<Waiting>) {
         let now = Instant::now();
         let deadline = group.iter().map(|waiting| waiting.deadline).max().unwrap_or(now);
-        let (txns, waiting): (Vec<_>, Vec<_>) =
-            group.into_iter().map(|waiting| ((waiting.txn, waiting.fence), waiting.done)).unzip();
+        let (txns, waiting): (Vec<_>, Vec<_>) = group
+            .into_iter()
+            .map(|waiting| ((waiting.txn, waiting.conditions), waiting.done))
+            .unzip();
         let answers = self.answers(txns, deadline).await;
         for (done, answer) in waiting.into_iter().zip(answers) {
             // Whoever has waited may have given up.
@@ -143,14 +155,10 @@ impl Proposer {
     }
 
     /// Carries out transactions, each with its fence, in one command if they allow it.
-    async fn answers(
-        &self,
-        txns: Vec<(TxnRequest, Option<Term>)>,
-        deadline: Instant,
-    ) -> Vec<Answer> {
+    async fn answers(&self, txns: Vec<(TxnRequest, Conditions)>, deadline: Instant) -> Vec<Answer> {
         let count = txns.len();
-        let alone = |(txn, fence)| async move {
-            let answer = self.command(Command::from(txn), fence, deadline).await;
+        let alone = |(txn, conditions)| async move {
+            let answer = self.command(Command::from(txn), conditions, deadline).await;
             answer.map_err(Failure::into_error)
         };
         if count == 1 {
@@ -158,9 +166,12 @@ impl Proposer {
         }
         // One that has none waits for no other because of it: should the term be over, it is sent
         // alone.
-        let fence = txns.iter().find_map(|(_, fence)| *fence);
+        let conditions = Conditions {
+            fence: txns.iter().find_map(|(_, conditions)| conditions.fence),
+            essential: txns.iter().all(|(_, conditions)| conditions.essential),
+        };
         let batch = BatchRequest { txns: txns.iter().map(|(txn, _)| txn.clone()).collect() };
-        match self.command(CommandKind::Batch(batch).into(), fence, deadline).await {
+        match self.command(CommandKind::Batch(batch).into(), conditions, deadline).await {
             Ok(response) => {
                 let mut results = response.responses.into_iter();
                 let answer = |_| match results.next().and_then(|response| response.result) {
@@ -180,10 +191,11 @@ impl Proposer {
     async fn command(
         &self,
         mut command: Command,
-        fence: Option<Term>,
+        conditions: Conditions,
         deadline: Instant,
     ) -> Result<TxnResponse, Failure> {
-        command.fence = fence.unwrap_or(0);
+        command.fence = conditions.fence.unwrap_or(0);
+        command.essential = conditions.essential;
         command.request_id = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
         let mut backoff = BACKOFF_FIRST;
         let mut unknown: Option<RegistryError> = None;

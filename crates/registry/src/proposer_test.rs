@@ -25,7 +25,8 @@ async fn what_waits_together_is_one_command_and_each_has_its_own_revision_and_ou
     let (store, proposer) = proposer();
     let before = store.status().last_index;
     let txns = [put("a", 0), put("b", 0), put("a", 0), put("c", 0), put("a", 2)];
-    let answers = join_all(txns.into_iter().map(|txn| proposer.propose(txn, None))).await;
+    let answers =
+        join_all(txns.into_iter().map(|txn| proposer.propose(txn, Conditions::default()))).await;
     let came: Vec<_> = answers.into_iter().map(|answer| answer.unwrap()).collect();
     let seen: Vec<_> = came.iter().map(|answer| (answer.succeeded, answer.revision)).collect();
     assert_eq!(seen, [(true, 2), (true, 3), (false, 3), (true, 4), (true, 5)]);
@@ -37,12 +38,13 @@ async fn what_waits_together_is_one_command_and_each_has_its_own_revision_and_ou
 #[tokio::test]
 async fn one_that_is_refused_is_no_harm_to_the_others() {
     let (store, proposer) = proposer();
-    proposer.propose(put("old", 0), None).await.unwrap();
+    proposer.propose(put("old", 0), Conditions::default()).await.unwrap();
     let alarm = Alarm { member: 1, kind: AlarmKind::NoSpace.into() };
     let full = CommandKind::Alarm(AlarmRequest { alarm, active: true });
     store.propose(full.into()).await.unwrap();
     let txns = [put("new", 0), TxnRequest::delete(KeyRange::single("old"))];
-    let answers = join_all(txns.into_iter().map(|txn| proposer.propose(txn, None))).await;
+    let answers =
+        join_all(txns.into_iter().map(|txn| proposer.propose(txn, Conditions::default()))).await;
     assert!(matches!(answers[0], Err(RegistryError::Unavailable { .. })), "{:?}", answers[0]);
     assert!(answers[1].as_ref().unwrap().succeeded);
 }
@@ -71,7 +73,8 @@ async fn a_refusal_after_a_lost_answer_is_an_unknown_outcome() {
         };
         let proposer = Proposer::over(Arc::new(carry_out), Duration::from_secs(5));
         let keys = ["a", "b"].into_iter().take(together);
-        let answers = join_all(keys.map(|key| proposer.propose(put(key, 0), None))).await;
+        let answers =
+            join_all(keys.map(|key| proposer.propose(put(key, 0), Conditions::default()))).await;
         for answer in answers {
             assert!(matches!(answer, Err(RegistryError::OutcomeUnknown(_))), "{answer:?}");
         }
@@ -83,7 +86,7 @@ async fn a_refusal_after_a_lost_answer_is_an_unknown_outcome() {
 async fn fences_count_for_those_that_have_them() {
     let (store, proposer) = proposer();
     store.set_term(5);
-    let of = |key, fence| proposer.propose(put(key, 0), fence);
+    let of = |key, fence| proposer.propose(put(key, 0), Conditions { fence, essential: false });
     let (a, b, c, d, e) = tokio::join!(
         of("a", None),
         of("b", Some(4)),
@@ -100,7 +103,7 @@ async fn fences_count_for_those_that_have_them() {
 async fn more_than_one_command_holds_are_several() {
     let (store, proposer) = proposer();
     let before = store.status().last_index;
-    let all = (0..2 * MAX_BATCH).map(|_| proposer.propose(put("a", 0), None));
+    let all = (0..2 * MAX_BATCH).map(|_| proposer.propose(put("a", 0), Conditions::default()));
     let answers = join_all(all).await;
     assert_eq!(answers.iter().filter(|answer| answer.as_ref().unwrap().succeeded).count(), 1);
     assert_eq!(store.status().last_index, before + 2);
@@ -128,12 +131,16 @@ async fn what_waits_for_a_leader_that_has_gone_holds_nobody_up() {
     let mut hanging = Vec::new();
     for key in ["a", "b"] {
         let proposer = proposer.clone();
-        hanging.push(tokio::spawn(async move { proposer.propose(put(key, 0), None).await }));
+        hanging.push(tokio::spawn(async move {
+            proposer.propose(put(key, 0), Conditions::default()).await
+        }));
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     let start = Instant::now();
-    let (c, d) =
-        tokio::join!(proposer.propose(put("c", 0), None), proposer.propose(put("d", 0), None),);
+    let (c, d) = tokio::join!(
+        proposer.propose(put("c", 0), Conditions::default()),
+        proposer.propose(put("d", 0), Conditions::default()),
+    );
     assert!(c.is_ok() && d.is_ok());
     assert!(start.elapsed() < 2 * STUCK, "{:?}", start.elapsed());
     assert_eq!(*asked.lock(), IN_FLIGHT + 1, "together");

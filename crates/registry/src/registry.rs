@@ -18,6 +18,7 @@ use crate::options::{At, ListOptions, RegistryOptions};
 use crate::placement::Placements;
 use crate::proposer::Proposer;
 use crate::quota::Turns;
+use crate::system::cidrs::Cidrs;
 use crate::watcher::{ObjectWatcher, WatchOptions};
 
 /// Typed objects over the store. Cheap to clone.
@@ -37,6 +38,7 @@ pub(crate) struct Inner {
     pub quota_turns: Turns,
     pub fresh: Arc<Fresh>,
     pub placements: Placements,
+    pub cidrs: Cidrs,
 }
 
 /// The answer to a list.
@@ -79,6 +81,7 @@ impl Registry {
                 quota_turns,
                 fresh,
                 placements: Placements::default(),
+                cidrs: Cidrs::default(),
             }),
         };
         // Task "event recorder": ends with `cancel` only; an event that cannot be written is

@@ -1,5 +1,7 @@
 //! Objects that every cluster has.
 
+pub(crate) mod cidrs;
+
 use quorate_objects::storage;
 use quorate_store::Term;
 use serde_json::{Value, json};

@@ -110,6 +110,9 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<Option<Arc<Object>>, RegistryError> {
         let Complete { mut value, verdict, decoded } = complete;
+        if kind == &kinds::SERVICE {
+            self.service_cidr().await?;
+        }
         let allocations = Allocations::for_create(self, kind, &mut value)?;
         if admitted {
             verdict?;
@@ -122,6 +125,7 @@ impl Registry {
         let text = |field: &str| metadata[field].as_str().unwrap_or_default().to_owned();
         let key = ObjectKey::new(kind, &text("namespace"), &text("name"));
         let mut plan = Plan::default();
+        plan.essential = options.fence.is_some();
         plan.expect(key.store_key(), 0);
         if kind.namespaced {
             let (ns_key, revision) = self.namespace_revision(&key, fresh).await?;
@@ -372,6 +376,7 @@ impl Registry {
             New::Text(stored) => {
                 check_length(key.kind.kind, &stored)?;
                 let mut plan = Plan::default();
+                plan.essential = is_essential(old, &Value::Null, options);
                 plan.expect(key.store_key(), old.revision);
                 plan.put(key.store_key(), stored.clone());
                 let allocations = Allocations::default();
@@ -379,10 +384,15 @@ impl Registry {
             }
         };
         // Only Services hold allotments; the others are spared the parsing.
-        let old_value = if key.kind == &kinds::SERVICE { old.value() } else { Value::Null };
+        let mut old_value = Value::Null;
+        if key.kind == &kinds::SERVICE {
+            self.service_cidr().await?;
+            old_value = old.value();
+        }
         let allocations = Allocations::for_update(self, key.kind, &mut new, &old_value)?;
         let gone = crate::delete::may_go(key.kind, &new);
         let mut plan = Plan::default();
+        plan.essential = is_essential(old, &new, options);
         plan.expect(key.store_key(), old.revision);
         let stored = encode(&mut new)?;
         if gone {
@@ -424,6 +434,16 @@ impl Registry {
             }
         }
     }
+}
+
+/// Is this update accepted at the storage quota? Those are that the leader makes to keep workloads
+/// running, and those that it takes to delete, drain or scale down.
+fn is_essential(old: &Object, new: &Value, options: &WriteOptions) -> bool {
+    let replicas = |object: &Value| object["spec"]["replicas"].as_u64();
+    options.fence.is_some()
+        || old.is_deleting()
+        || [&kinds::NODE, &kinds::POD_DISRUPTION_BUDGET].contains(&old.kind)
+        || replicas(new).is_some_and(|new| Some(new) < replicas(&old.value()))
 }
 
 /// What an edit makes of `old`; `None` when nothing is different.

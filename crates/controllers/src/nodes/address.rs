@@ -27,7 +27,7 @@ pub struct NodeAddresses {
 }
 
 impl NodeAddresses {
-    /// The controller; `pods`: the addresses of all pods.
+    /// The controller; `pods`: the addresses of all pods, unless the cluster has decided otherwise.
     #[must_use]
     pub fn new(context: Arc<Context>, pods: Ipv4Net) -> Self {
         Self { context, pods }
@@ -79,16 +79,17 @@ impl Controller for NodeAddresses {
     }
 
     async fn reconcile(&self, _key: &Key) -> Result<Requeue, ControllerError> {
+        let pods = self.context.registry().pod_cidr(self.pods).await?;
         let nodes = self.context.list::<Node>(None);
         let mut taken: HashSet<String> =
             nodes.iter().filter_map(|node| part(node)).map(str::to_owned).collect();
-        let mut parts = (0..).map_while(|index| self.pods.subnet(NODE_PREFIX, index));
+        let mut parts = (0..).map_while(|index| pods.subnet(NODE_PREFIX, index));
         let waiting = nodes.iter().filter(|node| waits(node));
         let (mut failure, mut without) = (None, 0);
         for this in waiting {
             let free = parts.by_ref().map(|part| part.to_string()).find(|p| !taken.contains(p));
             let Some(free) = free else {
-                let message = format!("no addresses are left in {}", self.pods);
+                let message = format!("no addresses are left in {pods}");
                 self.context.event(&**this, EventType::Warning, "CIDRNotAvailable", &message);
                 without += 1;
                 continue;
@@ -107,7 +108,7 @@ impl Controller for NodeAddresses {
             return Err(error);
         }
         if without > 0 {
-            tracing::warn!(nodes = without, pods = %self.pods, "no addresses are left for nodes");
+            tracing::warn!(nodes = without, %pods, "no addresses are left for nodes");
         }
         Ok(Requeue::Done)
     }

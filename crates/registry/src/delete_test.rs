@@ -1,0 +1,43 @@
+#![allow(clippy::unwrap_used)]
+
+use quorate_store::{Alarm, AlarmKind, MemoryStore, Store as _};
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::RegistryOptions;
+
+#[tokio::test]
+async fn a_full_store_still_takes_deletions_scaling_down_and_the_leaders_writes() {
+    let store = MemoryStore::new();
+    let registry =
+        Registry::start(store.clone(), RegistryOptions::default(), CancellationToken::new());
+    let (user, leader) =
+        (WriteOptions::default(), WriteOptions { fence: Some(1), ..Default::default() });
+    let meta = |name: &str| json!({"name": name, "namespace": "full"});
+    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
+    let pod =
+        |name| json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta(name), "spec": spec});
+    let web = |replicas: u32| {
+        json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": meta("web"), "spec": {
+            "replicas": replicas, "selector": {"matchLabels": {"a": "b"}},
+            "template": {"metadata": {"labels": {"a": "b"}}, "spec": spec}}})
+    };
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "full"}});
+    for object in [namespace, pod("one"), web(3)] {
+        registry.create(object, &user).await.unwrap();
+    }
+    store.set_alarm(Alarm { member: 1, kind: AlarmKind::NoSpace.into() }, true).await.unwrap();
+
+    for refused in [registry.create(pod("two"), &user).await, registry.update(web(4), &user).await]
+    {
+        assert!(refused.unwrap_err().to_string().contains("no space"));
+    }
+    registry.update(web(1), &user).await.unwrap();
+    registry.create(pod("replacement"), &leader).await.unwrap();
+    let options = DeleteOptions::default();
+    for (kind, namespace, name) in [(&kinds::POD, "full", "one"), (&kinds::NAMESPACE, "", "full")] {
+        let deleted = registry.delete(kind, namespace, name, &options).await.unwrap();
+        assert!(deleted.object.is_deleting());
+    }
+}
