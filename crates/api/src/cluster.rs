@@ -2,13 +2,17 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::{kinds, node};
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
 use quorate_registry::{Object, Registry, RegistryError};
-use quorate_store::{MemberStatus, NewMember, Role, SharedStore, StoreError, StoreStatus};
+use quorate_store::{
+    Alarm, AlarmKind, MemberStatus, NEWEST_VERSION, NewMember, Role, SharedStore, StoreError,
+    StoreStatus,
+};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status};
@@ -22,6 +26,12 @@ use crate::objects::caller;
 
 /// The leader has a quorum when a majority has answered within this time.
 const QUORUM_FRESH_MS: u64 = 2_000;
+/// How long a probe waits for its read: several round trips between distant masters.
+const PROBE_READ: Duration = Duration::from_millis(1_500);
+/// How long it waits for each other master.
+const PROBE_PEER: Duration = Duration::from_millis(750);
+/// How long a compaction may take. It rewrites the whole state.
+const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Linux' page size on the machines that we run on.
 const PAGE_BYTES: u64 = 4096;
 
@@ -87,12 +97,17 @@ impl Cluster for ClusterService {
 
     async fn snapshot(
         &self,
-        _: Request<v1::SnapshotRequest>,
+        request: Request<v1::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
+        let linearizable = !request.into_inner().stale;
+        if linearizable {
+            self.store.read_revision().await.map_err(store_status)?;
+        }
         let snapshot = self.store.snapshot().await.map_err(store_status)?;
-        let first = v1::SnapshotChunk { revision: snapshot.revision, ..Default::default() };
+        let first =
+            v1::SnapshotChunk { revision: snapshot.revision, linearizable, ..Default::default() };
         let chunks = ReceiverStream::new(snapshot.chunks).map(|chunk| match chunk {
-            Ok(data) => Ok(v1::SnapshotChunk { data, revision: 0 }),
+            Ok(data) => Ok(v1::SnapshotChunk { data, ..Default::default() }),
             Err(error) => Err(store_status(error)),
         });
         Ok(Response::new(Box::pin(tokio_stream::once(Ok(first)).chain(chunks))))
@@ -103,6 +118,53 @@ impl Cluster for ClusterService {
         _: Request<v1::StatusRequest>,
     ) -> Result<Response<v1::StatusResponse>, Status> {
         Ok(Response::new(self.describe(&self.store.status())))
+    }
+
+    async fn probe(
+        &self,
+        _: Request<v1::ProbeRequest>,
+    ) -> Result<Response<v1::ProbeResponse>, Status> {
+        let read = tokio::time::timeout(PROBE_READ, self.store.read_revision());
+        let (read, unreachable) = tokio::join!(read, self.store.unreachable_members(PROBE_PEER));
+        let read_error = match read {
+            Ok(Ok(_)) => String::new(),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "it is cut off from the leader, or lags behind".to_owned(),
+        };
+        let unreachable = unreachable.into_iter().map(|member| member.name).collect();
+        Ok(Response::new(v1::ProbeResponse { read_error, unreachable }))
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        request: Request<v1::FinalizeUpgradeRequest>,
+    ) -> Result<Response<v1::FinalizeUpgradeResponse>, Status> {
+        let (metadata, _, r) = request.into_parts();
+        let finalize = async {
+            self.store.read_revision().await.map_err(store_status)?;
+            let previous_version = self.store.status().cluster_version;
+            match self.store.finalize_upgrade(r.dry_run).await {
+                Ok(cluster_version) => {
+                    Ok(v1::FinalizeUpgradeResponse { previous_version, cluster_version })
+                }
+                Err(StoreError::Membership(reason)) => {
+                    let message = format!("cannot finalize the upgrade: {reason}");
+                    Err(status(Code::FailedPrecondition, "Membership", message))
+                }
+                Err(error) => Err(store_status(error)),
+            }
+        };
+        within(&metadata, Effect::Write, finalize).await.map(Response::new)
+    }
+
+    async fn compact(
+        &self,
+        request: Request<v1::CompactRequest>,
+    ) -> Result<Response<v1::CompactResponse>, Status> {
+        let freed =
+            tokio::time::timeout(COMPACT_TIMEOUT, self.free_space(request.into_inner().revision));
+        let late = |_| status(Code::DeadlineExceeded, "Timeout", "the compaction is still running");
+        freed.await.map_err(late)?.map(Response::new).map_err(store_status)
     }
 
     async fn members(
@@ -134,6 +196,25 @@ impl ClusterService {
         Ok(describe_member(&self.store.status(), &member))
     }
 
+    async fn free_space(&self, revision: u64) -> Result<v1::CompactResponse, StoreError> {
+        let current = self.store.read_revision().await?;
+        let revision = if revision == 0 { current } else { revision };
+        let bytes_before = self.store.status().state_bytes;
+        match self.store.compact(revision, true).await {
+            Ok(_) | Err(StoreError::Compacted(_)) => {}
+            Err(error) => return Err(error),
+        }
+        self.store.defragment().await?;
+        let after = self.store.status();
+        // By itself the alarm ends only well below the quota.
+        let alarm = Alarm { member: after.id, kind: AlarmKind::NoSpace.into() };
+        if after.alarms.contains(&alarm) && after.state_bytes < after.budget_bytes {
+            self.store.set_alarm(alarm, false).await?;
+        }
+        let (bytes_after, quota_bytes) = (after.state_bytes, after.budget_bytes);
+        Ok(v1::CompactResponse { revision, bytes_before, bytes_after, quota_bytes })
+    }
+
     fn describe(&self, s: &StoreStatus) -> v1::StatusResponse {
         let nodes = self.registry.cache().list(&kinds::NODE, None);
         let ready = nodes.iter().filter(|node| is_ready(node)).count();
@@ -155,6 +236,11 @@ impl ClusterService {
             resident_bytes: resident_bytes(),
             leader_work_running: s.leadership.ready.is_some(),
             alarms: s.own_alarms().map(|kind| alarm_name(kind).to_owned()).collect(),
+            cluster_version: s.cluster_version,
+            newest_cluster_version: NEWEST_VERSION,
+            incarnation: self.store.incarnation().unwrap_or(0),
+            options: self.joining.iter().flat_map(|j| j.master_options.clone()).collect(),
+            ignored_options: self.registry.ignored_options(),
         }
     }
 

@@ -23,6 +23,7 @@ use clap::{ArgAction, CommandFactory, Parser};
 
 pub use context::{Globals, Host, Purge, Purged, RestoreRequest, RestoreSnapshot, VerifySnapshot};
 pub use error::CliError;
+pub use machine::{FOUNDING_PERMIT, is_installed};
 pub use verbs::Command;
 
 use context::Context;

@@ -113,15 +113,59 @@ impl Client {
         done.await.map(drop)
     }
 
-    /// A complete image of what one master has applied; its first chunk holds the revision.
+    /// A complete image of the state; its first chunk holds the revision. With `stale`, whatever one
+    /// master has applied will do.
     ///
     /// # Errors
     /// What every call can meet; the stream itself can break, too.
-    pub async fn snapshot(&self) -> Result<tonic::Streaming<v1::SnapshotChunk>, ClientError> {
-        let request = v1::SnapshotRequest {};
+    pub async fn snapshot(
+        &self,
+        stale: bool,
+    ) -> Result<tonic::Streaming<v1::SnapshotChunk>, ClientError> {
+        let request = v1::SnapshotRequest { stale };
         let what = "take a snapshot";
         call(&self.pool, &self.options, what, Repeat::Safe, request, |c, r| async {
             ClusterClient::new(c).snapshot(r).await
+        })
+        .await
+    }
+
+    /// Whether the master that answers first serves reads and reaches the others.
+    ///
+    /// # Errors
+    /// What every call can meet; `Unimplemented` from release 0.1.
+    pub async fn probe(&self) -> Result<v1::ProbeResponse, ClientError> {
+        call(&self.pool, &self.options, "probe", Repeat::Safe, v1::ProbeRequest {}, |c, r| async {
+            ClusterClient::new(c).probe(r).await
+        })
+        .await
+    }
+
+    /// Raises the cluster version; with `dry_run` it only checks that this is possible.
+    ///
+    /// # Errors
+    /// What every call can meet; `Unimplemented` from release 0.1.
+    pub async fn finalize_upgrade(
+        &self,
+        dry_run: bool,
+    ) -> Result<v1::FinalizeUpgradeResponse, ClientError> {
+        let request = v1::FinalizeUpgradeRequest { dry_run };
+        let what = "finalize the upgrade";
+        call(&self.pool, &self.options, what, Repeat::Idempotent, request, |c, r| async {
+            ClusterClient::new(c).finalize_upgrade(r).await
+        })
+        .await
+    }
+
+    /// Discards the history before `revision` (0: the current one), and frees the space on the master
+    /// that answers.
+    ///
+    /// # Errors
+    /// What every call can meet; `Unimplemented` from release 0.1.
+    pub async fn compact(&self, revision: u64) -> Result<v1::CompactResponse, ClientError> {
+        let request = v1::CompactRequest { revision };
+        call(&self.pool, &self.options, "compact", Repeat::Idempotent, request, |c, r| async {
+            ClusterClient::new(c).compact(r).await
         })
         .await
     }

@@ -4,6 +4,7 @@ mod agent;
 mod endpoint;
 mod explain;
 mod files;
+mod founding;
 mod listen;
 mod logging;
 mod master;

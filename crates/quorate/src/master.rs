@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
@@ -24,6 +25,7 @@ use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
 use crate::explain::explain;
+use crate::founding::Founding;
 use crate::listen::{bind, check_insecure};
 use crate::members::{self, InitialMaster};
 use crate::shutdown;
@@ -51,15 +53,16 @@ pub struct MasterArgs {
     /// it: it contains `;`)
     #[arg(long, value_delimiter = ';', required = true)]
     initial_masters: Vec<InitialMaster>,
-    /// This master is new in a cluster that exists already (`quorate members add`);
-    /// --initial-masters lists masters that are there, and this one
+    /// The cluster exists already, so never found it. With an empty --data-dir this master is a new
+    /// member (`quorate members add`); --initial-masters lists masters that are there, and this one
     #[arg(long)]
     join: bool,
     /// Replace this master's state by that of another one before it starts, when its own is known
     /// to be wrong (CORRUPT alarm)
-    #[arg(long, conflicts_with = "join")]
+    #[arg(long)]
     rebuild: bool,
-    /// Size of the state in MiB at which only deletions and compaction are accepted
+    /// Storage quota in MiB. At this size only writes that free space or keep workloads running are
+    /// accepted
     #[arg(long, default_value_t = 8192, value_parser = clap::value_parser!(u64).range(16..))]
     size_budget_mb: u64,
     /// Minutes of history that are kept for watches and old reads; 0: everything
@@ -88,7 +91,7 @@ pub struct MasterArgs {
     /// returned or joined; 0: none is ever moved
     #[arg(long, default_value_t = 0)]
     rebalance_max_moves: usize,
-    /// Interval of the leader's heartbeats, in milliseconds
+    /// Interval of the leader's heartbeats, in milliseconds; at least the round trip between masters
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=5_000))]
     heartbeat_ms: u64,
     /// Silence of the leader after which an election begins, in milliseconds (up to a fifth more, at random;
@@ -124,17 +127,24 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     check_insecure("--peer-listen", args.peer_listen, args.insecure)?;
     members::check(&args.initial_masters, &args.name)?;
     let tls = args.tls_dir.as_deref().map(|folder| Tls::load(folder, "master")).transpose()?;
+    let founding =
+        Founding::examine(&args.data_dir, args.tls_dir.as_deref(), &args.cluster_id, args.join);
+    let mut options = store_options(&args, &founding, tls.clone());
+    // With its ports closed, so that nobody counts on a master that waits.
+    match signal.run_until_cancelled(quorate_raftstore::wait_for_disk_space(&options)).await {
+        Some(waited) => waited.context("cannot start the store")?,
+        None => return Ok(()),
+    }
     let listener = bind("--listen", args.listen)?;
-    let peer_listener = bind("--peer-listen", args.peer_listen)?;
+    options.peer_listen = bind("--peer-listen", args.peer_listen)?.into();
 
     // Calls that are being carried out need the store and the caches to their end, so these end
     // after what serves the calls.
-    let (serving, base) = (CancellationToken::new(), CancellationToken::new());
-    let options = store_options(&args, peer_listener, tls.clone());
+    let base = CancellationToken::new();
     if args.rebuild {
         let rebuilt = quorate_raftstore::rebuild(&options).await;
         let rebuilt = rebuilt.context("cannot rebuild the state")?;
-        tracing::info!(rebuilt.revision, "the state is that of another master now");
+        tracing::info!(rebuilt.revision, "rebuilt local state from a peer");
     }
     let mut start = raft.handle.spawn(RaftStore::start(options, base.clone()));
     let store = tokio::select! {
@@ -147,38 +157,85 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
             return Ok(());
         }
     };
+    let end = serve(&args, &store, (listener, tls), founding, &signal, base).await?;
+    drop((store, stall, raft));
+    match end {
+        End::Signal => Ok(()),
+        End::StepAside => Err(restart()).context("failed to restart"),
+    }
+}
+
+/// Why a master has stopped serving without a failure.
+enum End {
+    Signal,
+    /// Its disk is nearly full.
+    StepAside,
+}
+
+/// Replaces this process by a new one with the same arguments, which waits for disk space. Returns
+/// only on failure.
+fn restart() -> io::Error {
+    // The binary may have been replaced on disk by one that the operator has not started yet.
+    let own = std::env::current_exe().ok().filter(|path| path.exists());
+    let mut args = std::env::args_os();
+    let mut command = std::process::Command::new(own.unwrap_or_else(|| "/proc/self/exe".into()));
+    command.arg0(args.next().unwrap_or_default()).args(args).exec()
+}
+
+/// Serves clients and agents, and leads when it is this master's turn; then shuts the store down.
+async fn serve(
+    args: &MasterArgs,
+    store: &Arc<RaftStore>,
+    (listener, tls): (TcpListener, Option<Tls>),
+    founding: Founding,
+    signal: &CancellationToken,
+    base: CancellationToken,
+) -> anyhow::Result<End> {
+    let serving = CancellationToken::new();
     let shared: SharedStore = store.clone();
-    let registry = Registry::start(shared.clone(), registry_options(&args), base.clone());
+    let registry = Registry::start(shared.clone(), registry_options(args), base.clone());
+    let settle = settle(shared.clone(), registry.clone(), founding, args.pod_cidr);
+    tokio::spawn(serving.clone().run_until_cancelled_owned(settle));
     let explainer = Explainer::default();
     let access = api_access(tls.as_ref(), shared.clone(), registry.clone());
-    let server = Server::new(
-        registry.clone(),
-        shared.clone(),
-        api_options(&args, &explainer, listener, tls),
-    );
+    let server =
+        Server::new(registry.clone(), shared.clone(), api_options(args, &explainer, listener, tls));
     tracing::info!(name = args.name, listen = %args.listen, "master started");
 
     // Task "api" and task "lead": the end of either ends the process.
     let cancel = serving.clone();
     let mut api: Part = tokio::spawn(async move { Ok(server.run(cancel).await?) });
-    let (leadership, options) = (shared.leadership(), leader_options(&args, explainer, access));
+    let (leadership, options) = (shared.leadership(), leader_options(args, explainer, access));
     let cancel = serving.clone();
     let mut lead: Part =
         tokio::spawn(async move { Ok(lead(leadership, registry, options, cancel).await?) });
-    let failure = tokio::select! {
-        () = signal.cancelled() => None,
-        reason = store.fatal() => Some(anyhow::anyhow!("the store stopped: {reason}")),
-        ended = &mut api => Some(ended_early("the API server", ended)),
-        ended = &mut lead => Some(ended_early("the leader's work", ended)),
+    let end = tokio::select! {
+        () = signal.cancelled() => Ok(End::Signal),
+        () = store.should_step_aside() => Ok(End::StepAside),
+        reason = store.fatal() => Err(anyhow::anyhow!("the store stopped: {reason}")),
+        ended = &mut api => Err(ended_early("the API server", ended)),
+        ended = &mut lead => Err(ended_early("the leader's work", ended)),
     };
-    if failure.is_none() {
-        hand_over(&store).await;
+    if end.is_ok() {
+        hand_over(store).await;
     }
     serving.cancel();
     wait_ended([("API server", api), ("leader's work", lead)]).await;
     base.cancel();
     store.shutdown().await;
-    failure.map_or(Ok(()), Err)
+    end.map(|end| if signal.is_cancelled() { End::Signal } else { end })
+}
+
+/// Task "settle": what a master does once, when it first knows a leader. It notes that the cluster is
+/// founded, and compares its CIDR flags with the cluster's.
+async fn settle(store: SharedStore, registry: Registry, founding: Founding, pod_cidr: Ipv4Net) {
+    // The sender lives in the store.
+    drop(store.leadership().wait_for(|now| now.leader.is_some()).await);
+    founding.complete();
+    while let Err(error) = tokio::try_join!(registry.service_cidr(), registry.pod_cidr(pod_cidr)) {
+        tracing::debug!(%error, "failed to read the cluster's CIDRs; retrying");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 /// The first step of a planned end, which costs clients nothing: they are still served.
@@ -244,7 +301,7 @@ fn ended_early(name: &str, ended: Result<anyhow::Result<()>, JoinError>) -> anyh
     }
 }
 
-fn store_options(args: &MasterArgs, peer_listener: TcpListener, tls: Option<Tls>) -> Options {
+fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Tls>) -> Options {
     let members = args.initial_masters.iter().map(|master| InitialMember {
         name: master.name.clone(),
         peer_url: master.peer_url.clone(),
@@ -254,7 +311,8 @@ fn store_options(args: &MasterArgs, peer_listener: TcpListener, tls: Option<Tls>
         request_timeout: STORE_REQUEST,
         heartbeat: Duration::from_millis(args.heartbeat_ms),
         election_timeout: Duration::from_millis(args.election_ms),
-        join: args.join,
+        join: args.join && !founding.permitted,
+        may_found: founding.may_found,
         size_budget: args.size_budget_mb << 20,
         auto_compaction: match args.history_minutes {
             0 => AutoCompaction::Off,
@@ -265,7 +323,7 @@ fn store_options(args: &MasterArgs, peer_listener: TcpListener, tls: Option<Tls>
             &args.data_dir,
             &args.cluster_id,
             &args.name,
-            peer_listener,
+            args.peer_listen,
             members.collect(),
         )
     }
@@ -314,9 +372,7 @@ fn joining(args: &MasterArgs) -> Option<Arc<Joining>> {
 
 /// What must be the same on all masters.
 fn common_options(args: &MasterArgs) -> Vec<String> {
-    let weights = args.score_weights.to_string();
-    let weights = (!weights.is_empty()).then(|| format!("--score-weights={weights}"));
-    let all = [
+    vec![
         format!("--pod-cidr={}", args.pod_cidr),
         format!("--service-cidr={}", args.service_cidr),
         format!("--size-budget-mb={}", args.size_budget_mb),
@@ -324,8 +380,8 @@ fn common_options(args: &MasterArgs) -> Vec<String> {
         format!("--rebalance-max-moves={}", args.rebalance_max_moves),
         format!("--heartbeat-ms={}", args.heartbeat_ms),
         format!("--election-ms={}", args.election_ms),
-    ];
-    all.into_iter().chain(weights).collect()
+        format!("--score-weights={}", args.score_weights),
+    ]
 }
 
 fn api_options(

@@ -100,3 +100,18 @@ async fn a_master_needs_an_address_of_this_machine() {
     let refused = Machine::new(place, &[Unit::Master]).await.unwrap_err().to_string();
     assert!(refused.contains("--address 192.0.2.1"), "{refused}");
 }
+
+#[test]
+fn a_machine_that_release_0_1_has_set_up_is_recognised() {
+    let dir = tempfile::tempdir().unwrap();
+    let pki = dir.path().join("pki");
+    fs::create_dir(&pki).unwrap();
+    let header = "# Settings of quorate-master.service and quorate-agent.service. Restart them after a change.";
+    fs::write(dir.path().join(SETTINGS), format!("{header}\nCLUSTER=\"blue\"\n")).unwrap();
+    assert!(is_installed(&pki, "blue") && !is_installed(&pki, "green"));
+    fs::write(dir.path().join(SETTINGS), "CLUSTER=blue\n").unwrap();
+    assert!(
+        !is_installed(&pki, "blue"),
+        "the first start of such a machine must found its cluster"
+    );
+}

@@ -24,6 +24,8 @@ const CONFIG: &str = "/etc/quorate";
 const DATA: &str = "/var/lib/quorate";
 /// What the units read, beside [`FILE`].
 const SETTINGS: &str = "machine.env";
+/// An empty file in a master's data directory that lets it found its cluster, once.
+pub const FOUNDING_PERMIT: &str = "found-cluster";
 /// Ports of a master, for clients and for other masters, and of the agent's endpoint; as in the units.
 const CLIENTS: u16 = 7001;
 const PEERS: u16 = 7101;
@@ -179,6 +181,24 @@ impl Machine {
         write_atomically(&self.pki().join("ca.crt"), tls.ca.as_bytes(), 0o644)
     }
 
+    /// Lets the next start of this machine's master found the cluster. The permit lies on the disk that
+    /// is to hold the data, so it is gone whenever the data is.
+    ///
+    /// # Errors
+    /// When the data directory is in use, or cannot be written.
+    pub fn permit_founding(&self) -> Result<()> {
+        let dir = self.data.join("master");
+        if dir.join("identity.json").exists() {
+            return Err(CliError::local(format!(
+                "{} holds the data of another cluster's master: move it away, or remove it",
+                dir.display()
+            )));
+        }
+        let failed = |error| CliError::local(format!("cannot create {}: {error}", dir.display()));
+        fs::create_dir_all(&dir).map_err(failed)?;
+        write_atomically(&dir.join(FOUNDING_PERMIT), b"", 0o600)
+    }
+
     /// Writes the settings, and starts `units`, or prints how to.
     ///
     /// # Errors
@@ -255,6 +275,18 @@ impl Machine {
             ("AGENT_OPTIONS", String::new()),
         ]
     }
+}
+
+/// Has `init` or `join`, of any release, set up the machine that has its certificates in `pki` for this
+/// cluster?
+#[must_use]
+pub fn is_installed(pki: &std::path::Path, cluster_id: &str) -> bool {
+    let text = fs::read_to_string(pki.join("..").join(SETTINGS)).unwrap_or_default();
+    let is_ours = |line: &str| {
+        line.strip_prefix("CLUSTER=").is_some_and(|id| id.trim().trim_matches('"') == cluster_id)
+    };
+    // The first line tells it from a file that a tool of the operator's has written for the units.
+    text.contains(systemd::environment(&[]).trim_end()) && text.lines().any(is_ours)
 }
 
 /// A certificate or a key was refused.

@@ -45,11 +45,14 @@ impl Init {
         let units = units(no_agent);
         let machine = Machine::new(place, units).await?;
         let authority = machine.authority()?;
+        machine.permit_founding()?;
         machine.write_master_pki(&authority, service_cidr.nth(1).map(IpAddr::from))?;
         let cluster = Cluster {
             id: uuid::Uuid::new_v4().to_string(),
             masters: vec![machine.member()],
             master_options: vec![
+                // Only the permit founds the cluster; no later start does.
+                "--join".to_owned(),
                 format!("--pod-cidr={pod_cidr}"),
                 format!("--service-cidr={service_cidr}"),
             ],

@@ -4,6 +4,7 @@ mod apply;
 mod autoscale;
 mod certificates;
 mod chaos;
+mod compact;
 mod completion;
 mod cordon;
 mod cp;
@@ -33,6 +34,7 @@ mod status;
 mod token;
 mod top;
 mod up;
+mod upgrade;
 mod version;
 mod wait;
 mod why;
@@ -63,6 +65,10 @@ pub enum Command {
     Members(members::Members),
     /// Save the cluster's state, and make a new cluster from it
     Snapshot(snapshot::Snapshot),
+    /// Discard the history and free its space on every master
+    Compact(compact::Compact),
+    /// Finish an upgrade of the masters
+    Upgrade(upgrade::Upgrade),
     /// Make the certificates of a cluster of several machines
     Certificates(certificates::Certificates),
     /// Remove what a node's agent has left on this machine
@@ -123,7 +129,7 @@ pub enum Command {
     Chaos(chaos::Chaos),
     /// Print a shell's completion script
     Completion(completion::Completion),
-    /// Print the versions of this binary and of the masters
+    /// Print the versions of this binary, the cluster, the masters and the agents
     Version(version::Version),
 }
 
@@ -139,6 +145,8 @@ impl Command {
             Self::Token(verb) => Box::pin(verb.run(context)).await,
             Self::Members(verb) => Box::pin(verb.run(context)).await,
             Self::Snapshot(verb) => Box::pin(verb.run(context)).await,
+            Self::Compact(verb) => Box::pin(verb.run(context)).await,
+            Self::Upgrade(verb) => Box::pin(verb.run(context)).await,
             Self::Certificates(verb) => verb.run(),
             Self::Purge(verb) => Box::pin(verb.run(context)).await,
             Self::Get(verb) => Box::pin(verb.run(context)).await,

@@ -1,17 +1,24 @@
 //! `quorate snapshot`
 
-use std::fs::{File, OpenOptions, Permissions};
+use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::Client;
+use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
+use quorate_client::{Client, ListOptions};
+use quorate_objects::kinds;
 
 use crate::context::{Context, RestoreRequest};
 use crate::error::{CliError, Result};
 use crate::output::print;
+
+/// A master that sends nothing for this long has stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Saves the cluster's state, and makes a new cluster from it.
 #[derive(Args, Debug)]
@@ -22,10 +29,13 @@ pub struct Snapshot {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Write what a master has applied into a file
+    /// Write the cluster's state into a file, with every write that has been acknowledged
     Save {
         /// The file; it must not exist
         file: PathBuf,
+        /// Take whatever one master has, which may be old; works without a quorum
+        #[arg(long)]
+        stale: bool,
     },
     /// Check that a file is complete and undamaged
     Verify {
@@ -40,7 +50,7 @@ enum Action {
 impl Snapshot {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let text = match self.action {
-            Action::Save { file } => save(&context.client()?, &file).await?,
+            Action::Save { file, stale } => save(&context.client()?, &file, stale).await?,
             Action::Verify { file } => {
                 (context.host.verify_snapshot)(file).await.map_err(CliError::local)?
             }
@@ -53,51 +63,118 @@ impl Snapshot {
     }
 }
 
-/// Under another name first, so that there is never half a snapshot under this one.
-async fn save(client: &Client, file: &Path) -> Result<String> {
-    if file.exists() {
-        return Err(CliError::local(format!("{} exists already", file.display())));
+async fn save(client: &Client, path: &Path, stale: bool) -> Result<String> {
+    if path.symlink_metadata().is_ok() {
+        return Err(CliError::local(format!("{} exists already", path.display())));
     }
-    let part = file.with_extension("part");
-    let failed = |error| CliError::local(format!("cannot write {}: {error}", part.display()));
-    let mut chunks = client.snapshot().await?;
-    let mut out = create_private(&part).map_err(failed)?;
-    let (mut revision, mut bytes) = (0, 0);
-    loop {
-        let chunk = chunks.message().await.map_err(|status| {
-            CliError::local(format!("the snapshot is incomplete: {}", status.message()))
+    let failed = |error| CliError::local(format!("cannot write {}: {error}", path.display()));
+    let mut out = NewFile::create(path).map_err(failed)?;
+    let mut least = None;
+    let (mut chunks, first) = loop {
+        let mut chunks = client.snapshot(stale).await.map_err(|mut error| {
+            if !stale && error.code == quorate_client::Code::Unavailable {
+                error.message.push_str("\n  Without a quorum, --stale saves what one master has.");
+            }
+            error
         })?;
-        let Some(chunk) = chunk else { break };
-        revision = revision.max(chunk.revision);
-        bytes += chunk.data.len();
-        out.write_all(&chunk.data).map_err(failed)?;
+        let first = next(chunks.message()).await?.unwrap_or_default();
+        match least {
+            _ if stale || first.linearizable => break (chunks, first),
+            Some(least) if first.revision >= least => break (chunks, first),
+            Some(_) => {
+                let text =
+                    "the master that answered lags behind; try again, or accept it with --stale";
+                return Err(CliError::local(text));
+            }
+            // A master of release 0.1 confirms nothing, so compare with a linearizable read.
+            None => {
+                let one = ListOptions { limit: 1, ..ListOptions::default() };
+                least = Some(client.list(&kinds::NAMESPACE, &one).await?.revision);
+            }
+        }
+    };
+    let (revision, mut bytes, mut chunk) = (first.revision, 0, Some(first));
+    while let Some(data) = chunk.map(|chunk| chunk.data) {
+        bytes += data.len();
+        out.file.write_all(&data).map_err(failed)?;
+        chunk = next(chunks.message()).await?;
     }
-    out.sync_all().map_err(failed)?;
-    std::fs::rename(&part, file).map_err(failed)?;
-    Ok(format!("saved revision {revision}, {bytes} bytes, in {}", file.display()))
+    out.finish().map_err(failed)?;
+    Ok(format!("saved revision {revision}, {bytes} bytes, in {}", path.display()))
 }
 
-/// Begins a file for its owner alone: a snapshot holds every Secret.
-fn create_private(path: &Path) -> io::Result<File> {
-    const MODE: u32 = 0o600;
-    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(MODE).open(path)?;
-    // What an interrupted save has left keeps the mode that it had.
-    file.set_permissions(Permissions::from_mode(MODE))?;
-    Ok(file)
+async fn next<T, E: std::fmt::Display>(chunk: impl Future<Output = Result<T, E>>) -> Result<T> {
+    let incomplete = |reason: &dyn std::fmt::Display| {
+        CliError::local(format!("the snapshot is incomplete and was not saved: {reason}"))
+    };
+    let chunk = tokio::time::timeout(STALL_TIMEOUT, chunk).await;
+    chunk.map_err(|_| incomplete(&"the master has stalled"))?.map_err(|error| incomplete(&error))
+}
+
+/// A file that is there only once it is complete, for its owner alone: a snapshot holds every Secret.
+/// No other name is used on the way, and no file is ever replaced.
+struct NewFile<'a> {
+    file: File,
+    path: &'a Path,
+    /// Is it under its name while incomplete? So it is on file systems without `O_TMPFILE`.
+    is_named: bool,
+}
+
+impl<'a> NewFile<'a> {
+    fn create(path: &'a Path) -> io::Result<Self> {
+        let mut options = OpenOptions::new();
+        options.write(true).mode(0o600);
+        match options.clone().custom_flags(OFlag::O_TMPFILE.bits()).open(directory(path)) {
+            Ok(file) => Ok(Self { file, path, is_named: false }),
+            Err(_) => Ok(Self { file: options.create_new(true).open(path)?, path, is_named: true }),
+        }
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        self.file.sync_all()?;
+        if !std::mem::take(&mut self.is_named) {
+            let open = format!("/proc/self/fd/{}", self.file.as_raw_fd());
+            let follow = AtFlags::AT_SYMLINK_FOLLOW;
+            nix::unistd::linkat(AT_FDCWD, Path::new(&open), AT_FDCWD, self.path, follow)?;
+        }
+        File::open(directory(self.path))?.sync_all()
+    }
+}
+
+impl Drop for NewFile<'_> {
+    fn drop(&mut self) {
+        if self.is_named {
+            // If this fails, `verify` still tells that the file is incomplete.
+            let _ = std::fs::remove_file(self.path);
+        }
+    }
+}
+
+fn directory(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
     use super::*;
 
     #[test]
-    fn a_snapshot_is_for_its_owner_alone() {
+    fn a_snapshot_is_private_whole_and_replaces_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("state.part");
-        for _ in 0..2 {
-            let file = create_private(&path).unwrap();
-            assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
-            file.set_permissions(Permissions::from_mode(0o644)).unwrap();
-        }
+        let path = dir.path().join("state.snapshot");
+        let files = || std::fs::read_dir(dir.path()).unwrap().count();
+        drop(NewFile::create(&path).unwrap());
+        assert_eq!(files(), 0, "an interrupted save leaves nothing");
+        let write = |text: &str| {
+            let mut new = NewFile::create(&path)?;
+            new.file.write_all(text.as_bytes())?;
+            new.finish()
+        };
+        write("first").unwrap();
+        write("second").unwrap_err();
+        assert_eq!((files(), std::fs::read_to_string(&path).unwrap().as_str()), (1, "first"));
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
     }
 }

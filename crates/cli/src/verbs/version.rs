@@ -7,7 +7,7 @@ use serde_json::json;
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::output::print;
+use crate::output::{print, table};
 
 /// Prints the versions.
 #[derive(Args, Debug)]
@@ -29,21 +29,33 @@ enum Format {
 impl Version {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let own = context.host.version;
-        let server =
-            if self.client { None } else { Some(context.client()?.status().await?.version) };
-        let value = match &server {
-            Some(server) => json!({"clientVersion": own, "serverVersion": server}),
-            None => json!({"clientVersion": own}),
-        };
+        let mut value = json!({"clientVersion": own});
+        let mut text = format!("Client Version: {own}\n");
+        if !self.client {
+            let server = context.client()?.status().await?.version;
+            let report = super::status::versions(&context.cluster()?).await?;
+            let masters =
+                report.masters.iter().map(|master| ("master", &master.name, &master.version));
+            let agents = report.nodes.iter().map(|node| ("agent", &node.name, &node.version));
+            let mut rows = vec![["COMPONENT", "NAME", "VERSION"].map(str::to_owned).to_vec()];
+            let (mut of_masters, mut of_agents) = (Vec::new(), Vec::new());
+            for (component, name, version) in masters.chain(agents) {
+                let shown = if version.is_empty() { "unknown" } else { version };
+                rows.push(vec![component.to_owned(), name.clone(), shown.to_owned()]);
+                let list = if component == "master" { &mut of_masters } else { &mut of_agents };
+                list.push(json!({"name": name, "version": version}));
+            }
+            let (cluster, rows) = (report.cluster_version, table::render(&rows));
+            text += &format!("Server Version: {server}\nCluster Version: {cluster}\n\n{rows}");
+            value = json!({
+                "clientVersion": own, "serverVersion": server, "clusterVersion": cluster,
+                "masters": of_masters, "agents": of_agents,
+            });
+        }
         match self.output {
             Some(Format::Json) => print::text(&print::to_json(&value)?)?,
             Some(Format::Yaml) => print::text(&print::to_yaml(&value)?)?,
-            None => {
-                print::line(&format!("Client Version: {own}"))?;
-                if let Some(server) = server {
-                    print::line(&format!("Server Version: {server}"))?;
-                }
-            }
+            None => print::text(&text)?,
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -1,6 +1,8 @@
 //! `quorate status`: one screen that says how the cluster is. Asks every master directly, in
 //! parallel and briefly, so that it works when the leader or the majority is dead.
 
+mod health;
+mod problems;
 mod report;
 mod screen;
 
@@ -9,7 +11,8 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures::future::{join, join_all};
-use quorate_client::{Client, ClientOptions, ClusterFile, MasterEntry, Object};
+use quorate_client::v1::ProbeResponse;
+use quorate_client::{Client, ClientOptions, ClusterFile, Code, MasterEntry, Object};
 use quorate_pki::Tls;
 use tokio::time::timeout;
 
@@ -19,9 +22,12 @@ use crate::local::process;
 use crate::output::print;
 use crate::resource;
 use report::{Asked, Report};
+pub(super) use screen::bytes;
 
 /// How long a master may take to answer.
 const PATIENCE: Duration = Duration::from_secs(1);
+/// How long it may take to try a read and its peers.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Shows how the cluster is. Ends with 1 when it has no majority.
 #[derive(Args, Debug)]
@@ -40,7 +46,7 @@ enum Format {
 impl Status {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let file = context.cluster()?;
-        let report = gather(&file).await?;
+        let report = gather(&file, Depth::Health).await?;
         let value = || serde_json::to_value(&report);
         match self.output {
             Some(Format::Json) => print::text(&print::to_json(&value()?)?)?,
@@ -53,11 +59,23 @@ impl Status {
 
 /// Prints the screen to standard error, beside an error of another verb.
 pub async fn show(file: &ClusterFile) -> Result<()> {
-    eprint!("{}", screen::render(&gather(file).await?));
+    eprint!("{}", screen::render(&gather(file, Depth::Health).await?));
     Ok(())
 }
 
-async fn gather(file: &ClusterFile) -> Result<Report> {
+/// A report in which only names and versions count.
+pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
+    gather(file, Depth::Versions).await
+}
+
+/// How much is asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Versions,
+    Health,
+}
+
+async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
     let tls = tls.as_ref();
     let mut asked = ask_all(file.masters.clone(), tls).await;
@@ -68,13 +86,20 @@ async fn gather(file: &ClusterFile) -> Result<Report> {
         unknown = report::unasked(&[somebody], &asked);
     }
     asked.extend(ask_all(unknown, tls).await);
+    if depth == Depth::Health {
+        join_all(asked.iter_mut().map(|master| probe(master, tls))).await;
+    }
     // Any master that answers has nodes and pods in its caches; old is better than nothing.
-    let answering = asked.iter().find(|master| master.answer.is_ok());
+    let revision = |master: &&Asked| master.answer.as_ref().ok().map(|status| status.revision);
+    let answering = asked.iter().filter(|master| master.answer.is_ok()).max_by_key(revision);
     let mut nodes = Vec::new();
     let mut pods = Vec::new();
     if let Some(master) = answering {
         let one = client(&master.entry.url, tls)?;
-        (nodes, pods) = join(list(&one, "nodes"), list(&one, "pods")).await;
+        (nodes, pods) = match depth {
+            Depth::Health => join(list(&one, "nodes"), list(&one, "pods")).await,
+            Depth::Versions => (list(&one, "nodes").await, pods),
+        };
     }
     let agents = file.nodes.iter().map(|node| {
         let pid = process::find(node.pid.unwrap_or_default(), &node.data_dir);
@@ -103,7 +128,22 @@ async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> Asked {
         Err(_) => Err("no answer in time".into()),
     };
     let pid = process::find(entry.pid.unwrap_or_default(), &entry.data_dir);
-    Asked { entry, pid, learner: false, answer }
+    Asked { entry, pid, learner: false, answer, probe: None }
+}
+
+/// Has a master that answers try a read and its peers.
+async fn probe(master: &mut Asked, tls: Option<&Tls>) {
+    if master.answer.is_err() {
+        return;
+    }
+    let options =
+        ClientOptions { timeout: PROBE_TIMEOUT, attempt_timeout: PROBE_TIMEOUT, tls: tls.cloned() };
+    let probed = async { Client::new(vec![master.entry.url.clone()], options)?.probe().await };
+    master.probe = match probed.await {
+        Ok(probe) => Some(probe),
+        Err(error) if error.code == Code::Unimplemented => None,
+        Err(error) => Some(ProbeResponse { read_error: error.message, unreachable: Vec::new() }),
+    };
 }
 
 /// What the master has; nothing when it does not say in time.

@@ -2,10 +2,12 @@
 
 use std::path::Path;
 
-use quorate_client::v1::{Member, StatusResponse};
-use quorate_client::{ClusterFile, MasterEntry, NodeEntry, Object};
+use quorate_client::v1::{Member, ProbeResponse, StatusResponse};
+use quorate_client::{MasterEntry, NodeEntry, Object};
 use serde::Serialize;
 
+use super::health;
+use super::problems::{problems, warnings};
 use crate::json::{self, text};
 
 /// A master, and what it said.
@@ -15,6 +17,8 @@ pub struct Asked {
     /// Has it no vote?
     pub learner: bool,
     pub answer: Result<StatusResponse, String>,
+    /// `None` when it was not probed, or cannot be.
+    pub probe: Option<ProbeResponse>,
 }
 
 impl Asked {
@@ -27,11 +31,14 @@ impl Asked {
 
 /// The members of the cluster as the newest answer has them: the leader's, if there is one.
 fn members(asked: &[Asked]) -> &[Member] {
+    newest(asked).map(|answer| answer.members.as_slice()).unwrap_or_default()
+}
+
+fn newest(asked: &[Asked]) -> Option<&StatusResponse> {
     let answers = asked.iter().filter_map(|master| master.answer.as_ref().ok());
-    let newest = answers
+    answers
         .filter(|answer| !answer.members.is_empty())
-        .max_by_key(|answer| (answer.term, answer.role == "leader", answer.applied_index));
-    newest.map(|answer| answer.members.as_slice()).unwrap_or_default()
+        .max_by_key(|answer| (answer.term, answer.role == "leader", answer.applied_index))
 }
 
 fn entry(member: &Member) -> MasterEntry {
@@ -54,8 +61,13 @@ fn current(mut asked: Vec<Asked>) -> Vec<Asked> {
     let of = |member: Member| {
         let found = asked.iter().position(|one| one.is(&member)).map(|at| asked.swap_remove(at));
         let answer = Err("another one answers at its URL".to_owned());
-        let mut one =
-            found.unwrap_or(Asked { entry: entry(&member), pid: None, learner: false, answer });
+        let mut one = found.unwrap_or(Asked {
+            entry: entry(&member),
+            pid: None,
+            learner: false,
+            answer,
+            probe: None,
+        });
         one.learner = member.learner;
         one.entry.name = member.name;
         one
@@ -68,10 +80,12 @@ fn current(mut asked: Vec<Asked>) -> Vec<Asked> {
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     pub cluster_id: String,
+    /// 0 when no master answers.
+    pub cluster_version: u32,
     /// Empty when nobody leads.
     pub leader: String,
     pub term: u64,
-    /// Does a majority of masters answer, with a leader among them?
+    /// Does a majority of masters answer, with a leader among them that can reach a quorum?
     pub quorum: bool,
     /// "healthy", "degraded" or "unavailable".
     pub health: &'static str,
@@ -83,6 +97,8 @@ pub struct Report {
     pub nodes: Vec<Node>,
     /// What is wrong and what to do, one sentence each.
     pub problems: Vec<String>,
+    /// What should be done, though the cluster is no less available for it.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -94,7 +110,16 @@ pub struct Master {
     pub url: String,
     pub learner: bool,
     pub reachable: bool,
+    /// Is it in contact with the leader, up to date, and able to serve requests?
+    pub serving: bool,
+    /// Why it is not reachable, or not serving.
     pub error: String,
+    /// The masters that do not answer this one.
+    pub unreachable_peers: Vec<String>,
+    /// Its release; empty when it does not answer.
+    pub version: String,
+    /// The newest cluster version that it supports; 0 when it does not answer.
+    pub newest_cluster_version: u32,
     pub term: u64,
     /// Log entries behind the leader.
     pub lag: Option<u64>,
@@ -109,6 +134,44 @@ pub struct Master {
     pub ours: bool,
 }
 
+impl Master {
+    fn new(master: &Asked, leader: Option<&StatusResponse>) -> Self {
+        let status = master.answer.as_ref().ok();
+        let lag = |status: &StatusResponse| {
+            let leader = leader?;
+            let member = leader.members.iter().find(|member| member.name == status.name);
+            let known = member.and_then(|member| member.lag);
+            Some(known.unwrap_or_else(|| leader.last_index.saturating_sub(status.last_index)))
+        };
+        let error =
+            master.answer.as_ref().err().cloned().or_else(|| health::failure(master, leader));
+        Self {
+            name: master.entry.name.clone(),
+            role: status.map(|s| s.role.clone()).unwrap_or_default(),
+            url: master.entry.url.clone(),
+            learner: master.learner,
+            reachable: status.is_some(),
+            serving: error.is_none() && leader.is_some(),
+            error: error.unwrap_or_default(),
+            unreachable_peers: master.probe.iter().flat_map(|p| p.unreachable.clone()).collect(),
+            version: status.map(|s| s.version.clone()).unwrap_or_default(),
+            newest_cluster_version: status.map_or(0, |s| s.newest_cluster_version.max(1)),
+            term: status.map_or(0, |s| s.term),
+            lag: status.and_then(lag),
+            revision: status.map_or(0, |s| s.revision),
+            disk_bytes: status.map_or(0, |s| s.disk_bytes),
+            resident_bytes: status.map_or(0, |s| s.resident_bytes),
+            alarms: status.map(|s| s.alarms.clone()).unwrap_or_default(),
+            pid: master.pid,
+            ours: !master.entry.data_dir.as_os_str().is_empty(),
+        }
+    }
+
+    pub fn is_corrupt(&self) -> bool {
+        self.alarms.iter().any(|alarm| alarm == "CORRUPT")
+    }
+}
+
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Node {
@@ -117,6 +180,8 @@ pub struct Node {
     pub status: String,
     pub message: String,
     pub address: String,
+    /// The release of its agent.
+    pub version: String,
     pub pods: usize,
     pub pods_ready: usize,
     pub pid: Option<u32>,
@@ -132,47 +197,36 @@ pub fn build(
     nodes: &[Object],
     pods: &[Object],
 ) -> Report {
+    let rivals = newest(&asked).map(|newest| health::rivals(&asked, newest).join(", "));
     let asked = current(asked);
     let answers: Vec<&StatusResponse> =
         asked.iter().filter_map(|master| master.answer.as_ref().ok()).collect();
     // After a partition two may call themselves leader: the newest term is right.
     let term = answers.iter().map(|answer| answer.term).max().unwrap_or_default();
     let leader = answers.iter().find(|a| a.role == "leader" && a.term == term).copied();
-    let voters = || asked.iter().filter(|master| !master.learner);
-    let majority = voters().count() / 2 + 1;
-    let reachable = voters().filter(|master| master.answer.is_ok()).count();
-    let quorum = reachable >= majority && leader.is_some();
+    let masters: Vec<Master> = asked.iter().map(|master| Master::new(master, leader)).collect();
+    let voters = || masters.iter().filter(|master| !master.learner);
+    let reachable = voters().filter(|master| master.reachable).count();
+    let led =
+        voters().any(|master| master.role == "leader" && master.term == term && master.serving);
+    let quorum = reachable > voters().count() / 2 && led;
     let cluster_id = answers.first().map(|a| a.cluster_id.clone()).unwrap_or_default();
+    let cluster_version = answers.iter().map(|a| a.cluster_version.max(1)).max().unwrap_or(0);
     let leader_name = leader.map(|leader| leader.name.clone()).unwrap_or_default();
-    let lag = |status: &StatusResponse| {
-        let leader = leader?;
-        let member = leader.members.iter().find(|member| member.name == status.name);
-        let known = member.and_then(|member| member.lag);
-        Some(known.unwrap_or_else(|| leader.last_index.saturating_sub(status.last_index)))
-    };
-    let master = |master: &Asked| {
-        let status = master.answer.as_ref().ok();
-        Master {
-            name: master.entry.name.clone(),
-            role: status.map(|s| s.role.clone()).unwrap_or_default(),
-            url: master.entry.url.clone(),
-            learner: master.learner,
-            reachable: status.is_some(),
-            error: master.answer.as_ref().err().cloned().unwrap_or_default(),
-            term: status.map_or(0, |s| s.term),
-            lag: status.and_then(lag),
-            revision: status.map_or(0, |s| s.revision),
-            disk_bytes: status.map_or(0, |s| s.disk_bytes),
-            resident_bytes: status.map_or(0, |s| s.resident_bytes),
-            alarms: status.map(|s| s.alarms.clone()).unwrap_or_default(),
-            pid: master.pid,
-            ours: !master.entry.data_dir.as_os_str().is_empty(),
-        }
-    };
-    let masters: Vec<Master> = asked.iter().map(master).collect();
     let nodes = node_rows(agents, nodes, pods);
     let ready = nodes.iter().filter(|node| node.status.starts_with("Ready")).count();
-    let problems = problems(dir, &masters, &nodes, quorum, leader);
+    let mut problems = problems(dir, &masters, &nodes, quorum, leader);
+    let rivals = rivals.filter(|names| !names.is_empty());
+    problems.extend(rivals.iter().map(|names| {
+        format!(
+            "two clusters have this id, and {names} belongs to the other one: stop the master that \
+             has lost its data (docs/production.md, \"A master is lost\")"
+        )
+    }));
+    for answer in &answers {
+        let ignored = answer.ignored_options.iter();
+        problems.extend(ignored.map(|text| format!("{}: {text}; correct the flag", answer.name)));
+    }
     let health = match (quorum, problems.is_empty()) {
         (false, _) => "unavailable",
         (true, false) => "degraded",
@@ -180,11 +234,13 @@ pub fn build(
     };
     Report {
         cluster_id,
+        cluster_version,
+        warnings: warnings(&answers, &masters, cluster_version),
         leader: leader_name,
         term,
         quorum,
         health,
-        tolerance: if quorum { reachable - majority } else { 0 },
+        tolerance: if quorum && rivals.is_none() { health::tolerance(&masters) } else { 0 },
         masters,
         nodes_ready: ready,
         nodes_total: nodes.len(),
@@ -223,6 +279,9 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
             status,
             message: if is_ready { String::new() } else { message.to_owned() },
             address: internal.map(|a| text(a, "/address").to_owned()).unwrap_or_default(),
+            version: text(&object.value, "/status/nodeInfo/kubeletVersion")
+                .trim_start_matches("quorate-")
+                .to_owned(),
             pods: pods.iter().filter(own).count(),
             pods_ready: pods
                 .iter()
@@ -241,6 +300,7 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
                 status: "Unknown".into(),
                 message: String::new(),
                 address: entry.address.clone(),
+                version: String::new(),
                 pods: 0,
                 pods_ready: 0,
                 pid: *pid,
@@ -250,113 +310,6 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
     }
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     rows
-}
-
-fn alarming(master: &str, alarm: &str) -> String {
-    match alarm {
-        "CORRUPT" => format!(
-            "{master} has other data than the rest (CORRUPT) and serves nobody: stop it, and start \
-             it with `quorate master --rebuild` and its other flags"
-        ),
-        "NOSPACE" => format!(
-            "{master} has no space left (NOSPACE), so nothing can be stored: free its disk, delete \
-             something, or start all masters with a greater --size-budget-mb"
-        ),
-        other => format!("{master} has the alarm {other}: see its log"),
-    }
-}
-
-/// What to do about a master that does not answer.
-fn revive(master: &Master, restart: &str) -> String {
-    match master.pid {
-        Some(pid) => format!("its process {pid} runs: see its log"),
-        None if master.ours => format!("it does not run: start it with {restart}"),
-        None if master.learner => {
-            "when it is new, start it on its machine with `quorate master --join`".into()
-        }
-        None => format!(
-            "see on its machine whether it runs, and what its log says; when its disk is lost, put \
-             another one in its place with `quorate members replace {}`",
-            master.name
-        ),
-    }
-}
-
-/// What keeps the masters from deciding anything.
-fn undecided(
-    dir: &Path,
-    masters: &[Master],
-    restart: &str,
-    leader: Option<&StatusResponse>,
-) -> Option<String> {
-    let voters = masters.iter().filter(|master| !master.learner);
-    let (there, away): (Vec<_>, Vec<_>) = voters.partition(|master| master.reachable);
-    let (reachable, total) = (there.len(), there.len() + away.len());
-    let needed = total / 2 + 1;
-    if masters.iter().all(|master| !master.reachable) {
-        return Some(match masters.iter().any(|master| master.ours) {
-            true => format!("no master answers: start the cluster with {restart}"),
-            false => format!(
-                "no master answers: see whether they run on their machines, whether this one \
-                 reaches them, and whether their URLs in {} are right",
-                dir.join(ClusterFile::FILE_NAME).display()
-            ),
-        });
-    }
-    if reachable < needed {
-        return Some(format!(
-            "no majority: {reachable} of {total} masters reachable, {needed} needed; nothing can \
-             be changed, and reads work with --stale only. What runs on the nodes runs on. If \
-             the others are lost for good, see `quorate recover --help`"
-        ));
-    }
-    match leader {
-        None => Some(
-            "no leader: an election is going on or cannot be won; look again in a second, then \
-             at the masters' logs"
-                .into(),
-        ),
-        Some(leader) if !leader.leader_work_running => {
-            Some("the leader has not taken up its work yet: look again in a second".into())
-        }
-        Some(_) => None,
-    }
-}
-
-fn problems(
-    dir: &Path,
-    masters: &[Master],
-    nodes: &[Node],
-    quorum: bool,
-    leader: Option<&StatusResponse>,
-) -> Vec<String> {
-    let mut problems = Vec::new();
-    let restart = format!("`quorate up --dir {}`", dir.display());
-    for master in masters.iter().filter(|master| !master.reachable) {
-        let (name, error) = (&master.name, &master.error);
-        problems.push(format!("{name} does not answer ({error}); {}", revive(master, &restart)));
-    }
-    for master in masters {
-        problems.extend(master.alarms.iter().map(|alarm| alarming(&master.name, alarm)));
-    }
-    problems.extend(undecided(dir, masters, &restart, leader));
-    if !quorum {
-        return problems;
-    }
-    for node in nodes.iter().filter(|node| !node.status.starts_with("Ready")) {
-        let name = &node.name;
-        let advice = match node.pid {
-            Some(_) => format!("see `quorate describe node {name}`"),
-            None if node.ours => format!("its agent does not run: start it with {restart}"),
-            None => format!(
-                "see `quorate describe node {name}`, and on its machine whether `quorate agent` runs"
-            ),
-        };
-        let why =
-            if node.message.is_empty() { String::new() } else { format!(" ({})", node.message) };
-        problems.push(format!("node {name} is {}{why}; {advice}", node.status));
-    }
-    problems
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::*;
 fn master(name: &str, answer: Result<StatusResponse, String>) -> Asked {
     let (url, data_dir) = (format!("http://{name}"), format!("/c/{name}/data").into());
     let entry = MasterEntry { name: name.into(), url, data_dir, ..MasterEntry::default() };
-    Asked { entry, pid: None, learner: false, answer }
+    Asked { entry, pid: None, learner: false, answer, probe: None }
 }
 
 /// One that somebody has started on another machine.
@@ -61,6 +61,74 @@ fn an_alarm_is_a_problem_with_a_remedy() {
     let r = report(vec![corrupt, alive("m2", "leader"), alive("m3", "follower")]);
     assert_eq!((r.health, r.problems.len()), ("degraded", 1));
     assert!(r.problems[0].contains("--rebuild"), "{:?}", r.problems);
+    assert_eq!(r.tolerance, 0, "a corrupt master is no spare");
+}
+
+fn probed(asked: Asked, read_error: &str, unreachable: &[&str]) -> Asked {
+    let unreachable = unreachable.iter().map(|name| (*name).to_owned()).collect();
+    Asked { probe: Some(ProbeResponse { read_error: read_error.into(), unreachable }), ..asked }
+}
+
+#[test]
+fn a_master_that_answers_but_is_stuck_or_cut_off_is_no_spare() {
+    let with = |m3| report(vec![alive("m1", "leader"), alive("m2", "follower"), m3]);
+    let r = with(probed(alive("m3", "follower"), "", &[]));
+    assert_eq!((r.health, r.tolerance), ("healthy", 1));
+    let r = with(probed(alive("m3", "follower"), "it lags", &[]));
+    assert_eq!((r.health, r.tolerance), ("degraded", 0));
+    assert!(r.problems[0].contains("m3 runs but does not serve (it lags)"), "{:?}", r.problems);
+    // Both follow the leader, but could not elect another.
+    let r = with(probed(alive("m3", "follower"), "", &["m2"]));
+    assert_eq!((r.health, r.tolerance), ("degraded", 0));
+    assert!(r.problems[0].contains("m3 cannot reach m2"), "{:?}", r.problems);
+}
+
+#[test]
+fn a_leader_that_cannot_serve_a_read_has_no_quorum() {
+    let leader = probed(alive("m1", "leader"), "no quorum", &["m2", "m3"]);
+    let r = report(vec![leader, alive("m2", "follower"), alive("m3", "follower")]);
+    assert_eq!((r.health, r.quorum, r.tolerance), ("unavailable", false, 0));
+}
+
+#[test]
+fn two_clusters_under_one_id_are_not_healthy() {
+    let members = |names: &[&str]| {
+        let member = |name: &&str| Member {
+            name: (*name).into(),
+            lag: Some(0),
+            last_contact_ms: Some(0),
+            ..Member::default()
+        };
+        names.iter().map(member).collect()
+    };
+    let alone = StatusResponse { members: members(&["m1"]), ..answer("m1", "leader", 9) };
+    let real = StatusResponse {
+        members: members(&["m1", "m2", "m3"]),
+        has_quorum: true,
+        ..answer("m2", "leader", 5)
+    };
+    let r = report(vec![master("m1", Ok(alone)), master("m2", Ok(real)), alive("m3", "follower")]);
+    assert_eq!(r.health, "degraded");
+    assert!(r.problems[0].contains("two clusters have this id"), "{:?}", r.problems);
+}
+
+#[test]
+fn an_open_upgrade_and_differing_flags_are_warnings() {
+    let new = |name, role, minutes| {
+        let options = vec![format!("--history-minutes={minutes}")];
+        master(
+            name,
+            Ok(StatusResponse { newest_cluster_version: 2, options, ..answer(name, role, 5) }),
+        )
+    };
+    let r =
+        report(vec![new("m1", "leader", 10), new("m2", "follower", 10), new("m3", "follower", 0)]);
+    assert_eq!((r.health, r.cluster_version), ("healthy", 1));
+    assert!(r.warnings[0].contains("quorate upgrade finalize"), "{:?}", r.warnings);
+    assert!(r.warnings[1].contains("--history-minutes differs"), "{:?}", r.warnings);
+    let r =
+        report(vec![new("m1", "leader", 10), new("m2", "follower", 10), alive("m3", "follower")]);
+    assert_eq!(r.warnings, [""; 0], "m3 supports version 1 only");
 }
 
 #[test]
@@ -99,6 +167,8 @@ fn the_members_count_and_not_the_file() {
         name: name.into(),
         client_url: format!("http://{name}"),
         learner,
+        lag: Some(0),
+        last_contact_ms: Some(0),
         ..Member::default()
     };
     let members: Vec<_> = voters.into_iter().chain([("m5", true)]).map(member).collect();

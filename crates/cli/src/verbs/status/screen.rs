@@ -20,22 +20,31 @@ pub fn render(report: &Report) -> String {
     line(&format!("Masters:   {reachable} of {} answer", report.masters.len()));
     line(&format!("Nodes:     {} of {} ready", report.nodes_ready, report.nodes_total));
     line(&format!("Tolerance: {}", tolerance(report)));
+    if report.cluster_version > 0 {
+        line(&format!("Version:   cluster version {}", report.cluster_version));
+    }
     line("");
-    let headings = ["MASTER", "ROLE", "URL", "TERM", "LAG", "REVISION", "DISK", "MEMORY", "PID"];
+    let headings =
+        ["MASTER", "ROLE", "URL", "TERM", "LAG", "REVISION", "DISK", "MEMORY", "PID", "VERSION"];
     let mut rows = vec![headings.map(str::to_owned).to_vec()];
     rows.extend(report.masters.iter().map(master));
     text.push_str(&table::render(&rows));
     if !report.nodes.is_empty() {
-        let mut rows =
-            vec![["NODE", "STATUS", "ADDRESS", "PODS READY", "PID"].map(str::to_owned).to_vec()];
+        let mut rows = vec![
+            ["NODE", "STATUS", "ADDRESS", "PODS READY", "PID", "VERSION"]
+                .map(str::to_owned)
+                .to_vec(),
+        ];
         rows.extend(report.nodes.iter().map(node));
         text.push('\n');
         text.push_str(&table::render(&rows));
     }
-    if !report.problems.is_empty() {
-        text.push_str("\nWhat is wrong:\n");
-        for problem in &report.problems {
-            text.push_str(&format!("  - {problem}\n"));
+    for (heading, lines) in [("What is wrong", &report.problems), ("Warnings", &report.warnings)] {
+        if !lines.is_empty() {
+            text.push_str(&format!("\n{heading}:\n"));
+        }
+        for line in lines {
+            text.push_str(&format!("  - {line}\n"));
         }
     }
     text
@@ -63,12 +72,24 @@ fn master(master: &Master) -> Vec<String> {
         size(master.disk_bytes),
         size(master.resident_bytes),
         pid(master.pid),
+        version(&master.version),
     ]
 }
 
 fn node(node: &Node) -> Vec<String> {
     let pods = format!("{}/{}", node.pods_ready, node.pods);
-    vec![node.name.clone(), node.status.clone(), node.address.clone(), pods, pid(node.pid)]
+    vec![
+        node.name.clone(),
+        node.status.clone(),
+        node.address.clone(),
+        pods,
+        pid(node.pid),
+        version(&node.version),
+    ]
+}
+
+fn version(version: &str) -> String {
+    if version.is_empty() { "-" } else { version }.to_owned()
 }
 
 fn pid(pid: Option<u32>) -> String {
@@ -76,7 +97,7 @@ fn pid(pid: Option<u32>) -> String {
 }
 
 /// `512 B`, `1.5 MiB`
-fn bytes(value: u64) -> String {
+pub fn bytes(value: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut unit = 0;
     let mut amount = value as f64;

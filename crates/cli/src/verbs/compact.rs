@@ -1,0 +1,67 @@
+//! `quorate compact`
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_client::{Client, ClientOptions, Code};
+
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::print;
+
+use super::status::bytes;
+
+/// How long one master may take. It rewrites its whole state.
+const TIMEOUT: Duration = Duration::from_secs(1_800);
+
+/// Discards the history of all objects and keys, frees its space on one master after the other, and
+/// clears the NOSPACE alarm. Current objects stay; watchers that lag behind list again.
+#[derive(Args, Debug)]
+pub struct Compact {}
+
+impl Compact {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let tls = context.cluster()?.tls().map_err(|error| CliError::local(error.to_string()))?;
+        let options = ClientOptions { timeout: TIMEOUT, attempt_timeout: TIMEOUT, tls };
+        let (mut revision, mut problems) = (0, Vec::new());
+        for master in context.client()?.members().await? {
+            let name = master.name;
+            let compact = async {
+                let urls = vec![master.client_url];
+                // The long timeout is for the work, not for a master that is cut off.
+                let quick = ClientOptions { tls: options.tls.clone(), ..ClientOptions::default() };
+                let probe = Client::new(urls.clone(), quick)?.probe().await?;
+                if !probe.read_error.is_empty() {
+                    return Ok(Err(probe.read_error));
+                }
+                Client::new(urls, options.clone())?.compact(revision).await.map(Ok)
+            };
+            match compact.await {
+                Ok(Ok(done)) => {
+                    revision = done.revision;
+                    let (before, after) = (bytes(done.bytes_before), bytes(done.bytes_after));
+                    let quota = bytes(done.quota_bytes);
+                    print::line(&format!("{name}: {before} -> {after} (quota {quota})"))?;
+                    if done.bytes_after >= done.quota_bytes {
+                        problems.push(format!(
+                            "{name} is still over its quota: delete more, or raise --size-budget-mb"
+                        ));
+                    }
+                }
+                Ok(Err(reason)) => problems.push(format!("{name} was not compacted: {reason}")),
+                Err(error) if error.code == Code::Unimplemented => {
+                    problems.push(format!("{name} was not compacted: it runs an older release"));
+                }
+                Err(error) => problems.push(format!("{name} was not compacted: {}", error.message)),
+            }
+        }
+        if revision > 0 {
+            print::line(&format!("discarded the history before revision {revision}"))?;
+        }
+        match problems.is_empty() {
+            true => Ok(ExitCode::SUCCESS),
+            false => Err(CliError::local(problems.join("\n  "))),
+        }
+    }
+}

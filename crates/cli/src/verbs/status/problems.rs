@@ -1,0 +1,175 @@
+//! What is wrong with a cluster and what to do about it, one sentence each.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use quorate_client::ClusterFile;
+use quorate_client::v1::StatusResponse;
+
+use super::report::{Master, Node};
+
+fn alarming(master: &str, alarm: &str) -> String {
+    match alarm {
+        "CORRUPT" => format!(
+            "{master} has other data than the rest (CORRUPT) and serves nobody: stop it, and start \
+             it with `quorate master --rebuild` and its other flags"
+        ),
+        "NOSPACE" => format!(
+            "{master} is out of space (NOSPACE), so nothing new can be stored: delete something \
+             and run `quorate compact`, free its disk, or raise --size-budget-mb on all masters"
+        ),
+        other => format!("{master} has the alarm {other}: see its log"),
+    }
+}
+
+/// What to do about a master that does not answer.
+fn revive(master: &Master, restart: &str) -> String {
+    match master.pid {
+        Some(pid) => format!("its process {pid} runs: see its log"),
+        None if master.ours => format!("it does not run: start it with {restart}"),
+        None if master.learner => {
+            "when it is new, start it on its machine with `quorate master --join`".into()
+        }
+        None => format!(
+            "see on its machine whether it runs, and what its log says; when its disk is lost, put \
+             another one in its place with `quorate members replace {}`",
+            master.name
+        ),
+    }
+}
+
+/// What keeps the masters from deciding anything.
+fn undecided(
+    dir: &Path,
+    masters: &[Master],
+    restart: &str,
+    quorum: bool,
+    leader: Option<&StatusResponse>,
+) -> Option<String> {
+    let voters = masters.iter().filter(|master| !master.learner);
+    let (there, away): (Vec<_>, Vec<_>) = voters.partition(|master| master.reachable);
+    let (reachable, total) = (there.len(), there.len() + away.len());
+    let needed = total / 2 + 1;
+    if masters.iter().all(|master| !master.reachable) {
+        return Some(match masters.iter().any(|master| master.ours) {
+            true => format!("no master answers: start the cluster with {restart}"),
+            false => format!(
+                "no master answers: see whether they run on their machines, whether this one \
+                 reaches them, and whether their URLs in {} are right",
+                dir.join(ClusterFile::FILE_NAME).display()
+            ),
+        });
+    }
+    if reachable < needed {
+        return Some(format!(
+            "no majority: {reachable} of {total} masters reachable, {needed} needed; nothing can \
+             be changed, and reads work with --stale only. What runs on the nodes runs on. If \
+             the others are lost for good, see `quorate recover --help`"
+        ));
+    }
+    match leader {
+        None => Some(
+            "no leader: an election is going on or cannot be won; look again in a second, then \
+             at the masters' logs"
+                .into(),
+        ),
+        Some(leader) if !quorum => Some(format!(
+            "no quorum: the leader {} cannot reach a majority of the masters; check the network \
+             between them",
+            leader.name
+        )),
+        Some(leader) if !leader.leader_work_running => {
+            Some("the leader has not taken up its work yet: look again in a second".into())
+        }
+        Some(_) => None,
+    }
+}
+
+pub fn problems(
+    dir: &Path,
+    masters: &[Master],
+    nodes: &[Node],
+    quorum: bool,
+    leader: Option<&StatusResponse>,
+) -> Vec<String> {
+    let mut problems = Vec::new();
+    let restart = format!("`quorate up --dir {}`", dir.display());
+    for master in masters.iter().filter(|master| !master.reachable) {
+        let (name, error) = (&master.name, &master.error);
+        problems.push(format!("{name} does not answer ({error}); {}", revive(master, &restart)));
+    }
+    for master in masters {
+        problems.extend(master.alarms.iter().map(|alarm| alarming(&master.name, alarm)));
+    }
+    problems.extend(undecided(dir, masters, &restart, quorum, leader));
+    if !quorum {
+        return problems;
+    }
+    for master in masters.iter().filter(|master| master.reachable) {
+        let name = &master.name;
+        if !master.serving && !master.is_corrupt() {
+            problems
+                .push(format!("{name} runs but does not serve ({}): see its log", master.error));
+        }
+        let cut_off =
+            masters.iter().filter(|m| m.reachable && master.unreachable_peers.contains(&m.name));
+        for other in cut_off {
+            problems.push(format!(
+                "{name} cannot reach {} on the masters' port: check the network and firewalls",
+                other.name
+            ));
+        }
+    }
+    for node in nodes.iter().filter(|node| !node.status.starts_with("Ready")) {
+        let name = &node.name;
+        let advice = match node.pid {
+            Some(_) => format!("see `quorate describe node {name}`"),
+            None if node.ours => format!("its agent does not run: start it with {restart}"),
+            None => format!(
+                "see `quorate describe node {name}`, and on its machine whether `quorate agent` runs"
+            ),
+        };
+        let why =
+            if node.message.is_empty() { String::new() } else { format!(" ({})", node.message) };
+        problems.push(format!("node {name} is {}{why}; {advice}", node.status));
+    }
+    problems
+}
+
+/// What an operator should know, though it costs no availability.
+pub fn warnings(
+    answers: &[&StatusResponse],
+    masters: &[Master],
+    cluster_version: u32,
+) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let supported = masters.iter().map(|master| master.newest_cluster_version).min();
+    let releases: BTreeSet<_> = answers.iter().map(|answer| answer.version.as_str()).collect();
+    if releases.len() > 1 {
+        let releases = Vec::from_iter(releases).join(", ");
+        warnings
+            .push(format!("the masters run different releases ({releases}): finish the upgrade"));
+    } else if let Some(supported) = supported.filter(|supported| *supported > cluster_version) {
+        warnings.push(format!(
+            "all masters support cluster version {supported}: run `quorate upgrade finalize` once \
+             you will not go back to the old release"
+        ));
+    }
+    let mut flags: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
+    for answer in answers {
+        for (flag, value) in answer.options.iter().filter_map(|option| option.split_once('=')) {
+            flags.entry(flag).or_default().push((&answer.name, value));
+        }
+    }
+    for (flag, values) in flags {
+        if values.iter().any(|(_, value)| *value != values[0].1) {
+            let values: Vec<_> =
+                values.iter().map(|(name, value)| format!("{name}: {value:?}")).collect();
+            warnings.push(format!(
+                "{flag} differs between masters ({}): make it the same",
+                values.join(", ")
+            ));
+        }
+    }
+    warnings
+}

@@ -1,0 +1,62 @@
+//! `quorate upgrade`
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use quorate_client::Code;
+
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::print;
+
+/// Finishes an upgrade of the masters.
+#[derive(Args, Debug)]
+pub struct Upgrade {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Raise the cluster version, once every master runs the new release. After this no master can go
+    /// back to the old release
+    Finalize {
+        /// Only check that it is possible
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+impl Upgrade {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let Action::Finalize { dry_run } = self.action;
+        let done = match context.client()?.finalize_upgrade(dry_run).await {
+            Err(error) if error.code == Code::Unimplemented => return Err(too_old(context).await),
+            done => done?,
+        };
+        let (from, to) = (done.previous_version, done.cluster_version);
+        print::line(&match (from == to, dry_run) {
+            (true, _) => format!("the cluster version is {to} already"),
+            (false, true) => {
+                format!("the cluster version can be raised from {from} to {to} (dry run)")
+            }
+            (false, false) => format!("raised the cluster version from {from} to {to}"),
+        })?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// The error when the master that answered does not know the call.
+async fn too_old(context: &Context) -> CliError {
+    let report = async { super::status::versions(&context.cluster()?).await };
+    let masters = report.await.map(|report| report.masters).unwrap_or_default();
+    let old =
+        masters.iter().filter(|master| master.reachable && master.newest_cluster_version == 1);
+    let mut reasons: Vec<_> = old
+        .map(|master| format!("master {} runs an older release: upgrade it", master.name))
+        .collect();
+    if reasons.is_empty() {
+        reasons.push("a master runs an older release: see `quorate version`".into());
+    }
+    CliError::local(format!("cannot finalize the upgrade: {}", reasons.join("; ")))
+}

@@ -1,0 +1,78 @@
+//! Whether this start of a master may found a cluster. An empty data directory looks the same on the
+//! first day and after a lost or unmounted disk, so the answer has to come from outside it.
+
+use std::path::{Path, PathBuf};
+
+use quorate_cli::{FOUNDING_PERMIT, is_installed};
+
+/// The evidence for and against founding.
+#[derive(Debug)]
+pub struct Founding {
+    /// Written by `quorate init`, and removed once the cluster exists.
+    permit: PathBuf,
+    /// Written beside the certificates once the cluster exists, for masters that are started with a
+    /// list of initial masters instead of by `quorate init`.
+    record: Option<PathBuf>,
+    /// Is this start `quorate init`'s first?
+    pub permitted: bool,
+    /// Is there no sign that the cluster was founded before?
+    pub may_found: bool,
+}
+
+impl Founding {
+    /// Looks at a master's directories. `join` is the flag that says that the cluster exists.
+    pub fn examine(data_dir: &Path, tls_dir: Option<&Path>, cluster_id: &str, join: bool) -> Self {
+        let permit = data_dir.join(FOUNDING_PERMIT);
+        let permitted = permit.exists();
+        let managed = join || tls_dir.is_some_and(|pki| is_installed(pki, cluster_id));
+        let name = format!("founded-{}", cluster_id.replace('/', "%2F"));
+        let record = tls_dir.filter(|_| !managed).map(|pki| pki.join(name));
+        let founded = managed || record.as_ref().is_some_and(|record| record.exists());
+        Self { permit, record, permitted, may_found: permitted || !founded }
+    }
+
+    /// Notes that the cluster exists.
+    pub fn complete(&self) {
+        if self.permitted
+            && let Err(error) = std::fs::remove_file(&self.permit)
+        {
+            tracing::warn!(path = %self.permit.display(), %error, "failed to remove the founding permit");
+        }
+        let text =
+            "While this file exists, no master with this --tls-dir founds this cluster again.\n";
+        if let Some(record) = self.record.as_ref().filter(|record| !record.exists())
+            && let Err(error) = std::fs::write(record, text)
+        {
+            tracing::warn!(
+                path = %record.display(),
+                %error,
+                "failed to record that the cluster is founded; add --join to this master's flags, so \
+                 that it never founds it again"
+            );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_first_start_may_found() {
+        let dir = std::env::temp_dir().join(format!("quorate-founding-{}", std::process::id()));
+        std::fs::create_dir_all(&dir).unwrap();
+        let start = |id, join| Founding::examine(&dir, Some(&dir), id, join);
+
+        assert!(!start("by-init", true).may_found);
+        std::fs::write(dir.join(FOUNDING_PERMIT), "").unwrap();
+        assert!(start("by-init", true).may_found);
+        start("by-init", true).complete();
+        assert!(!start("by-init", true).may_found);
+
+        assert!(start("by/list", false).may_found);
+        start("by/list", false).complete();
+        assert!(!start("by/list", false).may_found);
+        assert!(start("another", false).may_found);
+        std::fs::remove_dir_all(dir).unwrap();
+    }
+}
