@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 # Scripts that are older than this check are exempt from it.
 UNCHECKED_SCRIPTS := $(patsubst %,deploy/install-%.sh,cargo-deny deps helm kube-apiserver kubectl python-client)
-SHELL_SCRIPTS := $(filter-out $(UNCHECKED_SCRIPTS),$(wildcard deploy/*.sh))
+SHELL_SCRIPTS := $(filter-out $(UNCHECKED_SCRIPTS),$(wildcard deploy/*.sh)) tests/fixtures/record.sh
 
 .PHONY: help demo test unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release up down clients deps
 

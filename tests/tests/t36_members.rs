@@ -1,6 +1,7 @@
 //! Masters come and go: replaced, rebuilt, and a whole cluster made from a snapshot. Real
 //! processes, as an operator starts them.
 
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
@@ -10,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientOptions};
 use quorate_testkit::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
+use quorate_testkit::process::Output;
 use quorate_testkit::{Options, TestCluster, cases, suite, wait_for};
 use tokio::process::{Child, Command};
 
@@ -21,6 +23,8 @@ fn main() -> ExitCode {
         a_state_is_rebuilt_from_the_others,
         a_master_that_is_not_admitted_names_no_members,
         a_master_on_a_machine_of_its_own,
+        the_data_of_every_version_opens_and_can_be_finalized,
+        a_full_store_is_emptied_and_compacted,
         // Last: two masters are left.
         a_dead_master_is_replaced_by_a_new_one,
     ];
@@ -243,7 +247,7 @@ async fn a_state_is_rebuilt_from_the_others(cluster: Arc<TestCluster>) -> Result
     })
     .await?;
     let said = std::fs::read_to_string(&log)?;
-    ensure!(said.contains("the state is that of another master now"), "{said}");
+    ensure!(said.contains("rebuilt local state from a peer"), "{said}");
     rebuilt.kill().await?;
     // Without the flag it goes on from there.
     cluster.start_again(name)?;
@@ -283,7 +287,7 @@ async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<(
     let masters = place.entry("p1").replace("http:", "https:");
     let (data, own) = (cluster.dir().join("p1-data"), format!("{pki}/p1"));
     let id = ("production", masters.as_str());
-    let _p1 = Master::start(&cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
+    let mut p1 = Master::start(&cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
     let url = place.client_url().replace("http:", "https:");
     let file = serde_json::json!({"masters": [{"name": "p1", "url": url}]});
     std::fs::write(admin.join("cluster.json"), file.to_string())?;
@@ -292,8 +296,97 @@ async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<(
         ensure!(status.contains("healthy"), "{status}");
         Ok(())
     })
-    .await
-    .map(drop)
+    .await?;
+
+    // Its disk is lost, and nobody is there to say so.
+    p1.child.kill().await?;
+    std::fs::remove_dir_all(&data)?;
+    let mut p1 = Master::start(&cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
+    ensure!(!tokio::time::timeout(PATIENCE, p1.child.wait()).await??.success());
+    let said = std::fs::read_to_string(&p1.log)?;
+    ensure!(said.contains("will not found a second one") && !data.exists(), "{said}");
+    Ok(())
+}
+
+/// Runs the command line against one master.
+async fn at(cluster: &TestCluster, master: &Master, args: &[&str]) -> Result<Output> {
+    let dir = master.log.with_extension("admin");
+    std::fs::create_dir_all(&dir)?;
+    let file = serde_json::json!({"masters": [{"name": "m1", "url": master.url}]});
+    std::fs::write(dir.join("cluster.json"), file.to_string())?;
+    cluster.quorate(&[&["--cluster", &dir.display().to_string()], args].concat()).await
+}
+
+async fn the_data_of_every_version_opens_and_can_be_finalized(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    let newest =
+        cluster.quorate(&["version", "-o", "json"]).await?.json()?["clusterVersion"].clone();
+    for version in 1..=newest.as_u64().context("a cluster version")? {
+        let fixture = format!("{}/fixtures/version-{version}", env!("CARGO_MANIFEST_DIR"));
+        let dir = cluster.dir().join(format!("version-{version}"));
+        std::fs::create_dir_all(&dir)?;
+        let archive = format!("{fixture}/master.tar.zst");
+        let unpacked =
+            Command::new("tar").args(["--zstd", "-xf", &archive]).current_dir(&dir).status();
+        ensure!(
+            unpacked.await?.success(),
+            "version {version} needs a fixture: see docs/upgrades.md"
+        );
+        let place = Place::find()?;
+        let (masters, restored) = (place.entry("m1"), dir.join("restored").display().to_string());
+        let snapshot = format!("{fixture}/cluster.snapshot");
+        let of = ["--name", "m1", "--cluster-id", "fixture", "--initial-masters", &masters];
+        let restore =
+            [&["snapshot", "restore", &snapshot, "--data-dir", &restored], of.as_slice()].concat();
+        cluster.quorate(&restore).await?.ok()?;
+
+        for data in [dir.join("m1"), dir.join("restored")] {
+            let mut master =
+                Master::start(&cluster, ("m1", &place), ("fixture", &masters), &data, &[])?;
+            ensure!(
+                master.get("kept").await? == "second" && master.get("deleted").await?.is_empty()
+            );
+            let kept =
+                at(&cluster, &master, &["get", "configmap", "kept", "-o", "json"]).await?.json()?;
+            ensure!(kept["data"]["answer"] == "42", "{kept}");
+            let current = async || -> Result<serde_json::Value> {
+                Ok(at(&cluster, &master, &["version", "-o", "json"]).await?.json()?["clusterVersion"].take())
+            };
+            at(&cluster, &master, &["upgrade", "finalize", "--dry-run"]).await?.ok()?;
+            ensure!(current().await? == version, "the version rose by itself");
+            at(&cluster, &master, &["upgrade", "finalize"]).await?.ok()?;
+            ensure!(current().await? == newest);
+            at(&cluster, &master, &["create", "namespace", "after"]).await?.ok()?;
+            master.child.kill().await?;
+        }
+    }
+    Ok(())
+}
+
+async fn a_full_store_is_emptied_and_compacted(cluster: Arc<TestCluster>) -> Result<()> {
+    let (place, data) = (Place::find()?, cluster.dir().join("full-data"));
+    let (masters, quota) = (place.entry("full"), ["--size-budget-mb", "16"]);
+    let mut master = Master::start(&cluster, ("full", &place), ("full", &masters), &data, &quota)?;
+    master.get("up").await?;
+    at(&cluster, &master, &["create", "namespace", "large"]).await?.ok()?;
+    let file = cluster.dir().join("large.json");
+    let mut number = 0;
+    wait_for("the quota", PATIENCE, async || {
+        number += 1;
+        // Random, or it would be compressed to nothing.
+        let mut noise = vec![0; 450_000];
+        std::fs::File::open("/dev/urandom")?.read_exact(&mut noise)?;
+        let text: String = noise.iter().map(|byte| char::from(b'0' + byte % 64)).collect();
+        let large = serde_json::json!({"apiVersion": "v1", "kind": "ConfigMap", "data": {"a": text, "b": text},
+            "metadata": {"name": format!("c{number}"), "namespace": "large"}});
+        std::fs::write(&file, large.to_string())?;
+        at(&cluster, &master, &["create", "-f", &file.display().to_string()]).await?.fails_with(&["no space"])
+    })
+    .await?;
+    at(&cluster, &master, &["delete", "namespace", "large"]).await?.ok()?;
+    at(&cluster, &master, &["compact"]).await?.ok()?;
+    at(&cluster, &master, &["create", "namespace", "room"]).await?.ok().map(drop)
 }
 
 async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()> {

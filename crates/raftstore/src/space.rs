@@ -82,6 +82,12 @@ fn serving<'a>(
     states.into_iter().filter(move |(_, state)| usable(state)).map(|(id, _)| *id)
 }
 
+/// Have the other voters a quorum without this member? It counts as a voter even as a learner, which
+/// it cannot know while it does not run.
+fn is_spare(other_voters: &[MemberId], states: &[(MemberId, pb::StateReply)]) -> bool {
+    serving(states).filter(|id| other_voters.contains(id)).count() * 2 > other_voters.len() + 1
+}
+
 /// The present pressure; asked before every proposal.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
@@ -173,7 +179,9 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
         let (members, others) = (stored.membership(), store.others());
         let others = store.peers.states(others.iter().map(|(id, n)| (*id, n)), ASK_TIMEOUT).await;
         pressure = own.of_quorum(members, &others);
-        if free < reserve && is_quorum(members, &serving(&others).collect::<Vec<_>>()) {
+        let voters: Vec<_> = members.voter_ids().filter(|id| *id != store.id).collect();
+        let is_changing = members.get_joint_config().len() > 1;
+        if free < reserve && !is_changing && is_spare(&voters, &others) {
             tracing::error!(free, reserve, "disk nearly full; stepping aside until there is space");
             store.step_aside.cancel();
             // Whether the cluster is full is for the others to say.
@@ -202,7 +210,7 @@ pub async fn wait_for_disk_space(options: &Options) -> Result<(), RaftStoreError
             return Ok(());
         }
         let states = peers.states(others.iter().map(|(id, node)| (*id, node)), ASK_TIMEOUT).await;
-        if serving(&states).filter(|id| voters.contains(id)).count() * 2 <= voters.len() + 1 {
+        if !is_spare(&voters, &states) {
             tracing::warn!(free, "disk nearly full; starting because the quorum needs this master");
             return Ok(());
         }
