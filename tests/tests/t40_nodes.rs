@@ -7,14 +7,14 @@ use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, name, node_of};
-use quorate_testkit::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster, cases, suite};
+use quorate_testkit::{Options, TestCluster, cases, docker, process, suite};
 use tokio::net::TcpStream;
 
 fn main() -> ExitCode {
     let cases = cases![
         a_restarted_agent_keeps_its_containers,
+        a_clone_of_a_node_is_refused,
         an_agent_that_is_told_to_end_and_started_again_loses_no_pod,
         what_is_deleted_while_the_agent_is_dead_is_removed_afterwards,
         a_dead_nodes_pods_come_back_elsewhere,
@@ -87,6 +87,34 @@ async fn a_restarted_agent_keeps_its_containers(cluster: Arc<TestCluster>) -> Re
     let after = cluster.containers().await?;
     ensure!(before == after, "containers before: {before:#?}\nand after: {after:#?}");
     cluster.wait_pods_ready("app=kept", 4).await.map(drop)
+}
+
+async fn a_clone_of_a_node_is_refused(cluster: Arc<TestCluster>) -> Result<()> {
+    let (file, before) = (cluster.file()?, cluster.containers().await?);
+    let copy = tempfile::tempdir()?;
+    for entry in std::fs::read_dir(&file.nodes[0].data_dir)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            std::fs::copy(entry.path(), copy.path().join(entry.file_name()))?;
+        }
+    }
+    let command = std::fs::read_to_string(format!("/proc/{}/cmdline", cluster.pids()?["n1"]))?;
+    let original = file.nodes[0].data_dir.display().to_string();
+    let command = command.replace(&original, &copy.path().display().to_string());
+    let args: Vec<&str> = command.split_terminator('\0').skip(1).collect();
+    let refused = ["refused a second agent for node \"n1\"", "quorate delete node n1"];
+    process::run(cluster.binary(), &args, &[], None).await?.fails_with(&refused)?;
+    ensure!(cluster.runs("n1")?, "the first agent was displaced");
+    cluster
+        .wait("an event on the node", async || {
+            let described = cluster.quorate(&["describe", "node", "n1"]).await?.ok()?;
+            process::has(&described, &["Warning", "DuplicateNode"])
+        })
+        .await?;
+    agent_works(&cluster, "n1").await?;
+    let after = cluster.containers().await?;
+    ensure!(before == after, "containers before: {before:#?}\nand after: {after:#?}");
+    Ok(())
 }
 
 async fn an_agent_that_is_told_to_end_and_started_again_loses_no_pod(

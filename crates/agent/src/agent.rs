@@ -1,6 +1,7 @@
 //! The agent's one loop: sessions, the runtime's events and timers come in; pods, services
 //! and statuses follow. It never waits for any of them.
 
+mod leader;
 mod net;
 mod report;
 
@@ -14,17 +15,18 @@ use parking_lot::RwLock;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
 use quorate_proto::v1::master_message::Message as FromMaster;
-use tokio::sync::{Notify, mpsc, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use tracing::{debug, error, info, warn};
+use tracing::{debug, error, info};
 
 use self::net::Net;
 use self::report::InFlight;
 use crate::AgentOptions;
 use crate::assignments::{Assignments, Shared};
 use crate::error::AgentError;
+use crate::machine::MachineId;
 use crate::node::Troubles;
 use crate::pods::access::Tokens;
 use crate::pods::addresses::Addresses;
@@ -44,6 +46,10 @@ struct Session {
     named: Vec<String>,
     control: mpsc::Sender<ToMaster>,
     channel: Channel,
+    /// See [`Event::Up`].
+    reconnect: oneshot::Sender<()>,
+    /// Its master knows which objects the agent holds, so that its changes apply to them.
+    in_sync: bool,
 }
 
 /// What happens inside of the agent.
@@ -68,7 +74,12 @@ pub(crate) struct Agent {
     shared: Shared,
     outbox: Arc<Outbox>,
     manager: Manager,
+    machine_id: Arc<MachineId>,
     sessions: Sessions,
+    /// URLs of masters that the agent was started with.
+    configured: Vec<String>,
+    /// When the rejection of the master at each URL was last logged.
+    rejections: BTreeMap<String, Instant>,
     up: BTreeMap<u64, Session>,
     /// To some master, for questions that any of them answers.
     channel: watch::Sender<Option<Channel>>,
@@ -101,6 +112,8 @@ pub(crate) struct Machine {
     pub data_dir: Option<PathBuf>,
     /// Pods get addresses, and services are served.
     pub network: bool,
+    /// Tells it from other machines.
+    pub id: Arc<MachineId>,
 }
 
 fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
@@ -108,7 +121,7 @@ fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
         path: file.to_owned(),
         message: format!("cannot read the assignments: {e}; remove the file to start without"),
     })?;
-    info!(pods = kept.pods().count(), term = kept.term(), "kept assignments");
+    info!(pods = kept.pods().count(), term = kept.fence().term(), "kept assignments");
     Ok(kept)
 }
 
@@ -124,7 +137,7 @@ impl Agent {
         cancel: CancellationToken,
         serving: CancellationToken,
     ) -> Result<(Self, Option<tokio::task::JoinHandle<()>>), AgentError> {
-        let file = machine.data_dir.as_ref().map(|folder| folder.join("assignments.json"));
+        let file = machine.data_dir.as_ref().map(|folder| folder.join(crate::assignments::FILE));
         let kept = file.as_deref().map(kept).transpose()?.unwrap_or_default();
         let shared: Shared = Arc::new(RwLock::new(kept));
         let (net, proxy) =
@@ -162,7 +175,10 @@ impl Agent {
             shared,
             outbox,
             manager: Manager::new(context),
+            machine_id: machine.id,
             sessions,
+            configured: options.masters.clone(),
+            rejections: BTreeMap::new(),
             up: BTreeMap::new(),
             channel,
             leader: None,
@@ -242,7 +258,7 @@ impl Agent {
 
     fn event(&mut self, event: Event) -> Result<(), AgentError> {
         match event {
-            Event::Up { session, url, welcome, control, channel } => {
+            Event::Up { session, url, welcome, control, channel, reconnect } => {
                 if welcome.cluster_id != self.cluster {
                     return self.refuse(url, welcome.cluster_id);
                 }
@@ -250,15 +266,22 @@ impl Agent {
                 if !self.sessions.keeps(&url) {
                     return Ok(());
                 }
+                let checked = self.shared.read().fence().check_incarnation(welcome.incarnation);
+                if let Err(rejection) = checked {
+                    self.report_rejection(&url, &rejection);
+                    return Ok(());
+                }
                 debug!(session, url, "session is up");
                 self.welcomed = true;
-                let named = Vec::new();
-                self.up.insert(session, Session { url: url.clone(), named, control, channel });
+                let (named, in_sync) = (Vec::new(), false);
+                let up = Session { url: url.clone(), named, control, channel, reconnect, in_sync };
+                self.up.insert(session, up);
                 self.learn_masters(session, welcome.master_urls);
                 self.settle(&url, &welcome.master_name);
                 self.choose_channel();
             }
             Event::Down { session } => self.down(session),
+            Event::Duplicate { message } => return Err(AgentError::Duplicate(message)),
             Event::Replaced { message } => {
                 error!(message, "a master refuses this agent");
                 return Err(AgentError::Replaced(self.node_name.clone()));
@@ -271,21 +294,6 @@ impl Agent {
             Event::Message { session, message } => self.message(session, message),
         }
         Ok(())
-    }
-
-    /// The master of this session has said who the masters are.
-    fn learn_masters(&mut self, session: u64, urls: Vec<String>) {
-        let Some(session) = self.up.get_mut(&session) else { return };
-        urls.iter().for_each(|url| self.sessions.add(url));
-        session.named = urls;
-        // What all say: one that has just joined knows few, or none.
-        let named = self.up.values().flat_map(|session| &session.named);
-        let mut all: Vec<String> = named.filter(|url| !url.is_empty()).cloned().collect();
-        all.sort();
-        all.dedup();
-        if !all.is_empty() {
-            self.masters.send_if_modified(|known| std::mem::replace(known, all) != *known);
-        }
     }
 
     /// One session with each master, however many URLs lead to it.
@@ -323,7 +331,7 @@ impl Agent {
     /// A master of another cluster: fatal for a node that has never heard its own.
     fn refuse(&self, master: String, theirs: String) -> Result<(), AgentError> {
         let wrong = AgentError::WrongCluster { master, theirs, ours: self.cluster.clone() };
-        if self.shared.read().term() == 0 {
+        if self.shared.read().fence().term() == 0 {
             return Err(wrong);
         }
         error!("{wrong}");
@@ -347,53 +355,7 @@ impl Agent {
             FromMaster::Leadership(_) if self.leader == Some(session) => self.lose_leader(),
             FromMaster::Leadership(_) => {}
             FromMaster::StreamRequest(request) => self.stream(session, request),
-            FromMaster::Welcome(welcome) => self.learn_masters(session, welcome.master_urls),
-        }
-    }
-
-    /// So that a new leader need not send what the node has already.
-    fn tell_holding(&self, session: u64, term: u64) {
-        let Some(session) = self.up.get(&session) else { return };
-        // A leader that hears nothing sends everything: so it is with too much to tell, or with a
-        // full queue.
-        if let Ok(Some(holding)) = self.shared.write().hold(term) {
-            let _ = session.control.try_send(ToMaster::Holding(holding));
-        }
-    }
-
-    fn assignments(&mut self, session: u64, message: v1::Assignments) {
-        if !self.up.contains_key(&session) {
-            return;
-        }
-        let (complete, term) = (message.full || message.complete, message.term);
-        let change = match self.shared.write().apply(message) {
-            Ok(change) => change,
-            Err(stale) => {
-                warn!(
-                    term = stale.term,
-                    newest = stale.newest,
-                    "refused assignments of a leader of an older term"
-                );
-                return;
-            }
-        };
-        if self.leader != Some(session) {
-            self.lose_leader();
-            self.leader = Some(session);
-            let url = self.up.get(&session).map_or("", |s| s.url.as_str());
-            info!(term, url, "taking assignments from the leader");
-            self.choose_channel();
-        }
-        self.dirty.notify_one();
-        self.spread(&change);
-        if complete {
-            let pods: Vec<_> = self.shared.read().pods().cloned().collect();
-            for pod in pods {
-                if let Some(uid) = &pod.metadata.uid {
-                    self.outbox.compare(uid, pod.status.as_ref());
-                }
-            }
-            self.look_for_orphans();
+            FromMaster::Welcome(welcome) => self.welcomed_again(session, welcome),
         }
     }
 

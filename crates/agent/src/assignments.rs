@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::warn;
 
+use crate::fence::{Fence, Rejection};
 use crate::identity::PRIVATE_FILE;
 use crate::overlay::{NodeRoute, NodeRoutes};
 use crate::pods::env::Lookup;
@@ -24,6 +25,9 @@ use crate::pods::env::Lookup;
 const HOLDING: usize = 1 << 20;
 /// Of that, what an object takes beside its names: lengths, and its revision.
 const HELD: usize = 32;
+
+/// Name of the file in the data directory.
+pub const FILE: &str = "assignments.json";
 
 /// Namespace and name.
 pub type Key = (String, String);
@@ -57,8 +61,7 @@ struct Held<T> {
 /// All objects that concern the node.
 #[derive(Debug, Default, Clone)]
 pub struct Assignments {
-    term: u64,
-    revision: u64,
+    fence: Fence,
     confirmed: bool,
     pods: BTreeMap<Key, Held<Pod>>,
     node: Option<Held<Node>>,
@@ -74,20 +77,11 @@ pub struct Assignments {
 /// The file.
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    term: u64,
-    revision: u64,
+    #[serde(flatten)]
+    fence: Fence,
     objects: Vec<Value>,
     #[serde(default)]
     routes: NodeRoutes,
-}
-
-/// The message is of an older term than one that was heard already.
-#[derive(Debug, PartialEq, Eq)]
-pub struct Stale {
-    /// Of the message.
-    pub term: u64,
-    /// The newest heard.
-    pub newest: u64,
 }
 
 impl Assignments {
@@ -102,8 +96,7 @@ impl Assignments {
             Err(e) => return Err(e),
         };
         let stored: Stored = serde_json::from_slice(&text)?;
-        let (term, revision, routes) = (stored.term, stored.revision, stored.routes);
-        let mut all = Self { term, revision, routes, ..Self::default() };
+        let mut all = Self { fence: stored.fence, routes: stored.routes, ..Self::default() };
         for object in stored.objects {
             all.put(object, &mut Change::default());
         }
@@ -116,24 +109,29 @@ impl Assignments {
     /// When the disk refuses.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let stored = Stored {
-            term: self.term,
-            revision: self.revision,
+            fence: self.fence.clone(),
             objects: self.raw().cloned().collect(),
             routes: self.routes.clone(),
         };
         replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE)
     }
 
+    /// Checks that a message is from the leader of this node's cluster; see [`Fence::check`].
+    ///
+    /// # Errors
+    /// Why it must not be applied.
+    pub fn check(&mut self, message: &v1::Assignments) -> Result<(), Rejection> {
+        let node = self.node.as_ref().and_then(|node| node.typed.metadata.uid.as_deref());
+        self.fence.check(message, node)
+    }
+
     /// Takes a leader's message.
     ///
     /// # Errors
-    /// When its term is older than the newest heard; nothing changes then.
-    pub fn apply(&mut self, message: v1::Assignments) -> Result<Change, Stale> {
-        if message.term < self.term {
-            return Err(Stale { term: message.term, newest: self.term });
-        }
-        self.term = message.term;
-        self.revision = message.revision;
+    /// As [`Self::check`]; no object changes then.
+    pub fn apply(&mut self, message: v1::Assignments) -> Result<Change, Rejection> {
+        self.check(&message)?;
+        self.fence.advance(&message);
         let complete = message.full || message.complete;
         let mut change = Change { confirmed: complete && !self.confirmed, ..Change::default() };
         self.confirmed |= complete;
@@ -161,20 +159,13 @@ impl Assignments {
         Ok(change)
     }
 
-    /// What is held now; none when that is more than a master takes in one message. From here on,
-    /// what a leader of an older term says counts no more: it would not be known to whoever hears
-    /// this.
-    ///
-    /// # Errors
-    /// When the term is older than the newest heard.
-    pub fn hold(&mut self, term: u64) -> Result<Option<v1::Holding>, Stale> {
-        if term < self.term {
-            return Err(Stale { term, newest: self.term });
-        }
-        self.term = term;
+    /// What is held now, for the leader of `term`; none when that is more than a master takes in one
+    /// message. The term is not adopted: only assignments show whose leader it is.
+    #[must_use]
+    pub fn holding(&self, term: u64) -> Option<v1::Holding> {
         let objects: Vec<v1::Held> = self.raw().map(held).collect();
         let fits = objects.iter().map(size).sum::<usize>() <= HOLDING;
-        Ok(fits.then_some(v1::Holding { term, objects }))
+        fits.then_some(v1::Holding { term, objects })
     }
 
     /// Takes the routes to other nodes, `all` of them or some; did any change?
@@ -293,10 +284,10 @@ impl Assignments {
         }
     }
 
-    /// The newest term heard.
+    /// What a leader has to match.
     #[must_use]
-    pub fn term(&self) -> u64 {
-        self.term
+    pub fn fence(&self) -> &Fence {
+        &self.fence
     }
 
     /// Has a ready leader told everything since the agent started? Until then this is what the last

@@ -74,7 +74,7 @@ fn an_older_term_is_refused_also_after_a_restart() {
     let file = folder.path().join("assignments.json");
     let mut all = Assignments::default();
     all.apply(message(5, true, vec![object("Pod", "a", "1")])).unwrap();
-    assert_eq!(all.apply(message(4, true, vec![])), Err(Stale { term: 4, newest: 5 }));
+    assert_eq!(all.apply(message(4, true, vec![])), Err(Rejection::OldTerm { term: 4, newest: 5 }));
     all.save(&file).unwrap();
     let mut again = Assignments::load(&file).unwrap();
     assert_eq!(uids(&again), ["1"]);
@@ -84,7 +84,7 @@ fn an_older_term_is_refused_also_after_a_restart() {
 }
 
 #[test]
-fn whoever_hears_what_is_held_is_followed_by_nobody_older() {
+fn reporting_what_is_held_adopts_no_term() {
     let mut all = Assignments::default();
     let mut pod = object("Pod", "a", "1");
     pod.json = serde_json::to_vec(&json!({
@@ -94,7 +94,7 @@ fn whoever_hears_what_is_held_is_followed_by_nobody_older() {
     .unwrap()
     .into();
     all.apply(message(3, true, vec![pod])).unwrap();
-    let holding = all.hold(5).unwrap().unwrap();
+    let holding = all.holding(5).unwrap();
     let held = v1::Held {
         kind: Some(v1::KindRef { api_version: "v1".into(), kind: "Pod".into() }),
         namespace: "d".into(),
@@ -103,9 +103,7 @@ fn whoever_hears_what_is_held_is_followed_by_nobody_older() {
         revision: 7,
     };
     assert_eq!(holding, v1::Holding { term: 5, objects: vec![held] });
-    let late = message(4, false, vec![object("Pod", "b", "2")]);
-    assert_eq!(all.apply(late), Err(Stale { term: 4, newest: 5 }));
-    assert!(all.hold(4).is_err());
+    assert_eq!(all.fence().term(), 3);
     let complete = v1::Assignments { complete: true, ..message(5, false, Vec::new()) };
     all.apply(complete).unwrap();
     assert_eq!(uids(&all), ["1"]);
@@ -117,10 +115,9 @@ fn more_than_a_master_takes_is_not_told() {
     let name = |number: usize| format!("{number:0>200}");
     let services = (0..6000).map(|number| object("Service", &name(number), "1")).collect();
     all.apply(message(1, true, services)).unwrap();
-    assert_eq!(all.hold(2).unwrap(), None);
-    assert_eq!(all.term(), 2);
+    assert_eq!(all.holding(2), None);
     all.apply(message(2, true, vec![object("Service", "a", "1")])).unwrap();
-    assert_eq!(all.hold(2).unwrap().unwrap().objects.len(), 1);
+    assert_eq!(all.holding(2).unwrap().objects.len(), 1);
 }
 
 #[test]
@@ -151,4 +148,18 @@ fn nothing_kept_is_an_empty_set_and_damage_is_an_error() {
     assert!(uids(&Assignments::load(&file).unwrap()).is_empty());
     std::fs::write(&file, "{").unwrap();
     assert!(Assignments::load(&file).is_err());
+}
+
+#[test]
+fn a_file_of_format_1_opens_and_stays_readable_as_format_1() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(FILE);
+    std::fs::write(&file, r#"{"term":3,"revision":1,"objects":[],"routes":{}}"#).unwrap();
+    let mut all = Assignments::load(&file).unwrap();
+    let of = |incarnation| v1::Assignments { incarnation, ..message(3, true, Vec::new()) };
+    all.apply(of(Some(u64::MAX))).unwrap();
+    all.save(&file).unwrap();
+    let saved: Value = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    assert_eq!((&saved["term"], &saved["revision"]), (&json!(3), &json!(1)));
+    assert!(Assignments::load(&file).unwrap().apply(of(Some(1))).is_err(), "the pin is kept");
 }

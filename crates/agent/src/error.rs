@@ -39,6 +39,9 @@ pub enum AgentError {
     /// No master has welcomed this agent, and one says that it belongs elsewhere.
     #[error("{0}")]
     Refused(String),
+    /// Another machine holds the node's name; the master's explanation.
+    #[error("{0}")]
+    Duplicate(String),
     /// A newer agent of the same node has registered.
     #[error("another agent of node {0} has started and took over; stop one of the two")]
     Replaced(String),

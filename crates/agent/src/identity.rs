@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
@@ -20,6 +20,11 @@ pub const PRIVATE_DIRECTORY: u32 = 0o700;
 /// Who may read the files of an agent itself.
 pub const PRIVATE_FILE: u32 = 0o600;
 
+/// The format of the directory. Version 1 has no such file; version 2 adds this file,
+/// `machine.json`, and fields of `assignments.json`, all of which version 1 ignores.
+const FORMAT: u32 = 2;
+const FORMAT_FILE: &str = "format";
+
 /// The masters' URLs, one in each line.
 const MASTERS: &str = "masters";
 
@@ -32,7 +37,10 @@ pub fn known_masters(data_dir: &Path) -> Vec<String> {
 }
 
 /// Writes down what [`known_masters`] reads.
-pub(crate) fn keep_masters(data_dir: &Path, urls: &[String]) -> io::Result<()> {
+///
+/// # Errors
+/// When the disk refuses.
+pub fn keep_masters(data_dir: &Path, urls: &[String]) -> io::Result<()> {
     let text = urls.join("\n") + "\n";
     replace_file(&data_dir.join(MASTERS), text.as_bytes(), PRIVATE_FILE)
 }
@@ -49,16 +57,17 @@ pub struct Identity {
 /// A data directory that is ours as long as this lives.
 pub struct DataDir {
     path: PathBuf,
-    _lock: Flock<File>,
+    lock: Flock<File>,
 }
 
 impl DataDir {
     /// Makes the directory if need be, and takes it.
     ///
     /// # Errors
-    /// When it cannot be made or another process has it.
+    /// When it cannot be made, another process has it, or its format is newer than this build's.
     pub fn open(path: &Path) -> Result<Self, AgentError> {
         let refuse = |message: String| AgentError::DataDir { path: path.to_owned(), message };
+        let format = read_format(path).map_err(refuse)?;
         fs::create_dir_all(path).map_err(|e| refuse(format!("cannot make it: {e}")))?;
         // Docker takes absolute paths only.
         let path = path.canonicalize().map_err(|e| refuse(e.to_string()))?;
@@ -75,7 +84,20 @@ impl DataDir {
         fs::create_dir_all(&pods)
             .and_then(|()| fs::set_permissions(&pods, Permissions::from_mode(PRIVATE_DIRECTORY)))
             .map_err(|e| refuse(format!("cannot keep other users out of {PODS:?} in it: {e}")))?;
-        Ok(Self { path, _lock: lock })
+        if format < FORMAT {
+            replace_file(&path.join(FORMAT_FILE), format!("{FORMAT}\n").as_bytes(), PRIVATE_FILE)
+                .map_err(|e| refuse(format!("failed to write {FORMAT_FILE:?}: {e}")))?;
+        }
+        Ok(Self { path, lock })
+    }
+
+    /// Device and inode of the lock. Within one boot, only one process at a time can present them.
+    ///
+    /// # Errors
+    /// When the file system does not answer.
+    pub fn lock_id(&self) -> io::Result<String> {
+        let lock = self.lock.metadata()?;
+        Ok(format!("{}:{}", lock.dev(), lock.ino()))
     }
 
     /// Where it is.
@@ -145,6 +167,25 @@ impl DataDir {
                 message: format!("cannot write identity.json: {e}"),
             }
         })
+    }
+}
+
+/// The format of a data directory, if this build can open it. Writes nothing.
+fn read_format(path: &Path) -> Result<u32, String> {
+    let text = match fs::read_to_string(path.join(FORMAT_FILE)) {
+        Ok(text) => text,
+        Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            return Ok(1);
+        }
+        Err(e) => return Err(format!("failed to read {FORMAT_FILE:?}: {e}")),
+    };
+    match text.trim().parse() {
+        Ok(format) if format <= FORMAT => Ok(format),
+        Ok(format) => Err(format!(
+            "its format is version {format}, and this agent reads versions 1 to {FORMAT}; run the \
+             newer quorate that wrote it"
+        )),
+        Err(e) => Err(format!("{FORMAT_FILE:?} does not hold a version number: {e}")),
     }
 }
 

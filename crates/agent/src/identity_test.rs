@@ -63,3 +63,18 @@ fn nobody_else_gets_at_what_is_kept() {
     assert_eq!(mode(&file), 0o600);
     assert!(fs::read_to_string(&file).unwrap().contains("objects"));
 }
+
+#[test]
+fn an_older_format_opens_and_a_newer_one_is_left_untouched() {
+    let old = tempfile::tempdir().unwrap();
+    fs::write(old.path().join("identity.json"), r#"{"cluster_id":"c1","node_name":"n1"}"#).unwrap();
+    let opened = DataDir::open(old.path()).unwrap();
+    assert_eq!(opened.cluster("n1", None).unwrap().as_deref(), Some("c1"));
+    assert_eq!(fs::read_to_string(old.path().join("format")).unwrap(), "2\n");
+
+    let new = tempfile::tempdir().unwrap();
+    fs::write(new.path().join("format"), "3\n").unwrap();
+    let error = DataDir::open(new.path()).err().unwrap().to_string();
+    assert!(error.contains("version 3") && error.contains("1 to 2"), "{error}");
+    assert_eq!(fs::read_dir(new.path()).unwrap().count(), 1, "something was written");
+}

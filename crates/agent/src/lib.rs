@@ -7,7 +7,9 @@ mod background;
 mod connections;
 mod dns;
 mod error;
+mod fence;
 mod identity;
+mod machine;
 mod network;
 mod node;
 mod overlay;
@@ -23,6 +25,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Taint;
@@ -31,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 pub use error::AgentError;
-pub use identity::known_masters;
+pub use identity::{keep_masters, known_masters};
 pub use node::parse_taint;
 pub use pods::inside::remove as remove_tree;
 pub use runtime::docker::{Purged, Subnet, purge, subnets};
@@ -39,6 +42,7 @@ pub use runtime::docker::{Purged, Subnet, purge, subnets};
 use agent::{Agent, Machine};
 use connections::Connections;
 use identity::DataDir;
+use machine::MachineId;
 use runtime::docker::Docker;
 use runtime::hollow::Hollow;
 use runtime::{Runtime, RuntimeInfo};
@@ -49,6 +53,10 @@ pub const DEFAULT_DOCKER: &str = "unix:///var/run/docker.sock";
 
 /// Marks nodes on which nothing really runs.
 pub const HOLLOW_LABEL: &str = "quorate.dev/hollow";
+
+/// After a reboot, how long the agent waits for a master to admit it before it starts the pods of
+/// its stored assignments. A cloned disk looks like a reboot.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How an agent runs.
 #[derive(Debug, Clone)]
@@ -131,17 +139,19 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     let info = Docker::connect(&docker, "", &name).await?.info().await?;
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
+    let id = Arc::new(MachineId::open(&data_dir, &node::boot_id())?);
     let introduction = Introduction {
         node_name: name.clone(),
         cluster_id: OnceLock::new(),
         node_json: node_json(&options, &info),
         incarnation: data_dir.incarnation(incarnation())?,
+        machine: id.clone(),
         number: 0,
         process: String::new(),
         without_services: false,
         connections: Arc::new(Connections::new(1, options.tls.clone())),
     };
-    let machine = Machine { data_dir: Some(data_dir.path().to_owned()), network: true };
+    let machine = Machine { data_dir: Some(data_dir.path().to_owned()), network: true, id };
     let connect = async |cluster: String| {
         data_dir.claim(&name, &cluster)?;
         Ok(Arc::new(Docker::connect(&docker, &cluster, &name).await?) as Arc<dyn Runtime>)
@@ -169,6 +179,10 @@ pub async fn run_hollow(
             data_dir.claim(&options.node_name, cluster)?;
         }
     }
+    let id = Arc::new(match &data_dir {
+        Some(data_dir) => MachineId::open(data_dir, &node::boot_id())?,
+        None => MachineId::ephemeral(),
+    });
     let incarnation = incarnation();
     let connections = Arc::new(Connections::new(count, options.tls.clone()));
     let addresses = Arc::default();
@@ -185,12 +199,13 @@ pub async fn run_hollow(
             cluster_id: OnceLock::new(),
             node_json: node_json(&options, &info),
             incarnation,
+            machine: id.clone(),
             number,
             process,
             without_services: true,
             connections: Arc::clone(&connections),
         };
-        let machine = Machine { data_dir: None, network: false };
+        let machine = Machine { data_dir: None, network: false, id: id.clone() };
         let (runtime, known) = (Hollow::new(Arc::clone(&addresses)), options.cluster_id.clone());
         let connect = async |_| Ok(Arc::new(runtime) as Arc<dyn Runtime>);
         let (options, stop) = (options, stop.clone());
@@ -224,6 +239,22 @@ async fn run_node(
     connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
+    let id = machine.id.clone();
+    let result = Box::pin(serve_node(options, known, introduction, machine, connect, cancel)).await;
+    if matches!(result, Err(AgentError::Duplicate(_))) {
+        id.record_duplicate();
+    }
+    result
+}
+
+async fn serve_node(
+    options: &AgentOptions,
+    known: Option<String>,
+    introduction: Introduction,
+    machine: Machine,
+    connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
+    cancel: CancellationToken,
+) -> Result<(), AgentError> {
     if let Some(cluster) = &known {
         let _ = introduction.cluster_id.set(cluster.clone());
     }
@@ -237,12 +268,9 @@ async fn run_node(
         sessions.add(url);
     }
     let mut early = Vec::new();
-    let cluster = match known {
-        Some(cluster) => cluster,
-        None => match learn_cluster(&mut events, &mut early, &cancel).await? {
-            Some(cluster) => cluster,
-            None => return Ok(()),
-        },
+    let admit = await_admission(known, &machine, &mut events, &mut early);
+    let Some(cluster) = cancel.run_until_cancelled(admit).await.transpose()?.flatten() else {
+        return Ok(());
     };
     let _ = introduction.cluster_id.set(cluster.clone());
     let runtime = connect(cluster.clone()).await?;
@@ -269,25 +297,45 @@ async fn run_node(
     result
 }
 
-/// Waits for the first master to say which cluster this is.
-async fn learn_cluster(
+/// Returns the id of the cluster as soon as the node may act on its stored assignments: at once
+/// after a restart of the agent, else when a master has admitted it, or none answers.
+async fn await_admission(
+    known: Option<String>,
+    machine: &Machine,
     events: &mut mpsc::Receiver<Event>,
     early: &mut Vec<Event>,
-    cancel: &CancellationToken,
 ) -> Result<Option<String>, AgentError> {
+    let stored = machine.data_dir.as_ref().is_some_and(|dir| dir.join(assignments::FILE).exists());
+    if known.is_some() && (!stored || machine.id.is_admitted()) {
+        return Ok(known);
+    }
+    let limited = known.is_some() && !machine.id.identity().duplicate;
+    let mut timeout = std::pin::pin!(tokio::time::sleep(ADMISSION_TIMEOUT));
     loop {
         let event = tokio::select! {
-            () = cancel.cancelled() => return Ok(None),
+            () = &mut timeout, if limited => {
+                info!("no master has answered; starting from the stored assignments");
+                return Ok(known);
+            }
             event = events.recv() => event,
         };
-        let Some(event) = event else { return Ok(None) };
-        let found = match &event {
-            Event::Up { welcome, .. } => Some(welcome.cluster_id.clone()),
-            _ => None,
-        };
-        early.push(event);
-        if found.as_ref().is_some_and(|cluster| !cluster.is_empty()) {
-            return Ok(found);
+        match event {
+            None => return Ok(None),
+            Some(Event::Duplicate { message }) => return Err(AgentError::Duplicate(message)),
+            Some(Event::Down { .. }) if early.is_empty() => {}
+            Some(event) => {
+                let cluster = match &event {
+                    Event::Up { welcome, .. } if !welcome.cluster_id.is_empty() => {
+                        known.clone().or_else(|| Some(welcome.cluster_id.clone()))
+                    }
+                    Event::Refused { message } => return Err(AgentError::Refused(message.clone())),
+                    _ => None,
+                };
+                early.push(event);
+                if cluster.is_some() {
+                    return Ok(cluster);
+                }
+            }
         }
     }
 }

@@ -80,8 +80,17 @@ fn total_memory() -> i64 {
     kib.unwrap_or(1 << 20) * 1024
 }
 
+/// Changes with each boot of the machine.
+#[must_use]
+pub fn boot_id() -> String {
+    line("/proc/sys/kernel/random/boot_id")
+}
+
+fn line(path: &str) -> String {
+    fs::read_to_string(path).unwrap_or_default().trim().to_owned()
+}
+
 fn info(architecture: &str, runtime: &RuntimeInfo) -> NodeSystemInfo {
-    let line = |path: &str| fs::read_to_string(path).unwrap_or_default().trim().to_owned();
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let os_image = release
         .lines()
@@ -89,7 +98,7 @@ fn info(architecture: &str, runtime: &RuntimeInfo) -> NodeSystemInfo {
         .map_or_else(|| "Linux".to_owned(), |name| name.trim_matches('"').to_owned());
     NodeSystemInfo {
         architecture: architecture.to_owned(),
-        boot_id: line("/proc/sys/kernel/random/boot_id"),
+        boot_id: boot_id(),
         container_runtime_version: format!("{}://{}", runtime.name, runtime.version),
         kernel_version: line("/proc/sys/kernel/osrelease"),
         kubelet_version: format!("quorate-{}", env!("CARGO_PKG_VERSION")),

@@ -2,8 +2,9 @@
 //! hears this node. Each reconnects by itself; none ever stops anything on the node.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -12,14 +13,19 @@ use quorate_proto::v1::agent_message::Message as ToMaster;
 use quorate_proto::v1::master_message::Message as FromMaster;
 use quorate_proto::v1::nodes_client::NodesClient;
 use rand::Rng as _;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
-use tracing::{debug, info, warn};
+use tracing::{debug, error, info, warn};
 
 use crate::connections::{Connection, Connections};
+use crate::machine::MachineId;
 
+/// Versions of the node protocol that this agent speaks.
+const PROTOCOLS: RangeInclusive<u32> = 1..=2;
+/// A problem that shows at every reconnect is logged at most this often.
+pub const LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// For the answer to Register.
 const WELCOME: Duration = Duration::from_secs(5);
 const FIRST_RETRY: Duration = Duration::from_millis(50);
@@ -45,6 +51,9 @@ pub enum Event {
         control: mpsc::Sender<ToMaster>,
         /// For streams that the master asks for.
         channel: Channel,
+        /// Ends the session. The next one follows at once when this is sent to, and after the
+        /// longest retry delay when it is dropped.
+        reconnect: oneshot::Sender<()>,
     },
     /// A message came.
     Message {
@@ -60,6 +69,11 @@ pub enum Event {
     },
     /// A master takes this agent for another cluster's.
     Refused {
+        /// The master's words.
+        message: String,
+    },
+    /// A master refuses this agent: another machine holds the node's name.
+    Duplicate {
         /// The master's words.
         message: String,
     },
@@ -80,6 +94,8 @@ pub struct Introduction {
     pub node_json: Bytes,
     /// Newer at each start.
     pub incarnation: u64,
+    /// Tells this machine from others.
+    pub machine: Arc<MachineId>,
     /// Of this node among those of the process.
     pub number: usize,
     /// Names the process when it has many nodes; empty for one.
@@ -137,6 +153,18 @@ impl Sessions {
         tokio::spawn(async move { end.run_until_cancelled(keeper.keep()).await });
     }
 
+    /// Stops connecting to masters that are not `wanted` any more.
+    pub fn retain(&mut self, wanted: impl Fn(&str) -> bool) {
+        self.kept.retain(|url, kept| {
+            let keep = wanted(url);
+            if !keep {
+                debug!(url, "dropped a master that is no longer a member");
+                kept.end.cancel();
+            }
+            keep
+        });
+    }
+
     /// Is a session with the master at this URL kept?
     #[must_use]
     pub fn keeps(&self, url: &str) -> bool {
@@ -174,6 +202,29 @@ impl Sessions {
     }
 }
 
+/// The version that the master chose, if this agent speaks it.
+fn check_protocol(welcome: &v1::Welcome) -> Result<u32, tonic::Status> {
+    let protocol = welcome.protocol.max(1);
+    if PROTOCOLS.contains(&protocol) {
+        return Ok(protocol);
+    }
+    Err(tonic::Status::unimplemented(format!(
+        "the master speaks node protocol version {protocol}, this agent {} to {}; upgrade the older \
+         of the two, masters first",
+        PROTOCOLS.start(),
+        PROTOCOLS.end()
+    )))
+}
+
+/// State of the reconnects to one master.
+struct Retry {
+    wait: Duration,
+    /// The failure to connect has been logged.
+    reported: bool,
+    /// The agent ended the last session because it does not trust the master.
+    rejected: bool,
+}
+
 struct Keeper {
     url: String,
     introduction: Arc<Introduction>,
@@ -183,20 +234,27 @@ struct Keeper {
 
 impl Keeper {
     async fn keep(&self) {
-        let mut wait = FIRST_RETRY;
-        let mut reported = false;
+        let mut retry = Retry { wait: FIRST_RETRY, reported: false, rejected: false };
+        let mut incompatible: Option<Instant> = None;
         while !self.events.is_closed() {
             let session = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            let result = self.session(session, &mut wait, &mut reported).await;
+            let result = self.session(session, &mut retry).await;
             let _ = self.events.send(Event::Down { session }).await;
             match result {
-                Ok(()) => debug!(master = self.url, "the master ended the session"),
-                Err(status)
-                    if matches!(
-                        status.code(),
-                        tonic::Code::AlreadyExists | tonic::Code::Aborted
-                    ) =>
-                {
+                Ok(()) => debug!(master = self.url, "session ended"),
+                Err(status) if status.code() == tonic::Code::AlreadyExists => {
+                    let message = status.message().to_owned();
+                    let _ = self.events.send(Event::Duplicate { message }).await;
+                }
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    let due = incompatible.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+                    if due && self.introduction.number == 0 {
+                        incompatible = Some(Instant::now());
+                        let (master, error) = (&self.url, status.message());
+                        error!(master, error, "incompatible master; pods keep running");
+                    }
+                }
+                Err(status) if status.code() == tonic::Code::Aborted => {
                     let message = status.message().to_owned();
                     let _ = self.events.send(Event::Replaced { message }).await;
                 }
@@ -206,27 +264,22 @@ impl Keeper {
                     let _ = self.events.send(Event::Refused { message }).await;
                 }
                 // Of many nodes' sessions the connection tells, once.
-                Err(status) if !reported && self.introduction.process.is_empty() => {
-                    reported = true;
+                Err(status) if !retry.reported && self.introduction.process.is_empty() => {
+                    retry.reported = true;
                     warn!(master = self.url, error = status.message(), "no session; retrying");
                 }
                 Err(status) => debug!(master = self.url, error = status.message(), "no session"),
             }
             let jitter = rand::rng().random_range(0.7..1.3);
-            tokio::time::sleep(wait.mul_f64(jitter)).await;
-            wait = (wait * 2).min(LAST_RETRY);
+            tokio::time::sleep(retry.wait.mul_f64(jitter)).await;
+            retry.wait = (retry.wait * 2).min(LAST_RETRY);
         }
     }
 
-    async fn session(
-        &self,
-        session: u64,
-        wait: &mut Duration,
-        reported: &mut bool,
-    ) -> Result<(), tonic::Status> {
+    async fn session(&self, session: u64, retry: &mut Retry) -> Result<(), tonic::Status> {
         let connections = &self.introduction.connections;
         let connection = connections.get(&self.url, self.introduction.number).await?;
-        let result = self.on(&connection, session, wait, reported).await;
+        let result = self.on(&connection, session, retry).await;
         // A master that refuses or ends a session has nothing against the connection.
         if result.as_ref().is_err_and(|status| status.code() == tonic::Code::Unavailable) {
             connections.broken(&self.url, self.introduction.number, &connection).await;
@@ -238,8 +291,7 @@ impl Keeper {
         &self,
         connection: &Connection,
         session: u64,
-        wait: &mut Duration,
-        reported: &mut bool,
+        retry: &mut Retry,
     ) -> Result<(), tonic::Status> {
         let channel = connection.channel.clone();
         let (control, control_receiver) = mpsc::channel(CONTROL);
@@ -251,6 +303,9 @@ impl Keeper {
             process: self.introduction.process.clone(),
             without_services: self.introduction.without_services,
             tells_holding: true,
+            protocol_min: *PROTOCOLS.start(),
+            protocol_max: *PROTOCOLS.end(),
+            identity: Some(self.introduction.machine.identity()),
         });
         let _ = control.try_send(register);
         let outgoing = ReceiverStream::new(control_receiver)
@@ -266,19 +321,32 @@ impl Keeper {
         let Some(FromMaster::Welcome(welcome)) = first.and_then(|m| m.message) else {
             return Err(tonic::Status::internal("the master did not begin with a welcome"));
         };
-        if self.introduction.process.is_empty() {
-            info!(master = welcome.master_name, url = self.url, "session");
+        let protocol = check_protocol(&welcome)?;
+        // A master that the agent rejects is asked again every second.
+        if self.introduction.process.is_empty() && !std::mem::take(&mut retry.rejected) {
+            info!(master = welcome.master_name, url = self.url, protocol, "session");
         } else {
             debug!(master = welcome.master_name, url = self.url, "session");
         }
-        (*wait, *reported) = (FIRST_RETRY, false);
+        (retry.wait, retry.reported) = (FIRST_RETRY, false);
         let interval = u64::from(welcome.heartbeat_interval_ms.clamp(50, 60_000));
         let url = self.url.clone();
-        let up = Event::Up { session, url, welcome, control: control.clone(), channel };
+        let (reconnect, ended) = oneshot::channel();
+        let up = Event::Up { session, url, welcome, control: control.clone(), channel, reconnect };
         if self.events.send(up).await.is_err() {
             return Ok(());
         }
-        self.converse(session, incoming, control, Duration::from_millis(interval)).await
+        tokio::select! {
+            result = self.converse(session, incoming, control, Duration::from_millis(interval)) => {
+                result
+            }
+            sent = ended => {
+                if sent.is_err() {
+                    (retry.wait, retry.rejected) = (LAST_RETRY, true);
+                }
+                Ok(())
+            }
+        }
     }
 
     async fn converse(

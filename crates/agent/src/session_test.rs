@@ -12,6 +12,7 @@ fn sessions(urls: &[&str]) -> (Sessions, mpsc::Receiver<Event>) {
         cluster_id: OnceLock::new(),
         node_json: Bytes::new(),
         incarnation: 1,
+        machine: Arc::new(MachineId::ephemeral()),
         number: 0,
         process: String::new(),
         without_services: false,
@@ -63,4 +64,12 @@ async fn of_two_urls_that_nobody_names_one_is_kept() {
     assert!(all.settle(GIVEN, "m1", nobody, nobody).is_empty());
     assert_eq!(all.settle(NAMED, "m1", nobody, nobody), [GIVEN]);
     assert!(all.keeps(NAMED));
+}
+
+#[test]
+fn a_master_must_choose_a_version_that_the_agent_speaks() {
+    let chosen = |protocol| check_protocol(&v1::Welcome { protocol, ..Default::default() });
+    assert_eq!((chosen(0).unwrap(), chosen(2).unwrap()), (1, 2));
+    let error = chosen(3).unwrap_err();
+    assert!(error.message().contains("version 3, this agent 1 to 2"), "{error}");
 }

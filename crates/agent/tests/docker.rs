@@ -226,3 +226,52 @@ async fn t60_an_agent_that_waits_for_connections_to_end_is_still_heard() {
     drop(connection);
     cluster.stop_agent().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t70_impostors_and_incompatible_masters_touch_no_container() {
+    let mut cluster = Cluster::start("impostor", 70).await;
+    let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
+    (cluster.revision, cluster.incarnation) = (100, Some(7));
+    cluster.assign(&[sleeper("keep")]).await;
+    cluster.status("keep", "running", |s, _| running(s)).await;
+    let before = starts(&cluster);
+
+    cluster.stop_agent().await;
+    cluster.refuse(Some(tonic::Status::unimplemented("no common protocol version")));
+    cluster.start_agent();
+    cluster.until_sessions(cluster.sessions() + 3).await;
+    cluster.refuse(None);
+    cluster.agent_registered().await;
+    // The agent ends the session of a leader that it rejects.
+    for (revision, incarnation) in [(500, Some(8)), (20, None)] {
+        (cluster.term, cluster.revision, cluster.incarnation) = (9, revision, incarnation);
+        let sessions = cluster.sessions();
+        cluster.assign(&[]).await;
+        cluster.until_sessions(sessions + 1).await;
+    }
+    (cluster.term, cluster.revision, cluster.incarnation) = (2, 100, None);
+    cluster.assign(&[sleeper("keep"), sleeper("new")]).await;
+    cluster.status("new", "running", |s, _| running(s)).await;
+    let after = starts(&cluster);
+    assert!(before.iter().all(|start| after.contains(start)), "{before:?} {after:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn t80_a_clone_starts_none_of_the_pods_in_its_data_directory() {
+    let mut cluster = Cluster::start("clone", 80).await;
+    cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
+    cluster.status("p", "running", |s, _| running(s)).await;
+    cluster.stop_agent().await;
+    for id in cluster.containers() {
+        docker(&["rm", "-f", &id]);
+    }
+    // A copy of the directory has another lock file.
+    std::fs::rename(cluster.folder().join("lock"), cluster.folder().join("original")).unwrap();
+    // Masters take some seconds to decide.
+    cluster.refuse(Some(tonic::Status::unavailable("undecided")));
+    cluster.start_agent();
+    cluster.until_sessions(cluster.sessions() + 6).await;
+    cluster.refuse(Some(tonic::Status::already_exists("the name is taken")));
+    assert_eq!(cluster.agent_error().await.to_string(), "the name is taken");
+    assert_eq!(cluster.containers(), Vec::<String>::new());
+}

@@ -54,6 +54,10 @@ pub fn build_image() {
 struct Heard {
     out: Option<mpsc::Sender<Result<v1::MasterMessage, Status>>>,
     registered: Option<Value>,
+    /// The answer to every new session, instead of a Welcome.
+    refusal: Option<Status>,
+    /// Sessions that the agent has asked for.
+    sessions: u64,
     /// Heartbeats since an agent registered last.
     calm: u64,
     statuses: Vec<(String, Value, bool)>,
@@ -142,6 +146,10 @@ impl Nodes for Service {
         &self,
         request: Request<Streaming<v1::AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
+        self.heard.lock().sessions += 1;
+        if let Some(refusal) = self.heard.lock().refusal.clone() {
+            return Err(refusal);
+        }
         let (out, receiver) = mpsc::channel(64);
         let mut incoming = request.into_inner();
         let heard = self.heard.clone();
@@ -151,6 +159,7 @@ impl Nodes for Service {
             heartbeat_interval_ms: 100,
             leadership: None,
             master_urls: vec![self.url.clone()],
+            ..v1::Welcome::default()
         });
         out.send(Ok(v1::MasterMessage { message: Some(welcome) })).await.unwrap();
         tokio::spawn(async move {
@@ -209,7 +218,10 @@ pub struct Cluster {
     server: CancellationToken,
     folder: tempfile::TempDir,
     agent: Option<(CancellationToken, tokio::task::JoinHandle<Result<(), AgentError>>)>,
-    term: u64,
+    /// What the master sends with assignments.
+    pub term: u64,
+    pub revision: u64,
+    pub incarnation: Option<u64>,
 }
 
 impl Cluster {
@@ -245,6 +257,8 @@ impl Cluster {
             folder: tempfile::tempdir().unwrap(),
             agent: None,
             term: 1,
+            revision: 1,
+            incarnation: None,
         };
         cluster.start_agent();
         cluster.until("registered", |heard| heard.registered.is_some()).await;
@@ -288,6 +302,26 @@ impl Cluster {
         self.until("calm", |heard| heard.calm >= heartbeats).await;
     }
 
+    /// How the master answers new sessions from now on; `None`: with a Welcome.
+    pub fn refuse(&self, refusal: Option<Status>) {
+        self.heard.lock().refusal = refusal;
+    }
+
+    /// Waits until the agent exits by itself, and returns why.
+    pub async fn agent_error(&mut self) -> AgentError {
+        let (_cancel, task) = self.agent.take().unwrap();
+        tokio::time::timeout(LIMIT, task).await.expect("the agent runs on").unwrap().unwrap_err()
+    }
+
+    /// How many sessions the agent has asked for.
+    pub fn sessions(&self) -> u64 {
+        self.heard.lock().sessions
+    }
+
+    pub async fn until_sessions(&self, count: u64) {
+        self.until("connecting again", |heard| heard.sessions >= count).await;
+    }
+
     pub async fn agent_registered(&self) {
         self.until("registered again", |heard| heard.registered.is_some()).await;
     }
@@ -311,7 +345,8 @@ impl Cluster {
         });
         let message = v1::Assignments {
             term: self.term,
-            revision: 1,
+            revision: self.revision,
+            incarnation: self.incarnation,
             full: true,
             set: set.collect(),
             ..v1::Assignments::default()

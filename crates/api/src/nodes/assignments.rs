@@ -48,6 +48,7 @@ pub(super) async fn send(
     let holding = turn.wait_for(session.holding(term)).await;
     let mut subscription = shared.feeds.subscribe(&session.node, session.without_services);
     let cache = shared.registry.cache();
+    let incarnation = shared.store.incarnation();
     let mut full = holding.is_none();
     let mut known = Known::new(session, holding.unwrap_or_default());
     let mut dirty = Dirty::All;
@@ -58,7 +59,10 @@ pub(super) async fn send(
         }
         let (delta, revision) = known.look(cache, &mut subscription, &dirty);
         let tell = complete || !delta.is_empty();
-        let message = tell.then(|| delta.encode(term, revision, full, complete));
+        let message = tell.then(|| v1::Assignments {
+            incarnation,
+            ..delta.encode(term, revision, full, complete)
+        });
         // It is not held while the agent is waited for.
         turn.pass();
         if let Some(message) = message
@@ -102,6 +106,7 @@ impl Delta {
             set: self.set.values().map(|object| convert::object(object)).collect(),
             removed: removed.collect(),
             routes: self.routes.clone(),
+            incarnation: None,
         }
     }
 }

@@ -1,6 +1,8 @@
 //! `quorate.v1.Nodes`: sessions of agents, and streams with pods through them.
 
+mod admission;
 mod assignments;
+mod claim;
 mod feeds;
 mod registration;
 mod routes;
@@ -11,7 +13,7 @@ mod table;
 mod tokens;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
@@ -60,6 +62,9 @@ pub(crate) struct Shared {
     pub registrations: Arc<Semaphore>,
     /// Sessions whose turn it is.
     pub turns: Arc<Semaphore>,
+    /// Since when this master accepts sessions.
+    pub started: Instant,
+    pub reports: Arc<admission::Reports>,
     pub cancel: CancellationToken,
 }
 
@@ -118,6 +123,8 @@ impl NodesService {
             feeds,
             registrations,
             turns: Arc::new(Semaphore::new(TURNS)),
+            started: Instant::now(),
+            reports: Arc::default(),
             cancel,
         };
         Self { shared }

@@ -1,14 +1,18 @@
 //! The Node object of an agent that has registered.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{kinds, node};
 use quorate_proto::v1;
-use quorate_registry::{Consistency, Registry, RegistryError, WriteOptions};
-use quorate_store::Term;
+use quorate_registry::{Consistency, Object, Registry, RegistryError, WriteOptions};
+use quorate_store::{AlarmKind, Term};
 use tonic::Status;
 
+use super::Shared;
+use super::claim::Claim;
 use crate::convert::json;
 use crate::error::bad_request;
 
@@ -18,10 +22,14 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// What an agent said of its node. Remembered by every master, written by the ready leader.
 pub(crate) struct Registration {
     node: Node,
+    /// Which agent it is.
+    pub claim: Claim,
+    /// The claim that admission allowed it to replace.
+    pub replaces: Option<Claim>,
 }
 
 impl Registration {
-    pub fn decode(register: &v1::Register) -> Result<Self, Status> {
+    pub fn decode(register: &v1::Register, cluster: &str) -> Result<Self, Status> {
         let value = if register.node_json.is_empty() {
             serde_json::json!({})
         } else {
@@ -30,22 +38,32 @@ impl Registration {
         let mut node: Node = serde_json::from_slice(value.to_string().as_bytes())
             .map_err(|e| bad_request(format!("node_json is no Node: {e}")))?;
         node.metadata.name = Some(register.node_name.clone());
-        Ok(Self { node })
+        let claim = Claim::new(cluster, register, &node)?;
+        claim.record(&mut node.metadata);
+        Ok(Self { node, claim, replaces: None })
     }
 
     /// Creates or updates the Node; tries until it is written or the caller drops this. The
-    /// cache has everything that this term begins with.
-    pub async fn write(&self, registry: &Registry, term: Term) {
+    /// cache has everything that this term begins with. Returns false when another agent has
+    /// claimed the node since this one was admitted.
+    pub async fn write(&self, shared: &Shared, term: Term) -> bool {
+        let registry = &shared.registry;
         let mut pause = FIRST_PAUSE;
         loop {
             match self.write_once(registry, term).await {
-                Ok(()) => return,
+                Ok(claimed) => return claimed,
                 Err(RegistryError::Invalid(invalid)) => {
                     // Trying again would not help; the session goes on for the node's pods.
-                    tracing::error!(%invalid, "the agent describes a node that cannot be");
-                    return;
+                    tracing::error!(%invalid, "rejected node registration: invalid Node object");
+                    return self.cached(registry).is_none_or(|node| self.may_claim(&node.meta));
                 }
-                Err(error) => tracing::warn!(%error, "cannot write the Node yet"),
+                Err(error) => tracing::warn!(%error, "failed to write the Node"),
+            }
+            // At the storage quota pods are deleted to make space, which needs their agents.
+            let full =
+                shared.store.alarms().borrow().iter().any(|a| a.kind() == AlarmKind::NoSpace);
+            if let Some(node) = self.cached(registry).filter(|_| full) {
+                return self.may_claim(&node.meta);
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -54,18 +72,29 @@ impl Registration {
 
     /// Is the Node as the agent says?
     pub fn is_written(&self, registry: &Registry) -> bool {
-        let name = self.node.metadata.name.as_deref().unwrap_or_default();
-        let Some(object) = registry.cache().get(&kinds::NODE, "", name) else { return false };
+        let Some(object) = self.cached(registry) else { return false };
         let Ok(node) = object.typed::<Node>() else { return false };
         let labels = self.node.metadata.labels.iter().flatten();
         let none = NodeStatus::default();
         let old = node.status.as_ref().unwrap_or(&none);
         let mut labels = labels.map(|(key, value)| object.labels().get(key) == Some(value));
         labels.all(|same| same)
+            && Claim::recorded(&object.meta, self.claim.cluster()).as_ref() == Some(&self.claim)
             && self.node.status.as_ref().is_none_or(|status| merged(old, status) == *old)
     }
 
-    async fn write_once(&self, registry: &Registry, term: Term) -> Result<(), RegistryError> {
+    fn cached(&self, registry: &Registry) -> Option<Arc<Object>> {
+        let name = self.node.metadata.name.as_deref().unwrap_or_default();
+        registry.cache().get(&kinds::NODE, "", name)
+    }
+
+    fn may_claim(&self, node: &ObjectMeta) -> bool {
+        Claim::recorded(node, self.claim.cluster()).is_none_or(|holder| {
+            holder.is_same_instance(&self.claim) || Some(holder) == self.replaces
+        })
+    }
+
+    async fn write_once(&self, registry: &Registry, term: Term) -> Result<bool, RegistryError> {
         let name = self.node.metadata.name.as_deref().unwrap_or_default();
         let options = WriteOptions::fenced(term);
         match registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await {
@@ -75,10 +104,18 @@ impl Registration {
             }
             Err(error) => return Err(error),
         }
-        let metadata = |node: &mut Node| self.merge_labels(node);
-        registry.modify::<Node>(&kinds::NODE, "", name, &options, metadata).await?;
-        let Some(status) = &self.node.status else { return Ok(()) };
-        write_status(registry, name, status, term).await
+        let metadata = |node: &mut Node| {
+            self.may_claim(&node.metadata)
+                && (self.claim.record(&mut node.metadata) | self.merge_labels(node))
+        };
+        let node = registry.modify::<Node>(&kinds::NODE, "", name, &options, metadata).await?;
+        if !self.may_claim(&node.meta) {
+            return Ok(false);
+        }
+        if let Some(status) = &self.node.status {
+            write_status(registry, name, status, term).await?;
+        }
+        Ok(true)
     }
 
     /// The agent's labels win; labels, taints and settings that users made stay.

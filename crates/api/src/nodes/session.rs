@@ -13,11 +13,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 use tracing::Instrument as _;
 
-use super::Shared;
-use super::assignments;
 use super::registration::Registration;
 use super::status::{StatusWriter, refuse};
 use super::table::Session;
+use super::{Shared, admission, assignments};
 use crate::auth::{MASTERS, NODE_PREFIX, NODES, User};
 use crate::convert;
 use crate::error::{bad_request, status, unavailable};
@@ -49,15 +48,19 @@ pub(crate) async fn open(
     };
     check(&shared, &register)?;
     check_node(caller.as_deref(), &register.node_name)?;
-    let registration = Registration::decode(&register)?;
-    let (session, outgoing) = shared.table.enter(&register, shared.cancel.child_token())?;
+    let protocol = admission::negotiate(&shared, &register)?;
+    let mut registration = Registration::decode(&register, &shared.cluster_id)?;
+    let claim = registration.claim.clone();
+    let admit = shared.cancel.run_until_cancelled(admission::admit(&shared, &register, &claim));
+    registration.replaces = Box::pin(admit).await.ok_or_else(|| unavailable(ENDING))??;
+    let (session, outgoing) = shared.table.enter(&register, claim, shared.cancel.child_token())?;
     shared.table.heard(&session, &shared.registry.heartbeats());
     let guard = Guard { shared: shared.clone(), session: Arc::clone(&session) };
     shared.masters.mark_unchanged();
     // The queue is new and empty, so this does not wait.
-    session.send(ToAgent::Welcome(welcome(&shared))).await;
+    session.send(ToAgent::Welcome(welcome(&shared, protocol))).await;
     let span = tracing::info_span!("session", node = %session.node);
-    let run = run(shared, Arc::clone(&session), inbound, registration);
+    let run = run(shared, Arc::clone(&session), inbound, registration, protocol);
     // Task "node session": ends with the session; its failure ends the session.
     tokio::spawn(run.instrument(span));
     Ok(outbound(guard, outgoing))
@@ -127,7 +130,7 @@ fn outbound(
     Box::pin(futures::stream::unfold(Some((guard, outgoing)), next))
 }
 
-fn welcome(shared: &Shared) -> v1::Welcome {
+fn welcome(shared: &Shared, protocol: u32) -> v1::Welcome {
     let store = shared.store.status();
     v1::Welcome {
         cluster_id: shared.cluster_id.to_string(),
@@ -136,6 +139,8 @@ fn welcome(shared: &Shared) -> v1::Welcome {
             .unwrap_or(u32::MAX),
         leadership: Some(leadership(&shared.store.leadership().borrow())),
         master_urls: master_urls(&store),
+        protocol,
+        incarnation: shared.store.incarnation(),
     }
 }
 
@@ -161,10 +166,10 @@ pub(super) fn watch_masters(
 }
 
 /// Sends a new Welcome whenever the masters change: this one may be the only one that the agent knows.
-async fn tell_masters(shared: &Shared, session: &Session) -> Status {
+async fn tell_masters(shared: &Shared, session: &Session, protocol: u32) -> Status {
     let mut masters = shared.masters.clone();
     while masters.changed().await.is_ok() {
-        if session.send(ToAgent::Welcome(welcome(shared))).await.is_none() {
+        if session.send(ToAgent::Welcome(welcome(shared, protocol))).await.is_none() {
             return session.reason();
         }
     }
@@ -187,15 +192,16 @@ async fn run(
     session: Arc<Session>,
     inbound: Streaming<v1::AgentMessage>,
     registration: Registration,
+    protocol: u32,
 ) {
-    tracing::info!(incarnation = session.incarnation, "agent connected");
+    tracing::info!(incarnation = session.incarnation, protocol, "agent connected");
     let (batches, queue) = mpsc::channel(STATUS_BATCHES);
     let reason = tokio::select! {
         () = session.ended.cancelled() => session.reason(),
         reason = Box::pin(read(&shared, &session, inbound, batches)) => reason,
         reason = Box::pin(StatusWriter::new(&shared, &session).run(queue)) => reason,
         reason = Box::pin(follow(&shared, &session, &registration)) => reason,
-        reason = Box::pin(tell_masters(&shared, &session)) => reason,
+        reason = Box::pin(tell_masters(&shared, &session, protocol)) => reason,
     };
     tracing::info!(reason = reason.message(), "session ended");
     session.end(reason);
@@ -275,7 +281,9 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
             if !registration.is_written(&shared.registry) {
                 turn.pass();
                 let permit = shared.registrations.acquire().await;
-                registration.write(&shared.registry, term).await;
+                if !registration.write(shared, term).await {
+                    return unavailable("another agent has claimed this node; retry");
+                }
                 drop(permit);
                 // What was written just now is to be in the first message.
                 assignments::caught_up(shared).await;

@@ -26,7 +26,7 @@ async fn a_nodes_status_that_is_not_written_is_told_again() {
     registry.create(node, &WriteOptions::default()).await.unwrap();
     let shared = nodes.shared();
     let register = v1::Register { node_name: "n1".into(), ..Default::default() };
-    let (session, _outgoing) = shared.table.enter(&register, cancel).unwrap();
+    let (session, _outgoing) = shared.table.enter(&register, Default::default(), cancel).unwrap();
     let writer = StatusWriter::new(&shared, &session);
     let condition = json!({"type": "DiskPressure", "status": "True"});
     let batch = || v1::StatusBatch {

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
+use super::claim::Claim;
 use super::streams::Joined;
 use crate::error::{status, unavailable};
 
@@ -29,6 +30,10 @@ const HOLDING_PATIENCE: Duration = Duration::from_secs(1);
 pub(crate) struct Session {
     pub node: String,
     pub incarnation: u64,
+    /// Which agent it is.
+    pub claim: Claim,
+    /// See [`Claim::heartbeat_key`].
+    heartbeat_key: String,
     /// See `Register.process`; empty for an agent of one node.
     process: String,
     /// Its node has no use for Services and EndpointSlices.
@@ -146,8 +151,8 @@ impl Table {
     pub fn heard(&self, session: &Session, heartbeats: &Heartbeats) {
         let now = Instant::now();
         let group = self.others(session, now);
-        heartbeats
-            .record_all(group.iter().map(|one| one.node.as_str()).chain([&*session.node]), now);
+        let all = group.iter().map(Arc::as_ref).chain([session]);
+        heartbeats.record_all(all.flat_map(|one| [&*one.node, &*one.heartbeat_key]), now);
         *session.heard.lock() = now;
         group.iter().for_each(|one| *one.heard.lock() = now);
     }
@@ -166,17 +171,20 @@ impl Table {
         process.sessions.values().cloned().collect()
     }
 
-    /// Enters a new session. Of two agents with one name the newer start wins; a newer
-    /// connection of the same agent replaces the older one.
+    /// Enters the session of an agent that has been admitted. It replaces the node's present one,
+    /// unless that is of a later start of the same agent.
     pub fn enter(
         &self,
         register: &v1::Register,
+        claim: Claim,
         ended: CancellationToken,
     ) -> Result<(Arc<Session>, mpsc::Receiver<v1::MasterMessage>), Status> {
         let (outgoing, receiver) = mpsc::channel(OUTGOING);
         let session = Arc::new(Session {
             node: register.node_name.clone(),
             incarnation: register.incarnation,
+            heartbeat_key: claim.heartbeat_key(&register.node_name),
+            claim,
             process: register.process.clone(),
             without_services: register.without_services,
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
@@ -190,10 +198,12 @@ impl Table {
         });
         let mut sessions = self.sessions.lock();
         if let Some(old) = sessions.get(&session.node) {
-            if old.incarnation > session.incarnation {
+            if !old.claim.is_same_instance(&session.claim) {
+                // If it still runs, it reconnects and goes through admission.
+                old.end(unavailable("another agent was admitted for this node"));
+            } else if old.incarnation > session.incarnation {
                 return Err(displaced(&session.node));
-            }
-            if old.incarnation < session.incarnation {
+            } else if old.incarnation < session.incarnation {
                 old.end(displaced(&session.node));
             } else {
                 old.end(unavailable("the agent has opened a newer session"));

@@ -1,6 +1,7 @@
 //! The API over real sockets: server, client and registry on the store in memory.
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used)]
 
+mod admission;
 mod agent;
 mod custom;
 mod faults;

@@ -35,7 +35,7 @@ async fn session(master: &Master, incarnation: u64) -> NodeSession {
     NodeSession::open(master, register("n1", incarnation)).await.unwrap()
 }
 
-async fn assignments(session: &mut NodeSession) -> v1::Assignments {
+pub async fn assignments(session: &mut NodeSession) -> v1::Assignments {
     loop {
         if let FromMaster::Assignments(a) = soon("assignments", session.next()).await.unwrap() {
             return a;

@@ -1,0 +1,136 @@
+//! Following the leader: whose assignments and list of masters the agent accepts.
+
+use quorate_proto::v1;
+use quorate_proto::v1::agent_message::Message as ToMaster;
+use tokio::time::Instant;
+use tracing::{debug, error, info, warn};
+
+use super::Agent;
+use crate::fence::Rejection;
+use crate::session::LOG_INTERVAL;
+
+const REMEDY: &str = "stop that master if it was started on an empty or old disk; if its state is \
+                      the one to keep, see \"Rejected masters\" in docs/nodes.md";
+
+impl Agent {
+    /// A master sends another Welcome whenever the membership changes.
+    pub(super) fn welcomed_again(&mut self, session: u64, welcome: v1::Welcome) {
+        let checked = self.shared.read().fence().check_incarnation(welcome.incarnation);
+        match checked {
+            Ok(()) => self.learn_masters(session, welcome.master_urls),
+            Err(rejection) => self.reject(session, &rejection),
+        }
+    }
+
+    /// Connects to the masters that a session's master names: one of them leads.
+    pub(super) fn learn_masters(&mut self, session: u64, urls: Vec<String>) {
+        let Some(up) = self.up.get_mut(&session) else { return };
+        urls.iter().for_each(|url| self.sessions.add(url));
+        up.named = urls;
+        self.adopt_masters();
+    }
+
+    /// Stores the accepted leader's list of masters, and stops connecting to former members.
+    fn adopt_masters(&mut self) {
+        let Some(leader) = self.leader.and_then(|session| self.up.get(&session)) else { return };
+        let mut all: Vec<String> =
+            leader.named.iter().filter(|url| !url.is_empty()).cloned().collect();
+        if all.is_empty() {
+            return;
+        }
+        all.sort();
+        self.masters.send_if_modified(|known| std::mem::replace(known, all) != *known);
+        let (up, configured) = (&self.up, &self.configured);
+        self.sessions.retain(|url| {
+            let of_sessions = up.values().flat_map(|up| up.named.iter().chain([&up.url]));
+            of_sessions.chain(configured).any(|known| known.trim_end_matches('/') == url)
+        });
+    }
+
+    /// So that a new leader need not send what the node has already.
+    pub(super) fn tell_holding(&mut self, session: u64, term: u64) {
+        let Some(session) = self.up.get_mut(&session) else { return };
+        // A leader that hears nothing sends everything: so it is with too much to tell, or with a
+        // full queue.
+        if let Some(holding) = self.shared.read().holding(term) {
+            session.in_sync = session.control.try_send(ToMaster::Holding(holding)).is_ok();
+        }
+    }
+
+    pub(super) fn assignments(&mut self, session: u64, message: v1::Assignments) {
+        let Some(in_sync) = self.up.get(&session).map(|up| up.in_sync) else { return };
+        let (complete, term) = (message.full || message.complete, message.term);
+        let applied = if message.full || in_sync {
+            self.shared.write().apply(message).map(Some)
+        } else {
+            self.shared.write().check(&message).map(|()| None)
+        };
+        let change = match applied {
+            Ok(Some(change)) => change,
+            Ok(None) => return self.resync(session),
+            Err(rejection) => return self.reject(session, &rejection),
+        };
+        for (id, up) in &mut self.up {
+            up.in_sync = *id == session;
+        }
+        if self.leader != Some(session) {
+            self.lose_leader();
+            self.leader = Some(session);
+            let url = self.up.get(&session).map_or("", |s| s.url.as_str());
+            info!(term, url, "taking assignments from the leader");
+            self.choose_channel();
+            self.adopt_masters();
+            self.machine_id.record_admitted();
+        }
+        self.dirty.notify_one();
+        self.spread(&change);
+        if complete {
+            let pods: Vec<_> = self.shared.read().pods().cloned().collect();
+            for pod in pods {
+                if let Some(uid) = &pod.metadata.uid {
+                    self.outbox.compare(uid, pod.status.as_ref());
+                }
+            }
+            self.look_for_orphans();
+        }
+    }
+
+    /// The previous leader's last message came after the agent had reported its objects to this
+    /// one, whose changes therefore do not apply. A new session starts over.
+    fn resync(&mut self, session: u64) {
+        if let Some(up) = self.up.remove(&session) {
+            debug!(url = up.url, "reconnecting to resynchronize assignments");
+            let _ = up.reconnect.send(());
+        }
+        self.down(session);
+    }
+
+    fn reject(&mut self, session: u64, rejection: &Rejection) {
+        let Some(up) = self.up.get_mut(&session) else { return };
+        up.in_sync = false;
+        if let Rejection::OldTerm { term, newest } = rejection {
+            warn!(term, newest, "refused assignments of a leader of an older term");
+            return;
+        }
+        let url = up.url.clone();
+        self.report_rejection(&url, rejection);
+        // The next session checks it again, so one that catches up is accepted.
+        self.down(session);
+    }
+
+    pub(super) fn report_rejection(&mut self, url: &str, rejection: &Rejection) {
+        self.rejections.retain(|_, at| at.elapsed() < LOG_INTERVAL);
+        if self.rejections.contains_key(url) {
+            return;
+        }
+        self.rejections.insert(url.to_owned(), Instant::now());
+        error!(
+            master = url,
+            reason = %rejection,
+            remedy = REMEDY,
+            "rejected a master that does not have this cluster's state; pods keep running"
+        );
+        // The fence may have learned to recognize that cluster.
+        self.dirty.notify_one();
+    }
+}

@@ -1,0 +1,37 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::path::Path;
+
+use super::*;
+
+fn start(path: &Path, boot: &str) -> MachineId {
+    MachineId::open(&DataDir::open(path).unwrap(), boot).unwrap()
+}
+
+#[test]
+fn an_admission_holds_for_restarts_but_not_for_reboots_or_copies() {
+    let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let first = start(original.path(), "boot");
+    assert!(!first.is_admitted());
+    first.record_admitted();
+    let restarted = start(original.path(), "boot");
+    assert!(restarted.is_admitted());
+    assert_eq!(restarted.identity(), first.identity());
+    assert!(!start(original.path(), "next boot").is_admitted());
+
+    fs::copy(original.path().join(FILE), copy.path().join(FILE)).unwrap();
+    let clone = start(copy.path(), "boot");
+    assert!(!clone.is_admitted());
+    assert_eq!(clone.identity().id, first.identity().id);
+    assert_ne!(clone.identity().directory, first.identity().directory);
+}
+
+#[test]
+fn a_refusal_is_remembered_until_a_leader_admits_the_machine() {
+    let directory = tempfile::tempdir().unwrap();
+    start(directory.path(), "boot").record_duplicate();
+    let rebooted = start(directory.path(), "next boot");
+    assert!(rebooted.identity().duplicate);
+    rebooted.record_admitted();
+    assert!(!start(directory.path(), "next boot").identity().duplicate);
+}

@@ -1,0 +1,166 @@
+//! Admission of agents: protocol versions, and one machine for each node name.
+
+use std::time::Duration;
+
+use quorate_client::v1::agent_message::Message as ToMaster;
+use quorate_client::{ClientError, Code, v1};
+use quorate_objects::kinds;
+use quorate_registry::{Consistency, DeleteOptions};
+use serde_json::{Value, json};
+use tokio::task::JoinHandle;
+
+use crate::agent::NodeSession;
+use crate::master::{CLUSTER, Master, soon};
+use crate::nodes::assignments;
+
+const ADDRESS: &str = "192.0.2.1";
+const OTHER_ADDRESS: &str = "192.0.2.2";
+
+/// An agent of node n1; of protocol version 1 when `id` is empty.
+fn agent(id: &str, boot: &str, address: &str) -> v1::Register {
+    let protocol = if id.is_empty() { 0 } else { 2 };
+    let node = json!({"status": {
+        "addresses": [{"type": "InternalIP", "address": address}],
+        "nodeInfo": {"bootID": boot, "kubeletVersion": format!("protocol-{protocol}")},
+    }});
+    let identity = v1::AgentIdentity { id: id.into(), directory: "1:1".into(), duplicate: false };
+    v1::Register {
+        node_name: "n1".into(),
+        cluster_id: CLUSTER.into(),
+        node_json: node.to_string().into(),
+        protocol_max: protocol,
+        identity: (!id.is_empty()).then_some(identity),
+        ..Default::default()
+    }
+}
+
+/// Opens a session, and waits for its first assignments.
+async fn run(master: &Master, register: v1::Register) -> NodeSession {
+    let mut session = NodeSession::open(master, register).await.unwrap();
+    assignments(&mut session).await;
+    session
+}
+
+/// Sends heartbeats until the master ends the session.
+fn keep_alive(mut session: NodeSession) -> JoinHandle<()> {
+    tokio::spawn(async move {
+        while session.send(ToMaster::Heartbeat(v1::Heartbeat::default())).await.is_ok() {
+            let next = tokio::time::timeout(Duration::from_millis(50), session.next()).await;
+            if matches!(next, Ok(Err(_))) {
+                return;
+            }
+        }
+    })
+}
+
+async fn refused(master: &Master, register: v1::Register) -> ClientError {
+    NodeSession::open(master, register).await.err().expect("the agent was admitted")
+}
+
+async fn node(master: &Master) -> Value {
+    master.registry.get(&kinds::NODE, "", "n1", Consistency::Linearizable).await.unwrap().value()
+}
+
+#[tokio::test]
+async fn the_newest_common_protocol_version_is_chosen() {
+    let master = Master::start().await;
+    let speaks = |protocol_min, protocol_max| v1::Register {
+        protocol_min,
+        protocol_max,
+        ..agent("id", "boot", ADDRESS)
+    };
+    for (min, max, chosen) in [(0, 0, 1), (1, 2, 2), (2, 7, 2)] {
+        assert_eq!(run(&master, speaks(min, max)).await.welcome.protocol, chosen);
+    }
+    let error = refused(&master, speaks(3, 4)).await;
+    assert_eq!(error.code, Code::Unimplemented, "{error:?}");
+    assert!(error.message.contains("versions 3 to 4, this master 1 to 2"), "{error}");
+}
+
+#[tokio::test]
+async fn the_node_shows_the_agents_version_after_upgrade_and_rollback() {
+    let master = Master::start().await;
+    for (id, version) in [("", "protocol-0"), ("id", "protocol-2"), ("", "protocol-0")] {
+        let _session = run(&master, agent(id, "boot", ADDRESS)).await;
+        assert_eq!(node(&master).await["status"]["nodeInfo"]["kubeletVersion"], version);
+    }
+}
+
+#[tokio::test]
+async fn a_clone_is_refused_with_an_event_and_the_first_agent_stays() {
+    for id in ["id", ""] {
+        let master = Master::start().await;
+        let first = keep_alive(run(&master, agent(id, "boot", ADDRESS)).await);
+        let before = node(&master).await;
+        let clone = v1::Register { incarnation: 9, ..agent(id, "other boot", ADDRESS) };
+        let error = refused(&master, clone).await;
+        assert_eq!((error.code, error.reason.as_str()), (Code::AlreadyExists, "DuplicateNode"));
+        assert!(error.message.contains("quorate delete node n1"), "{error}");
+        let event = async {
+            loop {
+                match master.registry.cache().list(&kinds::EVENT, None).first() {
+                    Some(event) => return event.value(),
+                    None => tokio::time::sleep(Duration::from_millis(10)).await,
+                }
+            }
+        };
+        let event = soon("an event", event).await;
+        assert_eq!([&event["type"], &event["reason"]], ["Warning", "DuplicateNode"]);
+        assert_eq!(event["involvedObject"]["name"], "n1");
+        assert!(!first.is_finished(), "the first agent was displaced");
+        assert_eq!(node(&master).await, before);
+    }
+}
+
+#[tokio::test]
+async fn the_name_is_held_on_every_master_until_the_node_is_deleted() {
+    let master = Master::start().await;
+    drop(run(&master, agent("id", "boot", ADDRESS)).await);
+    let other = Master::on(master.store.clone()).await;
+    master.store.set_term(7);
+    let second = agent("second", "other boot", OTHER_ADDRESS);
+    let mut clone = agent("id", "other boot", ADDRESS);
+    clone.identity.as_mut().unwrap().duplicate = true;
+    for register in [second.clone(), clone] {
+        assert_eq!(refused(&other, register).await.reason, "DuplicateNode");
+    }
+    master.registry.delete(&kinds::NODE, "", "n1", &DeleteOptions::default()).await.unwrap();
+    drop(run(&other, second).await);
+    assert_eq!(refused(&master, agent("id", "boot", ADDRESS)).await.reason, "DuplicateNode");
+}
+
+#[tokio::test]
+async fn a_machine_keeps_its_name_through_reboots_moves_and_restores() {
+    let check = async |(id, address)| {
+        let master = Master::start().await;
+        // As after a power cut: the master still has the session.
+        let before = v1::Register { incarnation: 9, ..agent("id", "boot", ADDRESS) };
+        let _stale = run(&master, before).await;
+        let _session = run(&master, agent(id, "next boot", address)).await;
+        let node = node(&master).await;
+        let claim = node["metadata"]["annotations"]["quorate.dev/agent"].as_str().unwrap();
+        assert!(claim.contains("next boot") && claim.contains(address), "{claim}");
+    };
+    let cases = [("id", ADDRESS), ("id", OTHER_ADDRESS), ("new data directory", ADDRESS)];
+    futures::future::join_all(cases.map(check)).await;
+}
+
+#[tokio::test]
+async fn of_two_agents_that_register_at_once_one_gets_assignments() {
+    let one = Master::start().await;
+    let two = Master::on(one.store.clone()).await;
+    let assigned = async |master, register| {
+        let Ok(mut session) = NodeSession::open(master, register).await else { return false };
+        while let Ok(message) = soon("a decision", session.next()).await {
+            if matches!(message, v1::master_message::Message::Assignments(_)) {
+                return true;
+            }
+        }
+        false
+    };
+    let (first, second) = tokio::join!(
+        assigned(&one, agent("first", "boot", ADDRESS)),
+        assigned(&two, agent("second", "other boot", OTHER_ADDRESS)),
+    );
+    assert_ne!(first, second);
+}
