@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -121,6 +121,17 @@ impl Machine<'_> {
     }
 }
 
+/// As docs/production.md has it under "Certificates"; there is no agent on that computer.
+fn copy_for_administrator(from: &Path, to: &Path) -> Result<()> {
+    std::fs::create_dir_all(to.join("pki"))?;
+    for file in ["pki/ca.crt", "pki/admin.crt", "pki/admin.key"] {
+        std::fs::copy(from.join(file), to.join(file))?;
+    }
+    let mut file: Value = serde_json::from_slice(&std::fs::read(from.join("cluster.json"))?)?;
+    file["endpoint"] = Value::Null;
+    Ok(std::fs::write(to.join("cluster.json"), file.to_string())?)
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     let base = PortBase::reserve(0)?;
@@ -141,20 +152,27 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
 
     let printed = a.become_part(&["init"], "a", None).await?.ok()?;
     a.run_all(&printed)?;
-    a.wait_seen(&["a"], &["a"]).await?;
-    let again = a.become_part(&["init"], "a", None).await?;
-    again.fails_with(&["belongs to a cluster already"])?;
-
-    // A token for nodes makes nodes, and none that is there already.
+    // As a script does it: without waiting for the master.
     let for_nodes = a.quorate(&["token", "create", "--role", "node"], None).await?.ok()?;
-    let taken = b.become_part(&["join", &for_nodes], "a", None).await?;
-    taken.fails_with(&["there is a node \"a\" already", "quorate delete node a"])?;
     let printed = b.become_part(&["join", "-"], "b", Some(&for_nodes)).await?.ok()?;
     b.run_all(&printed)?;
     a.wait_seen(&["a"], &["a", "b"]).await?;
+    let again = a.become_part(&["init"], "a", None).await?;
+    again.fails_with(&["belongs to a cluster already"])?;
+
+    let for_masters = a.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
+    let copy = folder.path().join("copy");
+    copy_for_administrator(&a.folder.join("etc"), &copy)?;
+    let by_copy = ["get", "nodes", "--cluster", &copy.display().to_string()].map(str::to_owned);
+    let by_copy = by_copy.each_ref().map(String::as_str);
+
+    // Neither kind of token gets the name of a node, and no member is added.
+    for token in [&for_nodes, &for_masters] {
+        let taken = c.become_part(&["join", token], "b", None).await?;
+        taken.fails_with(&["there is a node \"b\" already", "quorate delete node b"])?;
+    }
 
     // The same machine as a master, too: here with other files, beside its agent.
-    let for_masters = a.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
     b.folder = folder.path().join("b-master");
     std::fs::create_dir(&b.folder)?;
     let join = ["join", &for_masters, "--no-agent"];
@@ -164,15 +182,8 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     c.run_all(&printed)?;
     c.wait_seen(&["a", "b", "c"], &["a", "b", "c"]).await?;
 
-    // A token that was deleted opens nothing.
-    let listed = a.quorate(&["token", "list"], None).await?.ok()?;
-    let id = listed.lines().find(|line| line.contains("node")).context("no token for nodes")?;
-    let id = id.split_whitespace().next().unwrap_or_default();
-    a.quorate(&["token", "delete", id], None).await?.ok()?;
     let elsewhere = folder.path().join("d").display().to_string();
-    let join = ["join", &for_nodes, "--address", "127.0.0.1", "--name", "d", "--no-start"];
-    let void = a.quorate(&[&join[..], &["--config-dir", &elsewhere]].concat(), None).await?;
-    void.fails_with(&["Unauthorized"])?;
+    a_deleted_token_opens_nothing(a, &for_nodes, &elsewhere).await?;
 
     // The first machine's agent was told of one master only, and that one is dead. What it has heard
     // since leads it, and whoever works on that machine, to the others.
@@ -185,9 +196,15 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
         })
         .await?;
     }
+    // So does a copy of cluster.json from when there was one master, once it has been used.
+    c.quorate(&by_copy, None).await?.ok()?;
+    let for_nodes = a.quorate(&["token", "create", "--role", "node"], None).await?.ok()?;
     a.kill("master").await?;
     a.kill("agent").await?;
     b.wait_seen(&["a", "b", "c"], &["b", "c"]).await?;
+    c.quorate(&by_copy, None).await?.ok()?;
+    let join = ["join", &for_nodes, "--address", "127.0.0.1", "--name", "d", "--no-start"];
+    a.quorate(&[&join[..], &["--config-dir", &elsewhere]].concat(), None).await?.ok()?;
     a.run("agent")?;
     a.wait_seen(&["a", "b", "c"], &["a", "b", "c"]).await?;
     wait_for("a status with the masters' own addresses", PATIENCE, async || {
@@ -197,6 +214,20 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     })
     .await?;
     go_on_from(c, a, b).await
+}
+
+async fn a_deleted_token_opens_nothing(
+    a: &Machine<'_>,
+    for_nodes: &str,
+    config: &str,
+) -> Result<()> {
+    let listed = a.quorate(&["token", "list"], None).await?.ok()?;
+    let id = listed.lines().find(|line| line.contains("node")).context("no token for nodes")?;
+    let id = id.split_whitespace().next().unwrap_or_default();
+    a.quorate(&["token", "delete", id], None).await?.ok()?;
+    let join = ["join", for_nodes, "--address", "127.0.0.1", "--name", "d", "--no-start"];
+    let expired = a.quorate(&[&join[..], &["--config-dir", config]].concat(), None).await?;
+    expired.fails_with(&["Unauthorized"]).map(drop)
 }
 
 /// As docs/production.md has it under "Most masters are lost"; that of `a` is dead already.

@@ -16,6 +16,9 @@ use crate::cluster::{ClusterService, members};
 use crate::error::{bad_request, registry_status, status, unavailable};
 use crate::objects::require;
 
+/// The default bindings that let join tokens do their work.
+const JOIN_BINDINGS: [&str; 2] = ["system:quorate:join-as-master", "system:quorate:join-as-node"];
+
 /// What a master needs to let others join.
 #[derive(Debug)]
 pub struct Joining {
@@ -47,7 +50,7 @@ impl ClusterService {
             name: name.clone(),
             ..Attributes::default()
         };
-        require(&self.auth, caller.as_deref(), &wanted)?;
+        self.authorize_join(caller.as_deref(), &wanted).await?;
         dns1123_subdomain(name)
             .map_err(|rule| bad_request(format!("name: Invalid value: {name:?}: {rule}")))?;
         // Another master may have it.
@@ -84,9 +87,43 @@ impl ClusterService {
         Ok(response)
     }
 
-    /// Whoever has a token must not get the certificate of a node that is there.
+    /// A refusal is final, so it must not come from a stale cache, or from a cluster whose first
+    /// leader is still creating the default roles.
+    async fn authorize_join(
+        &self,
+        caller: Option<&User>,
+        wanted: &Attributes,
+    ) -> Result<(), Status> {
+        if require(&self.auth, caller, wanted).is_ok() {
+            return Ok(());
+        }
+        self.registry.freshen(Consistency::Linearizable).await.map_err(registry_status)?;
+        // Looked up first: a binding that appears between the two checks must count as missing.
+        let cache = self.registry.cache();
+        let missing = |name: &&str| cache.get(&kinds::CLUSTER_ROLE_BINDING, "", name).is_none();
+        let missing = JOIN_BINDINGS.into_iter().find(missing);
+        require(&self.auth, caller, wanted).map_err(|refused| match missing {
+            Some(name) => unavailable(format!(
+                "the default ClusterRoleBinding {name:?} does not exist yet; each new leader \
+                 creates it, retry"
+            )),
+            None => refused,
+        })
+    }
+
+    /// Whoever has a token must not get the certificate of a node that is there, or of the agent
+    /// beside a master.
     async fn check_new_node(&self, name: &str) -> Result<(), Status> {
-        match self.registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await {
+        let node = self.registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await;
+        let is_master = self.known_members()?.members.iter().any(|m| m.member.name == name);
+        match node {
+            Err(RegistryError::NotFound { .. }) if is_master => Err(status(
+                Code::AlreadyExists,
+                "AlreadyExists",
+                format!(
+                    "there is a master {name:?} already: choose another --name for this machine"
+                ),
+            )),
             Err(RegistryError::NotFound { .. }) => Ok(()),
             Err(error) => Err(registry_status(error)),
             Ok(_) => Err(status(

@@ -17,12 +17,17 @@ use crate::auth::Auth;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 async fn service(joining: Option<Joining>) -> (ClusterService, DropGuard) {
+    let (service, stop) = without_roles(joining).await;
+    service.registry.ensure_system_roles(None).await.unwrap();
+    (service, stop)
+}
+
+async fn without_roles(joining: Option<Joining>) -> (ClusterService, DropGuard) {
     let cancel = CancellationToken::new();
     let store = MemoryStore::new();
     let registry = Registry::start(store.clone(), RegistryOptions::default(), cancel.clone());
     registry.wait_synced(PATIENCE).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
-    registry.ensure_system_roles(None).await.unwrap();
     let service = ClusterService {
         auth: Arc::new(Auth::new(registry.clone())),
         registry,
@@ -104,4 +109,22 @@ async fn without_the_authoritys_key_another_master_is_asked() {
     let refused = service.admit(bearer(bootstrap_token::NODES), node("n1")).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
     assert!(refused.message().contains("ca.key"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_join_before_the_default_roles_exist_is_told_to_retry() {
+    let (service, _stop) = without_roles(Some(joining())).await;
+    let early = service.admit(bearer(bootstrap_token::NODES), node("n1")).await.unwrap_err();
+    assert_eq!(early.code(), Code::Unavailable, "{early}");
+    service.registry.ensure_system_roles(None).await.unwrap();
+    service.admit(bearer(bootstrap_token::NODES), node("n1")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_node_is_refused_the_name_of_a_master() {
+    let (service, _stop) = service(Some(joining())).await;
+    let name = service.store.status().name;
+    let taken = service.admit(bearer(bootstrap_token::NODES), node(&name)).await.unwrap_err();
+    assert_eq!(taken.code(), Code::AlreadyExists, "{taken}");
+    assert!(taken.message().contains("there is a master"), "{taken}");
 }

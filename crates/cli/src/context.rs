@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
@@ -113,6 +114,10 @@ pub struct Context {
     pub host: Host,
     /// The whole command line, for completion.
     pub root: clap::Command,
+    /// The cluster file, once the command has read it.
+    file: OnceLock<ClusterFile>,
+    /// The first client that the command has made.
+    client: OnceLock<Client>,
 }
 
 /// Instead of "as long as it takes": no call may hang for ever.
@@ -122,22 +127,40 @@ impl Context {
     pub fn new(mut globals: Globals, host: Host, root: clap::Command) -> Self {
         // To a master "" is all namespaces; `-n "$NS"` without an NS must not mean that.
         globals.namespace = globals.namespace.filter(|name| !name.is_empty());
-        Self { globals, host, root }
+        Self { globals, host, root, file: OnceLock::new(), client: OnceLock::new() }
     }
 
     /// Finds the cluster.
     pub fn cluster(&self) -> Result<ClusterFile> {
-        Ok(ClusterFile::discover(self.globals.cluster.as_deref())?)
+        let file = ClusterFile::discover(self.globals.cluster.as_deref())?;
+        self.file.get_or_init(|| file.clone());
+        Ok(file)
+    }
+
+    /// How long a request may take.
+    pub fn timeout(&self) -> Duration {
+        match self.globals.request_timeout {
+            Duration::ZERO => LONGEST,
+            limit => limit,
+        }
     }
 
     /// A client of all masters.
     pub fn client(&self) -> Result<Client> {
-        let timeout = match self.globals.request_timeout {
-            Duration::ZERO => LONGEST,
-            limit => limit,
+        let options = ClientOptions { timeout: self.timeout(), ..ClientOptions::default() };
+        let client = Client::from_cluster_file(&self.cluster()?, options)?;
+        self.client.get_or_init(|| client.clone());
+        Ok(client)
+    }
+
+    /// Brings the masters in the cluster file up to date, if the command has used one.
+    pub async fn refresh_cluster_file(&self) {
+        let Some(file) = self.file.get() else { return };
+        let Some(client) = self.client.get().cloned().or_else(|| self.client().ok()) else {
+            return;
         };
-        let options = ClientOptions { timeout, ..ClientOptions::default() };
-        Ok(Client::from_cluster_file(&self.cluster()?, options)?)
+        // The command has succeeded, and the file may well be somebody else's.
+        let _ = file.refresh(&client).await;
     }
 
     /// The namespace of namespaced objects.

@@ -67,7 +67,10 @@ fn with_values(command: clap::Command) -> clap::Command {
 pub async fn run<T: CommandFactory>(command: Command, globals: Globals, host: Host) -> ExitCode {
     let context = Context::new(globals, host, T::command());
     match command.run(&context).await {
-        Ok(code) => code,
+        Ok(code) => {
+            Box::pin(context.refresh_cluster_file()).await;
+            code
+        }
         Err(CliError::BrokenPipe) => ExitCode::SUCCESS,
         Err(CliError::Reported) => ExitCode::FAILURE,
         Err(error) => {

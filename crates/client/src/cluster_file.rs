@@ -54,8 +54,8 @@ pub struct EndpointEntry {
     pub pid: Option<u32>,
     /// Where clients reach it.
     pub url: String,
-    /// Are clients to ask it, too? For a file that nobody keeps up to date: it leads to the masters
-    /// of today when all that the file names are gone.
+    /// Are clients to ask it, too? It leads to the current masters when all that the file names are
+    /// gone.
     #[serde(default)]
     pub fallback: bool,
 }
@@ -77,6 +77,9 @@ pub struct ClusterFile {
     /// The folder that holds the file.
     #[serde(skip)]
     pub folder: PathBuf,
+    /// The file itself.
+    #[serde(skip)]
+    pub path: PathBuf,
 }
 
 /// Why no cluster was found.
@@ -121,6 +124,7 @@ impl ClusterFile {
         let mut file: Self = serde_json::from_slice(&text)
             .map_err(|error| ClusterFileError::Malformed { path: path.clone(), error })?;
         file.folder = path.parent().unwrap_or(Path::new(".")).to_owned();
+        file.path = path;
         Ok(file)
     }
 

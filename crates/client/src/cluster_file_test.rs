@@ -11,6 +11,7 @@ fn it_is_loaded_by_folder_and_by_file() {
     let file = ClusterFile {
         masters: vec![master],
         folder: folder.path().to_owned(),
+        path: path.clone(),
         ..ClusterFile::default()
     };
     assert_eq!(ClusterFile::load(&path).unwrap(), file);

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use tonic::Code;
 
 use crate::Client;
+use crate::membership::Membership;
 use crate::v1::StatusResponse;
 
 /// Masters are asked for a sign of life this often.
@@ -29,50 +30,59 @@ type Alive = BTreeMap<String, bool>;
 
 /// Passes connections on for as long as it is polled; dropping it ends them. The client's
 /// attempt timeout is the silence after which a master counts as dead. Masters that come later are
-/// found by those that the client knows.
-pub async fn forward(listener: TcpListener, client: Client) {
+/// found by those that the client knows; `changed` gets the members' URLs whenever they change.
+pub async fn forward(listener: TcpListener, client: Client, changed: impl FnMut(&[String])) {
     // Nobody is refused before the first answers have come.
     let all = client.endpoints().iter().map(|url| (address(url), true)).collect();
     let (sender, alive) = watch::channel(all);
-    tokio::join!(probe(client, sender), accept(listener, alive));
+    tokio::join!(probe(client, sender, changed), accept(listener, alive));
 }
 
-async fn probe(first: Client, alive: watch::Sender<Alive>) {
+async fn probe(first: Client, alive: watch::Sender<Alive>, mut changed: impl FnMut(&[String])) {
     let mut client = first.clone();
+    let mut members = BTreeSet::new();
+    // That of the first master to answer.
+    let mut cluster_id = None;
     loop {
-        let mut named = BTreeSet::new();
-        let answers = client.statuses().await.into_iter().map(|(url, answer)| {
+        let answers = client.statuses().await;
+        let lives = answers.iter().map(|(url, answer)| {
             // A master that refuses lives, but one whose data is wrong refuses everything.
-            let sound = |status: StatusResponse| {
-                named.extend(status.members.into_iter().map(|member| member.client_url));
-                !status.alarms.iter().any(|a| a == "CORRUPT")
-            };
-            let lives = answer.map_or_else(|error| error.code != Code::Unavailable, sound);
-            (address(&url), lives)
+            let sound = |status: &StatusResponse| !status.alarms.iter().any(|a| a == "CORRUPT");
+            (address(url), answer.as_ref().map_or_else(|e| e.code != Code::Unavailable, sound))
         });
-        let answers: Alive = answers.collect();
+        let lives: Alive = lives.collect();
         alive.send_if_modified(|old| {
-            let changed = *old != answers;
-            *old = answers;
+            let changed = *old != lives;
+            *old = lives;
             changed
         });
-        if !named.is_empty() {
-            client = follow(&first, client, named);
+        let statuses: Vec<_> = answers.into_iter().filter_map(|(_, answer)| answer.ok()).collect();
+        if let Some(status) = statuses.first() {
+            let id = cluster_id.get_or_insert_with(|| status.cluster_id.clone());
+            let next = next_members(&members, &Membership::new(id, &statuses));
+            if next != members {
+                members = next;
+                changed(&members.iter().cloned().collect::<Vec<_>>());
+                client = follow(&first, client, &members);
+            }
         }
         sleep(PROBE).await;
     }
 }
 
-/// A client of the masters that were given and of those that these have named; the present one when
-/// it is that already.
-fn follow(first: &Client, present: Client, mut named: BTreeSet<String>) -> Client {
-    named.retain(|url| !url.is_empty());
-    named.extend(first.endpoints());
-    if present.endpoints().into_iter().collect::<BTreeSet<_>>() == named {
+fn next_members(known: &BTreeSet<String>, membership: &Membership) -> BTreeSet<String> {
+    let named: BTreeSet<String> = membership.members().map(|m| m.client_url.clone()).collect();
+    let all: BTreeSet<String> = known.union(&named).cloned().collect();
+    if membership.may_remove_from(all.len()) { named } else { all }
+}
+
+/// A client of the masters that were given, and of the members.
+fn follow(first: &Client, present: Client, members: &BTreeSet<String>) -> Client {
+    let urls: BTreeSet<String> = members.iter().cloned().chain(first.endpoints()).collect();
+    if present.endpoints().into_iter().collect::<BTreeSet<_>>() == urls {
         return present;
     }
-    let urls = named.into_iter().collect();
-    Client::new(urls, first.options.clone()).unwrap_or_else(|error| {
+    Client::new(urls.into_iter().collect(), first.options.clone()).unwrap_or_else(|error| {
         tracing::warn!(%error, "the masters have named one that cannot be used");
         present
     })

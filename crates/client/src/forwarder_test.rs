@@ -37,7 +37,7 @@ async fn connections_go_to_whoever_takes_them_even_if_none_answers_as_a_master()
     let client = Client::new(urls, options).unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = listener.local_addr().unwrap().to_string();
-    let forward = tokio::spawn(forward(listener, client));
+    let forward = tokio::spawn(forward(listener, client, |_| {}));
     // As soon as it is known that neither answers as a master, what is open is closed once.
     let named = async || {
         loop {
@@ -60,4 +60,24 @@ async fn connections_go_to_whoever_takes_them_even_if_none_answers_as_a_master()
 fn addresses_are_what_urls_say() {
     assert_eq!(address("https://127.0.0.1:7001/"), "127.0.0.1:7001");
     assert_eq!(address("http://m1:7001"), "m1:7001");
+}
+
+#[test]
+fn one_master_adds_members_but_only_a_majority_removes_them() {
+    let status = |name: &str, members: &[&str]| {
+        let member = |name: &&str| {
+            let (name, client_url) = ((*name).to_owned(), (*name).to_owned());
+            crate::v1::Member { name, client_url, ..Default::default() }
+        };
+        let members = members.iter().map(member).collect();
+        StatusResponse { name: name.into(), members, ..Default::default() }
+    };
+    let next = |known: &BTreeSet<String>, answers: &[StatusResponse]| {
+        next_members(known, &Membership::new("", answers))
+    };
+    let all = next(&BTreeSet::new(), &[status("a", &["a", "b", "c"])]);
+    assert_eq!(all.len(), 3);
+    assert_eq!(next(&all, &[status("a", &["a"])]), all);
+    let rest = next(&all, &[status("b", &["b", "c"]), status("c", &["b", "c"])]);
+    assert_eq!(Vec::from_iter(rest), ["b", "c"]);
 }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,6 +11,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 use quorate_proto::v1::join_request::Machine;
 use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
 use tonic::Code;
 use tonic::metadata::{Ascii, MetadataValue};
 
@@ -19,6 +21,11 @@ use crate::{ClientError, ClientOptions};
 
 /// With what the word begins, so that people and scanners for secrets know it.
 const PREFIX: &str = "quorate-join-";
+
+/// How long a refusal of the token is not believed: a master may not have a new token in its cache
+/// yet, nor one of version 0.1 the default roles.
+const REFUSAL_GRACE: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_millis(200);
 
 /// Where the masters are, how to know them, and what to show them.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,7 +65,8 @@ impl FromStr for Invitation {
 }
 
 impl Invitation {
-    /// Asks for what `machine` needs to take part; see `Cluster.Join`.
+    /// Asks for what `machine` needs to take part; see `Cluster.Join`. Waits up to the timeout of
+    /// `options` for masters that are still starting.
     ///
     /// # Errors
     /// What every call can meet.
@@ -82,11 +90,33 @@ impl Invitation {
             Machine::Master(_) => Repeat::Unsafe,
         };
         let request = v1::JoinRequest { machine: Some(machine) };
-        call(&pool, options, "join", repeat, request, |channel, mut request| {
+        let send = |channel, mut request: tonic::Request<v1::JoinRequest>| {
             request.metadata_mut().insert("authorization", bearer.clone());
             async move { ClusterClient::new(channel).join(request).await }
-        })
-        .await
+        };
+        let deadline = Instant::now() + options.timeout;
+        let (mut refusals, mut first_refusal) = (0, None);
+        loop {
+            let timeout = deadline.saturating_duration_since(Instant::now()).max(RETRY);
+            let options = ClientOptions { timeout, ..options.clone() };
+            let error = match call(&pool, &options, "join", repeat, request.clone(), &send).await {
+                Ok(joined) => return Ok(joined),
+                Err(error) => error,
+            };
+            let retry = if [Code::Unauthenticated, Code::PermissionDenied].contains(&error.code) {
+                pool.prefer(pool.preferred() + 1);
+                refusals += 1;
+                let since = first_refusal.get_or_insert_with(Instant::now).elapsed();
+                refusals < pool.len() || since < REFUSAL_GRACE
+            } else {
+                error.retryable()
+            };
+            // The last attempt needs time to produce an error worth showing.
+            if !retry || Instant::now() + 2 * RETRY >= deadline {
+                return Err(error);
+            }
+            sleep(RETRY).await;
+        }
     }
 }
 

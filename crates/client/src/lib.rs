@@ -4,11 +4,13 @@
 mod call;
 mod cluster;
 mod cluster_file;
+mod cluster_refresh;
 mod error;
 mod forwarder;
 mod http;
 mod invitation;
 mod list_watch;
+mod membership;
 mod node;
 mod object;
 mod objects;

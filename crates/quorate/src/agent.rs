@@ -101,13 +101,12 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
     let cancel = shutdown::on_signal()?;
     if let Some(data_dir) = &args.data_dir {
         quorate_clock::obey(data_dir);
-        // All of those on the command line may have been replaced since.
-        let known = quorate_agent::known_masters(data_dir).into_iter();
-        args.masters.extend(known.filter(|url| !args.masters.contains(url)).collect::<Vec<_>>());
+        endpoint::add_known_masters(&mut args.masters, data_dir);
     }
     let tls = args.tls_dir.as_deref().map(|folder| load_tls(folder, &args.name)).transpose()?;
     if let Some(listen) = args.endpoint {
-        let serve = endpoint::prepare(listen, "--endpoint", args.masters.clone(), tls.clone())?;
+        let serve =
+            endpoint::prepare(listen, "--endpoint", args.masters.clone(), tls.clone(), |_| {})?;
         // Task "endpoint": it ends with the process, and has nothing that can fail.
         tokio::spawn(serve);
     }

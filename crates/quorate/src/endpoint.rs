@@ -1,7 +1,7 @@
 //! `quorate endpoint`: one address that fails over between the masters.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -32,7 +32,7 @@ pub struct EndpointArgs {
     /// The masters speak plain HTTP
     #[arg(long)]
     insecure: bool,
-    /// Tells this process from others; nothing is kept there
+    /// Where the current masters are stored for the next start [default: nowhere]
     #[arg(long)]
     data_dir: Option<PathBuf>,
 }
@@ -41,16 +41,34 @@ pub struct EndpointArgs {
 ///
 /// # Errors
 /// What keeps it from starting, in words for an operator.
-pub async fn run(args: EndpointArgs) -> anyhow::Result<()> {
+pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
     let cancel = shutdown::on_signal()?;
     let tls = args.tls_dir.as_deref().map(|folder| Tls::load(folder, "node")).transpose()?;
-    let serve = prepare(args.listen, "--listen", args.masters, tls)?;
+    if let Some(data_dir) = &args.data_dir {
+        std::fs::create_dir_all(data_dir).context("--data-dir")?;
+        add_known_masters(&mut args.masters, data_dir);
+    }
+    let store = move |urls: &[String]| {
+        let Some(data_dir) = &args.data_dir else { return };
+        if let Err(error) = quorate_agent::keep_masters(data_dir, urls) {
+            tracing::warn!(%error, "failed to store the list of masters");
+        }
+    };
+    let serve = prepare(args.listen, "--listen", args.masters, tls, store)?;
     tracing::info!(listen = %args.listen, "connections are passed to the masters");
     cancel.run_until_cancelled(serve).await;
     Ok(())
 }
 
+/// Adds the masters that the last run has stored: all of `masters` may have been replaced since.
+pub fn add_known_masters(masters: &mut Vec<String>, data_dir: &Path) {
+    let mut known = quorate_agent::known_masters(data_dir);
+    known.retain(|url| !masters.contains(url));
+    masters.extend(known);
+}
+
 /// Binds the address, and returns what passes its connections on for as long as it is polled.
+/// `changed` gets the masters' URLs whenever they change.
 ///
 /// # Errors
 /// When the address cannot be bound, or a URL is wrong; and for plain text to other machines, which
@@ -60,12 +78,13 @@ pub fn prepare(
     flag: &str,
     masters: Vec<String>,
     tls: Option<Tls>,
+    changed: impl FnMut(&[String]) + Send,
 ) -> anyhow::Result<impl Future<Output = ()> + Send> {
     check_insecure(flag, listen, tls.is_none())?;
     let options = ClientOptions { attempt_timeout: SILENCE, tls, ..ClientOptions::default() };
     let client = Client::new(masters, options).context("--masters")?;
     let listener = TcpListener::from_std(bind(flag, listen)?)?;
-    Ok(forward(listener, client))
+    Ok(forward(listener, client, changed))
 }
 
 #[cfg(test)]
@@ -76,7 +95,7 @@ mod tests {
     fn no_master_that_trusts_its_own_machine_is_opened_to_others() {
         let masters = vec!["http://127.0.0.1:7001".to_owned()];
         let outside = "0.0.0.0:0".parse().unwrap();
-        let refused = prepare(outside, "--listen", masters, None).map(drop).unwrap_err();
+        let refused = prepare(outside, "--listen", masters, None, |_| {}).map(drop).unwrap_err();
         assert!(refused.to_string().contains("--tls-dir"), "{refused}");
     }
 }

@@ -36,8 +36,7 @@ impl Join {
         }
         let invitation: Invitation =
             token.parse().map_err(|error| CliError::local(format!("the token: {error}")))?;
-        let options =
-            ClientOptions { timeout: context.globals.request_timeout, ..ClientOptions::default() };
+        let options = ClientOptions { timeout: context.timeout(), ..ClientOptions::default() };
         if invitation.master {
             return master(&invitation, self.place, self.no_agent, &options).await;
         }
@@ -52,9 +51,7 @@ impl Join {
 async fn node(invitation: &Invitation, place: Place, options: &ClientOptions) -> Result<ExitCode> {
     let units = [Unit::Agent];
     let machine = Machine::new(place, &units).await?;
-    let (key, signing_request) = quorate_pki::request().map_err(refused)?;
-    let new = v1::JoiningNode { name: machine.name.clone(), signing_request };
-    let joined = invitation.join(Wish::Node(new), options).await?;
+    let (key, joined) = join_node(invitation, &machine.name, options).await?;
     machine.write_node_pki(&Tls { ca: invitation.ca.clone(), cert: joined.certificate, key })?;
     let v1::JoinResponse { cluster_id: id, masters, .. } = joined;
     machine.set_up(&Cluster { id, masters, master_options: Vec::new() }, &units)?;
@@ -62,6 +59,17 @@ async fn node(invitation: &Invitation, place: Place, options: &ClientOptions) ->
         print::line(&format!("{} is a node now: see `quorate get nodes`", machine.name))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Asks for the certificate of a new node, and returns its key. Changes nothing in the cluster.
+async fn join_node(
+    invitation: &Invitation,
+    name: &str,
+    options: &ClientOptions,
+) -> Result<(String, v1::JoinResponse)> {
+    let (key, signing_request) = quorate_pki::request().map_err(refused)?;
+    let new = v1::JoiningNode { name: name.to_owned(), signing_request };
+    Ok((key, invitation.join(Wish::Node(new), options).await?))
 }
 
 async fn master(
@@ -72,6 +80,10 @@ async fn master(
 ) -> Result<ExitCode> {
     let units = init::units(no_agent);
     let machine = Machine::new(place, units).await?;
+    if !no_agent {
+        // The node's name must be free before the member is added.
+        join_node(invitation, &machine.name, options).await?;
+    }
     let v1::Member { name, client_url, peer_url, .. } = machine.member();
     let new = v1::AddMemberRequest { name, client_url, peer_url, learner: false };
     let joined = invitation.join(Wish::Master(new), options).await?;

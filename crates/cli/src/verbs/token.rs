@@ -8,11 +8,14 @@ use quorate_client::{DeleteOptions, Invitation, ListOptions, WriteOptions};
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::k8s_openapi::api::core::v1::Secret;
 use quorate_objects::{kinds, time};
+use tokio::time::{Instant, sleep};
 
 use crate::context::{Context, list_all};
 use crate::duration;
 use crate::error::{CliError, Result};
 use crate::output::{print, table};
+
+const RETRY: Duration = Duration::from_millis(200);
 
 /// Looks after the tokens with which machines join the cluster.
 #[derive(Args, Debug)]
@@ -82,7 +85,6 @@ async fn create(context: &Context, role: Role, ttl: Duration) -> Result<()> {
     };
     let expires = (!ttl.is_zero()).then(end).transpose()?;
     let client = context.client()?;
-    let masters = client.members().await?.into_iter().map(|member| member.client_url).collect();
     // 122 random bits each.
     let random = || uuid::Uuid::new_v4().simple().to_string();
     let token = BootstrapToken {
@@ -93,7 +95,18 @@ async fn create(context: &Context, role: Role, ttl: Duration) -> Result<()> {
         authenticates: true,
     };
     let secret = serde_json::to_value(token.to_secret())?;
-    client.create(&secret, &WriteOptions::default()).await?;
+    let deadline = Instant::now() + context.timeout();
+    while let Err(error) = client.create(&secret, &WriteOptions::default()).await {
+        // A master that is starting does not listen yet, or has no namespace kube-system yet.
+        let starting = error.retryable() || error.is_not_found();
+        if !starting || Instant::now() >= deadline {
+            return Err(error.into());
+        }
+        sleep(RETRY).await;
+    }
+    // The master that has just applied the write knows the current members.
+    let urls = client.members().await?.into_iter().map(|member| member.client_url);
+    let masters = urls.filter(|url| !url.is_empty()).collect();
     let token = format!("{}.{}", token.id, token.secret);
     let invitation = Invitation { masters, ca: tls.ca, token, master: role == Role::Master };
     print::line(&invitation.to_string())
