@@ -132,7 +132,7 @@ fn a_late_removal_spares_the_next_pod_of_the_name() {
         uid: uid.into(),
     };
     all.apply(std::mem::take(&mut change)).unwrap();
-    change.term = 1;
+    (change.term, change.revision) = (1, 1);
     change.removed = vec![key("1")];
     all.apply(change.clone()).unwrap();
     assert_eq!(uids(&all), ["2"]);
