@@ -95,13 +95,14 @@ impl Members {
         if tokio::time::timeout(timers.scale(HANDOVER), changed).await.is_ok() {
             return Ok(());
         }
-        self.undo_transfer(vote).await;
+        self.undo_transfer(vote, target).await;
         Err(AdminError::Unavailable("no other master has taken over in time".into()))
     }
 
     /// openraft keeps a leader in its transfer for the rest of its term, and lets no leader stand for
-    /// election. So it votes for itself in the next term, which ends its leadership, and stands.
-    async fn undo_transfer(&self, vote: Vote) {
+    /// election. So it casts the vote that `target` should have asked for, which ends its leadership,
+    /// and stands in the term after.
+    async fn undo_transfer(&self, vote: Vote, target: MemberId) {
         let read =
             self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
         let Ok((now, last_log_id)) = read.await else { return };
@@ -109,7 +110,7 @@ impl Members {
             return;
         }
         tracing::warn!("leadership transfer timed out; standing for election again");
-        let vote = Vote::new(vote.leader_id.term + 1, self.id);
+        let vote = Vote::new(vote.leader_id.term + 1, target);
         let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
         // Both fail only when Raft has ended.
         if self.raft.vote(request).await.is_ok() {
