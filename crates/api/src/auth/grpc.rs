@@ -24,9 +24,12 @@ fn of(verb: &str, resource: &str) -> Attributes {
 pub(crate) fn wanted(path: &str) -> Option<Attributes> {
     let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     match (service, path) {
-        ("quorate.v1.Cluster", "/quorate.v1.Cluster/Status" | "/quorate.v1.Cluster/Members") => {
-            None
-        }
+        (
+            "quorate.v1.Cluster",
+            "/quorate.v1.Cluster/Status"
+            | "/quorate.v1.Cluster/Probe"
+            | "/quorate.v1.Cluster/Members",
+        ) => None,
         // Checked where it is known as what somebody joins.
         ("quorate.v1.Cluster", "/quorate.v1.Cluster/Join") => None,
         ("quorate.v1.Cluster", _) => Some(of("update", "masters")),
