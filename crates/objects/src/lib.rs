@@ -26,6 +26,7 @@ pub mod semantic;
 pub mod storage;
 mod template;
 pub mod time;
+mod yaml_scan;
 
 pub use decode::{Complete, FieldValidation, decode, decode_complete, decode_with};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};

@@ -9,6 +9,9 @@ use serde_json::Value;
 use crate::error::{FieldError, FieldErrorKind, Invalid};
 use crate::kind::Kind;
 
+/// The byte order mark that some editors put first.
+const BOM: &str = "\u{feff}";
+
 /// One object of a manifest, decoded strictly. Defaults are the master's business.
 #[derive(Clone, Debug)]
 pub struct Document {
@@ -77,7 +80,7 @@ pub enum Problem {
 pub fn parse(text: &str) -> Result<Vec<Document>, Vec<ManifestError>> {
     let mut documents = Vec::new();
     let mut errors = Vec::new();
-    for (index, (line, source)) in split(text).into_iter().enumerate() {
+    for (index, (line, source)) in split(text.trim_start_matches(BOM)).into_iter().enumerate() {
         let place = Place { index: index + 1, line };
         match source_value(&source) {
             Ok(Value::Null) => {}
@@ -202,7 +205,8 @@ fn split(text: &str) -> Vec<(usize, String)> {
             .take_while(|line| line.trim().is_empty() || line.trim_start().starts_with('#'))
             .count();
         *first += leading;
-        *source = source.lines().skip(leading).collect::<Vec<_>>().join("\n");
+        // With the last line feed, which belongs to a block scalar that ends the document.
+        *source = source.split_inclusive('\n').skip(leading).collect();
     }
     parts
 }
@@ -226,7 +230,7 @@ fn source_value(source: &str) -> Result<Value, (usize, String)> {
 pub fn parse_json(text: &[u8]) -> Result<Value, serde_json::Error> {
     let budget = Budget::of(text);
     let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let value = Unique(&budget).deserialize(&mut deserializer)?;
+    let value = Unique::new(&budget).deserialize(&mut deserializer)?;
     deserializer.end()?;
     Ok(value)
 }
@@ -234,11 +238,21 @@ pub fn parse_json(text: &[u8]) -> Result<Value, serde_json::Error> {
 /// One YAML value, in which no map has the same key twice.
 ///
 /// # Errors
-/// When it is no YAML, is several documents, a key is given twice, or its aliases make much more
-/// of it than was written.
+/// When it is not one valid document, a key is repeated or is not a scalar, or nesting or alias
+/// expansion exceeds its limit.
 pub fn parse_yaml(text: &[u8]) -> Result<Value, serde_yaml_ng::Error> {
+    let text = text.strip_prefix(BOM.as_bytes()).unwrap_or(text);
+    // Clients send JSON for server-side apply. It needs no estimate, which text with thousands of
+    // unclosed brackets would fail.
+    if text.trim_ascii_start().starts_with(b"{")
+        && let Ok(value) = parse_json(text)
+    {
+        return Ok(value);
+    }
+    crate::yaml_scan::check(&String::from_utf8_lossy(text))
+        .map_err(<serde_yaml_ng::Error as de::Error>::custom)?;
     let budget = Budget::of(text);
-    Unique(&budget).deserialize(serde_yaml_ng::Deserializer::from_slice(text))
+    Unique::new(&budget).deserialize(serde_yaml_ng::Deserializer::from_slice(text))
 }
 
 /// What may still be made of a text. Each alias of YAML is a copy of what it names, so that a
@@ -246,6 +260,8 @@ pub fn parse_yaml(text: &[u8]) -> Result<Value, serde_yaml_ng::Error> {
 struct Budget {
     limit: usize,
     left: Cell<usize>,
+    /// Counted apart, as the smallest map takes over 600 bytes of memory.
+    maps_left: Cell<usize>,
 }
 
 impl Budget {
@@ -256,10 +272,19 @@ impl Budget {
     const TIMES: usize = 5;
     /// Small texts may use their aliases as they like.
     const FLOOR: usize = 1 << 20;
+    const FLOOR_MAPS: usize = 20_000;
 
     fn of(text: &[u8]) -> Self {
         let limit = text.len().saturating_mul(Self::TIMES).max(Self::FLOOR);
-        Self { limit, left: Cell::new(limit) }
+        // A map that is written out takes at least two bytes.
+        let maps = (text.len() / 2).max(Self::FLOOR_MAPS);
+        Self { limit, left: Cell::new(limit), maps_left: Cell::new(maps) }
+    }
+
+    fn map<E: de::Error>(&self) -> Result<(), E> {
+        let left = self.maps_left.get().checked_sub(1);
+        self.maps_left.set(left.ok_or_else(|| E::custom("aliases expand to too many maps"))?);
+        self.spend(Self::VALUE)
     }
 
     fn spend<E: de::Error>(&self, cost: usize) -> Result<(), E> {
@@ -279,7 +304,28 @@ impl Budget {
 
 /// Makes a value in which no map has the same key twice, within a budget.
 #[derive(Clone, Copy)]
-struct Unique<'b>(&'b Budget);
+struct Unique<'b> {
+    budget: &'b Budget,
+    depth: usize,
+}
+
+impl<'b> Unique<'b> {
+    /// The most that `serde_json` reads back.
+    const MAX_DEPTH: usize = 127;
+
+    fn new(budget: &'b Budget) -> Self {
+        Self { budget, depth: 0 }
+    }
+
+    /// For the members of a map or a list.
+    fn inner<E: de::Error>(self) -> Result<Self, E> {
+        if self.depth == Self::MAX_DEPTH {
+            let text = format!("maps and lists are nested more than {} levels deep", self.depth);
+            return Err(E::custom(text));
+        }
+        Ok(Self { depth: self.depth + 1, ..self })
+    }
+}
 
 impl<'de> DeserializeSeed<'de> for Unique<'_> {
     type Value = Value;
@@ -297,56 +343,63 @@ impl<'de> Visitor<'de> for Unique<'_> {
     }
 
     fn visit_unit<E: de::Error>(self) -> Result<Value, E> {
-        self.0.value(Value::Null)
+        self.budget.value(Value::Null)
     }
 
     fn visit_none<E: de::Error>(self) -> Result<Value, E> {
-        self.0.value(Value::Null)
+        self.budget.value(Value::Null)
     }
 
     fn visit_bool<E: de::Error>(self, value: bool) -> Result<Value, E> {
-        self.0.value(value)
+        self.budget.value(value)
     }
 
     fn visit_i64<E: de::Error>(self, value: i64) -> Result<Value, E> {
-        self.0.value(value)
+        self.budget.value(value)
     }
 
     fn visit_u64<E: de::Error>(self, value: u64) -> Result<Value, E> {
-        self.0.value(value)
+        self.budget.value(value)
     }
 
     fn visit_f64<E: de::Error>(self, value: f64) -> Result<Value, E> {
-        self.0.value(value)
+        self.budget.value(value)
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<Value, E> {
-        self.0.spend::<E>(value.len())?;
-        self.0.value(value)
+        self.budget.spend::<E>(value.len())?;
+        self.budget.value(value)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
-        self.0.spend::<A::Error>(Budget::VALUE)?;
-        let mut items = Vec::new();
-        while let Some(item) = seq.next_element_seed(self)? {
+        self.budget.spend::<A::Error>(Budget::VALUE)?;
+        let (inner, mut items) = (self.inner::<A::Error>()?, Vec::new());
+        while let Some(item) = seq.next_element_seed(inner)? {
             items.push(item);
         }
         Ok(Value::Array(items))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
-        self.0.spend::<A::Error>(Budget::VALUE)?;
-        let mut object = serde_json::Map::new();
-        while let Some(key) = map.next_key_seed(self)? {
+        self.budget.map::<A::Error>()?;
+        let (inner, mut object) = (self.inner::<A::Error>()?, serde_json::Map::new());
+        while let Some(key) = map.next_key_seed(inner)? {
             // YAML allows keys that are no strings, such as 8080 or true.
             let key = match key {
                 Value::String(key) => key,
+                // As text, such a key would double in size with each level.
+                Value::Array(_) | Value::Object(_) => {
+                    return Err(de::Error::custom(
+                        "a key must be a scalar, not a map or a list; quote text that begins with \
+                         '{' or '['",
+                    ));
+                }
                 other => other.to_string(),
             };
             if object.contains_key(&key) {
                 return Err(de::Error::custom(format_args!("key \"{key}\" already set in map")));
             }
-            object.insert(key, map.next_value_seed(self)?);
+            object.insert(key, map.next_value_seed(inner)?);
         }
         Ok(Value::Object(object))
     }

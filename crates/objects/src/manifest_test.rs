@@ -140,3 +140,42 @@ fn what_is_written_out_is_never_too_much() {
     let json = format!("[{}]", vec!["1"; 500_000].join(","));
     assert_eq!(parse_json(json.as_bytes()).unwrap().as_array().unwrap().len(), 500_000);
 }
+
+fn refusal(text: &str) -> String {
+    parse_yaml(text.as_bytes()).unwrap_err().to_string()
+}
+
+#[test]
+fn keys_must_be_scalars() {
+    let nested = (0..60).fold("a".to_owned(), |key, _| format!("{{{key}: 1}}"));
+    for text in [&nested, "[a]: 1", "? a: b\n: c", "a: &a [1]\n*a : 2", "image: {{ tag }}"] {
+        assert!(refusal(text).contains("a key must be a scalar"), "{}", refusal(text));
+    }
+    assert_eq!(parse_yaml(b"8080: a\ntrue: b").unwrap(), json!({"8080": "a", "true": "b"}));
+}
+
+#[test]
+fn nesting_is_limited() {
+    let lists = |depth: usize, inner: &str| "[".repeat(depth) + inner + &"]".repeat(depth);
+    let deepest = parse_yaml(lists(127, "1").as_bytes()).unwrap().to_string();
+    assert!(serde_json::from_str::<Value>(&deepest).is_ok(), "it can be read back as JSON");
+    let aliased = format!("a: &a {}\nb: {}", lists(100, "1"), lists(100, "*a"));
+    for text in [lists(128, "1"), aliased, "- ".repeat(100_000), "? ".repeat(100_000)] {
+        assert!(refusal(&text).contains("nested more than 127 levels"), "{}", refusal(&text));
+    }
+    assert!(problems(&format!("a: {}", "[".repeat(60_000)))[0].contains("too many '['"));
+}
+
+#[test]
+fn aliases_make_a_limited_number_of_maps() {
+    let times = |item: &str| vec![item; 200].join(",");
+    let text = format!("a: &a [{}]\nb: [{}]", times("{k: 1}"), times("*a"));
+    assert!(refusal(&text).contains("aliases expand to too many maps"), "{}", refusal(&text));
+}
+
+#[test]
+fn a_byte_order_mark_is_skipped_and_a_final_block_scalar_keeps_its_line_feed() {
+    let text = "\u{feff}apiVersion: v1\r\nkind: ConfigMap\r\ndata:\r\n  a: |\r\n    b\r\n";
+    assert_eq!(parse(text).unwrap()[0].value["data"]["a"], "b\n");
+    assert_eq!(parse_yaml(text.as_bytes()).unwrap()["data"]["a"], "b\n");
+}
