@@ -29,6 +29,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-cli", &["quorate-client", "quorate-objects", "quorate-pki", "quorate-proto"]),
     ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
     ("quorate-chaos", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
+    ("quorate-fuzz", &["quorate-objects", "quorate-proto", "quorate-registry"]),
     ("quorate-tests", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     (
         "quorate",

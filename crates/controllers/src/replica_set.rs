@@ -210,6 +210,7 @@ impl Controller for ReplicaSets {
 
 async fn scale(workload: &Workload<'_, ReplicaSet>, plan: &Plan) -> Result<(), ControllerError> {
     if plan.create > 0 {
+        workload.check_size(replicas(workload.owner))?;
         let Some(template) = new_pod(workload.owner) else { return Ok(()) };
         return workload.create(&vec![template; plan.create.min(BURST)]).await;
     }

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use quorate_objects::{Selector, Typed, kinds, pod};
+use quorate_objects::{MAX_REPLICAS, Selector, Typed, kinds, pod};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
 use crate::context::{Context, controller_key, key_of};
@@ -118,6 +118,19 @@ impl<T: Typed> Workload<'_, T> {
         owners.retain(|owner| Some(&owner.uid) != self.owner.metadata().uid.as_ref());
         self.context.update(&released).await?;
         Ok(())
+    }
+
+    /// To be asked before pods are created for an owner that wants `wanted` of them.
+    ///
+    /// # Errors
+    /// When that exceeds the limit, which only objects stored by an earlier version can.
+    pub fn check_size(&self, wanted: i32) -> Result<(), ControllerError> {
+        if wanted <= MAX_REPLICAS {
+            return Ok(());
+        }
+        let message = format!("{wanted} pods exceed the limit of {MAX_REPLICAS}; scale down");
+        self.event(EventType::Warning, "FailedCreate", &format!("Error creating: {message}"));
+        Err(ControllerError::Other(message))
     }
 
     /// Creates pods, at first a few and then more and more at once.

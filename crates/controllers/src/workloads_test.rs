@@ -399,3 +399,43 @@ async fn a_job_succeeds_by_its_policy() {
     assert!(cluster.active().is_empty(), "nothing runs any more");
     leader.stop().await.unwrap();
 }
+
+/// Version 0.1 accepted any number.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_workloads_above_the_replica_limit_get_no_pods_until_scaled_down() {
+    use quorate_store::{Store as _, TxnRequest};
+    let cluster = Cluster::new(1).await;
+    let mut set = crate::fake::deployment("set", 1, "a");
+    set["kind"] = json!("ReplicaSet");
+    let workloads = [
+        (crate::fake::deployment("web", 1, "a"), "replicas"),
+        (set, "replicas"),
+        (stateful_set("db", 1, "a"), "replicas"),
+        (job("work", "a", &json!({"parallelism": 1})), "parallelism"),
+    ];
+    let mut stored = Vec::new();
+    for (value, field) in workloads {
+        let object = cluster.create(value).await;
+        let mut value = object.value();
+        value["spec"][field] = json!(2_000_000_000);
+        value["metadata"].as_object_mut().unwrap().remove("resourceVersion");
+        let put = TxnRequest::put(object.key().store_key(), value.to_string());
+        let revision = cluster.store.txn(put).await.unwrap().revision;
+        cluster.registry.cache().wait(revision, crate::fake::PATIENCE).await.unwrap();
+        stored.push((object, field));
+    }
+    let leader = start(&cluster).await;
+    for (object, _) in &stored {
+        let explains = |event: &Value| {
+            event["involvedObject"]["name"] == object.name()
+                && event["message"].as_str().is_some_and(|text| text.contains(" 100000;"))
+        };
+        cluster.until(object.name(), |c| c.list(&kinds::EVENT).iter().any(explains)).await;
+    }
+    assert_eq!(cluster.list(&kinds::POD).len(), 0);
+    for (object, field) in &stored {
+        cluster.change(object.kind, object.name(), |value| value["spec"][field] = json!(1)).await;
+    }
+    cluster.until("one pod each", |c| c.active().len() == 4).await;
+    leader.stop().await.unwrap();
+}

@@ -3,7 +3,7 @@
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::error::{FieldError, FieldErrorKind, Invalid};
+use crate::error::{FieldError, FieldErrorKind, Invalid, MAX_ERRORS};
 use crate::kind::{Decoded, Kind, name_of};
 use crate::semantic::empty_member;
 
@@ -119,6 +119,9 @@ fn unknown_fields(given: &Value, known: &Value, path: &str, errors: &mut Vec<Fie
     match (given, known) {
         (Value::Object(given), Value::Object(known)) => {
             for (key, value) in given {
+                if errors.len() >= MAX_ERRORS {
+                    return;
+                }
                 let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
                 match known.get(key) {
                     Some(known) => unknown_fields(value, known, &path, errors),

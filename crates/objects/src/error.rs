@@ -5,6 +5,9 @@ use std::fmt;
 use crate::kind::Kind;
 use crate::semantic;
 
+/// Errors of one object after which open-ended checks stop looking for more.
+pub(crate) const MAX_ERRORS: usize = 100;
+
 /// What is wrong with a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FieldErrorKind {

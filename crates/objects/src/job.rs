@@ -1,6 +1,6 @@
 //! What controllers, commands and columns ask of Jobs.
 
-use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::batch::v1::{Job, JobSpec};
 
 /// The label of a Job's pods with its uid.
 pub const CONTROLLER_UID: &str = "batch.kubernetes.io/controller-uid";
@@ -22,6 +22,12 @@ pub const SUCCESS_CRITERIA_MET: &str = "SuccessCriteriaMet";
 pub const FAILURE_TARGET: &str = "FailureTarget";
 /// The field `managedBy` of Jobs that the controller looks after; others say who does.
 pub const CONTROLLER: &str = "kubernetes.io/job-controller";
+
+/// The most pods that a Job runs at once.
+#[must_use]
+pub fn concurrent_pods(spec: &JobSpec) -> i32 {
+    spec.parallelism.unwrap_or(1).min(spec.completions.unwrap_or(i32::MAX))
+}
 
 /// Is the condition there and true?
 #[must_use]

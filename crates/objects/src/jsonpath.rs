@@ -6,6 +6,9 @@ use std::str::FromStr;
 
 use serde_json::Value;
 
+/// Ranges and filters inside each other; the parser recurses into each.
+const MAX_DEPTH: usize = 64;
+
 /// A parsed template.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JsonPath(Vec<Part>);
@@ -48,7 +51,7 @@ impl FromStr for JsonPath {
 
     fn from_str(template: &str) -> Result<Self, String> {
         let mut rest = template;
-        let parts = parts(&mut rest, false)?;
+        let parts = parts(&mut rest, 0)?;
         Ok(Self(parts))
     }
 }
@@ -183,7 +186,15 @@ impl Comparison {
     }
 }
 
-fn parts(rest: &mut &str, inside: bool) -> Result<Vec<Part>, String> {
+fn deeper(depth: usize) -> Result<usize, String> {
+    if depth == MAX_DEPTH {
+        return Err(format!("jsonpath nests ranges and filters more than {MAX_DEPTH} levels deep"));
+    }
+    Ok(depth + 1)
+}
+
+fn parts(rest: &mut &str, depth: usize) -> Result<Vec<Part>, String> {
+    let inside = depth > 0;
     let mut parts = Vec::new();
     loop {
         let Some(open) = rest.find('{') else {
@@ -209,21 +220,21 @@ fn parts(rest: &mut &str, inside: bool) -> Result<Vec<Part>, String> {
                 Err("{end} without {range} in jsonpath".into())
             };
         }
-        parts.push(part(action, rest)?);
+        parts.push(part(action, rest, depth)?);
     }
 }
 
-fn part(action: &str, rest: &mut &str) -> Result<Part, String> {
+fn part(action: &str, rest: &mut &str, depth: usize) -> Result<Part, String> {
     if let Some(path) = action.strip_prefix("range ") {
-        let steps = steps(path.trim())?;
-        return Ok(Part::Range(steps, parts(rest, true)?));
+        let steps = steps(path.trim(), depth)?;
+        return Ok(Part::Range(steps, parts(rest, deeper(depth)?)?));
     }
     if action.starts_with('"') || action.starts_with('\'') {
         let quote = &action[..1];
         let inner = action[1..].strip_suffix(quote).ok_or("unclosed text in jsonpath")?;
         return Ok(Part::Text(unescape(inner)));
     }
-    Ok(Part::Path(steps(action)?))
+    Ok(Part::Path(steps(action, depth)?))
 }
 
 /// Position of the brace that closes the one at 0, not counting those in quotes.
@@ -247,13 +258,13 @@ fn unescape(text: &str) -> String {
     text.replace("\\n", "\n").replace("\\t", "\t").replace("\\\"", "\"")
 }
 
-fn steps(path: &str) -> Result<Vec<Step>, String> {
+fn steps(path: &str, depth: usize) -> Result<Vec<Step>, String> {
     let mut rest = path.strip_prefix(['$', '@']).unwrap_or(path);
     let mut steps = Vec::new();
     while !rest.is_empty() {
         if let Some(after) = rest.strip_prefix('[') {
             let close = bracket(after).ok_or_else(|| format!("unclosed [ in jsonpath {path:?}"))?;
-            steps.push(subscript(&after[..close])?);
+            steps.push(subscript(&after[..close], depth)?);
             rest = &after[close + 1..];
             continue;
         }
@@ -301,7 +312,7 @@ fn bracket(text: &str) -> Option<usize> {
     None
 }
 
-fn subscript(inner: &str) -> Result<Step, String> {
+fn subscript(inner: &str, depth: usize) -> Result<Step, String> {
     let inner = inner.trim();
     if inner == "*" {
         return Ok(Step::All);
@@ -318,7 +329,7 @@ fn subscript(inner: &str) -> Result<Step, String> {
         .and_then(|text| text.strip_suffix(')'))
         .ok_or_else(|| format!("jsonpath [{inner}] is not understood"))?;
     let (path, comparison) = Comparison::parse(test)?;
-    Ok(Step::Where(steps(path)?, comparison))
+    Ok(Step::Where(steps(path, deeper(depth)?)?, comparison))
 }
 
 fn unquote(text: &str) -> Option<&str> {

@@ -65,3 +65,13 @@ fn mistakes() {
         assert!(wrong.parse::<JsonPath>().is_err(), "{wrong}");
     }
 }
+
+/// A CRD's printer column is parsed by every master, where a stack overflow would be fatal.
+#[test]
+fn nesting_is_limited() {
+    let filters = format!("{{{}{}}}", "[?(@".repeat(20_000), ")]".repeat(20_000));
+    for template in ["{range .a}".repeat(100_000), filters] {
+        let error = template.parse::<JsonPath>().unwrap_err();
+        assert_eq!(error, "jsonpath nests ranges and filters more than 64 levels deep");
+    }
+}

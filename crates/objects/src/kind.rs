@@ -119,6 +119,10 @@ pub trait Typed:
     /// Checks everything but the metadata, which is checked alike for all kinds.
     fn validate(&self, _errors: &mut Errors) {}
 
+    /// Checks limits that a stored object, `old`, may exceed already. What is unchanged must pass,
+    /// or such an object could not be edited or lose its finalizers.
+    fn validate_limits(&self, _old: Option<&Self>, _errors: &mut Errors) {}
+
     /// Checks what may not change from `old` to `self`.
     fn validate_update(&self, _old: &Self, _errors: &mut Errors) {}
 

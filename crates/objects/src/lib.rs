@@ -20,6 +20,7 @@ pub mod node;
 pub mod pod;
 pub mod quantity;
 pub mod rbac;
+mod replicas;
 pub mod schedule;
 mod selector;
 pub mod semantic;
@@ -33,6 +34,7 @@ pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use hash::fnv;
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;
+pub use replicas::MAX_REPLICAS;
 pub use selector::{FieldSelector, Selector, SelectorError};
 
 pub use k8s_openapi;

@@ -9,6 +9,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 use crate::error::Errors;
 use crate::names;
 
+/// Requirements and values of one selector: a list compares each with every object.
+const MAX_TERMS: usize = 1000;
+
 /// The text or the object is no selector.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unable to parse selector {selector:?}: {message}")]
@@ -82,6 +85,7 @@ impl Selector {
     /// # Errors
     /// Says which part is wrong.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
+        check_size(text)?;
         let error = |message: String| SelectorError { selector: text.to_owned(), message };
         let mut requirements = Vec::new();
         for part in split_outside_parentheses(text).map_err(error)? {
@@ -172,6 +176,16 @@ impl fmt::Display for Selector {
         }
         Ok(())
     }
+}
+
+fn check_size(text: &str) -> Result<(), SelectorError> {
+    if text.split(',').nth(MAX_TERMS).is_none() {
+        return Ok(());
+    }
+    Err(SelectorError {
+        selector: text.chars().take(40).chain("...".chars()).collect(),
+        message: format!("more than {MAX_TERMS} requirements and values; use several requests"),
+    })
 }
 
 fn split_outside_parentheses(text: &str) -> Result<Vec<&str>, String> {
@@ -277,6 +291,7 @@ impl FieldSelector {
     /// # Errors
     /// When a part is neither `path=value` nor `path!=value`.
     pub fn parse(text: &str) -> Result<Self, SelectorError> {
+        check_size(text)?;
         let mut requirements = Vec::new();
         for part in text.split(',').map(str::trim).filter(|part| !part.is_empty()) {
             let (path, value, equal) = if let Some((path, value)) = part.split_once("!=") {

@@ -43,3 +43,16 @@ fn field_selectors() {
     assert!(!parsed.matches(|_| Some("n")));
     assert!(FieldSelector::parse("metadata.name").is_err());
 }
+
+#[test]
+fn the_number_of_terms_is_limited() {
+    let terms = |term: &str, count: usize| vec![term; count].join(",");
+    assert!(Selector::parse(&format!("a in ({})", terms("b", MAX_TERMS))).is_ok());
+    for error in [
+        Selector::parse(&format!("a in ({})", terms("b", MAX_TERMS + 1))).unwrap_err(),
+        Selector::parse(&terms("!a", MAX_TERMS + 1)).unwrap_err(),
+        FieldSelector::parse(&terms("a=b", MAX_TERMS + 1)).unwrap_err(),
+    ] {
+        assert!(error.message.starts_with("more than 1000 requirements"), "{error}");
+    }
+}

@@ -329,3 +329,37 @@ fn columns() {
     let value = ready(others().remove(1));
     assert_eq!(row(&kinds::RESOURCE_QUOTA, &value)[1..3], ["pods: 0/10", "limits.cpu: 0/4"]);
 }
+
+#[test]
+fn replica_counts_are_limited_but_stored_ones_can_be_edited() {
+    const MAX: i32 = crate::MAX_REPLICAS;
+    let spec =
+        json!({"selector": {"matchLabels": {"app": "web"}}, "template": pod_template("Always")});
+    let controller =
+        object("v1", "ReplicationController", json!({"template": pod_template("Always")}));
+    for (value, pointer) in [
+        (object("apps/v1", "Deployment", spec.clone()), "/spec/replicas"),
+        (object("apps/v1", "ReplicaSet", spec), "/spec/replicas"),
+        (controller, "/spec/replicas"),
+        (stateful_set(), "/spec/replicas"),
+        (job(), "/spec/parallelism"),
+        (cron_job(), "/spec/jobTemplate/spec/parallelism"),
+        (with(autoscaler(), "/spec/maxReplicas", json!(i32::MAX)), "/spec/minReplicas"),
+    ] {
+        let sized = |count: i32| with(value.clone(), pointer, json!(count));
+        let refusal = [format!(
+            "{}: Invalid value: 100001: must be less than or equal to 100000; split a larger \
+             workload into several",
+            pointer[1..].replace('/', ".")
+        )];
+        assert_eq!(wrong(sized(MAX)), [""; 0]);
+        assert_eq!(wrong(sized(MAX + 1)), refusal);
+        assert_eq!(wrong_update(sized(MAX + 1), sized(1)), refusal);
+        for count in [2 * MAX, MAX + 1, 1] {
+            assert_eq!(wrong_update(sized(count), sized(2 * MAX)), [""; 0]);
+        }
+        assert_eq!(wrong_update(sized(3 * MAX), sized(2 * MAX)).len(), 1);
+    }
+    let unbounded = with(job(), "/spec/parallelism", json!(i32::MAX));
+    assert_eq!(wrong(with(unbounded, "/spec/completions", json!(5))), [""; 0]);
+}

@@ -8,6 +8,10 @@ use std::collections::{HashMap, HashSet};
 use quorate_objects::lists;
 use serde_json::{Map, Value};
 
+/// Items of one patch that repeat a merge key and have nested fields. Each is merged into the same
+/// item again, at a cost that depends on the size of that item and not on its own.
+const MAX_REPEATS: usize = 100;
+
 /// How a list is merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ListRule {
@@ -33,7 +37,7 @@ fn rule(parent: &str, field: &str) -> ListRule {
 /// What is wrong with the patch.
 pub(crate) fn merge(target: &mut Value, patch: &Value) -> Result<(), String> {
     let patch = patch.as_object().ok_or("a strategic merge patch must be an object")?;
-    merge_object(target, patch, "")
+    merge_object(target, patch, "", &mut 0)
 }
 
 fn directive(patch: &Map<String, Value>) -> Result<&str, String> {
@@ -54,7 +58,12 @@ fn without_directives(patch: &Map<String, Value>) -> Map<String, Value> {
         .collect()
 }
 
-fn merge_object(target: &mut Value, patch: &Map<String, Value>, name: &str) -> Result<(), String> {
+fn merge_object(
+    target: &mut Value,
+    patch: &Map<String, Value>,
+    name: &str,
+    repeats: &mut usize,
+) -> Result<(), String> {
     match directive(patch)? {
         "replace" => {
             *target = Value::Object(without_directives(patch));
@@ -71,7 +80,8 @@ fn merge_object(target: &mut Value, patch: &Map<String, Value>, name: &str) -> R
     }
     let Value::Object(map) = target else { return Ok(()) };
     if let Some(Value::Array(keys)) = patch.get("$retainKeys") {
-        map.retain(|key, _| keys.iter().any(|kept| kept == key));
+        let keys: HashSet<&str> = keys.iter().filter_map(Value::as_str).collect();
+        map.retain(|key, _| keys.contains(key.as_str()));
     }
     for (key, list) in patch {
         if let Some(field) = key.strip_prefix("$deleteFromPrimitiveList/") {
@@ -91,11 +101,11 @@ fn merge_object(target: &mut Value, patch: &Map<String, Value>, name: &str) -> R
                 map.remove(key);
             }
             Value::Object(inner) => {
-                merge_object(map.entry(key.clone()).or_insert(Value::Null), inner, key)?;
+                merge_object(map.entry(key.clone()).or_insert(Value::Null), inner, key, repeats)?;
             }
             Value::Array(items) => {
                 let entry = map.entry(key.clone()).or_insert_with(|| Value::Array(Vec::new()));
-                merge_list(entry, items, rule(name, key), key)?;
+                merge_list(entry, items, rule(name, key), key, repeats)?;
             }
             plain => {
                 map.insert(key.clone(), plain.clone());
@@ -118,6 +128,7 @@ fn merge_list(
     patch: &[Value],
     rule: ListRule,
     name: &str,
+    repeats: &mut usize,
 ) -> Result<(), String> {
     if !target.is_array() {
         *target = Value::Array(Vec::new());
@@ -136,7 +147,7 @@ fn merge_list(
                 *items = patch.iter().filter(|item| !replace(item)).cloned().collect();
                 return Ok(());
             }
-            return merge_items(items, patch, key, name);
+            return merge_items(items, patch, key, name, repeats);
         }
     }
     Ok(())
@@ -147,6 +158,7 @@ fn merge_items(
     patch: &[Value],
     key: &str,
     name: &str,
+    repeats: &mut usize,
 ) -> Result<(), String> {
     let mut slots: Vec<Option<Value>> = items.drain(..).map(Some).collect();
     let mut places: HashMap<String, Vec<usize>> = HashMap::new();
@@ -155,6 +167,7 @@ fn merge_items(
             places.entry(id.to_string()).or_default().push(place);
         }
     }
+    let mut merged = HashSet::new();
     for item in patch {
         let object = item.as_object().ok_or_else(|| format!("items of {name} must be objects"))?;
         let id = object
@@ -167,11 +180,21 @@ fn merge_items(
             }
             continue;
         }
+        let nested = object.values().any(|value| value.is_array() || value.is_object());
+        if nested && !merged.insert(id.to_string()) {
+            *repeats += 1;
+            if *repeats > MAX_REPEATS {
+                return Err(format!(
+                    "more than {MAX_REPEATS} items repeat the {key} of another item of {name}; \
+                     combine them"
+                ));
+            }
+        }
         match known.first().and_then(|place| slots.get_mut(*place)) {
-            Some(Some(item)) => merge_object(item, object, name)?,
+            Some(Some(item)) => merge_object(item, object, name, repeats)?,
             _ => {
                 let mut item = Value::Object(Map::new());
-                merge_object(&mut item, object, name)?;
+                merge_object(&mut item, object, name, repeats)?;
                 known.push(slots.len());
                 slots.push(Some(item));
             }

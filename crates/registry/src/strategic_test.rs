@@ -78,3 +78,13 @@ fn order_of_lists() {
         .collect();
     assert_eq!(names, ["c", "b", "s", "a"]);
 }
+
+#[test]
+fn merging_into_one_item_again_and_again_is_limited() {
+    let patch = |item: Value, count| json!({"containers": vec![item; count]});
+    let nested = json!({"name": "a", "env": []});
+    assert!(merge(&mut json!({}), &patch(nested.clone(), MAX_REPEATS + 1)).is_ok());
+    let error = merge(&mut json!({}), &patch(nested, MAX_REPEATS + 2)).unwrap_err();
+    assert!(error.starts_with("more than 100 items repeat the name"), "{error}");
+    assert!(merge(&mut json!({}), &patch(json!({"name": "a"}), 1000)).is_ok());
+}

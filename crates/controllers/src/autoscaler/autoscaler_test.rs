@@ -119,3 +119,11 @@ fn policies_bound_each_period() {
     let many = memory.limit(&default, 30, 30, 2000);
     assert_eq!((many.replicas, many.why.unwrap().0), (20, "TooManyReplicas"));
 }
+
+#[test]
+fn no_target_is_scaled_beyond_the_replica_limit() {
+    let unbounded = HorizontalPodAutoscalerSpec { max_replicas: i32::MAX, ..spec(json!(null)) };
+    let limited = Memory::default().limit(&unbounded, 90_000, i32::MAX, 1000);
+    assert_eq!(limited.replicas, quorate_objects::MAX_REPLICAS);
+    assert_eq!(limited.why.unwrap().0, "TooManyReplicas");
+}

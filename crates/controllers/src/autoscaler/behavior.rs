@@ -3,6 +3,7 @@
 use k8s_openapi::api::autoscaling::v2::{
     HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerSpec,
 };
+use quorate_objects::MAX_REPLICAS;
 
 /// Kubernetes' default window in which the highest proposal counts when scaling down, in seconds.
 const DOWN_WINDOW: i32 = 300;
@@ -89,7 +90,8 @@ impl Memory {
             let reason = if stable > current { "ScaleUpLimit" } else { "ScaleDownLimit" };
             why = Some((reason, text.to_owned()));
         }
-        let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
+        // Some operators write the largest integer to mean "no maximum".
+        let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas.min(MAX_REPLICAS));
         let replicas = bounded.clamp(min.min(max), max);
         if replicas < bounded {
             let text = "the desired replica count is more than the maximum replica count";

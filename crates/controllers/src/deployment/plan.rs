@@ -10,7 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use quorate_objects::pod;
+use quorate_objects::{MAX_REPLICAS, pod};
 
 use crate::replica_set;
 use crate::template::{TEMPLATE_HASH, is_same, template_hash};
@@ -279,7 +279,9 @@ fn scale_paused(rollout: &Rollout<'_>, plan: &mut Plan) {
 fn scale_in_proportion(rollout: &Rollout<'_>, plan: &mut Plan) {
     let mut active = rollout.active();
     let total: i64 = active.iter().map(|set| replicas(set)).sum();
-    let most = if rollout.desired > 0 { rollout.desired + rollout.surge } else { 0 };
+    // Unlike a rollout, this uses up all of maxSurge, which may be any number.
+    let surge = rollout.surge.min(rollout.desired.max(total));
+    let most = if rollout.desired > 0 { rollout.desired + surge } else { 0 };
     let mut change = most - total;
     if change > 0 {
         change = change.min(rollout.room());
@@ -305,7 +307,8 @@ fn scale_in_proportion(rollout: &Rollout<'_>, plan: &mut Plan) {
         let lost = available(set).min(replicas(set)) - available(set).min(target);
         let kept = (lost - spare).max(0);
         spare -= (lost - kept).max(0);
-        scale(rollout, plan, set, target + kept, None);
+        let limit = rollout.desired.max(MAX_REPLICAS.into());
+        scale(rollout, plan, set, (target + kept).min(limit), None);
     }
 }
 

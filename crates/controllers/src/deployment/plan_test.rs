@@ -357,3 +357,15 @@ fn generation(set: &ReplicaSet) -> i64 {
 fn replicas_of(set: &ReplicaSet) -> i32 {
     replica_set::replicas(set)
 }
+
+#[test]
+fn scaling_during_a_rollout_does_not_use_up_a_huge_surge() {
+    let of = |replicas, image| deployment(replicas, image, rolling(json!(i32::MAX), json!(0)));
+    let scaled = |from: i32, to: i32| {
+        let sets =
+            [set(&of(from, "a"), from, from, from, 1), set(&of(from, "b"), from, from, 0, 2)];
+        targets(&plan(&Rollout::new(&of(to, "b"), &sets), false))
+    };
+    assert_eq!(scaled(3, 4), [5, 5]);
+    assert_eq!(scaled(90_000, MAX_REPLICAS), [MAX_REPLICAS; 2]);
+}

@@ -103,6 +103,9 @@ impl Jobs {
         let delete = &plan.delete[..plan.delete.len().min(BURST)];
         self.untrack(delete).await?;
         workload.delete(delete).await?;
+        if !plan.create.is_empty() {
+            workload.check_size(job::concurrent_pods(spec))?;
+        }
         let new: Vec<Pod> =
             plan.create.iter().take(BURST).map(|new| new_pod(job, spec, *new)).collect();
         workload.create(&new).await?;

@@ -116,6 +116,9 @@ impl StatefulSets {
         plan: &Plan,
     ) -> Result<bool, ControllerError> {
         let set = workload.owner;
+        if !plan.create.is_empty() {
+            workload.check_size(set.spec.replicas.unwrap_or(1))?;
+        }
         let mut pods = Vec::new();
         for (ordinal, stays_behind) in plan.create.iter().take(BURST) {
             for claim in identity::claims(set, *ordinal) {

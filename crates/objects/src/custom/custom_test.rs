@@ -155,3 +155,21 @@ fn definitions_are_checked() {
     let cluster = with(definition(group), "/spec/scope", json!("Cluster"));
     assert!(wrong_update(cluster, definition(group))[0].ends_with("field is immutable"));
 }
+
+#[test]
+fn patterns_share_a_limit_and_a_stored_crd_above_it_is_served() {
+    let group = "patterns.example.com";
+    let field =
+        |n| (format!("f{n}"), json!({"type": "string", "pattern": format!(r"^\pL{{20}}{n}$")}));
+    let pointer = "/spec/versions/1/schema/openAPIV3Schema/properties/spec/properties";
+    let large = with(definition(group), pointer, (0..600).map(field).collect());
+    for errors in [wrong(large.clone()), wrong_update(large.clone(), definition(group))] {
+        assert!(errors[0].contains("may take at most 32 MiB when compiled"), "{errors:?}");
+    }
+    let labelled = with(large.clone(), "/metadata/labels", json!({"a": "b"}));
+    assert_eq!(wrong_update(labelled, large.clone()), [""; 0]);
+    serve(&large);
+    let with_field = |text: String| wrong(with(tab(group), "/spec", json!({"f599": text})));
+    assert_eq!(with_field("é".repeat(20) + "599"), [""; 0]);
+    assert!(with_field("x".into())[0].contains("spec.f599 in body should match"));
+}

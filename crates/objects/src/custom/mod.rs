@@ -10,8 +10,10 @@
 //! Objects are stored in one version. The others differ in their name, their columns and the
 //! schema that clients are shown; what is written is checked by the stored version's.
 
+mod pattern;
 mod schema;
 mod structural;
+mod validator;
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -29,7 +31,7 @@ use crate::kind::{Column, Kind, Ops, ScalePaths};
 use crate::time;
 
 pub(crate) use schema::Schema;
-pub(crate) use structural::check;
+pub(crate) use structural::{Budget, check};
 
 /// What only custom kinds have.
 pub(crate) struct Custom {
@@ -82,8 +84,7 @@ impl Table {
     ) -> &'static Kind {
         let root = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
         let root = root.and_then(|root| serde_json::to_value(root).ok()).unwrap_or_default();
-        // What cannot be prepared was refused when the definition was written.
-        let schema = Arc::new(Schema::new(root).unwrap_or_default());
+        let schema = Arc::new(Schema::new(root));
         let head = head(definition, version);
         let known = self.known.iter().find(|(other, _)| *other == head).map(|(_, kind)| *kind);
         let kind = known.unwrap_or_else(|| {

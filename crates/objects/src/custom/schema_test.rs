@@ -38,7 +38,6 @@ fn schema() -> Schema {
             },
         },
     }))
-    .unwrap()
 }
 
 fn wrong(spec: Value) -> Vec<String> {
@@ -171,4 +170,49 @@ proptest! {
         prop_assert_eq!(&object, &once);
         schema().validate(&object, &mut Errors::default());
     }
+}
+
+fn of_spec(spec: Value) -> Schema {
+    Schema::new(json!({"type": "object", "properties": {"spec": spec}}))
+}
+
+#[test]
+fn the_work_of_one_validation_is_limited() {
+    let alternatives = vec![json!({"minLength": 1}); 10_000];
+    for (schema, spec) in [
+        (json!({"pattern": "(a|b){5000}c"}), json!("ab".repeat(100_000))),
+        (json!({"not": {"pattern": "(a|b){5000}c"}}), json!("ab".repeat(100_000))),
+        (json!({"items": {"allOf": alternatives}}), json!(vec!["a".repeat(1000); 1000])),
+    ] {
+        let mut errors = Errors::default();
+        of_spec(schema).validate(&json!({"spec": spec}), &mut errors);
+        let [error] = errors.0.as_slice() else { panic!("{} errors", errors.0.len()) };
+        assert!(error.message.starts_with("validation against the schema takes more than"));
+    }
+    let mut errors = Errors::default();
+    let wrong = json!({"spec": vec![1; 10_000]});
+    of_spec(json!({"items": {"type": "string"}})).validate(&wrong, &mut errors);
+    assert_eq!(errors.0.len(), crate::error::MAX_ERRORS);
+}
+
+#[test]
+fn large_ordinary_objects_are_validated() {
+    let host = r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$";
+    let base64 = "^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$";
+    for (schema, spec) in [
+        (json!({"items": {"pattern": host}}), json!(vec!["web.shop.example.com"; 10_000])),
+        (json!({"pattern": base64}), json!("aGVs".repeat(300_000))),
+    ] {
+        let mut errors = Errors::default();
+        of_spec(schema).validate(&json!({"spec": spec}), &mut errors);
+        assert_eq!(errors.0, []);
+    }
+}
+
+#[test]
+fn defaults_do_not_multiply_without_bound() {
+    let schema = of_spec(json!({"items": {"properties": {"a": {"default": "x".repeat(100_000)}}}}));
+    let mut object = json!({"spec": vec![json!({}); 10_000]});
+    schema.default(&mut object);
+    assert!((2 << 20..3 << 20).contains(&object.to_string().len()));
 }

@@ -3,18 +3,17 @@
 //! A schema is structural when every field has one type, said outside of allOf, anyOf, oneOf and
 //! not, so that pruning and defaults have one meaning.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
-use regex::{Regex, RegexBuilder};
 use serde_json::{Map, Value};
 
-use super::schema::{MAX_DEPTH, Schema};
+use super::pattern::{MAX_TOTAL_BYTES, Pattern};
+use super::schema::MAX_DEPTH;
+use super::validator::Validator;
 use crate::error::{Errors, FieldError, FieldErrorKind};
 
 /// A schema as JSON, in bytes.
 const MAX_BYTES: usize = 1024 * 1024;
-/// A compiled pattern, in bytes.
-const MAX_PATTERN: usize = 1024 * 1024;
 /// Schemas of one version, counting all that are inside.
 const MAX_SCHEMAS: usize = 20_000;
 /// Errors that are told at once.
@@ -36,8 +35,17 @@ const NOT_IN_JUNCTORS: [&str; 8] = [
     "x-kubernetes-embedded-resource",
 ];
 
+/// What the versions of one CRD have used of the limits that they share.
+#[derive(Default)]
+pub(crate) struct Budget {
+    patterns: HashSet<String>,
+    pattern_bytes: usize,
+    /// Checks the defaults.
+    validator: Validator,
+}
+
 /// Checks the schema of a version; `place` is its path in the definition.
-pub(crate) fn check(root: &Value, place: &str, errors: &mut Errors) {
+pub(crate) fn check(root: &Value, place: &str, budget: &mut Budget, errors: &mut Errors) {
     let size = root.to_string().len();
     if size > MAX_BYTES {
         let text = format!("may not be more than {MAX_BYTES} bytes, is {size}");
@@ -53,14 +61,11 @@ pub(crate) fn check(root: &Value, place: &str, errors: &mut Errors) {
             "nullable cannot be true at the root",
         ));
     }
-    let schema = match Schema::new(root.clone()) {
-        Ok(schema) => schema,
-        Err((below, message)) => {
-            errors.invalid(format!("{place}{below}"), "", message);
-            return;
-        }
-    };
-    let mut check = Check { schema: &schema, count: 0, errors: Errors::default() };
+    if let Err((path, message)) = check_patterns(root, place, budget, 0) {
+        errors.invalid(path, "", message);
+        return;
+    }
+    let mut check = Check { validator: &budget.validator, count: 0, errors: Errors::default() };
     check.visit(root, place, false, 0);
     for error in check.errors.0.into_iter().take(MAX_ERRORS) {
         errors.push(error);
@@ -68,7 +73,7 @@ pub(crate) fn check(root: &Value, place: &str, errors: &mut Errors) {
 }
 
 struct Check<'a> {
-    schema: &'a Schema,
+    validator: &'a Validator,
     count: usize,
     errors: Errors,
 }
@@ -183,7 +188,7 @@ impl Check<'_> {
     fn check_default(&mut self, schema: &Value, place: &str) {
         if let Some(given) = schema.get("default") {
             let path = format!("{place}.default");
-            self.schema.validate_part(given, schema, &path, &mut self.errors);
+            self.validator.validate(given, schema, &path, &mut self.errors);
         }
     }
 
@@ -230,20 +235,14 @@ fn is_set(value: &Value) -> bool {
     }
 }
 
-/// All patterns of a schema, ready for use, by their text.
+/// Compiles the patterns of a schema.
 ///
 /// # Errors
-/// Path and message of the first that cannot be used, or of a schema that is too deep.
-pub(super) fn patterns(root: &Value) -> Result<HashMap<String, Regex>, (String, String)> {
-    let mut found = HashMap::new();
-    collect(root, "", &mut found, 0)?;
-    Ok(found)
-}
-
-fn collect(
+/// Path and message of the first that is invalid or over the budget, or of a schema that is too deep.
+fn check_patterns(
     schema: &Value,
     path: &str,
-    found: &mut HashMap<String, Regex>,
+    budget: &mut Budget,
     depth: usize,
 ) -> Result<(), (String, String)> {
     if depth > MAX_DEPTH {
@@ -251,28 +250,35 @@ fn collect(
         return Err((path.to_owned(), text));
     }
     if let Some(pattern) = schema["pattern"].as_str()
-        && !found.contains_key(pattern)
+        && budget.patterns.insert(pattern.to_owned())
     {
-        let compiled = RegexBuilder::new(pattern).size_limit(MAX_PATTERN).build();
-        let compiled = compiled.map_err(|error| {
-            let reason = error.to_string();
-            let reason = reason.lines().last().unwrap_or_default().to_owned();
-            (format!("{path}.pattern"), format!("must be a valid regular expression: {reason}"))
-        })?;
-        found.insert(pattern.to_owned(), compiled);
+        let error = |message| (format!("{path}.pattern"), message);
+        if budget.pattern_bytes <= MAX_TOTAL_BYTES {
+            let compiled = Pattern::cached(pattern).map_or_else(|| Pattern::compile(pattern), Ok);
+            let compiled = compiled
+                .map_err(|reason| error(format!("must be a valid regular expression: {reason}")))?;
+            budget.pattern_bytes += compiled.bytes;
+        }
+        if budget.pattern_bytes > MAX_TOTAL_BYTES {
+            return Err(error(format!(
+                "the distinct patterns of a CRD may take at most {} MiB when compiled; use \
+                 maxLength instead of counted repetitions, and ASCII classes instead of \\w or \\pL",
+                MAX_TOTAL_BYTES >> 20
+            )));
+        }
     }
     let empty = Map::new();
     for (name, inner) in schema["properties"].as_object().unwrap_or(&empty) {
-        collect(inner, &format!("{path}.properties[{name}]"), found, depth + 1)?;
+        check_patterns(inner, &format!("{path}.properties[{name}]"), budget, depth + 1)?;
     }
     for field in ["items", "additionalProperties", "not"] {
         if schema[field].is_object() {
-            collect(&schema[field], &format!("{path}.{field}"), found, depth + 1)?;
+            check_patterns(&schema[field], &format!("{path}.{field}"), budget, depth + 1)?;
         }
     }
     for field in ["allOf", "anyOf", "oneOf"] {
         for (index, inner) in schema[field].as_array().into_iter().flatten().enumerate() {
-            collect(inner, &format!("{path}.{field}[{index}]"), found, depth + 1)?;
+            check_patterns(inner, &format!("{path}.{field}[{index}]"), budget, depth + 1)?;
         }
     }
     Ok(())

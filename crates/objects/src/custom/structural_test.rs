@@ -2,12 +2,17 @@
 
 use serde_json::{Value, json};
 
-use super::check;
+use super::{Budget, check};
 use crate::error::Errors;
 
 fn wrong(properties: Value) -> Vec<String> {
     let mut errors = Errors::default();
-    check(&json!({"type": "object", "properties": properties}), "s", &mut errors);
+    check(
+        &json!({"type": "object", "properties": properties}),
+        "s",
+        &mut Budget::default(),
+        &mut errors,
+    );
     errors.0.iter().map(ToString::to_string).collect()
 }
 
@@ -118,4 +123,32 @@ fn limits_are_said() {
     assert!(wrong(json!({"a": {"type": "string", "description": long}}))[0].contains("Too long"));
     let costly = wrong(json!({"a": {"type": "string", "pattern": "(a{1000}){1000}"}}));
     assert!(costly[0].contains("must be a valid regular expression"), "{costly:?}");
+}
+
+fn patterns(count: usize, pattern: impl Fn(usize) -> String) -> Value {
+    (0..count)
+        .map(|n| (format!("f{n}"), json!({"type": "string", "pattern": pattern(n)})))
+        .collect()
+}
+
+#[test]
+fn hundreds_of_ordinary_patterns_are_accepted() {
+    const USUAL: [&str; 5] = [
+        r"^(\+|-)?(([0-9]+(\.[0-9]*)?)|(\.[0-9]+))(([KMGTPE]i)|[numkMGTPE]|([eE](\+|-)?[0-9]+))?$",
+        r"^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$",
+        r"^(0|(\d+y)?(\d+w)?(\d+d)?(\d+h)?(\d+m)?(\d+s)?(\d+ms)?)$",
+        r"^arn:[\w-]+:iam::\d{12}:role/.+$",
+        r"^(?i)(abort|warn|[a-f]+)?$",
+    ];
+    // 300 distinct ones, each used ten times.
+    let properties = patterns(3000, |n| format!("{}|{}", USUAL[n % 5], n % 300));
+    assert_eq!(wrong(properties), [""; 0]);
+}
+
+#[test]
+fn patterns_are_limited_before_their_classes_are_expanded() {
+    for pattern in [r"\pL".repeat(50_000), format!("(?i){}", r"[\S]".repeat(1000))] {
+        let errors = wrong(patterns(1, |_| pattern.clone()));
+        assert!(errors[0].contains("too large when compiled"), "{errors:?}");
+    }
 }

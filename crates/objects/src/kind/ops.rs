@@ -93,6 +93,7 @@ fn wrong_in<T: Typed>(object: &T) -> Vec<FieldError> {
     let mut errors = Errors::default();
     crate::meta::validate(T::kind(), object.metadata(), &mut errors);
     object.validate(&mut errors);
+    object.validate_limits(None, &mut errors);
     errors.0
 }
 
@@ -103,6 +104,7 @@ fn validate_update_json<T: Typed>(new: &Value, old: &Value) -> Vec<FieldError> {
             crate::meta::validate(T::kind(), new.metadata(), &mut errors);
             crate::meta::validate_update(new.metadata(), old.metadata(), &mut errors);
             new.validate(&mut errors);
+            new.validate_limits(Some(&old), &mut errors);
             new.validate_update(&old, &mut errors);
             errors.0
         }

@@ -96,6 +96,11 @@ impl Typed for CronJob {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let count = |object: &Self| object.spec.job_template.spec.as_ref().map(crate::job::concurrent_pods);
+        crate::replicas::validate("spec.jobTemplate.spec.parallelism", count(self), old.and_then(count), errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let spec = &self.spec;
         let status = self.status.clone().unwrap_or_default();

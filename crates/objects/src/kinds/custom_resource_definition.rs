@@ -101,6 +101,17 @@ impl Typed for CustomResourceDefinition {
         validate_versions(&spec.versions, errors);
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let versions = &self.spec.versions;
+        let unchanged = old.is_some_and(|old| {
+            let stored = old.spec.versions.iter().map(|version| &version.schema);
+            stored.eq(versions.iter().map(|version| &version.schema))
+        });
+        if !unchanged && versions.len() <= MAX_VERSIONS {
+            validate_schemas(versions, errors);
+        }
+    }
+
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         errors.immutable("spec.group", &self.spec.group, &old.spec.group);
         errors.immutable("spec.scope", &self.spec.scope, &old.spec.scope);
@@ -167,15 +178,6 @@ fn validate_versions(versions: &[CustomResourceDefinitionVersion], errors: &mut 
         } else if !seen.insert(&version.name) {
             errors.push(FieldError::duplicate(format!("{path}.name"), &version.name));
         }
-        let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
-        let place = format!("{path}.schema.openAPIV3Schema");
-        match schema {
-            None => errors.required(place, "schemas are required"),
-            Some(schema) => {
-                let root = serde_json::to_value(schema).unwrap_or_default();
-                crate::custom::check(&root, &place, errors);
-            }
-        }
         validate_columns(version, &path, errors);
         validate_subresources(version, &path, errors);
     }
@@ -186,6 +188,21 @@ fn validate_versions(versions: &[CustomResourceDefinitionVersion], errors: &mut 
     }
     if versions.iter().all(|version| !version.served) {
         errors.invalid("spec.versions", "", "must have at least one version that is served");
+    }
+}
+
+fn validate_schemas(versions: &[CustomResourceDefinitionVersion], errors: &mut Errors) {
+    let mut budget = crate::custom::Budget::default();
+    for (index, version) in versions.iter().enumerate() {
+        let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
+        let place = format!("spec.versions[{index}].schema.openAPIV3Schema");
+        match schema {
+            None => errors.required(place, "schemas are required"),
+            Some(schema) => {
+                let root = serde_json::to_value(schema).unwrap_or_default();
+                crate::custom::check(&root, &place, &mut budget, errors);
+            }
+        }
     }
 }
 

@@ -76,6 +76,11 @@ impl Typed for Deployment {
         errors.immutable("spec.selector", &self.spec.selector, &old.spec.selector);
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let count = |object: &Self| object.spec.replicas;
+        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let status = self.status.clone().unwrap_or_default();
         let desired = self.spec.replicas.unwrap_or(1);

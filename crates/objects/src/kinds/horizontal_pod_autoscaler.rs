@@ -99,6 +99,11 @@ impl Typed for HorizontalPodAutoscaler {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let count = |object: &Self| object.spec.min_replicas;
+        crate::replicas::validate("spec.minReplicas", count(self), old.and_then(count), errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone();
         let status = self.status.clone().unwrap_or_default();

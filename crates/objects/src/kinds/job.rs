@@ -117,6 +117,11 @@ impl Typed for Job {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let count = |object: &Self| object.spec.as_ref().map(job::concurrent_pods);
+        crate::replicas::validate("spec.parallelism", count(self), old.and_then(count), errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();

@@ -67,6 +67,11 @@ impl Typed for ReplicationController {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let count = |object: &Self| object.spec.as_ref()?.replicas;
+        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();

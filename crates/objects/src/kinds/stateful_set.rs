@@ -112,6 +112,11 @@ impl Typed for StatefulSet {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let count = |object: &Self| object.spec.replicas;
+        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let ready = self.status.as_ref().and_then(|status| status.ready_replicas).unwrap_or(0);
         let (containers, images) = template::shown_containers(self.spec.template.spec.as_ref());
