@@ -17,13 +17,14 @@ use tower::{BoxError, Layer, Service};
 
 use crate::audit::Entry;
 use crate::auth::{Attributes, Auth, Caller, MASTERS, User};
-use crate::connections::Peer;
+use crate::connections::{Connection, Peer};
 use crate::error::{status, unavailable};
 use crate::etcd;
 use crate::limits::{MAX_IN_FLIGHT, MAX_REQUEST_BYTES, MAX_STREAMS};
 use crate::plain;
 use crate::prompt::Prompt;
 use crate::rest;
+use crate::streaming;
 
 /// Calls that stay open as long as the client likes.
 const STREAMS: &[&str] = &[
@@ -286,6 +287,10 @@ where
             let refused = shape.overloaded(request.uri().path());
             return Box::pin(async move { Ok(refused) });
         };
+        let connection = request.extensions_mut().remove::<Arc<Connection>>();
+        if let Some(connection) = connection.as_ref().filter(|_| ticket.is_some()) {
+            connection.establish();
+        }
         if let Some(caller) = &caller {
             request.extensions_mut().insert(Arc::clone(&caller.user));
         }
@@ -309,7 +314,13 @@ where
             let response = if failed { reword(response, path) } else { response };
             entry.answered(code, failed);
             // A stream is open until its body is dropped, not until its headers are sent.
-            Ok(if shape.stream && !failed { hold(response, ticket) } else { response })
+            Ok(if shape.stream && !failed {
+                hold(response, ticket)
+            } else if streaming::is_large(&response) {
+                streaming::with_timeout(response, connection, ticket)
+            } else {
+                response
+            })
         })
     }
 }

@@ -13,12 +13,15 @@ mod join;
 mod limits;
 mod nodes;
 mod objects;
+mod objects_list;
+mod offload;
 mod plain;
 mod prometheus;
 mod prompt;
 mod rest;
 mod scheduler;
 mod server;
+mod streaming;
 mod ui;
 
 pub use auth::secret_token;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use futures::TryFutureExt as _;
 use futures::stream::BoxStream;
 use quorate_objects::{Kind, kinds};
 use quorate_proto::v1;
@@ -19,6 +20,8 @@ use crate::convert::{
 };
 use crate::error::{bad_request, registry_status, status, unavailable};
 use crate::limits::{Effect, within};
+use crate::objects_list;
+use crate::offload::Cost;
 
 pub(crate) struct ObjectsService {
     pub registry: Registry,
@@ -57,11 +60,7 @@ impl Objects for ObjectsService {
         let read = self.registry.list(kind, Some(&r.namespace), &options, consistency(r.stale));
         let read = async { read.await.map_err(registry_status) };
         let list = within(&metadata, Effect::Read, read).await?;
-        Ok(Response::new(v1::ListResponse {
-            revision: list.revision,
-            items: list.items.iter().map(|item| object(item)).collect(),
-            continue_token: list.continue_token.unwrap_or_default(),
-        }))
+        objects_list::response(list)
     }
 
     type WatchStream = BoxStream<'static, Result<v1::WatchEvent, Status>>;
@@ -91,17 +90,17 @@ impl Objects for ObjectsService {
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        let value = json(&r.json, "the object")?;
-        let kind = self.require_write(caller.as_deref(), "create", &value, "")?;
         let write = async {
+            let value = json(&r.json, "the object")?;
+            let kind = self.require_write(caller.as_deref(), "create", &value, "")?;
             let options = WriteOptions {
                 admission: self.admission(caller.as_ref(), kind).await?,
                 ..write_options(r.dry_run, r.field_validation(), 0)
             };
             self.registry.create(value, &options).await.map_err(registry_status)
         };
-        let created = within(&metadata, Effect::Write, write).await?;
-        Ok(Response::new(object(&created)))
+        let write = limited(self.cost_of_object(&r.json), write);
+        Ok(Response::new(object(&*within(&metadata, Effect::Write, write).await?)))
     }
 
     async fn update(
@@ -110,10 +109,10 @@ impl Objects for ObjectsService {
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        let value = json(&r.json, "the object")?;
-        let kind = self.require_write(caller.as_deref(), "update", &value, &r.subresource)?;
-        let part = subresource(&r.subresource)?;
         let write = async {
+            let value = json(&r.json, "the object")?;
+            let kind = self.require_write(caller.as_deref(), "update", &value, &r.subresource)?;
+            let part = subresource(&r.subresource)?;
             let options = WriteOptions {
                 admission: self.admission(caller.as_ref(), kind).await?,
                 ..write_options(r.dry_run, r.field_validation(), 0)
@@ -125,6 +124,7 @@ impl Objects for ObjectsService {
             };
             updated.map_err(registry_status)
         };
+        let write = limited(self.cost_of_object(&r.json), write);
         Ok(Response::new(object(&*within(&metadata, Effect::Write, write).await?)))
     }
 
@@ -148,6 +148,8 @@ impl Objects for ObjectsService {
             let write = registry.patch(kind, &r.namespace, &r.name, how, &r.patch, part, &options);
             write.await.map_err(registry_status)
         };
+        let cost = Cost::of_write(registry, kind, &r.namespace, &r.name, r.patch.len());
+        let write = limited(cost, write);
         Ok(Response::new(object(&*within(&metadata, Effect::Write, write).await?)))
     }
 
@@ -179,6 +181,7 @@ impl Objects for ObjectsService {
             };
             deleted.map_err(registry_status)
         };
+        let write = limited(Cost::of_write(&self.registry, kind, &r.namespace, &r.name, 0), write);
         let deleted = within(&metadata, Effect::Write, write).await?;
         let object = Some(object(&deleted.object));
         Ok(Response::new(v1::DeleteResponse { object, gone: deleted.gone }))
@@ -190,7 +193,42 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Option<Arc<User>> {
     request.extensions().get::<Arc<User>>().cloned()
 }
 
+fn limited<T>(
+    cost: Cost,
+    write: impl Future<Output = Result<T, Status>>,
+) -> impl Future<Output = Result<T, Status>> {
+    cost.run(write).unwrap_or_else(|error| {
+        Err(status(Code::ResourceExhausted, "Overloaded", error.to_string()))
+    })
+}
+
 impl ObjectsService {
+    /// The cost of writing this JSON. Only a small one is looked into before it has its permits.
+    fn cost_of_object(&self, json: &[u8]) -> Cost {
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        struct Head {
+            api_version: String,
+            kind: String,
+            metadata: Names,
+        }
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default)]
+        struct Names {
+            namespace: Option<String>,
+            name: Option<String>,
+        }
+        let by_size = Cost::of_bytes(json.len());
+        if by_size >= Cost::LEAST {
+            return by_size;
+        }
+        let Ok(head) = serde_json::from_slice::<Head>(json) else { return Cost::LEAST };
+        let Some(kind) = Kind::by_gvk(&head.api_version, &head.kind) else { return by_size };
+        let [namespace, name] =
+            [head.metadata.namespace, head.metadata.name].map(Option::unwrap_or_default);
+        Cost::of_write(&self.registry, kind, &namespace, &name, json.len())
+    }
+
     /// May the caller do this? `target`: verb, namespace, name, subresource.
     fn require(&self, caller: Option<&User>, kind: &Kind, target: [&str; 4]) -> Result<(), Status> {
         let [verb, namespace, name, subresource] = target;

@@ -30,13 +30,16 @@ use crate::connections;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
 use crate::gate::{GateLayer, Metrics};
 use crate::join::Joining;
-use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS};
+use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
 use crate::nodes::NodesService;
 use crate::objects::ObjectsService;
+use crate::objects_list;
 use crate::prometheus;
 use crate::rest::Rest;
 use crate::scheduler::SchedulerService;
 
+/// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
+const BACKLOG: i32 = 4096;
 const SYNC_POLL: Duration = Duration::from_secs(1);
 /// What health can be asked about, beside "" for the whole server.
 const SERVICES: &[&str] =
@@ -153,7 +156,7 @@ impl Server {
             if etcd::is_kv(request.uri().path()) {
                 Either::Left(kv.call(request).map_ok(|response| response.map(Body::new)))
             } else {
-                Either::Right(Box::pin(routes.call(request)))
+                Either::Right(Box::pin(routes.call(request).map_ok(objects_list::encode)))
             }
         });
         let health = report_health(&reporter, &self.registry, &cancel);
@@ -164,9 +167,17 @@ impl Server {
         // Itself, not a copy: when it is dropped nobody may listen any more, or clients that come
         // then wait for a master that is going away.
         self.options.listen.set_nonblocking(true)?;
+        socket2::SockRef::from(&self.options.listen).listen(BACKLOG)?;
         let listener = tokio::net::TcpListener::from_std(self.options.listen)?;
         tracing::info!(%address, tls = tls.is_some(), "API is served");
-        let serve = connections::serve(listener, tls, service, self.metrics, cancel.clone());
+        let serve = connections::serve(
+            listener,
+            tls,
+            service,
+            self.metrics,
+            max_connections(),
+            cancel.clone(),
+        );
         tokio::select! {
             () = Box::pin(serve) => Ok(()),
             never = Box::pin(beside) => match never {},

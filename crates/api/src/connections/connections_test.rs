@@ -74,3 +74,53 @@ async fn every_call_is_answered_and_light_ones_in_the_task_of_their_connection()
     };
     tokio::time::timeout(Duration::from_secs(60), all).await.unwrap();
 }
+
+/// Serves at most 16 connections. A request for `/work` counts as authenticated.
+async fn small_server() -> (SocketAddr, tokio_util::sync::DropGuard) {
+    let service = tower::service_fn(|request: Request<Incoming>| async move {
+        let connection = request.extensions().get::<Arc<Connection>>().unwrap();
+        match request.uri().path() {
+            "/work" => connection.establish(),
+            "/close" => connection.close(),
+            _ => {}
+        }
+        Ok::<_, Infallible>(Response::new(Body::empty()))
+    });
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, cancel) = (listener.local_addr().unwrap(), CancellationToken::new());
+    tokio::spawn(serve(listener, None, service, Arc::default(), 16, cancel.clone()));
+    (address, cancel.drop_guard())
+}
+
+/// Is a request on this connection answered?
+async fn answers(stream: &mut TcpStream, path: &str) -> bool {
+    use tokio::io::AsyncReadExt as _;
+    let exchange = async {
+        stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes()).await?;
+        stream.read(&mut [0; 1024]).await
+    };
+    tokio::time::timeout(Duration::from_secs(60), exchange).await.unwrap().is_ok_and(|n| n > 0)
+}
+
+#[tokio::test]
+async fn a_flood_displaces_neither_health_checks_nor_established_clients() {
+    for flood_path in [None, Some("/livez"), Some("/work")] {
+        let (address, _server) = small_server().await;
+        let connect = async || TcpStream::connect(address).await.unwrap();
+        let mut client = connect().await;
+        assert!(answers(&mut client, "/work").await);
+        let mut flood = Vec::new();
+        for _ in 0..50 {
+            let mut stream = connect().await;
+            if let Some(path) = flood_path {
+                assert!(answers(&mut stream, path).await);
+            }
+            flood.push(stream);
+        }
+        assert!(answers(&mut connect().await, "/livez").await, "{flood_path:?}");
+        assert!(answers(&mut client, "/work").await, "{flood_path:?}");
+        assert!(!answers(&mut flood[20], "/livez").await, "the limit holds");
+        answers(&mut client, "/close").await;
+        assert!(!answers(&mut client, "/work").await, "the server can close any connection");
+    }
+}

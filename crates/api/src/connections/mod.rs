@@ -5,6 +5,7 @@ mod authority;
 mod calls;
 mod cork;
 mod patient;
+mod slots;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -20,7 +21,7 @@ use quorate_pki::Tls;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::crypto::ring;
@@ -35,12 +36,13 @@ use tower::{Service, ServiceExt as _};
 use crate::auth::User;
 use crate::etcd;
 use crate::gate::Metrics;
-use crate::limits::max_connections;
 use crate::server::ApiError;
 use authority::Lenient;
 use calls::Calls;
 use cork::Corked;
 use patient::Patient;
+pub(crate) use slots::Connection;
+use slots::{Slot, Slots};
 
 /// HTTP/2 connections that are half dead are found after at most twice this.
 const KEEPALIVE: Duration = Duration::from_secs(2);
@@ -125,6 +127,7 @@ pub(crate) async fn serve<S>(
     tls: Option<TlsAcceptor>,
     service: S,
     metrics: Arc<Metrics>,
+    max_connections: usize,
     cancel: CancellationToken,
 ) where
     S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>
@@ -133,20 +136,26 @@ pub(crate) async fn serve<S>(
         + 'static,
     S::Future: Send + 'static,
 {
-    let most = max_connections();
-    let (places, tasks) = (Arc::new(Semaphore::new(most)), TaskTracker::new());
-    let take = |(stream, address): (TcpStream, SocketAddr)| {
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            tracing::warn!(%address, "refused: {most} connections are open");
-            return;
-        };
-        let (cancel, tls, service) = (cancel.clone(), tls.clone(), service.clone());
+    let (slots, tasks) = (Slots::new(max_connections), TaskTracker::new());
+    let start = |(stream, address): (TcpStream, SocketAddr), slot: Option<Slot>, service: S| {
+        let Some(slot) = slot else { return };
+        let (cancel, tls) = (cancel.clone(), tls.clone());
         // Task "connection": ends with its connection; what fails is the peer's matter.
         let connection = async move {
-            let _place = place;
-            if let Err(error) = connection(stream, tls, service, cancel).await {
+            let handle = Arc::clone(&slot.connection);
+            let service = service.map_request(move |mut request: Request<Incoming>| {
+                request.extensions_mut().insert(Arc::clone(&handle));
+                request
+            });
+            let ended = tokio::select! {
+                biased;
+                () = slot.connection.closing() => Err("closed by the server".into()),
+                ended = connection(stream, tls, service, cancel) => ended,
+            };
+            if let Err(error) = ended {
                 tracing::debug!(%address, "connection: {error}");
             }
+            drop(slot);
         };
         let metrics = Arc::clone(&metrics);
         tasks.spawn(Patient::new(connection, move || metrics.in_flight() >= MANY));
@@ -158,7 +167,7 @@ pub(crate) async fn serve<S>(
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok(accepted) => take(accepted),
+            Ok(accepted) => start(accepted, slots.take().await, service.clone()),
             Err(error) => {
                 tracing::warn!(%error, "a connection could not be accepted");
                 tokio::time::sleep(EXHAUSTED).await;
@@ -166,8 +175,8 @@ pub(crate) async fn serve<S>(
         }
     }
     // Who has connected already may have sent something: to close the port resets them.
-    for accepted in waiting(listener, most) {
-        take(accepted);
+    for accepted in waiting(listener, max_connections) {
+        start(accepted, slots.take().await, service.clone());
     }
     tasks.close();
     if tokio::time::timeout(DRAIN, tasks.wait()).await.is_err() {

@@ -13,6 +13,7 @@ use super::accept::MediaType;
 use super::failure::{Failure, Result};
 use super::query::Validation;
 use crate::limits::MAX_REQUEST_BYTES;
+use crate::offload::Cost;
 
 /// Reads the body.
 ///
@@ -37,6 +38,13 @@ pub(crate) async fn read(body: Body) -> Result<Bytes> {
 pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     let text = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     MediaType::parse(text.unwrap_or_default()).essence
+}
+
+/// What decoding a body costs.
+pub(crate) fn cost(headers: &HeaderMap, body: &[u8]) -> Cost {
+    let by_size = Cost::of_bytes(body.len());
+    // Aliases and nesting can make a small YAML text expensive.
+    if media_type(headers).ends_with("yaml") { by_size.max(Cost::LEAST) } else { by_size }
 }
 
 /// Decodes a body that holds one object.

@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use super::Call;
 use super::body::{decode_optional, media_type};
 use super::failure::{Failure, Result};
+use super::list::ListMeta;
 use super::query::dry_run;
-use super::render::{ListMeta, respond};
+use super::render::respond;
 
 /// Deletions of a collection that are under way at once.
 const CONCURRENCY: usize = 64;
@@ -56,9 +57,7 @@ impl Call {
             }
         }
         let meta = ListMeta { revision: list.revision, ..ListMeta::default() };
-        let renderer = self.renderer()?;
-        let objects = deleted.iter().map(|object| &**object);
-        renderer.response(StatusCode::OK, renderer.list(&meta, objects)?)
+        super::list::respond(self.renderer()?, &meta, deleted)
     }
 
     /// From the body, or else from the query.

@@ -10,6 +10,7 @@ mod delete;
 mod discovery;
 mod failure;
 mod health;
+mod list;
 mod metrics;
 mod openapi;
 mod path;
@@ -53,6 +54,7 @@ pub(crate) use path::{connects, is_public, is_stream};
 use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;
 use crate::limits::REQUEST_TIMEOUT;
+use crate::offload::{Cost, Overloaded};
 use crate::{nodes, ui};
 
 /// The version of Kubernetes whose API this is.
@@ -240,7 +242,7 @@ impl Rest {
         }
         let work = async {
             let body = body::read(body).await?;
-            call.write(&body).await
+            call.cost(&body).run(call.write(&body)).await?
         };
         within("the write may or may not take effect", work).await
     }
@@ -264,6 +266,12 @@ impl Call {
             ("get", "scale") => self.scale(&Bytes::new()).await,
             _ => self.read_pod().await,
         }
+    }
+
+    fn cost(&self, body: &[u8]) -> Cost {
+        let ResourceRequest { namespace, name, .. } = &self.request;
+        let cost = Cost::of_write(&self.rest.registry, self.kind, namespace, name, body.len());
+        cost.max(body::cost(&self.headers, body))
     }
 
     async fn write(&self, body: &Bytes) -> Result<Response> {
@@ -330,6 +338,12 @@ fn go_arch() -> &'static str {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
+    }
+}
+
+impl From<Overloaded> for Failure {
+    fn from(error: Overloaded) -> Self {
+        Self::too_many(error.to_string())
     }
 }
 

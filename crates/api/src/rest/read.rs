@@ -7,8 +7,8 @@ use quorate_registry::{At, Consistency, ListOptions, Object, RegistryError};
 
 use super::Call;
 use super::failure::{Failure, Result};
+use super::list::ListMeta;
 use super::query::Query;
-use super::render::ListMeta;
 
 impl Call {
     pub(super) async fn get(&self) -> Result<Response> {
@@ -46,9 +46,7 @@ impl Call {
             continue_token: list.continue_token,
             remaining: list.remaining,
         };
-        let renderer = self.renderer()?;
-        let objects = list.items.iter().map(|object| &**object);
-        renderer.response(StatusCode::OK, renderer.list(&meta, objects)?)
+        super::list::respond(self.renderer()?, &meta, list.items)
     }
 
     /// Waits until this master has applied a revision that the client knows.

@@ -1,8 +1,6 @@
 //! Objects, lists and events as clients want to see them. Stored JSON is copied, not parsed
 //! again.
 
-use std::fmt::Write as _;
-
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
@@ -53,27 +51,6 @@ pub(crate) struct Renderer {
     pub now: Timestamp,
 }
 
-/// What a list's metadata says.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct ListMeta {
-    pub revision: u64,
-    pub continue_token: Option<String>,
-    pub remaining: Option<usize>,
-}
-
-impl ListMeta {
-    fn json(&self) -> Value {
-        let mut meta = json!({"resourceVersion": self.revision.to_string()});
-        if let Some(token) = &self.continue_token {
-            meta["continue"] = token.as_str().into();
-        }
-        if let Some(remaining) = self.remaining {
-            meta["remainingItemCount"] = remaining.into();
-        }
-        meta
-    }
-}
-
 impl Renderer {
     fn api_version(&self) -> String {
         self.version.as_ref().map_or_else(|| self.kind.api_version(), Version::api_version)
@@ -110,42 +87,44 @@ impl Renderer {
             Form::Partial => partial(object).map(String::into_bytes),
             Form::Table => {
                 let meta = json!({"resourceVersion": object.revision.to_string()});
-                self.table(&meta, std::iter::once(object), true)
+                self.table(&meta, object, true)
             }
         }
     }
 
-    /// A list.
-    ///
-    /// # Errors
-    /// As [`Self::object`].
-    pub fn list<'a>(
-        &self,
-        meta: &ListMeta,
-        objects: impl ExactSizeIterator<Item = &'a Object>,
-    ) -> Result<Vec<u8>> {
-        let meta = meta.json();
+    /// The JSON of a list or table up to its first item. `columns`: a table describes its columns.
+    pub fn list_head(&self, meta: &Value, columns: bool) -> String {
         let (api_version, kind) = match self.accept.form {
-            Form::Table => return self.table(&meta, objects, true),
+            Form::Table => {
+                let definitions = if columns { columns_of(self.shown()) } else { json!([]) };
+                return format!(
+                    "{{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/v1\",\"metadata\":{meta},\
+                     \"columnDefinitions\":{definitions},\"rows\":["
+                );
+            }
             Form::Partial => ("meta.k8s.io/v1".to_owned(), "PartialObjectMetadataList".to_owned()),
             Form::Object => (self.api_version(), format!("{}List", self.kind.kind)),
         };
-        let mut text = Vec::with_capacity(1024 * objects.len() + 256);
-        let head = format!(
+        format!(
             "{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{meta},\"items\":["
-        );
-        text.extend_from_slice(head.as_bytes());
-        for (index, object) in objects.enumerate() {
-            if index > 0 {
-                text.push(b',');
-            }
-            match self.accept.form {
-                Form::Partial => text.extend_from_slice(partial(object)?.as_bytes()),
-                _ => text.extend_from_slice(&self.json(object)),
-            }
-        }
-        text.extend_from_slice(b"]}");
-        Ok(text)
+        )
+    }
+
+    /// An item of a list, or a row of a table.
+    ///
+    /// # Errors
+    /// As [`Self::object`].
+    pub fn list_item(&self, object: &Object) -> Result<Bytes> {
+        let included = match (self.accept.form, self.include) {
+            (Form::Object, _) => return Ok(self.json(object)),
+            (Form::Partial, _) => return partial(object).map(Bytes::from),
+            (Form::Table, IncludeObject::None) => Bytes::new(),
+            (Form::Table, IncludeObject::Metadata) => partial(object)?.into(),
+            (Form::Table, IncludeObject::Object) => self.json(object),
+        };
+        let field = if included.is_empty() { "" } else { ",\"object\":" };
+        let head = format!("{{\"cells\":{}{field}", json!(self.cells(object)));
+        Ok([head.as_bytes(), &included, b"}"].concat().into())
     }
 
     /// One event of a watch, with the line feed that ends it. `first`: tables say their columns.
@@ -162,7 +141,7 @@ impl Renderer {
         let content = match (&event.object, self.accept.form) {
             (Some(object), Form::Table) => {
                 let meta = json!({"resourceVersion": event.revision.to_string()});
-                self.table(&meta, std::iter::once(&**object), first)?
+                self.table(&meta, object, first)?
             }
             (Some(object), _) => self.object(object)?,
             (None, _) => self.bookmark(event.revision, false),
@@ -198,35 +177,9 @@ impl Renderer {
         value.to_string().into_bytes()
     }
 
-    fn table<'a>(
-        &self,
-        meta: &Value,
-        objects: impl Iterator<Item = &'a Object>,
-        columns: bool,
-    ) -> Result<Vec<u8>> {
-        let definitions = if columns { columns_of(self.shown()) } else { Value::Array(Vec::new()) };
-        let mut text = format!(
-            "{{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/v1\",\"metadata\":{meta},\
-             \"columnDefinitions\":{definitions},\"rows\":["
-        );
-        for (index, object) in objects.enumerate() {
-            let comma = if index > 0 { "," } else { "" };
-            let cells = json!(self.cells(object));
-            let _ = write!(text, "{comma}{{\"cells\":{cells}");
-            match self.include {
-                IncludeObject::None => {}
-                IncludeObject::Metadata => {
-                    let _ = write!(text, ",\"object\":{}", partial(object)?);
-                }
-                IncludeObject::Object => {
-                    let json = self.json(object);
-                    let _ = write!(text, ",\"object\":{}", String::from_utf8_lossy(&json));
-                }
-            }
-            text.push('}');
-        }
-        text.push_str("]}");
-        Ok(text.into_bytes())
+    /// A table of one row.
+    fn table(&self, meta: &Value, object: &Object, columns: bool) -> Result<Vec<u8>> {
+        Ok([self.list_head(meta, columns).as_bytes(), &self.list_item(object)?, b"]}"].concat())
     }
 
     /// The answer with this content.
@@ -256,7 +209,7 @@ pub(crate) fn frame(word: &str, content: &[u8]) -> Bytes {
 pub(crate) fn respond(accept: Accept, code: StatusCode, json: Vec<u8>) -> Result<Response> {
     let content = if accept.yaml {
         let value: Value = serde_json::from_slice(&json).map_err(Failure::internal)?;
-        serde_yaml_ng::to_string(&value).map_err(Failure::internal)?.into_bytes()
+        to_yaml(&value)?.into_bytes()
     } else {
         json
     };
@@ -264,6 +217,10 @@ pub(crate) fn respond(accept: Accept, code: StatusCode, json: Vec<u8>) -> Result
     *response.status_mut() = code;
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(accept.content_type()));
     Ok(response)
+}
+
+pub(super) fn to_yaml(value: &Value) -> Result<String> {
+    serde_yaml_ng::to_string(value).map_err(Failure::internal)
 }
 
 /// The object's metadata as an object of its own.

@@ -1,6 +1,7 @@
 use quorate_objects::kinds;
 
 use super::*;
+use crate::rest::list::{self, ListMeta};
 
 fn object(name: &str) -> Object {
     let value = json!({
@@ -26,26 +27,30 @@ fn parse(json: &[u8]) -> Value {
     serde_json::from_slice(json).unwrap()
 }
 
-#[test]
-fn lists_carry_what_their_metadata_says() {
+async fn listed(form: Form, meta: &ListMeta, names: &[&str]) -> Value {
+    let objects = names.iter().map(|name| object(name).into()).collect();
+    let body = list::respond(renderer(form), meta, objects).unwrap().into_body();
+    parse(&axum::body::to_bytes(body, usize::MAX).await.unwrap())
+}
+
+#[tokio::test]
+async fn lists_carry_what_their_metadata_says() {
     let meta = ListMeta { revision: 9, continue_token: Some("x".into()), remaining: Some(3) };
-    let objects = [object("a"), object("b")];
-    let list = parse(&renderer(Form::Object).list(&meta, objects.iter()).unwrap());
+    let list = listed(Form::Object, &meta, &["a", "b"]).await;
     assert_eq!((&list["kind"], &list["apiVersion"]), (&json!("ConfigMapList"), &json!("v1")));
     assert_eq!(
         list["metadata"],
         json!({"resourceVersion": "9", "continue": "x", "remainingItemCount": 3})
     );
     assert_eq!(list["items"][1]["metadata"]["name"], "b");
-    let empty = parse(&renderer(Form::Object).list(&meta, [].iter()).unwrap());
+    let empty = listed(Form::Object, &meta, &[]).await;
     assert_eq!(empty["items"], json!([]));
 }
 
-#[test]
-fn tables_have_a_cell_per_column_and_the_metadata() {
-    let objects = [object("a")];
+#[tokio::test]
+async fn tables_have_a_cell_per_column_and_the_metadata() {
     let meta = ListMeta { revision: 9, ..ListMeta::default() };
-    let table = parse(&renderer(Form::Table).list(&meta, objects.iter()).unwrap());
+    let table = listed(Form::Table, &meta, &["a"]).await;
     assert_eq!(table["kind"], "Table");
     let columns = table["columnDefinitions"].as_array().unwrap();
     let cells = table["rows"][0]["cells"].as_array().unwrap();

@@ -31,11 +31,11 @@ impl Rest {
             return Err(Failure::method_not_allowed());
         }
         let body = super::within("nothing was changed", body::read(body)).await?;
-        let value = decode(media_type(&parts.headers), &body, Validation::Ignore)?;
-        let answer = self
-            .auth
-            .review(review, user, &request.namespace, value)
-            .map_err(Failure::bad_request)?;
+        let answer = async {
+            let value = decode(media_type(&parts.headers), &body, Validation::Ignore)?;
+            self.auth.review(review, user, &request.namespace, value).map_err(Failure::bad_request)
+        };
+        let answer = body::cost(&parts.headers, &body).run(answer).await??;
         let accept = Accept::of(&parts.headers)?;
         respond(accept, StatusCode::CREATED, answer.to_string().into_bytes())
     }

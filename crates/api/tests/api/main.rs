@@ -4,6 +4,7 @@
 mod agent;
 mod custom;
 mod faults;
+mod limits;
 mod master;
 mod nodes;
 mod noise;

@@ -1,0 +1,81 @@
+//! The response of `Objects.List`, encoded a chunk at a time.
+//!
+//! tonic encodes a message whole. But protobuf messages that follow each other on the wire are read
+//! as one, so a list can be sent as its length and then a few items at a time.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::http::{HeaderMap, HeaderValue, Response};
+use bytes::Bytes;
+use http_body::Frame;
+use http_body_util::StreamBody;
+use prost::Message as _;
+use quorate_proto::v1::ListResponse;
+use quorate_registry::{List, Object};
+use tonic::{Code, Status};
+
+use crate::convert::object;
+use crate::error::status;
+use crate::streaming::{CHUNK_BYTES, Chunked};
+
+/// Response extension: the message that [`encode`] puts in the place of the empty one.
+#[derive(Clone)]
+struct Deferred {
+    /// gRPC's frame header, and the fields other than the items.
+    head: Vec<u8>,
+    items: Vec<Arc<Object>>,
+}
+
+fn items(objects: &[Arc<Object>]) -> ListResponse {
+    ListResponse { items: objects.iter().map(|item| object(item)).collect(), ..Default::default() }
+}
+
+/// What the service returns for a list.
+///
+/// # Errors
+/// When the list is too long for a gRPC message.
+pub(crate) fn response(list: List) -> Result<tonic::Response<ListResponse>, Status> {
+    let mut message = ListResponse {
+        revision: list.revision,
+        continue_token: list.continue_token.unwrap_or_default(),
+        items: Vec::new(),
+    };
+    if list.items.iter().map(|item| item.json.len()).sum::<usize>() <= CHUNK_BYTES {
+        message.items = items(&list.items).items;
+        return Ok(tonic::Response::new(message));
+    }
+    let length: usize = list.items.chunks(1).map(|item| items(item).encoded_len()).sum();
+    let length = u32::try_from(length + message.encoded_len()).map_err(|_| {
+        status(Code::InvalidArgument, "BadRequest", "the list exceeds 4 GiB; set a limit")
+    })?;
+    let uncompressed = [0];
+    let head = [&uncompressed[..], &length.to_be_bytes(), &message.encode_to_vec()].concat();
+    let mut response = tonic::Response::new(ListResponse::default());
+    response.extensions_mut().insert(Deferred { head, items: list.items });
+    Ok(response)
+}
+
+/// Gives a response of [`response`] its real body; others pass unchanged.
+pub(crate) fn encode(mut response: Response<Body>) -> Response<Body> {
+    let Some(Deferred { head, items: objects }) = response.extensions_mut().remove() else {
+        return response;
+    };
+    let mut objects = objects.into_iter();
+    let chunks = std::iter::from_fn(move || {
+        let mut chunk = Vec::new();
+        while chunk.len() < CHUNK_BYTES
+            && let Some(object) = objects.next()
+        {
+            chunk.extend(items(&[object]).encode_to_vec());
+        }
+        (!chunk.is_empty()).then_some(chunk)
+    });
+    let mut trailers = HeaderMap::new();
+    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
+    let data = std::iter::once(head).chain(chunks).map(|chunk| Frame::data(Bytes::from(chunk)));
+    let frames = data.chain([Frame::trailers(trailers)]).map(Ok::<_, Infallible>);
+    response.extensions_mut().insert(Chunked);
+    response.map(|_| Body::new(StreamBody::new(futures::stream::iter(frames))))
+}

@@ -1,0 +1,89 @@
+//! Large lists and expensive requests.
+
+use axum::http::{Method, StatusCode};
+use quorate_client::ListOptions;
+use quorate_objects::{kinds, manifest};
+use quorate_registry::WriteOptions;
+use serde_json::{Value, json};
+
+use crate::master::{Master, config_map};
+use crate::rest::{Http, TABLE};
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_lists_are_streamed_in_every_format() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    let mut stored = Vec::new();
+    for number in 10..50 {
+        let mut value = config_map(&format!("c{number}"), &"x".repeat(number * 2000));
+        // Trailing blank lines make a YAML emitter mark the end of its document.
+        value["metadata"]["annotations"] = json!({"a": "y".repeat(5000), "z": "text\n\n"});
+        stored.push(master.registry.create(value, &WriteOptions::default()).await.unwrap().value());
+    }
+    let metadata: Vec<&Value> = stored.iter().map(|object| &object["metadata"]).collect();
+    let partial = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
+    for (json, items, pointer) in [
+        ("application/json", "items", "/metadata"),
+        (partial, "items", "/metadata"),
+        (TABLE, "rows", "/object/metadata"),
+    ] {
+        for accept in [json.to_owned(), json.replace("json", "yaml")] {
+            let request = http.request(Method::GET, MAPS, &[("accept", &accept)], "");
+            let (head, mut list) = http.answer(request).await;
+            assert_eq!(head.headers["transfer-encoding"], "chunked", "{accept}");
+            if accept != json {
+                list = manifest::parse_yaml(list.as_str().unwrap().as_bytes()).unwrap();
+            }
+            let items = list[items].as_array().unwrap();
+            let found: Vec<_> = items.iter().map(|item| item.pointer(pointer).unwrap()).collect();
+            assert!(found == metadata, "{accept}");
+            assert!(list["metadata"]["resourceVersion"].is_string(), "{accept}");
+        }
+    }
+    assert!(http.get(&format!("{MAPS}/c49")).await.1 == stored[39], "one large object");
+
+    let options = ListOptions { namespace: "default".into(), limit: 39, ..ListOptions::default() };
+    let list = master.client().list(&kinds::CONFIG_MAP, &options).await.unwrap();
+    assert!(list.items.iter().map(|item| &item.value).eq(&stored[..39]));
+    assert!(list.revision > 0 && !list.continue_token.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hostile_yaml_is_refused_on_every_path() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    let keys = (0..60).fold("a".to_owned(), |key, _| format!("{{{key}: 1}}"));
+    let apply = format!("{MAPS}/a?fieldManager=test");
+    for (body, expected) in [(keys, "must be a scalar"), ("[".repeat(1 << 20), "too many '['")] {
+        for (method, path, media_type) in [
+            (Method::POST, MAPS, "application/yaml"),
+            (Method::PATCH, &apply, "application/apply-patch+yaml"),
+        ] {
+            let request = http.request(method, path, &[("content-type", media_type)], &body);
+            let (code, status) = http.send(request).await;
+            assert_eq!(code, StatusCode::BAD_REQUEST);
+            assert!(status["message"].as_str().unwrap().contains(expected), "{status}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_scale_subresource_has_the_replica_limit() {
+    let master = Master::start().await;
+    let labels = json!({"app": "web"});
+    let deployment = json!({
+        "apiVersion": "apps/v1", "kind": "Deployment",
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {"selector": {"matchLabels": labels}, "template": {
+            "metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]},
+        }},
+    });
+    master.registry.create(deployment, &WriteOptions::default()).await.unwrap();
+    let path = "/apis/apps/v1/namespaces/default/deployments/web/scale";
+    let scale = json!({"spec": {"replicas": 2_000_000_000}});
+    let (code, status) = Http::new(&master).call(Method::PUT, path, &scale).await;
+    assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
+    assert!(status["message"].as_str().unwrap().contains("less than or equal to 100000"));
+}
