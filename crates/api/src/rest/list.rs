@@ -51,7 +51,7 @@ pub(super) fn respond(
     let head = if renderer.accept.yaml { yaml_head(&renderer, &head)? } else { head.into_bytes() };
     let mut chunks = Chunks { renderer, objects: objects.into_iter(), begun: false };
     let first = chunks.fill(head)?;
-    let mut response = if chunks.objects.len() == 0 {
+    let mut response = if chunks.objects.as_slice().is_empty() {
         Response::new(Body::from(first))
     } else {
         let all = std::iter::once(Ok(first)).chain(chunks);
@@ -100,7 +100,7 @@ impl Chunks {
             }
             chunk.extend_from_slice(&item);
         }
-        if !yaml && self.objects.len() == 0 {
+        if !yaml && self.objects.as_slice().is_empty() {
             chunk.extend_from_slice(b"]}");
         }
         Ok(chunk)
@@ -111,7 +111,7 @@ impl Iterator for Chunks {
     type Item = std::result::Result<Vec<u8>, String>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let chunk = (self.objects.len() > 0).then(|| self.fill(Vec::new()))?;
+        let chunk = (!self.objects.as_slice().is_empty()).then(|| self.fill(Vec::new()))?;
         Some(chunk.map_err(|failure| failure.status().to_string()))
     }
 }
