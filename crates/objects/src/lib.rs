@@ -20,18 +20,21 @@ pub mod node;
 pub mod pod;
 pub mod quantity;
 pub mod rbac;
+mod replicas;
 pub mod schedule;
 mod selector;
 pub mod semantic;
 pub mod storage;
 mod template;
 pub mod time;
+mod yaml_scan;
 
 pub use decode::{Complete, FieldValidation, decode, decode_complete, decode_with};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use hash::fnv;
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;
+pub use replicas::MAX_REPLICAS;
 pub use selector::{FieldSelector, Selector, SelectorError};
 
 pub use k8s_openapi;

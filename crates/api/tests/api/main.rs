@@ -5,6 +5,7 @@ mod admission;
 mod agent;
 mod custom;
 mod faults;
+mod limits;
 mod master;
 mod nodes;
 mod noise;
