@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Args, Parser, Subcommand};
@@ -10,7 +11,7 @@ use quorate_testkit::Options;
 use crate::disk::Names;
 use crate::evidence::Evidence;
 use crate::failover::{self, How};
-use crate::plan::{Abilities, Ability, Plan, SCENARIOS};
+use crate::plan::{Abilities, Ability, Plan, SCENARIOS, SHORTEST_STEP};
 use crate::report::verdict_lines;
 use crate::run::{Cluster, Config, run};
 use crate::verdicts;
@@ -53,6 +54,10 @@ struct Run {
     /// Number of random steps [default: 20]
     #[arg(long)]
     steps: Option<usize>,
+    /// Draw random steps for so many minutes, instead of a number of them
+    #[arg(long, conflicts_with_all = ["plan", "scenario", "steps"],
+          value_parser = clap::value_parser!(u64).range(1..=10_080))]
+    minutes: Option<u64>,
     /// What random faults may use [default: everything but members and disks, with --random
     /// everything]
     #[arg(long, value_enum, value_delimiter = ',', conflicts_with_all = ["plan", "scenario"])]
@@ -79,6 +84,13 @@ struct Run {
     /// each
     #[arg(long, conflicts_with_all = ["cluster", "tls", "no_links"])]
     own_docker: bool,
+    /// Build the cluster with `quorate init` and `quorate join`, every master and node on a host of
+    /// its own, and add the faults that operators cause. Needs root
+    #[arg(long, conflicts_with_all = ["cluster", "hollow", "tls", "no_links"])]
+    installed: bool,
+    /// The binary to test [default: this one]
+    #[arg(long, value_name = "FILE", conflicts_with = "cluster", value_parser = binary)]
+    binary: Option<PathBuf>,
     /// Number of hollow nodes: pods only pretend to run there
     #[arg(long, default_value_t = 0)]
     hollow: u32,
@@ -126,6 +138,13 @@ struct Failover {
     /// Measure this system the same way in the same run
     #[arg(long)]
     peer: Option<Peer>,
+    /// Measure this other `quorate` binary too, in turns, and print the ratio of the medians
+    #[arg(long, value_name = "FILE", value_parser = binary)]
+    versus: Option<PathBuf>,
+    /// With --versus: exit with 1 when this binary's median time to the next write is more than so
+    /// many times the other's
+    #[arg(long, value_name = "RATIO", requires = "versus")]
+    max_ratio: Option<f64>,
     /// Do not measure until the next pod is bound
     #[arg(long)]
     no_pods: bool,
@@ -147,6 +166,7 @@ impl Failover {
             kills: self.kills as usize,
             how: self.how,
             etcd: self.peer == Some(Peer::Etcd),
+            versus: self.versus,
             pods: !self.no_pods,
         };
         let figures = failover::measure(&options).await?;
@@ -155,7 +175,12 @@ impl Failover {
                 .with_context(|| format!("writing {}", path.display()))?;
         }
         print!("{}", figures.table());
-        Ok(ExitCode::SUCCESS)
+        let Some(limit) = self.max_ratio else { return Ok(ExitCode::SUCCESS) };
+        let ratios = figures.ratios();
+        let within =
+            !ratios.is_empty() && ratios.iter().all(|(_, own, other)| own / other <= limit);
+        println!("{} --max-ratio {limit}", if within { "within" } else { "NOT within" });
+        Ok(exit_code(within))
     }
 }
 
@@ -189,6 +214,7 @@ impl Run {
         let out = self.out.clone().unwrap_or_else(default);
         let config = Config {
             cluster: self.cluster(&needs)?,
+            duration: self.duration(),
             window: self.window,
             keep_going: self.keep_going,
             plan,
@@ -213,12 +239,21 @@ impl Run {
         if own_docker && self.nodes == 0 {
             bail!("--nodes: hosts are for nodes; say how many");
         }
+        let installed = self.installed || needs.contains(&Ability::Operators);
+        if installed && (self.hollow > 0 || self.tls || self.no_links) {
+            bail!(
+                "operators' faults need --installed, which excludes --hollow, --tls and --no-links"
+            );
+        }
         let options = Options {
+            installed,
+            spare_host: needs.contains(&Ability::Operators),
+            binary: self.binary.clone(),
             masters: self.masters,
             nodes: self.nodes,
             own_docker,
             hollow: self.hollow,
-            insecure: !self.tls,
+            insecure: !self.tls && !installed,
             links: !self.no_links,
             spare_place: needs.contains(&Ability::Members),
             first_binary: self.from_binary.clone(),
@@ -236,20 +271,27 @@ impl Run {
             let plan = Plan::load(path)?;
             return Ok(Plan { seed: self.seed.unwrap_or(plan.seed), ..plan });
         }
-        let steps = self.steps.unwrap_or(20);
+        let fitting = |duration: Duration| duration.div_duration_f64(SHORTEST_STEP) as usize + 1;
+        let steps = self.duration().map(fitting).or(self.steps).unwrap_or(20);
         if steps == 0 {
             bail!("--steps: at least 1");
         }
         Ok(Plan::random(seed, steps, &self.abilities()))
     }
 
+    fn duration(&self) -> Option<Duration> {
+        self.minutes.map(|minutes| Duration::from_secs(minutes * 60))
+    }
+
     /// What random faults may use.
     fn abilities(&self) -> Abilities {
-        use Ability::{Clock, Disks, Docker, Members, Network, Nodes, Pods, Processes};
+        use Ability::{Clock, Disks, Docker, Members, Network, Nodes, Operators, Pods, Processes};
         let wanted: &[Ability] = match (self.faults.as_slice(), self.random) {
             ([], _) if self.cluster.is_some() => &self.allow,
-            ([], false) => &[Processes, Network, Nodes, Pods, Docker],
-            ([], true) => &[Processes, Network, Nodes, Pods, Docker, Disks, Members, Clock],
+            ([], false) => &[Processes, Network, Nodes, Pods, Docker, Operators],
+            ([], true) => {
+                &[Processes, Network, Nodes, Pods, Docker, Disks, Members, Clock, Operators]
+            }
             (named, _) => named,
         };
         let nodes = self.nodes > 0 || self.hollow > 0 || self.cluster.is_some();
@@ -257,12 +299,19 @@ impl Run {
             Network => !self.no_links,
             Nodes | Pods => nodes,
             Members => self.masters > 2,
-            Docker => self.own_docker,
+            Docker => self.own_docker || (self.installed && nodes),
+            Operators => self.faults.contains(&Operators) || (self.installed && self.masters > 2),
             Clock => self.cluster.is_none(),
             Processes | Disks => true,
         };
         wanted.iter().filter(possible).copied().collect()
     }
+}
+
+/// An existing file, by its absolute path.
+fn binary(path: &str) -> Result<PathBuf, String> {
+    let found = std::fs::canonicalize(path).map_err(|error| error.to_string())?;
+    if found.is_file() { Ok(found) } else { Err("not a file".to_owned()) }
 }
 
 /// Of a running cluster, only what can be undone from outside may be broken.

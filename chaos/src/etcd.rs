@@ -14,7 +14,7 @@ use quorate_proto::never_sent;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Status, Streaming};
 
 /// How long a connection attempt may take.
@@ -53,13 +53,14 @@ impl Etcd {
     ///
     /// # Errors
     /// When a URL is malformed.
-    pub fn new(urls: &[String], first: usize, patience: Duration) -> Result<Self> {
+    pub fn new(
+        urls: &[String],
+        tls: Option<&ClientTlsConfig>,
+        first: usize,
+        patience: Duration,
+    ) -> Result<Self> {
         ensure!(!urls.is_empty(), "no endpoint");
-        let channel = |url: &String| {
-            let endpoint = Endpoint::from_shared(url.clone()).with_context(|| url.clone())?;
-            Ok(endpoint.connect_timeout(CONNECT).tcp_nodelay(true).connect_lazy())
-        };
-        let channels = urls.iter().map(channel).collect::<Result<_>>()?;
+        let channels = urls.iter().map(|url| connect(url, tls)).collect::<Result<_>>()?;
         Ok(Self { channels, current: first % urls.len(), patience })
     }
 
@@ -240,7 +241,7 @@ impl Etcd {
     /// # Errors
     /// When it does not answer in time.
     pub async fn status(url: &str) -> Result<pb::StatusResponse> {
-        let mut maintenance = maintenance(url)?;
+        let mut maintenance = MaintenanceClient::new(connect(url, None)?);
         let status = timeout(STATUS, maintenance.status(pb::StatusRequest {})).await??;
         Ok(status.into_inner())
     }
@@ -249,16 +250,23 @@ impl Etcd {
     ///
     /// # Errors
     /// When it does not answer in time, has not come so far, or has compacted the revision.
-    pub async fn hash_kv(url: &str, revision: i64) -> Result<pb::HashKvResponse> {
-        let mut maintenance = maintenance(url)?;
+    pub async fn hash_kv(
+        url: &str,
+        tls: Option<&ClientTlsConfig>,
+        revision: i64,
+    ) -> Result<pb::HashKvResponse> {
+        let mut maintenance = MaintenanceClient::new(connect(url, tls)?);
         let hash = timeout(HASH, maintenance.hash_kv(pb::HashKvRequest { revision })).await??;
         Ok(hash.into_inner())
     }
 }
 
-fn maintenance(url: &str) -> Result<MaintenanceClient<Channel>> {
-    let endpoint = Endpoint::from_shared(url.to_owned())?.connect_timeout(CONNECT);
-    Ok(MaintenanceClient::new(endpoint.connect_lazy()))
+fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Channel> {
+    let mut endpoint = Endpoint::from_shared(url.to_owned()).with_context(|| url.to_owned())?;
+    if let Some(tls) = tls {
+        endpoint = endpoint.tls_config(tls.clone())?;
+    }
+    Ok(endpoint.connect_timeout(CONNECT).tcp_nodelay(true).connect_lazy())
 }
 
 /// What a server says, or what has happened to the connection.

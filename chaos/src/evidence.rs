@@ -73,6 +73,18 @@ pub struct Evidence {
     /// What a CronJob has run that is due every minute.
     #[serde(default)]
     pub cron: Option<CronRuns>,
+    /// Linearizable reads of the object that was created when the cluster was founded.
+    #[serde(default)]
+    pub marker_reads: Vec<MarkerRead>,
+    /// What `quorate status` said.
+    #[serde(default)]
+    pub statuses: Vec<StatusSample>,
+    /// When masters were given an empty or an older disk.
+    #[serde(default)]
+    pub disk_swaps: Vec<DiskSwap>,
+    /// Checks made during operators' faults.
+    #[serde(default)]
+    pub checks: Vec<Check>,
     /// What had to come about after the last fault was removed.
     pub convergence: Vec<Convergence>,
 }
@@ -223,6 +235,67 @@ pub struct MasterSighting {
     pub leads: bool,
     /// The revision it had applied.
     pub revision: u64,
+}
+
+/// One master's answer to a linearizable read of the marker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkerRead {
+    /// When.
+    pub at: Nanos,
+    /// Which master.
+    pub master: String,
+    /// Did it have the marker?
+    pub found: bool,
+}
+
+/// One run of `quorate status`, with what the harness knew at the time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusSample {
+    /// When it started.
+    pub from: Nanos,
+    /// When it exited.
+    pub until: Nanos,
+    /// The `health` that it printed.
+    pub health: String,
+    /// The `tolerance` that it printed.
+    pub tolerance: usize,
+    /// The masters that the harness had added and not removed.
+    pub masters: Vec<String>,
+    /// Those that were dead, paused or on an empty disk the whole time.
+    pub down: Vec<String>,
+}
+
+/// A period in which a master may have run on an empty or an older disk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DiskSwap {
+    /// Which master.
+    pub master: String,
+    /// Its beginning.
+    pub from: Nanos,
+    /// Its end.
+    pub until: Nanos,
+}
+
+/// A check made during an operator's fault.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Check {
+    /// Of what.
+    pub kind: CheckKind,
+    /// What was wrong; `None` when it passed.
+    pub failure: Option<String>,
+}
+
+/// What a [`Check`] is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CheckKind {
+    /// The other masters acknowledge writes.
+    Writes,
+    /// A second machine under a node's name is refused.
+    Names,
+    /// A master uses the cluster's settings, not its own flags.
+    Settings,
+    /// A backup is current, or fails.
+    Backup,
 }
 
 /// A write of leader work that a master applied.

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::disk::Trouble;
 use crate::history::Nanos;
+use crate::operators::{self, Undo};
 use crate::plan::{Direction, Fault, From, Torn, Who};
 use crate::target::Target;
 
@@ -80,13 +81,15 @@ pub enum Mend {
     Clock(String),
     /// Remove the rule for what the first sends to the second.
     Link(String, String),
+    /// Undo what an operator did.
+    Operator(Undo),
 }
 
 impl Mend {
     /// The process that is mended; none when it is a link, a place, or a node object's mark.
     fn process(&self) -> Option<&str> {
         match self {
-            Self::Uncordon(_) | Self::Link(..) | Self::FillPlaces => None,
+            Self::Uncordon(_) | Self::Link(..) | Self::FillPlaces | Self::Operator(_) => None,
             Self::Disk(name)
             | Self::Replace(name)
             | Self::Shrink(name)
@@ -165,6 +168,14 @@ pub async fn strike(
         Fault::KillAgent | Fault::KillNode | Fault::CutNode | Fault::DeletePod | Fault::Drain => {
             nodes(target, fault, random, mends).await
         }
+        Fault::EmptyDisk { .. }
+        | Fault::OldDisk(_)
+        | Fault::CloneNode
+        | Fault::JoinTwice
+        | Fault::Reject { .. }
+        | Fault::Distance { .. }
+        | Fault::OtherOptions(_)
+        | Fault::CutOffBackup(_) => Box::pin(operators::strike(target, fault, random, mends)).await,
     }
 }
 
@@ -342,7 +353,13 @@ fn links(target: &Target) -> Result<&Links> {
     target.cluster().links().context("this cluster has no proxy between its processes")
 }
 
-fn set(target: &Target, from: &str, to: &str, rule: Rule, mends: &mut Vec<Mend>) -> Result<()> {
+pub(crate) fn set(
+    target: &Target,
+    from: &str,
+    to: &str,
+    rule: Rule,
+    mends: &mut Vec<Mend>,
+) -> Result<()> {
     links(target)?.set(place(from), place(to), rule);
     mends.push(Mend::Link(from.to_owned(), to.to_owned()));
     Ok(())
@@ -353,7 +370,7 @@ fn everybody_but(target: &Target, name: &str) -> Vec<String> {
     masters.chain(target.nodes.iter().cloned()).chain([CLIENTS.to_owned()]).collect()
 }
 
-fn cut(
+pub(crate) fn cut(
     target: &Target,
     name: &str,
     from: From,
@@ -446,6 +463,7 @@ pub async fn mend(target: &Target, mut mends: Vec<Mend>, random: &mut StdRng) ->
             Mend::Replace(name) => drop(target.replace(&name).await?),
             Mend::Shrink(name) => target.shrink(&name).await?,
             Mend::Uncordon(name) => target.uncordon(&name).await?,
+            Mend::Operator(undo) => Box::pin(operators::undo(target, undo)).await?,
             _ => {}
         }
     }

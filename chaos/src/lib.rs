@@ -13,6 +13,7 @@ pub mod linear;
 pub mod logs;
 pub mod meter;
 pub mod observer;
+pub mod operators;
 pub mod plan;
 pub mod progress;
 pub mod report;

@@ -3,25 +3,33 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures::future::join_all;
+use quorate_client::Client;
 use quorate_client::v1::StatusResponse;
 use quorate_testkit::docker;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::evidence::{Container, ContainerSample, Evidence, MasterSighting};
+use crate::evidence::{
+    Container, ContainerSample, Evidence, MarkerRead, MasterSighting, StatusSample,
+};
 use crate::history::Clock;
 use crate::run::STATEFUL;
-use crate::target::{Target, leads};
+use crate::target::{Target, has_marker, leads};
 
 /// Pause between two looks at the masters.
 const MASTERS: Duration = Duration::from_millis(100);
 /// Pause between two looks at the containers.
 const CONTAINERS: Duration = Duration::from_millis(1_000);
+/// Pause between two reads of the marker, and between two runs of `quorate status`.
+const PROBES: Duration = Duration::from_millis(1_000);
 
 #[derive(Debug, Default)]
 struct Seen {
     masters: Vec<MasterSighting>,
     containers: Vec<ContainerSample>,
+    marker_reads: Vec<MarkerRead>,
+    statuses: Vec<StatusSample>,
 }
 
 /// A running observer.
@@ -44,6 +52,11 @@ impl Observer {
         if target.docker {
             tasks.spawn(containers(target.clone(), clock, Arc::clone(&seen), cancel.clone()));
         }
+        if target.is_ours() {
+            // Tasks "marker reader" and "status reader": what gets no answer is not recorded.
+            tasks.spawn(markers(target.clone(), clock, Arc::clone(&seen), cancel.clone()));
+            tasks.spawn(statuses(target.clone(), clock, Arc::clone(&seen), cancel.clone()));
+        }
         Self { seen, cancel, tasks }
     }
 
@@ -64,18 +77,29 @@ impl Observer {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         evidence.masters.append(&mut seen.masters);
         evidence.containers.append(&mut seen.containers);
+        evidence.marker_reads.append(&mut seen.marker_reads);
+        evidence.statuses.append(&mut seen.statuses);
     }
 }
 
 async fn masters(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: CancellationToken) {
+    // One client for as long as the processes stay the same: TLS handshakes are expensive.
+    let mut client: Option<(_, Client)> = None;
     while !cancel.is_cancelled() {
         let pids = target.cluster().pids().unwrap_or_default();
-        let statuses = target.statuses().await.unwrap_or_default();
+        if client.as_ref().is_none_or(|(known, _)| *known != pids) {
+            client = target.observer().ok().map(|client| (pids.clone(), client));
+        }
+        let answers = match &client {
+            Some((_, client)) => client.statuses().await,
+            None => Vec::new(),
+        };
+        let statuses = answers.into_iter().filter_map(|(_, status)| status.ok());
         // Its process may have been replaced between the two looks.
         let same = target.cluster().pids().unwrap_or_default() == pids;
         // One that is not admitted, for instance because its disk is gone, tells nothing of the
         // cluster.
-        let known = statuses.into_iter().filter(|status| same && is_admitted(status));
+        let known = statuses.filter(|status| same && is_admitted(status));
         let sightings = known.map(|status| MasterSighting {
             at: clock.now(),
             pid: pids.get(&status.name).and_then(|pid| u32::try_from(*pid).ok()).unwrap_or(0),
@@ -88,6 +112,49 @@ async fn masters(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: C
         seen.lock().unwrap_or_else(PoisonError::into_inner).masters.extend(sightings);
         tokio::time::sleep(MASTERS).await;
     }
+}
+
+async fn markers(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: CancellationToken) {
+    while !cancel.is_cancelled() {
+        let reads = target.masters().into_iter().map(|master| read_marker(&target, clock, master));
+        let reads = join_all(reads).await.into_iter().flatten();
+        seen.lock().unwrap_or_else(PoisonError::into_inner).marker_reads.extend(reads);
+        cancel.run_until_cancelled(tokio::time::sleep(PROBES)).await;
+    }
+}
+
+async fn read_marker(target: &Target, clock: Clock, master: String) -> Option<MarkerRead> {
+    let found = has_marker(&target.observer_of(&master).ok()?).await?;
+    Some(MarkerRead { at: clock.now(), master, found })
+}
+
+async fn statuses(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: CancellationToken) {
+    while let Some(sample) = cancel.run_until_cancelled(run_status(&target, clock)).await {
+        seen.lock().unwrap_or_else(PoisonError::into_inner).statuses.extend(sample);
+        cancel.run_until_cancelled(tokio::time::sleep(PROBES)).await;
+    }
+}
+
+/// Runs `quorate status`; `None` when the truth changed meanwhile, or it printed no report.
+async fn run_status(target: &Target, clock: Clock) -> Option<StatusSample> {
+    let truth = || {
+        let phase = Some(target.notes()).filter(|notes| !notes.masters_change)?.phase;
+        Some((phase, target.cluster().pids().ok()?, target.masters(), target.down()))
+    };
+    let (before, from) = (truth()?, clock.now());
+    let output = target.cluster().quorate(&["status", "-o", "json"]).await.ok()?;
+    let until = clock.now();
+    // It exits with 1 when there is no quorum.
+    let report: serde_json::Value = serde_json::from_str(&output.stdout).ok()?;
+    let (_, _, masters, down) = truth().filter(|after| *after == before)?;
+    Some(StatusSample {
+        from,
+        until,
+        health: report["health"].as_str()?.to_owned(),
+        tolerance: usize::try_from(report["tolerance"].as_u64()?).ok()?,
+        masters,
+        down: down.into_iter().collect(),
+    })
 }
 
 fn is_admitted(status: &StatusResponse) -> bool {

@@ -10,7 +10,7 @@ async fn what_earlier_windows_have_seen_stays() {
         leads: true,
         revision: 1,
     };
-    let seen = Seen { masters: vec![sighting(9, 3)], containers: Vec::new() };
+    let seen = Seen { masters: vec![sighting(9, 3)], ..Seen::default() };
     let observer = Observer {
         seen: Arc::new(Mutex::new(seen)),
         cancel: CancellationToken::new(),

@@ -1,7 +1,7 @@
 //! What is shown while a run goes on: a live line on a terminal, a line per step elsewhere.
 
 use std::io::{IsTerminal as _, Write as _};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::meter::Bucket;
 
@@ -14,13 +14,14 @@ pub struct Progress {
     terminal: bool,
     start: Instant,
     total: usize,
+    duration: Option<Duration>,
 }
 
 impl Progress {
-    /// For so many steps.
+    /// For so many steps, or as many of them as fit into `duration`.
     #[must_use]
-    pub fn new(total: usize) -> Self {
-        Self { terminal: std::io::stderr().is_terminal(), start: Instant::now(), total }
+    pub fn new(total: usize, duration: Option<Duration>) -> Self {
+        Self { terminal: std::io::stderr().is_terminal(), start: Instant::now(), total, duration }
     }
 
     /// Shows what goes on.
@@ -30,13 +31,17 @@ impl Progress {
 
     /// Shows a step.
     pub fn step(&mut self, number: usize, what: &str, so_far: Bucket, leader: (u64, String)) {
-        let filled = WIDTH * number / self.total.max(1);
+        let (done, of) = match self.duration {
+            Some(all) => (self.start.elapsed().div_duration_f64(all), String::new()),
+            None => (number as f64 / self.total.max(1) as f64, format!("/{}", self.total)),
+        };
+        let filled = (WIDTH as f64 * done) as usize;
         let bar: String = (0..WIDTH).map(|i| if i < filled { '#' } else { '-' }).collect();
         let (term, leader) = leader;
         self.line(&format!(
-            "[{bar}] {number}/{}  {what}  | term {term}, {leader} led | {} answers, {} refused, \
+            "[{bar}] {number}{of}  {what}  | term {term}, {leader} led | {} answers, {} refused, \
              {} unknown",
-            self.total, so_far.answered, so_far.refused, so_far.unknown
+            so_far.answered, so_far.refused, so_far.unknown
         ));
     }
 

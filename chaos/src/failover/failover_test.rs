@@ -18,3 +18,16 @@ fn percentiles_are_values_that_were_measured() {
     let empty = Series { millis: Vec::new(), ..figures.series[0].clone() };
     assert!(empty.percentile(0.5).is_nan());
 }
+
+#[test]
+fn medians_of_two_binaries_are_compared() {
+    let mut figures = Figures::default();
+    for millis in [30.0, 10.0, 900.0] {
+        figures.add("quorate", How::Kill, "write", millis);
+    }
+    assert!(figures.ratios().is_empty());
+    figures.add("versus", How::Kill, "write", 20.0);
+    figures.add("versus", How::Kill, "watch event", 1.0);
+    assert_eq!(figures.ratios(), [(How::Kill, 30.0, 20.0)]);
+    assert!(figures.table().contains("ratio 1.50"), "{}", figures.table());
+}

@@ -7,6 +7,7 @@ mod system;
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::history::Nanos;
+use crate::history::{Clock, Nanos};
 use crate::interrupt;
 use probe::Probe;
 use system::System;
@@ -25,6 +26,12 @@ use system::System;
 const LIMIT: Duration = Duration::from_secs(30);
 /// How long after the first answer the probe goes on looking for failed writes.
 const AFTERMATH: Duration = Duration::from_millis(700);
+/// Kills of one binary's leader before it is the other's turn: the machine's speed drifts.
+const TURN: usize = 5;
+/// Names in the figures: the binary under test, the one it is compared with, the main delay.
+const QUORATE: &str = "quorate";
+const VERSUS: &str = "versus";
+const WRITE: &str = "write";
 
 /// What happens to the leader.
 #[derive(
@@ -59,6 +66,8 @@ pub struct Options {
     pub how: Vec<How>,
     /// Measure etcd too?
     pub etcd: bool,
+    /// Another binary to measure.
+    pub versus: Option<PathBuf>,
     /// Measure until the next pod is bound too? Needs hollow nodes.
     pub pods: bool,
 }
@@ -67,7 +76,7 @@ pub struct Options {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Series {
-    /// `quorate` or `etcd`
+    /// `quorate`, `versus` or `etcd`
     pub system: String,
     /// What happened to the leader.
     pub how: How,
@@ -93,33 +102,49 @@ pub struct Figures {
 pub async fn measure(options: &Options) -> Result<Figures> {
     let mut figures = Figures::default();
     let interrupted = interrupt::token()?;
-    let mut systems = vec!["quorate"];
-    if options.etcd {
-        systems.push("etcd");
-    }
-    for how in &options.how {
-        for system in &systems {
-            if interrupted.is_cancelled() {
-                return Ok(figures);
+    // One for all probes: the name of a pod that an earlier one left says when it was created.
+    let clock = Clock::start();
+    for how in options.how.iter().take_while(|_| !interrupted.is_cancelled()) {
+        let links = *how == How::Cut;
+        let mut systems = vec![System::quorate(None, links, options.pods).await?];
+        if options.versus.is_some() {
+            systems.push(System::quorate(options.versus.clone(), links, options.pods).await?);
+        }
+        let all: Vec<usize> = (1..=options.kills).collect();
+        let round = |kills| Round { how: *how, kills, of: options.kills, clock };
+        for kills in all.chunks(if systems.len() > 1 { TURN } else { all.len().max(1) }) {
+            for system in &mut systems {
+                series(system, round(kills), &mut figures, &interrupted).await?;
             }
-            let pods = options.pods && *system == "quorate";
-            let mut system = System::start(system, *how == How::Cut, pods).await?;
-            series(&mut system, *how, options, &mut figures, &interrupted).await?;
+        }
+        drop(systems);
+        if options.etcd && !interrupted.is_cancelled() {
+            series(&mut System::etcd(links).await?, round(&all), &mut figures, &interrupted)
+                .await?;
         }
     }
     Ok(figures)
 }
 
+/// Consecutive kills of one system's leader.
+#[derive(Clone, Copy)]
+struct Round<'a> {
+    how: How,
+    /// Their numbers.
+    kills: &'a [usize],
+    /// The number of the very last.
+    of: usize,
+    clock: Clock,
+}
+
 async fn series(
     system: &mut System,
-    how: How,
-    options: &Options,
+    Round { how, kills, of, clock }: Round<'_>,
     figures: &mut Figures,
     interrupted: &CancellationToken,
 ) -> Result<()> {
-    let probe = Probe::start(system).await?;
-    let mut found: BTreeMap<&str, Vec<f64>> = BTreeMap::new();
-    for number in (1..=options.kills).take_while(|_| !interrupted.is_cancelled()) {
+    let probe = Probe::start(system, clock).await?;
+    for number in kills.iter().take_while(|_| !interrupted.is_cancelled()) {
         system.wait_ready().await?;
         // Not always at the same moment of the heartbeat's interval.
         let pause = rand::rng().random_range(300..900);
@@ -132,11 +157,16 @@ async fn series(
             wait_for(&what, LIMIT, async || probe.seen(moment).context("not yet")).await?;
         sleep(AFTERMATH).await;
         let (gap, failed) = probe.aftermath(moment);
-        found.entry("write").or_default().push(millis(seen.write));
-        found.entry("watch event").or_default().push(millis(seen.event));
-        found.entry("gap between writes").or_default().push(millis(gap));
-        if let Some(bound) = seen.bound {
-            found.entry("bound pod").or_default().push(millis(bound));
+        let delays = [
+            ("bound pod", seen.bound),
+            ("gap between writes", Some(gap)),
+            ("watch event", Some(seen.event)),
+            (WRITE, Some(seen.write)),
+        ];
+        for (what, nanos) in delays {
+            nanos
+                .into_iter()
+                .for_each(|nanos| figures.add(system.name(), how, what, millis(nanos)));
         }
         if how == How::Terminate {
             let count = figures.failed_writes.entry(system.name().to_owned()).or_default();
@@ -144,10 +174,9 @@ async fn series(
             failed.iter().for_each(|why| eprintln!("  a write failed: {why}"));
         }
         eprintln!(
-            "{} {} {number}/{}: write {:.0} ms, event {:.0} ms{}, gap {:.0} ms, {} failed",
+            "{} {} {number}/{of}: write {:.0} ms, event {:.0} ms{}, gap {:.0} ms, {} failed",
             system.name(),
             how.name(),
-            options.kills,
             millis(seen.write),
             millis(seen.event),
             seen.bound.map(|b| format!(", bound pod {:.0} ms", millis(b))).unwrap_or_default(),
@@ -157,13 +186,6 @@ async fn series(
         system.mend(&leader, how).await?;
     }
     probe.stop().await;
-    let name = system.name().to_owned();
-    figures.series.extend(found.into_iter().map(|(what, millis)| Series {
-        system: name.clone(),
-        how,
-        what: what.to_owned(),
-        millis,
-    }));
     Ok(())
 }
 
@@ -183,6 +205,29 @@ impl Series {
 }
 
 impl Figures {
+    fn find(&self, system: &str, how: How, what: &str) -> Option<usize> {
+        self.series.iter().position(|s| s.system == system && s.how == how && s.what == what)
+    }
+
+    fn add(&mut self, system: &str, how: How, what: &str, millis: f64) {
+        match self.find(system, how, what) {
+            Some(at) => self.series[at].millis.push(millis),
+            None => {
+                let (system, what) = (system.to_owned(), what.to_owned());
+                self.series.push(Series { system, how, what, millis: vec![millis] });
+            }
+        }
+    }
+
+    /// Median milliseconds until the next write, of the binary under test and of the other one.
+    #[must_use]
+    pub fn ratios(&self) -> Vec<(How, f64, f64)> {
+        let median =
+            |system, how| Some(self.series[self.find(system, how, WRITE)?].percentile(0.5));
+        let both = |how| Some((how, median(QUORATE, how)?, median(VERSUS, how)?));
+        [How::Kill, How::Terminate, How::Cut].into_iter().filter_map(both).collect()
+    }
+
     /// A table for people.
     #[must_use]
     pub fn table(&self) -> String {
@@ -203,6 +248,14 @@ impl Figures {
         }
         for (system, failed) in &self.failed_writes {
             let _ = writeln!(text, "{system}: {failed} writes failed around SIGTERM");
+        }
+        for (how, own, other) in self.ratios() {
+            let _ = writeln!(
+                text,
+                "{} to next write: median {own:.1} ms versus {other:.1} ms, ratio {:.2}",
+                how.name(),
+                own / other
+            );
         }
         text
     }

@@ -73,14 +73,13 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    pub(super) async fn start(system: &System) -> Result<Self> {
-        let clock = Clock::start();
+    pub(super) async fn start(system: &System, clock: Clock) -> Result<Self> {
         let notes = Shared::default();
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
         let urls = system.urls()?;
         for number in 0..CLIENTS {
-            let client = Etcd::new(&urls, number, PATIENCE)?;
+            let client = Etcd::new(&urls, None, number, PATIENCE)?;
             // Tasks "writer" and "watcher": they end when cancelled; failures are what is measured.
             let writer = write(client.clone(), number, clock, Arc::clone(&notes), cancel.clone());
             tasks.spawn(writer);

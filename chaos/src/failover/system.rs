@@ -1,12 +1,14 @@
 //! The two systems, behind one face.
 
+use std::path::PathBuf;
+
 use anyhow::{Context as _, Result, bail};
 use nix::sys::signal::Signal;
 use quorate_testkit::etcd::EtcdCluster;
 use quorate_testkit::links::{CLIENTS, Links, Rule};
 use quorate_testkit::{Options, wait_for};
 
-use super::{How, LIMIT};
+use super::{How, LIMIT, QUORATE, VERSUS};
 use crate::etcd::Etcd;
 use crate::target::Target;
 
@@ -16,31 +18,29 @@ const HOLLOW: u32 = 5;
 /// A cluster that is measured.
 #[derive(Debug)]
 pub(super) enum System {
-    Quorate { target: Box<Target>, pods: bool },
+    Quorate { name: &'static str, target: Box<Target>, pods: bool },
     Etcd(EtcdCluster),
 }
 
 impl System {
-    pub(super) async fn start(name: &str, links: bool, pods: bool) -> Result<Self> {
-        Ok(match name {
-            "quorate" => {
-                let hollow = if pods { HOLLOW } else { 0 };
-                let options =
-                    Options { nodes: 0, hollow, insecure: true, links, ..Options::default() };
-                Self::Quorate { target: Box::new(Target::start(options, None).await?), pods }
-            }
-            "etcd" => {
-                let system = Self::Etcd(EtcdCluster::start(links)?);
-                system.wait_ready().await?;
-                system
-            }
-            other => bail!("there is no peer {other:?}: only etcd"),
-        })
+    /// A cluster of the binary under test, or of another one.
+    pub(super) async fn quorate(binary: Option<PathBuf>, links: bool, pods: bool) -> Result<Self> {
+        let name = if binary.is_some() { VERSUS } else { QUORATE };
+        let hollow = if pods { HOLLOW } else { 0 };
+        let options =
+            Options { nodes: 0, hollow, insecure: true, links, binary, ..Options::default() };
+        Ok(Self::Quorate { name, target: Box::new(Target::start(options, None).await?), pods })
+    }
+
+    pub(super) async fn etcd(links: bool) -> Result<Self> {
+        let system = Self::Etcd(EtcdCluster::start(links)?);
+        system.wait_ready().await?;
+        Ok(system)
     }
 
     pub(super) fn name(&self) -> &'static str {
         match self {
-            Self::Quorate { .. } => "quorate",
+            Self::Quorate { name, .. } => name,
             Self::Etcd(_) => "etcd",
         }
     }
@@ -48,7 +48,7 @@ impl System {
     /// The cluster whose pods are watched.
     pub(super) fn pods(&self) -> Option<&Target> {
         match self {
-            Self::Quorate { target, pods: true } => Some(target),
+            Self::Quorate { target, pods: true, .. } => Some(target),
             _ => None,
         }
     }

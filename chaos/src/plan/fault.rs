@@ -23,6 +23,8 @@ pub enum Ability {
     Docker,
     /// Processes of a debug build, whose clocks may be turned.
     Clock,
+    /// What operators do to a cluster that `init` and `join` have made.
+    Operators,
 }
 
 impl Ability {
@@ -37,6 +39,7 @@ impl Ability {
             Self::Pods => "--nodes or --hollow; with --cluster: --allow pods",
             Self::Docker => "--nodes with --own-docker",
             Self::Clock => "a cluster of its own, of a debug build",
+            Self::Operators => "--installed, with --masters 3 or more",
         };
         format!("{} ({remedy})", format!("{self:?}").to_lowercase())
     }
@@ -68,7 +71,7 @@ pub enum Who {
 
 impl Who {
     /// Is it a master, or several?
-    fn is_master(&self) -> bool {
+    pub(super) fn is_master(&self) -> bool {
         match self {
             Self::Node => false,
             Self::Named(name) => name.starts_with('m'),
@@ -114,6 +117,16 @@ pub enum Direction {
     In,
     /// It is heard by nobody, and hears.
     Out,
+}
+
+impl Direction {
+    fn preposition(self) -> &'static str {
+        match self {
+            Self::Both => "to and from",
+            Self::In => "to",
+            Self::Out => "from",
+        }
+    }
 }
 
 /// What a power cut leaves of writes that were not synced.
@@ -223,7 +236,43 @@ pub enum Fault {
     DeletePod,
     /// A node is emptied, and may be used again afterwards.
     Drain,
+    /// A master starts on an empty directory, as when its disk is not mounted; it gets the disk
+    /// back when the fault is over.
+    EmptyDisk {
+        /// Which; `m1` founded the cluster.
+        who: Who,
+        /// Are all masters killed, and does this one come back before the others?
+        #[serde(default)]
+        first: bool,
+    },
+    /// The data of a master or a node is copied; when the fault is over, it restarts from the copy.
+    OldDisk(Who),
+    /// A copy of a node's machine runs at another address.
+    CloneNode,
+    /// Another machine joins under a node's name, as a node and as a master.
+    JoinTwice,
+    /// A firewall resets connections between a master and the others.
+    Reject {
+        /// Which master.
+        who: Who,
+        /// `in`: those to it; `out`: its own.
+        #[serde(default)]
+        direction: Direction,
+    },
+    /// All masters are far apart.
+    #[serde(rename_all = "kebab-case")]
+    Distance {
+        /// Between any two.
+        round_trip_ms: u64,
+    },
+    /// A master restarts with other CIDRs than the cluster's, and becomes the leader.
+    OtherOptions(Who),
+    /// A master is cut off from the others, and asked for a snapshot.
+    CutOffBackup(Who),
 }
+
+/// The longest round trip between masters at which the default timers keep a leader.
+const STABLE_ROUND_TRIP_MS: u64 = 100;
 
 impl Fault {
     /// Do masters alone suffer?
@@ -245,7 +294,10 @@ impl Fault {
     pub fn spares_containers(&self) -> bool {
         // An agent that is restarted finds its containers as it left them, and Docker that hangs
         // leaves them alone.
-        matches!(self, Self::Terminate(_) | Self::PauseDocker(_)) || self.spares_nodes()
+        matches!(
+            self,
+            Self::Terminate(_) | Self::PauseDocker(_) | Self::CloneNode | Self::JoinTwice
+        ) || self.spares_nodes()
     }
 
     /// Does it take just one follower away, if any master, and leave the leader alone?
@@ -255,6 +307,8 @@ impl Fault {
             | Self::Terminate(who)
             | Self::Pause(who)
             | Self::Cut { who, .. }
+            | Self::Reject { who, .. }
+            | Self::CutOffBackup(who)
             | Self::Slow { who, .. } => *who == Who::Follower,
             _ => false,
         }
@@ -264,7 +318,10 @@ impl Fault {
     pub(super) fn spares_masters(&self) -> bool {
         match self {
             Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) => !who.is_master(),
+            Self::Distance { round_trip_ms } => *round_trip_ms <= STABLE_ROUND_TRIP_MS,
             Self::Clock { .. }
+            | Self::CloneNode
+            | Self::JoinTwice
             | Self::KillAgent
             | Self::KillNode
             | Self::CutNode
@@ -299,6 +356,38 @@ impl Fault {
             Self::Clock { who, .. } if who.is_master() => &[Ability::Clock],
             Self::Clock { .. } => &[Ability::Clock, Ability::Nodes],
             Self::DeletePod | Self::Drain => &[Ability::Pods],
+            Self::OldDisk(who) if !who.is_master() => &[Ability::Operators, Ability::Nodes],
+            Self::CloneNode | Self::JoinTwice => &[Ability::Operators, Ability::Nodes],
+            Self::EmptyDisk { .. }
+            | Self::OldDisk(_)
+            | Self::Reject { .. }
+            | Self::Distance { .. }
+            | Self::OtherOptions(_)
+            | Self::CutOffBackup(_) => &[Ability::Operators],
+        }
+    }
+
+    /// The master that an operator's fault hits.
+    pub(super) fn operators_master(&self) -> Option<&Who> {
+        match self {
+            Self::OldDisk(who) if !who.is_master() => None,
+            Self::EmptyDisk { who, .. }
+            | Self::OldDisk(who)
+            | Self::Reject { who, .. }
+            | Self::OtherOptions(who)
+            | Self::CutOffBackup(who) => Some(who),
+            _ => None,
+        }
+    }
+
+    /// Does one master run on in a bad state, which the others must tolerate?
+    #[must_use]
+    pub fn leaves_one_bad_master(&self) -> bool {
+        match self {
+            Self::FullDisk { who, .. } => !matches!(who, Who::Majority | Who::All),
+            Self::EmptyDisk { first, .. } => !first,
+            Self::Reject { .. } | Self::OtherOptions(_) => true,
+            _ => false,
         }
     }
 
@@ -374,6 +463,19 @@ impl fmt::Display for Fault {
             }
             Self::DeletePod => write!(f, "delete a pod"),
             Self::Drain => write!(f, "drain a node"),
+            Self::EmptyDisk { who, first } => {
+                let order = if *first { ", before the others" } else { "" };
+                write!(f, "start {who} on an empty disk{order}")
+            }
+            Self::OldDisk(who) => write!(f, "restart {who} from an older copy of its disk"),
+            Self::CloneNode => write!(f, "clone a node"),
+            Self::JoinTwice => write!(f, "join under the name of a node"),
+            Self::Reject { who, direction } => {
+                write!(f, "reject peer connections {} {who}", direction.preposition())
+            }
+            Self::Distance { round_trip_ms } => write!(f, "{round_trip_ms} ms between masters"),
+            Self::OtherOptions(who) => write!(f, "restart {who} with other CIDRs"),
+            Self::CutOffBackup(who) => write!(f, "cut {who} off and take a backup from it"),
         }
     }
 }

@@ -12,6 +12,7 @@ use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
 pub use fault::{Abilities, Ability, Direction, Fault, From, Torn, Who};
+pub use random::SHORTEST_STEP;
 pub use scenarios::SCENARIOS;
 
 /// Faults that begin together, how long they last, and the quiet after them.
@@ -43,6 +44,15 @@ impl Step {
             !flips || self.faults.len() == 1,
             "steps: flip-bit goes alone: a flipped bit counts as the loss of a disk"
         );
+        for fault in self.faults.iter().filter(|fault| fault.needs().contains(&Ability::Operators))
+        {
+            ensure!(self.faults.len() == 1, "steps: \"{fault}\" goes alone in its step");
+            let one = |who: &Who| who.is_master() && !matches!(who, Who::Majority | Who::All);
+            ensure!(
+                fault.operators_master().is_none_or(one),
+                "steps: \"{fault}\": name one master"
+            );
+        }
         Ok(())
     }
 

@@ -99,3 +99,33 @@ fn a_step_is_quiet_when_the_leader_keeps_its_office() {
         assert!(!quiet(faults), "{faults}");
     }
 }
+
+#[test]
+fn operators_faults_are_drawn_alone_and_only_on_request() {
+    assert!(!Plan::random(7, 500, &everything()).needs().contains(&Ability::Operators));
+    let mut abilities = everything();
+    abilities.insert(Ability::Operators);
+    let plan = Plan::random(7, 500, &abilities);
+    let yaml = serde_yaml_ng::to_string(&serde_json::to_value(&plan).expect("JSON")).expect("YAML");
+    assert_eq!(Plan::parse(&yaml).expect("a valid plan"), plan);
+    for fault in [
+        "empty-disk",
+        "old-disk",
+        "clone-node",
+        "join-twice",
+        "reject",
+        "distance",
+        "other-options",
+        "cut-off-backup",
+    ] {
+        assert!(yaml.contains(fault), "{fault}");
+    }
+    for (text, part) in [
+        ("steps: [{faults: [{old-disk: m1}, {kill: m2}]}]", "goes alone"),
+        ("steps: [{faults: [{old-disk: all}]}]", "one master"),
+        ("steps: [{faults: [{reject: {who: n1}}]}]", "one master"),
+    ] {
+        let error = format!("{:#}", Plan::parse(text).expect_err(text));
+        assert!(error.contains(part), "{text}: {error}");
+    }
+}

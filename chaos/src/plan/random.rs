@@ -1,13 +1,25 @@
 //! Plans by chance.
 
+use std::time::Duration;
+
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::{Abilities, Direction, Fault, From, Step, Torn, Who};
+use super::{Abilities, Ability, Direction, Fault, From, Step, Torn, Who};
+
+/// No random step takes less time.
+pub const SHORTEST_STEP: Duration = Duration::from_millis(800);
+/// Share of steps that are an operator's fault, where those are possible.
+const OPERATORS: f64 = 0.35;
 
 /// A step whose faults need nothing else than `abilities`.
 pub(super) fn step(random: &mut StdRng, abilities: &Abilities) -> Step {
+    // Nothing is drawn for operators unless they are asked for: other seeds keep their plans.
+    let installed = abilities.contains(&Ability::Operators);
+    if installed && (abilities.len() == 1 || random.random_bool(OPERATORS)) {
+        return operators_step(random, abilities);
+    }
     let mut faults = vec![fault(random, abilities)];
     if random.random_bool(0.2) {
         let other = fault(random, abilities);
@@ -15,10 +27,43 @@ pub(super) fn step(random: &mut StdRng, abilities: &Abilities) -> Step {
             faults.push(other);
         }
     }
+    if installed {
+        // `quorate join` needs a quorum, which the other fault may take away.
+        faults.sort_by_key(|fault| fault.replaces().is_none());
+    }
     Step {
         faults,
         hold_ms: random.random_range(300..2_500),
         rest_ms: random.random_range(500..2_500),
+    }
+}
+
+/// One fault, held long enough that `quorate status` has to notice it.
+fn operators_step(random: &mut StdRng, abilities: &Abilities) -> Step {
+    let founder = || Who::Named("m1".to_owned());
+    let direction = *[Direction::Both, Direction::In, Direction::Out]
+        .choose(random)
+        .unwrap_or(&Direction::Both);
+    let mut faults = vec![
+        Fault::EmptyDisk { who: founder(), first: true },
+        Fault::EmptyDisk { who: founder(), first: false },
+        Fault::EmptyDisk { who: one(random), first: random.random_bool(0.5) },
+        Fault::OldDisk(one(random)),
+        Fault::OldDisk(Who::Node),
+        Fault::CloneNode,
+        Fault::JoinTwice,
+        Fault::Reject { who: one(random), direction },
+        Fault::Reject { who: Who::Follower, direction: Direction::Out },
+        Fault::FullDisk { who: one(random), room_mb: 64 },
+        Fault::Distance { round_trip_ms: random.random_range(20..=150) },
+        Fault::OtherOptions(one(random)),
+        Fault::CutOffBackup(one(random)),
+    ];
+    faults.retain(|fault| fault.needs().iter().all(|need| abilities.contains(need)));
+    Step {
+        faults: faults.choose(random).cloned().into_iter().collect(),
+        hold_ms: random.random_range(3_000..10_000),
+        rest_ms: random.random_range(1_000..2_500),
     }
 }
 

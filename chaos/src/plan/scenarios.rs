@@ -142,6 +142,34 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
          - {faults: [grow, transfer], hold-ms: 1500, rest-ms: 1000}\n",
     ),
     (
+        "operators",
+        "an installed cluster: firewalls, distance, clones, a full disk, other options, a backup, \
+         empty and older disks",
+        "- {faults: [{distance: {round-trip-ms: 20}}]}\n\
+         - {faults: [{distance: {round-trip-ms: 100}}], hold-ms: 6000}\n\
+         - {faults: [{reject: {who: follower, direction: out}}], hold-ms: 5000}\n\
+         - {faults: [{reject: {who: follower}}], hold-ms: 9000}\n\
+         - {faults: [{reject: {who: leader, direction: in}}], hold-ms: 3000}\n\
+         - {faults: [{cut-off-backup: follower}], hold-ms: 500}\n\
+         - {faults: [join-twice], hold-ms: 500}\n\
+         - {faults: [clone-node], hold-ms: 6000}\n\
+         - {faults: [{old-disk: node}], hold-ms: 3000}\n\
+         - {faults: [{full-disk: {who: follower, room-mb: 64}}], hold-ms: 9000}\n\
+         - {faults: [{other-options: follower}], hold-ms: 1000}\n\
+         - {faults: [{empty-disk: {who: m1}}], hold-ms: 3000}\n\
+         - {faults: [{empty-disk: {who: m1, first: true}}], hold-ms: 6000}\n\
+         - {faults: [{old-disk: follower}], hold-ms: 3000}\n\
+         - {faults: [{wipe: m1}], hold-ms: 3000}\n",
+    ),
+    (
+        "founder",
+        "an installed cluster: the founding master comes back empty, first and last; a follower \
+         comes back from an older disk",
+        "- {faults: [{empty-disk: {who: m1, first: true}}], hold-ms: 6000}\n\
+         - {faults: [{empty-disk: {who: m1}}], hold-ms: 2000}\n\
+         - {faults: [{old-disk: follower}], hold-ms: 2000}\n",
+    ),
+    (
         "short",
         "a little of everything, for every build",
         "- {faults: [{kill: leader}], hold-ms: 1200, rest-ms: 800}\n\

@@ -8,7 +8,7 @@ mod stalls;
 mod window;
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use quorate_testkit::Options;
@@ -56,6 +56,8 @@ pub struct Config {
     pub cluster: Cluster,
     /// What is broken.
     pub plan: Plan,
+    /// No step is begun after this time.
+    pub duration: Option<Duration>,
     /// Number of clients.
     pub clients: u32,
     /// Steps after which everything is judged and forgotten.
@@ -78,7 +80,7 @@ pub async fn run(config: Config) -> Result<Report> {
     std::fs::create_dir_all(&config.out)
         .with_context(|| format!("making the folder {}", config.out.display()))?;
     let interrupted = interrupt::token()?;
-    let mut progress = Progress::new(config.plan.steps.len());
+    let mut progress = Progress::new(config.plan.steps.len(), config.duration);
     progress.line("starting the cluster");
     let target = start(&config).await?;
     let plan = config.plan.clone().within(&target.abilities())?;
@@ -89,6 +91,7 @@ pub async fn run(config: Config) -> Result<Report> {
         clock: Clock::start(),
         meter: Meter::shared(),
         seen: Evidence::default(),
+        steps_begun: 0,
         progress,
         config,
     };
@@ -104,7 +107,9 @@ async fn start(config: &Config) -> Result<Target> {
             let mut options = options.clone();
             options.clocks = true;
             options.environment.push(("QUORATE_LOG".to_owned(), logs::LEVELS.to_owned()));
-            Target::start(options, *disks).await
+            let target = Box::pin(Target::start(options, *disks)).await?;
+            target.create_marker().await?;
+            Ok(target)
         }
         Cluster::Running { folder, allowed } => Target::attach(folder, allowed),
     }
@@ -120,10 +125,16 @@ struct Run {
     meter: std::sync::Arc<Meter>,
     /// What earlier windows know of terms: see [`report::remember`].
     seen: Evidence,
+    steps_begun: usize,
     progress: Progress,
 }
 
 impl Run {
+    /// Has [`Config::duration`] passed?
+    fn is_over(&self) -> bool {
+        self.config.duration.is_some_and(|duration| self.started.elapsed() >= duration)
+    }
+
     async fn windows(
         &mut self,
         mut target: Target,
@@ -134,8 +145,8 @@ impl Run {
         let count = plan.steps.len().div_ceil(size);
         for (number, steps) in plan.steps.chunks(size).enumerate() {
             let first = number * size;
-            let failed = self.window(&target, (number, first), steps, interrupted).await?;
-            let last = number + 1 == count || interrupted.is_cancelled();
+            let failed = self.window(&target, plan, (number, first), steps, interrupted).await?;
+            let last = number + 1 == count || interrupted.is_cancelled() || self.is_over();
             let go_on = self.config.keep_going && target.is_ours();
             if last || failed && !go_on {
                 break;
@@ -154,6 +165,7 @@ impl Run {
     async fn window(
         &mut self,
         target: &Target,
+        plan: &Plan,
         (number, first): (usize, usize),
         steps: &[Step],
         interrupted: &CancellationToken,
@@ -173,6 +185,10 @@ impl Run {
         let failed = ended.is_err() || verdicts::any_violation(&verdicts);
         self.seen.masters = report::remember(&evidence.masters);
         let report = &mut self.report;
+        if self.config.duration.is_some() {
+            // The plan to repeat is what there was time for.
+            report.plan.steps = plan.steps[..self.steps_begun.max(1)].to_vec();
+        }
         // What earlier windows have seen is in the report already.
         report.leaders.extend(report::leaders(evidence.masters.get(known..).unwrap_or_default()));
         report.faults.extend(struck);

@@ -30,11 +30,14 @@ impl Window<'_> {
             links.heal();
         }
         self.target.heal_disks();
+        // `quorate up` may start processes before it records them.
+        self.target.notes().begin(true);
         let target = self.target.clone();
         self.goal("every process runs, a master leads, nodes are ready", async || {
             target.cluster().heal().await
         })
         .await;
+        self.target.notes().begin(false);
         self.goal("the leader does its work", async || {
             let leader = target.leader().await?;
             let work = target.observer_of(&leader)?.status().await?.leader_work_running;
@@ -138,8 +141,8 @@ impl Window<'_> {
     }
 }
 
-/// A hash of all keys of every member, whoever wrote them, at one revision. Empty where masters speak
-/// TLS, and in somebody else's cluster, whose store may be too large to be read in passing.
+/// A hash of all keys of every member, whoever wrote them, at one revision. Empty without a client
+/// of etcd's API, and in somebody else's cluster, whose store may be too large to be read in passing.
 async fn hashes(target: &Target) -> Result<Vec<MemberContents>> {
     let mut all = Vec::new();
     if !target.is_ours() || target.etcd(0)?.is_none() {
@@ -147,8 +150,10 @@ async fn hashes(target: &Target) -> Result<Vec<MemberContents>> {
     }
     let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
     let mut revision = 0;
-    for master in target.cluster().file_behind_links()?.masters {
-        let answer = Etcd::hash_kv(&master.url, revision).await?;
+    let file = target.cluster().file_behind_links()?;
+    let tls = file.tls()?.map(|tls| tls.client());
+    for master in file.masters {
+        let answer = Etcd::hash_kv(&master.url, tls.as_ref(), revision).await?;
         // The next one is asked for the same, and refuses as long as it has not come so far.
         revision = answer.hash_revision;
         let (at, compacted) = (unsigned(revision), unsigned(answer.compact_revision));

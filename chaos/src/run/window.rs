@@ -13,11 +13,12 @@ use super::cron::Cron;
 use super::stalls::Stalls;
 use super::{Run, pods};
 use crate::evidence::{
-    Container, CronRuns, Evidence, QuietStep, SteadyWindow, StepEnds, TrafficWindow,
+    Container, CronRuns, DiskSwap, Evidence, QuietStep, SteadyWindow, StepEnds, TrafficWindow,
 };
 use crate::faults::{self, Mend, Struck};
 use crate::observer::Observer;
-use crate::plan::{Fault, Step};
+use crate::operators;
+use crate::plan::{Ability, Fault, Step};
 use crate::target::Target;
 use crate::verdicts::STALL_MS;
 use crate::workload::{self, Book, Running};
@@ -97,7 +98,7 @@ impl<'a> Window<'a> {
         sleep(WARM_UP).await;
         let mut result = Ok(());
         for (number, step) in (first..).zip(steps) {
-            if interrupted.is_cancelled() {
+            if interrupted.is_cancelled() || self.run.is_over() {
                 break;
             }
             result = self.step(number, step, &observer, interrupted).await;
@@ -113,6 +114,7 @@ impl<'a> Window<'a> {
             load.stop().await;
         }
         self.book.hand_over(&mut self.evidence);
+        self.evidence.checks = std::mem::take(&mut self.target.notes().checks);
         result.and(settled)?;
         if let Some(cron) = self.cron.take() {
             self.evidence.cron = Some(self.cron_runs(&cron).await?);
@@ -130,6 +132,7 @@ impl<'a> Window<'a> {
     /// Carries the faults of a step out; says how they are mended.
     async fn strike(&mut self, step: &Step) -> Vec<Mend> {
         let mut mends = Vec::new();
+        self.target.notes().begin(step.faults.iter().any(|fault| fault.replaces().is_some()));
         for fault in &step.faults {
             let from = self.run.clock.now();
             let target = self.target.clone();
@@ -138,6 +141,9 @@ impl<'a> Window<'a> {
                 Ok(victims) => (victims, None),
                 Err(error) => (Vec::new(), Some(format!("{error:#}"))),
             };
+            if let Some(why) = &skipped {
+                self.run.progress.line(&format!("skipped: {fault}: {why}"));
+            }
             self.struck.push(Struck {
                 fault: fault.to_string(),
                 victims,
@@ -174,6 +180,7 @@ impl<'a> Window<'a> {
         let names: Vec<String> = self.struck[first..].iter().map(Struck::title).collect();
         let names = names.join(" and ");
         let totals = self.run.meter.totals();
+        self.run.steps_begun = number + 1;
         self.run.progress.step(number + 1, &names, totals, observer.leadership());
         let job = format!("job-{number}");
         pods::churn(&self.target, &mut self.run.random, self.room, &job).await;
@@ -181,11 +188,7 @@ impl<'a> Window<'a> {
             cron.touch(&self.target, number).await;
         }
         pause(step.hold_ms, interrupted).await;
-        faults::mend(&self.target, mends, &mut self.run.random)
-            .await
-            .with_context(|| format!("mending: {names}"))?;
-        let now = self.run.clock.now();
-        self.struck[first..].iter_mut().for_each(|struck| struck.until = now);
+        self.mend(step, first, mends).await.with_context(|| format!("mending: {names}"))?;
         pause(step.rest_ms, interrupted).await;
         // As a supervisor does: a master that ended later because of its disk runs again.
         let ended = self.target.revive().await?;
@@ -198,6 +201,32 @@ impl<'a> Window<'a> {
         }
         self.note(step, names, before, observer).await;
         Ok(())
+    }
+
+    /// Heals the faults of a step, which are those from `first` on.
+    async fn mend(&mut self, step: &Step, first: usize, mends: Vec<Mend>) -> Result<()> {
+        if let ([fault], [struck]) = (&step.faults[..], &self.struck[first..])
+            && let [victim] = &struck.victims[..]
+            && fault.leaves_one_bad_master()
+            && self.target.abilities().contains(&Ability::Operators)
+        {
+            operators::check_writes(&self.target, victim, &struck.title()).await;
+        }
+        let mended = faults::mend(&self.target, mends, &mut self.run.random).await;
+        let until = self.run.clock.now();
+        for (fault, struck) in step.faults.iter().zip(&mut self.struck[first..]) {
+            struck.until = until;
+            if matches!(fault, Fault::EmptyDisk { .. } | Fault::OldDisk(_)) {
+                let from = struck.from;
+                let swaps = struck.victims.iter().cloned();
+                self.evidence.disk_swaps.extend(swaps.map(|master| DiskSwap {
+                    master,
+                    from,
+                    until,
+                }));
+            }
+        }
+        mended.inspect(|()| self.target.notes().begin(false))
     }
 
     /// Notes what has come of a step for those whom it spared.

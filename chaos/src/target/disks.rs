@@ -123,10 +123,13 @@ impl Target {
                 std::fs::remove_file(&path)?;
             }
         }
-        if !self.disks.is_empty() {
-            self.on_disk(master, Disk::sync_all)?;
-        }
+        self.sync_disk(master);
         Ok(())
+    }
+
+    /// Makes everything durable that was written to a master's disk, if it has one of ours.
+    pub fn sync_disk(&self, master: &str) {
+        self.disks.lock().get(master).into_iter().for_each(Disk::sync_all);
     }
 
     /// Removes a master for good, and adds a new one in its place; returns its name when it has

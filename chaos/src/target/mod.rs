@@ -1,10 +1,11 @@
 //! What is broken: a cluster of processes on this machine, started for the purpose.
 
 mod disks;
+mod marker;
 mod nodes;
 
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -19,6 +20,8 @@ use crate::disk::Names;
 use crate::etcd::Etcd;
 use crate::plan::{Abilities, Ability, Who};
 use disks::Disks;
+use marker::Notes;
+pub(crate) use marker::has_marker;
 
 /// After this time a client's call is over.
 const CALL: Duration = Duration::from_secs(5);
@@ -42,6 +45,7 @@ pub struct Target {
     pub docker: bool,
     /// In somebody else's cluster: what may be broken.
     allowed: Option<Abilities>,
+    notes: Arc<Mutex<Notes>>,
 }
 
 impl Target {
@@ -60,6 +64,7 @@ impl Target {
             nodes: file.nodes.into_iter().map(|node| node.name).collect(),
             docker,
             allowed: None,
+            notes: Arc::default(),
         };
         if disks.is_some() {
             target.move_to_disks().await?;
@@ -80,6 +85,7 @@ impl Target {
             docker: false,
             nodes,
             allowed: Some(allowed.clone()),
+            notes: Arc::default(),
             cluster: Arc::new(cluster),
         })
     }
@@ -120,7 +126,8 @@ impl Target {
             (Ability::Members, self.is_ours() && self.masters().len() > 2),
             (Ability::Nodes, !self.nodes.is_empty()),
             (Ability::Pods, !self.nodes.is_empty()),
-            (Ability::Docker, self.cluster.hosts().is_some()),
+            (Ability::Docker, self.cluster.hosts().is_some() && self.docker),
+            (Ability::Operators, self.cluster.is_installed() && self.masters().len() > 2),
             (Ability::Clock, self.masters().iter().all(|name| self.cluster.has_clock(name))),
         ];
         let able = abilities.into_iter().filter(|(_, able)| *able).map(|(ability, _)| ability);
@@ -139,16 +146,17 @@ impl Target {
         client(&file, CALL, ATTEMPT)
     }
 
-    /// The n-th client of etcd's API; `None` when the masters speak TLS.
+    /// The n-th client of etcd's API; `None` when the masters of `quorate up` speak TLS.
     ///
     /// # Errors
     /// As [`Target::client`].
     pub fn etcd(&self, number: u32) -> Result<Option<Etcd>> {
-        let urls = self.cluster.file()?.urls();
-        if urls.iter().any(|url| url.starts_with("https:")) {
+        let file = self.cluster.file()?;
+        let tls = file.tls()?.map(|tls| tls.client());
+        if tls.is_some() && !self.cluster.is_installed() {
             return Ok(None);
         }
-        Ok(Some(Etcd::new(&urls, number as usize, ATTEMPT)?))
+        Ok(Some(Etcd::new(&file.urls(), tls.as_ref(), number as usize, ATTEMPT)?))
     }
 
     /// A client that no rule of the proxy touches, for looking at what is.

@@ -12,8 +12,10 @@ mod jobs;
 mod linearizable;
 mod locks;
 mod members;
+mod one_cluster;
 mod one_leader;
 mod one_node;
+mod operators;
 mod orphans;
 mod overcommit;
 mod panics;
@@ -21,6 +23,7 @@ mod past;
 mod progress;
 mod refused;
 mod restarts;
+mod status;
 mod traffic;
 mod watch;
 
@@ -176,6 +179,12 @@ const PROMISES: &[Promise] = &[
     past::STAYS,
     past::COMPACTION,
     members::PROMISE,
+    one_cluster::PROMISE,
+    status::PROMISE,
+    operators::WRITES,
+    operators::NAMES,
+    operators::SETTINGS,
+    operators::BACKUP,
     one_leader::PROMISE,
     elections::PROMISE,
     progress::PROMISE,

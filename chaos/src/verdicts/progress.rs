@@ -17,10 +17,13 @@ fn judge(evidence: &Evidence) -> Findings {
     let mut last: BTreeMap<&str, &MasterSighting> = BTreeMap::new();
     for now in &evidence.masters {
         let Some(before) = last.insert(&now.master, now) else { continue };
-        findings.expect(now.term >= before.term, || {
+        let same_life = now.pid == before.pid;
+        let swapped = evidence.disk_swaps.iter().any(|swap| {
+            swap.master == now.master && swap.from <= now.at && before.at <= swap.until
+        });
+        findings.expect(now.term >= before.term || (swapped && !same_life), || {
             format!("{}: from term {} back to {}", now.master, before.term, now.term)
         });
-        let same_life = now.pid == before.pid;
         findings.expect(!same_life || now.revision >= before.revision, || {
             format!("{}: from revision {} back to {}", now.master, before.revision, now.revision)
         });

@@ -1,5 +1,5 @@
 use super::PROMISE;
-use crate::evidence::{Evidence, MasterSighting};
+use crate::evidence::{DiskSwap, Evidence, MasterSighting};
 use crate::verdicts::violations;
 
 fn masters(sightings: &[(u32, u64, u64)]) -> Evidence {
@@ -21,4 +21,15 @@ fn going_back_is_found() {
     );
     assert_eq!(violations(&PROMISE, &masters(&[(1, 2, 5), (2, 1, 6)])).len(), 1, "term");
     assert_eq!(violations(&PROMISE, &masters(&[(1, 2, 5), (1, 2, 4)])).len(), 1, "revision");
+}
+
+#[test]
+fn a_term_may_go_back_only_with_the_disk() {
+    let replaced = |master: &str, from| {
+        let mut evidence = masters(&[(1, 2, 5), (2, 1, 3)]);
+        evidence.masters[1].at = 10;
+        evidence.disk_swaps.push(DiskSwap { master: master.into(), from, until: from + 2 });
+        violations(&PROMISE, &evidence).len()
+    };
+    assert_eq!([replaced("m1", 5), replaced("m2", 5), replaced("m1", 11)], [0, 1, 1]);
 }

@@ -1,6 +1,7 @@
 //! The processes of a [`TestCluster`], one by one: stopped, killed, and started again.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError};
@@ -10,9 +11,11 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_client::ClusterFile;
 use quorate_proto::replace_file;
+use tokio::process::Command;
 
 use crate::cluster::{PATIENCE, TestCluster};
 use crate::host::Hosts;
+use crate::installed::{CLIENT_PORT, PEER_PORT};
 use crate::links::{Destination, Links};
 use crate::membership::place;
 use crate::process;
@@ -109,7 +112,12 @@ impl TestCluster {
     /// When `cluster.json` cannot be read.
     pub fn file_behind_links(&self) -> Result<ClusterFile> {
         let mut file = self.file()?;
-        if self.links.is_some() {
+        if self.installed {
+            for master in &mut file.masters {
+                master.url =
+                    format!("https://{}:{CLIENT_PORT}", self.host(&master.name)?.address());
+            }
+        } else if self.links.is_some() {
             for master in &mut file.masters {
                 let port = address(&master.url)?.port() - BEHIND;
                 let scheme = master.url.split("://").next().unwrap_or("http");
@@ -119,8 +127,17 @@ impl TestCluster {
         Ok(file)
     }
 
-    /// The command line with which [`TestCluster::start_again`] starts a process.
-    pub(crate) fn remember_command<'a>(&self, name: &str, args: impl IntoIterator<Item = &'a str>) {
+    /// The arguments with which [`TestCluster::start_again`] starts a process.
+    ///
+    /// # Errors
+    /// When there is no such process.
+    pub fn command_of(&self, name: &str) -> Result<Vec<String>> {
+        let commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
+        commands.get(name).cloned().with_context(|| format!("no {name} in this cluster"))
+    }
+
+    /// Sets them.
+    pub fn remember_command<'a>(&self, name: &str, args: impl IntoIterator<Item = &'a str>) {
         let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
         commands.insert(name.to_owned(), args.into_iter().map(str::to_owned).collect());
     }
@@ -141,31 +158,75 @@ impl TestCluster {
     /// # Errors
     /// When it was never started, or cannot be.
     pub fn start_again(&self, name: &str) -> Result<()> {
+        self.start_with(name, &self.binary)
+    }
+
+    /// The same with another binary.
+    ///
+    /// # Errors
+    /// As [`TestCluster::start_again`].
+    pub fn start_with(&self, name: &str, binary: &Path) -> Result<()> {
         if self.runs(name)? {
             return Ok(());
         }
-        let commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
-        let args = commands.get(name).with_context(|| format!("no {name} in this cluster"))?;
-        let home = self.dir.join(name);
-        let log = std::fs::OpenOptions::new().append(true).create(true).open(home.join("log"))?;
+        let mut command = self.command(name, binary, &self.command_of(name)?)?;
+        let mut child = command.spawn().with_context(|| format!("starting {name}"))?;
+        let pid = child.id().with_context(|| format!("{name} ended at once"))?;
+        // Task "reaper": without it a killed process would stay as a zombie.
+        tokio::spawn(async move { child.wait().await });
+        std::fs::write(self.dir.join(name).join("pid"), format!("{pid}\n"))?;
+        self.record_pid(name, pid)
+    }
+
+    /// A command that runs on the host of `name`, if it has one, and appends to its log.
+    pub(crate) fn command(&self, name: &str, binary: &Path, args: &[String]) -> Result<Command> {
+        let log = self.dir.join(name).join("log");
+        let log = std::fs::OpenOptions::new().append(true).create(true).open(log)?;
         let mut command = match self.own_host(name) {
-            Some(host) => host.command(&self.binary),
-            None => tokio::process::Command::new(&self.binary),
+            Some(host) => {
+                let mut command = host.command(binary);
+                command.env("DOCKER_HOST", format!("unix://{}", host.socket().display()));
+                command
+            }
+            None => Command::new(binary),
         };
-        let mut child = command
+        command
             .args(args)
             .envs(self.environment.iter().cloned())
             .stdin(std::process::Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            .process_group(0)
-            .spawn()
-            .with_context(|| format!("starting {name}"))?;
-        let pid = child.id().with_context(|| format!("{name} ended at once"))?;
-        // Task "reaper": without it a killed process would stay as a zombie.
-        tokio::spawn(async move { child.wait().await });
-        std::fs::write(home.join("pid"), format!("{pid}\n"))?;
-        self.record_pid(name, pid)
+            .process_group(0);
+        Ok(command)
+    }
+
+    /// Is a process stopped by SIGSTOP?
+    #[must_use]
+    pub fn is_paused(&self, name: &str) -> bool {
+        self.pids().is_ok_and(|pids| pids.get(name).copied().is_some_and(process::is_stopped))
+    }
+
+    /// Copies the contents of a directory as they are at one moment, like a snapshot of a virtual
+    /// machine: the process `name` that writes them is paused meanwhile, if it runs.
+    ///
+    /// # Errors
+    /// When they cannot be copied.
+    pub async fn copy_files_of(&self, name: &str, from: &Path, to: &Path) -> Result<()> {
+        let paused = self.signal(name, Signal::SIGSTOP).is_ok();
+        let copied = async {
+            wait_for(&format!("{name} is paused"), PATIENCE, async || {
+                ensure!(self.is_paused(name) || !self.runs(name)?, "it runs");
+                Ok(())
+            })
+            .await?;
+            let args = [OsStr::new("-RT"), "--preserve=mode".as_ref(), from.as_ref(), to.as_ref()];
+            process::run("cp", &args, &[], None).await?.ok().map(drop)
+        };
+        let copied = copied.await;
+        if paused {
+            self.signal(name, Signal::SIGCONT)?;
+        }
+        copied
     }
 
     /// Writes a process id into `cluster.json`.
@@ -210,27 +271,30 @@ impl TestCluster {
 /// With a proxy, masters are reached at ports this much above those that they listen on.
 pub(crate) const BEHIND: u16 = 50;
 
-/// Proxies in front of the ports that `quorate up --port-base` will use; for hosts, also at the
-/// address that they have for this machine.
+/// Proxies in front of the ports that `quorate up --port-base` will use, or of those of masters on
+/// hosts; for hosts, also at the address that they have for this machine.
 pub(crate) fn links_of(dir: &Path, port_base: u16, masters: u16, hosts: Option<&Hosts>) -> Links {
     let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let all: Vec<_> = (1..=masters).map(|number| format!("m{number}")).collect();
-    let ports =
-        (1..=masters).flat_map(|i| [(i, port_base + i, &[][..]), (i, port_base + 100 + i, &all)]);
+    let ports = (1..=masters).flat_map(|i| {
+        [(i, port_base + i, CLIENT_PORT, &[][..]), (i, port_base + 100 + i, PEER_PORT, &all)]
+    });
     let mut destinations = Vec::new();
-    for (number, port, callers) in ports {
+    for (number, port, installed_port, callers) in ports {
+        let host = hosts.and_then(|hosts| hosts.get(&format!("m{number}")));
+        let real = host.map_or(local(port), |host| (host.address(), installed_port).into());
         let faces = [Some(Ipv4Addr::LOCALHOST), hosts.map(Hosts::gateway)];
         destinations.extend(faces.into_iter().flatten().map(|face| Destination {
             name: format!("m{number}"),
             advertised: SocketAddr::from((face, port + BEHIND)),
-            real: local(port),
+            real,
             callers: callers.to_vec(),
         }));
     }
     let dir = dir.to_owned();
     let by_place = |file| pids(file).into_iter().map(|(name, pid)| (place(&name).to_owned(), pid));
     let processes = move || ClusterFile::load(&dir).map(by_place).into_iter().flatten().collect();
-    let hosts = hosts.into_iter().flat_map(Hosts::all);
+    let hosts = hosts.into_iter().flat_map(Hosts::every);
     let addresses = hosts.map(|(node, host)| (IpAddr::V4(host.address()), node.to_owned()));
     Links::start(destinations, Arc::new(processes), Arc::new(addresses.collect()))
 }

@@ -34,6 +34,11 @@ pub struct Options {
     /// Give each node a host of its own, with a Docker daemon, instead of this machine's: see
     /// [`crate::host`]. Needs root, `links` and `insecure`.
     pub own_docker: bool,
+    /// Build it with `quorate init` and `quorate join`, every master and node on a host of its own:
+    /// see [`crate::installed`]. Needs root.
+    pub installed: bool,
+    /// With `installed`: one more host, for machines that should not be there.
+    pub spare_host: bool,
     /// Number of hollow nodes, all of one process.
     pub hollow: u32,
     /// Plain HTTP instead of mutual TLS.
@@ -47,6 +52,8 @@ pub struct Options {
     /// Processes of a debug build have clocks that can be turned: see
     /// [`TestCluster::turn_clock`].
     pub clocks: bool,
+    /// The binary under test, when not [`process::binary`].
+    pub binary: Option<PathBuf>,
     /// The binary that starts the cluster, when not the one under test: every process that is
     /// started again afterwards is of the latter. An upgrade, that is.
     pub first_binary: Option<PathBuf>,
@@ -60,12 +67,15 @@ impl Default for Options {
             masters: 3,
             nodes: 2,
             own_docker: false,
+            installed: false,
+            spare_host: false,
             hollow: 0,
             insecure: false,
             rebalance_max_moves: 0,
             links: false,
             spare_place: false,
             clocks: false,
+            binary: None,
             first_binary: None,
             environment: Vec::new(),
         }
@@ -82,6 +92,8 @@ pub struct TestCluster {
     pub(crate) links: Option<Links>,
     /// Before the folder: what runs there ends first.
     pub(crate) hosts: Option<Hosts>,
+    pub(crate) installed: bool,
+    pub(crate) port_base: u16,
     /// Number of masters at the start.
     pub(crate) first_masters: u16,
     pub(crate) spare_place: bool,
@@ -114,7 +126,8 @@ impl TestCluster {
     /// # Errors
     /// As [`TestCluster::start`].
     pub async fn start_in(dir: &Path, port_base: u16, options: Options) -> Result<Self> {
-        let binary = process::binary()?;
+        let binary = options.binary.clone().map_or_else(process::binary, Ok)?;
+        let first = options.first_binary.as_ref().unwrap_or(&binary).clone();
         let places = options.masters + u16::from(options.spare_place);
         let mut environment = options.environment.clone();
         if options.clocks {
@@ -127,6 +140,8 @@ impl TestCluster {
             cluster_id: String::new(),
             links: options.links.then(|| links_of(dir, port_base, places, hosts.as_ref())),
             hosts,
+            installed: options.installed,
+            port_base,
             first_masters: options.masters,
             spare_place: options.spare_place,
             owned: true,
@@ -135,6 +150,20 @@ impl TestCluster {
             _ports: None,
             _temp: None,
         };
+        // From here on, dropping `cluster` cleans up.
+        if options.installed {
+            let installed = Box::pin(cluster.install(&first, &options)).await;
+            installed.with_context(|| cluster.logs())?;
+        } else {
+            cluster.first_up(&first, &options).await?;
+        }
+        cluster.wait_ready().await?;
+        Ok(cluster)
+    }
+
+    /// Makes the cluster with `quorate up` of `binary`.
+    async fn first_up(&mut self, binary: &Path, options: &Options) -> Result<()> {
+        let port_base = self.port_base;
         // `up` starts agents on this machine only.
         let nodes = if options.own_docker { 0 } else { options.nodes };
         let numbers =
@@ -155,15 +184,11 @@ impl TestCluster {
         if options.links {
             args.extend(["--advertise-base", public]);
         }
-        // From here on, dropping `cluster` cleans up.
-        let first = options.first_binary.as_deref().unwrap_or(&cluster.binary).to_owned();
-        let up = cluster.up(&first, &args).await;
-        cluster.cluster_id = cluster.file().map(|file| file.cluster_id).unwrap_or_default();
+        let up = self.up(binary, &args).await;
+        self.cluster_id = self.file().map(|file| file.cluster_id).unwrap_or_default();
         up?;
-        cluster.remember_commands()?;
-        cluster.start_on_hosts().await?;
-        cluster.wait_ready().await?;
-        Ok(cluster)
+        self.remember_commands()?;
+        self.start_on_hosts().await
     }
 
     /// A local cluster that runs already, started by `quorate up --dir`. Dropping this value
@@ -180,6 +205,8 @@ impl TestCluster {
             dir,
             links: None,
             hosts: None,
+            installed: false,
+            port_base: 0,
             first_masters: 0,
             spare_place: false,
             owned: false,
@@ -231,6 +258,10 @@ impl TestCluster {
             let _ = kill(Pid::from_raw(pid), Signal::SIGCONT);
         }
         self.heal_hosts().await?;
+        if self.installed {
+            self.file()?.masters.iter().try_for_each(|master| self.start_again(&master.name))?;
+            return self.wait_ready().await;
+        }
         // `quorate up` refuses a cluster that runs already.
         let alive = self.pids()?.into_values().filter(|pid| self.is_alive(*pid)).count();
         let file = self.file()?;
@@ -295,9 +326,15 @@ impl TestCluster {
         self.run(&self.binary, args, input).await
     }
 
-    async fn run(&self, binary: &Path, args: &[&str], input: Option<&str>) -> Result<Output> {
+    pub(crate) async fn run(
+        &self,
+        binary: &Path,
+        args: &[&str],
+        input: Option<&str>,
+    ) -> Result<Output> {
         let state = self.dir.with_extension("state");
-        let mut env: Vec<(&str, &OsStr)> = vec![("QUORATE_CLUSTER", self.dir.as_os_str())];
+        let settings = self.cli_dir();
+        let mut env: Vec<(&str, &OsStr)> = vec![("QUORATE_CLUSTER", settings.as_os_str())];
         if self.owned {
             // It keeps `up` from becoming the user's default cluster.
             env.push(("XDG_STATE_HOME", state.as_os_str()));
@@ -330,7 +367,8 @@ impl Drop for TestCluster {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGCONT);
             }
         }
-        if !self.owned {
+        // Everything of an installed cluster goes with its hosts.
+        if !self.owned || self.installed {
             return;
         }
         match run(self.binary.as_os_str(), &["down", "--dir", &dir]) {

@@ -12,6 +12,7 @@ pub mod helm;
 pub mod host;
 pub mod http;
 pub mod image;
+pub mod installed;
 pub mod kube_apiserver;
 pub mod kubectl;
 pub mod links;

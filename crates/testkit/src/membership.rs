@@ -95,8 +95,11 @@ impl TestCluster {
         }
         let command = self.commands.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         let command = command.with_context(|| format!("no {name} in this cluster"))?;
-        wait_for(&format!("the ports of {name} are free"), PATIENCE, async || ports_free(&command))
-            .await?;
+        // On a host, `quorate join` looks at the ports itself.
+        if !self.installed {
+            let free = async || ports_free(&command);
+            wait_for(&format!("the ports of {name} are free"), PATIENCE, free).await?;
+        }
         let mut taken = None;
         self.change_file(|file| {
             let masters = file["masters"].as_array_mut().context("masters")?;
@@ -133,7 +136,15 @@ impl TestCluster {
             let old = value_of(&command, flag).map(moved).unwrap_or_default();
             set(&mut command, flag, old);
         }
-        Ok(Vacancy { last: format!("m{to}"), entry, command })
+        Ok(Vacancy { last: self.last_in(format!("m{to}")), entry, command })
+    }
+
+    /// The last name that was tried in the place of `name`: a join that failed has used one up.
+    fn last_in(&self, mut name: String) -> String {
+        while self.installed && self.dir.join(successor(&name)).exists() {
+            name = successor(&name);
+        }
+        name
     }
 
     /// Adds a new master in a place that is free, starts it, and returns its name. `prepare` is
@@ -147,7 +158,13 @@ impl TestCluster {
         prepare: impl FnOnce(&Path) -> Result<()>,
     ) -> Result<String> {
         let Vacancy { last, mut entry, mut command } = place;
-        let name = successor(&last);
+        let name = successor(&self.last_in(last));
+        if self.installed {
+            self.join_master(&self.binary, &name).await?;
+            std::fs::create_dir_all(self.data_dir(&name))?;
+            prepare(&self.data_dir(&name))?;
+            return self.start_again(&name).map(|()| name);
+        }
         let text = |entry: &Value, key: &str| entry[key].as_str().unwrap_or_default().to_owned();
         let (url, peer_url) = (text(&entry, "url"), text(&entry, "peer_url"));
         let request = AddMemberRequest {
@@ -219,15 +236,20 @@ impl TestCluster {
         .map(drop)
     }
 
-    /// The folder of a master's data.
+    /// The data directory of a master or an agent.
     #[must_use]
-    pub fn data_dir(&self, master: &str) -> PathBuf {
-        self.dir.join(master).join("data")
+    pub fn data_dir(&self, name: &str) -> PathBuf {
+        let part = match self.installed {
+            false => "data",
+            true if name.starts_with('m') => "master",
+            true => "agent",
+        };
+        self.dir.join(name).join(part)
     }
 }
 
 /// The number of a master's place.
-fn number(name: &str) -> u16 {
+pub(crate) fn number(name: &str) -> u16 {
     place(name).trim_start_matches('m').parse().unwrap_or(0)
 }
 

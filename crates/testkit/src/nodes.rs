@@ -12,7 +12,8 @@ use crate::breaking::BEHIND;
 use crate::cluster::{Options, TestCluster};
 use crate::docker::{Container, Daemon};
 use crate::host::{Host, Hosts};
-use crate::image;
+use crate::membership::place;
+use crate::{image, installed};
 
 /// Label on each container: the cluster's id.
 pub(crate) const CLUSTER_LABEL: &str = "quorate.dev/cluster";
@@ -22,7 +23,7 @@ const NODE_LABEL: &str = "quorate.dev/node";
 const GLANCE: Duration = Duration::from_secs(2);
 
 /// The names that `quorate up` gives to nodes.
-fn names(nodes: u16) -> Vec<String> {
+pub(crate) fn names(nodes: u16) -> Vec<String> {
     (1..=nodes).map(|number| format!("n{number}")).collect()
 }
 
@@ -37,6 +38,9 @@ pub(crate) async fn start_hosts(
     places: u16,
     options: &Options,
 ) -> Result<Option<Hosts>> {
+    if options.installed {
+        return installed::start_hosts(port_base, places, options).await.map(Some);
+    }
     if !options.own_docker || options.nodes == 0 {
         return Ok(None);
     }
@@ -122,7 +126,7 @@ impl TestCluster {
         self.hosts.as_ref()
     }
 
-    /// The host of a node.
+    /// The host of a node, or of a master of an installed cluster.
     ///
     /// # Errors
     /// When it has none of its own.
@@ -131,7 +135,7 @@ impl TestCluster {
     }
 
     pub(crate) fn own_host(&self, node: &str) -> Option<&Host> {
-        self.hosts.as_ref()?.get(node)
+        self.hosts.as_ref()?.get(place(node))
     }
 
     /// Builds the web image for every daemon.

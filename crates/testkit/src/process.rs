@@ -70,6 +70,12 @@ pub(crate) fn has_ended(pid: i32) -> bool {
     }
 }
 
+/// Is a process stopped by a signal?
+pub(crate) fn is_stopped(pid: i32) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
+    stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'))
+}
+
 /// Ticks of processor time per second in /proc: Linux' USER_HZ, the same on all machines.
 pub const TICKS: f64 = 100.0;
 

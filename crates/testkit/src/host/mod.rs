@@ -1,9 +1,10 @@
 //! [`Hosts`]: machines of a cluster on this one. Each is a network namespace with an address of
 //! its own on a bridge, its own Docker daemon, and a link that can be cut.
 //!
-//! Masters stay on this machine's loopback. A host reaches them at the addresses that they name
-//! themselves: packets to them are sent over its link to the bridge, where the proxy in front of
-//! the masters listens too and knows the host by its address (see [`crate::links`]).
+//! Masters are on this machine's loopback, or on hosts too (see [`crate::installed`]). A host reaches
+//! them at the addresses that they name themselves: packets to them are sent over its link to the
+//! bridge, where the proxy in front of the masters listens too and knows the host by its address
+//! (see [`crate::links`]).
 //!
 //! Everything of a host is named after the range of ports of its cluster, which is locked while
 //! the cluster lives: what carries the name of a range that nobody holds was left by a process
@@ -41,6 +42,8 @@ pub struct Hosts {
     bridge: String,
     gateway: Ipv4Addr,
     by_node: BTreeMap<String, Host>,
+    /// Hosts that are not nodes.
+    others: BTreeMap<String, Host>,
 }
 
 impl Hosts {
@@ -58,30 +61,56 @@ impl Hosts {
         }
         let gateway = network::gateway(base);
         // From here on, dropping it cleans up.
-        let mut hosts = Self { bridge: bridge.clone(), gateway, by_node: BTreeMap::new() };
-        network::make_bridge(&bridge, gateway).await?;
-        for (number, node) in (1..).zip(nodes) {
-            let name = format!("{bridge}-{node}");
-            let host = Host {
-                link: format!("{bridge}.{number}"),
-                address: network::address(gateway, number),
-                // By turns, so that both ways of Docker to come back are met.
-                engine: Engine::new(&name, number % 2 == 0)?,
-                name,
-            };
-            network::make(&host, &bridge, gateway, ports).await?;
+        let mut hosts = Self { bridge, gateway, by_node: BTreeMap::new(), others: BTreeMap::new() };
+        network::make_bridge(&hosts.bridge, gateway).await?;
+        for node in nodes {
+            let host = hosts.make(node, true, ports).await?;
             hosts.by_node.insert(node.clone(), host);
-        }
-        for host in hosts.by_node.values() {
-            host.start_docker().await?;
         }
         Ok(hosts)
     }
 
-    /// The host of a node.
+    /// Adds a host that is not a node, with or without a Docker daemon.
+    pub(crate) async fn add(&mut self, name: &str, has_docker: bool) -> Result<()> {
+        let host = self.make(name, has_docker, &[]).await?;
+        self.others.insert(name.to_owned(), host);
+        Ok(())
+    }
+
+    async fn make(&self, name: &str, has_docker: bool, ports: &[u16]) -> Result<Host> {
+        let number = u8::try_from(self.every().count() + 1).context("too many hosts")?;
+        let name = format!("{}-{name}", self.bridge);
+        let host = Host {
+            link: format!("{}.{number}", self.bridge),
+            address: network::address(self.gateway, number),
+            // By turns, so that both ways of Docker to come back are met.
+            engine: Engine::new(&name, number % 2 == 0)?,
+            has_docker,
+            name,
+        };
+        network::make(&host, &self.bridge, self.gateway, ports).await?;
+        host.start_docker().await?;
+        Ok(host)
+    }
+
+    /// Sends what all other hosts send to a port of the host `name` to a port of this machine.
+    pub(crate) async fn redirect(&self, name: &str, port: u16, to_port: u16) -> Result<()> {
+        let address = self.get(name).with_context(|| format!("no host {name}"))?.address;
+        for (_, host) in self.every().filter(|(other, _)| *other != name) {
+            network::redirect(host, (address, port), (self.gateway, to_port)).await?;
+        }
+        Ok(())
+    }
+
+    /// A host by its name.
     #[must_use]
-    pub fn get(&self, node: &str) -> Option<&Host> {
-        self.by_node.get(node)
+    pub fn get(&self, name: &str) -> Option<&Host> {
+        self.by_node.get(name).or_else(|| self.others.get(name))
+    }
+
+    /// All hosts by name, of nodes or not.
+    pub(crate) fn every(&self) -> impl Iterator<Item = (&str, &Host)> {
+        self.by_node.iter().chain(&self.others).map(|(name, host)| (name.as_str(), host))
     }
 
     /// All hosts by node.
@@ -113,6 +142,7 @@ pub struct Host {
     link: String,
     address: Ipv4Addr,
     engine: Engine,
+    has_docker: bool,
 }
 
 impl Host {
@@ -149,12 +179,28 @@ impl Host {
         command
     }
 
-    /// Starts the daemon if it does not run, and waits until it answers.
+    /// Starts the daemon if it has one that does not run, and waits until it answers.
     ///
     /// # Errors
     /// When it does not.
     pub async fn start_docker(&self) -> Result<()> {
-        self.engine.start(self).await
+        if self.has_docker { self.engine.start(self).await } else { Ok(()) }
+    }
+
+    /// Adds a firewall rule that answers this host's packets to a port of `to` with a TCP reset.
+    ///
+    /// # Errors
+    /// When iptables refuses.
+    pub async fn reject(&self, to: &Self, port: u16) -> Result<()> {
+        network::reject(self, "-A", (to.address, port)).await
+    }
+
+    /// Removes that rule.
+    ///
+    /// # Errors
+    /// When there is none.
+    pub async fn stop_rejecting(&self, to: &Self, port: u16) -> Result<()> {
+        network::reject(self, "-D", (to.address, port)).await
     }
 
     /// SIGKILL of the daemon and of containerd; containers run on meanwhile.

@@ -64,7 +64,7 @@ pub(super) async fn make(
     ports: &[u16],
 ) -> Result<()> {
     let (name, link) = (host.name.as_str(), host.link.as_str());
-    let (address, gateway) = (format!("{}/24", host.address), gateway.to_string());
+    let address = format!("{}/24", host.address);
     tool(&["ip", "netns", "add", name]).await?;
     let peer = ["type", "veth", "peer", "name", "eth0", "netns", name];
     tool(&[&["ip", "link", "add", link], &peer[..]].concat()).await?;
@@ -72,20 +72,42 @@ pub(super) async fn make(
     inside(host, &["ip", "link", "set", "lo", "up"]).await?;
     inside(host, &["ip", "address", "add", &address, "dev", "eth0"]).await?;
     inside(host, &["ip", "link", "set", "eth0", "up"]).await?;
-    inside(host, &["ip", "route", "add", "default", "via", &gateway]).await?;
+    inside(host, &["ip", "route", "add", "default", "via", &gateway.to_string()]).await?;
     // The first lets packets with a loopback address leave it, to be given another.
     for setting in ["net.ipv4.conf.all.route_localnet=1", "net.ipv4.ip_forward=1"] {
         inside(host, &["sysctl", "-q", "-w", setting]).await?;
     }
-    let iptables =
-        async |rule: &[&str]| inside(host, &[&["iptables", "-w", "5"], rule].concat()).await;
-    for port in ports.iter().map(u16::to_string) {
-        let masters = ["-d", "127.0.0.1", "-p", "tcp", "--dport", &port];
-        let there = ["-j", "DNAT", "--to-destination", &gateway];
-        iptables(&[&["-t", "nat", "-A", "OUTPUT"], &masters[..], &there].concat()).await?;
+    for port in ports {
+        redirect(host, (Ipv4Addr::LOCALHOST, *port), (gateway, *port)).await?;
     }
-    let own = ["-s", "127.0.0.0/8", "-o", "eth0", "-j", "MASQUERADE"];
-    iptables(&[&["-t", "nat", "-A", "POSTROUTING"], &own[..]].concat()).await
+    iptables(host, "-t nat -A POSTROUTING -s 127.0.0.0/8 -o eth0 -j MASQUERADE").await
+}
+
+/// Sends a host's connections to one address to another instead.
+pub(super) async fn redirect(
+    host: &Host,
+    (address, port): (Ipv4Addr, u16),
+    (to_address, to_port): (Ipv4Addr, u16),
+) -> Result<()> {
+    let to = format!("-j DNAT --to-destination {to_address}:{to_port}");
+    iptables(host, &format!("-t nat -A OUTPUT -d {address} -p tcp --dport {port} {to}")).await
+}
+
+/// Adds (`-A`) or deletes (`-D`) a REJECT rule. It matches the address that the process dialled,
+/// wherever [`redirect`] sends the packets.
+pub(super) async fn reject(
+    host: &Host,
+    verb: &str,
+    (address, port): (Ipv4Addr, u16),
+) -> Result<()> {
+    let dialled = format!("-m conntrack --ctorigdst {address} --ctorigdstport {port}");
+    let reset = "--ctdir ORIGINAL -j REJECT --reject-with tcp-reset";
+    iptables(host, &format!("{verb} OUTPUT -p tcp {dialled} {reset}")).await
+}
+
+async fn iptables(host: &Host, rule: &str) -> Result<()> {
+    let args: Vec<&str> = ["iptables", "-w", "5"].into_iter().chain(rule.split(' ')).collect();
+    inside(host, &args).await
 }
 
 /// Runs a tool on a host.

@@ -1,0 +1,114 @@
+//! The marker, an object that is created once and never deleted, and what the harness notes about
+//! its own faults. A master that denies the marker belongs to another cluster.
+
+use std::collections::BTreeSet;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use k8s_openapi::api::core::v1::ConfigMap;
+use quorate_client::{Client, PatchOptions, PatchType, WriteOptions};
+use quorate_objects::Typed;
+use quorate_testkit::wait_for;
+use serde_json::json;
+use tokio::time::timeout;
+
+use super::{ATTEMPT, CALL, Target, client};
+use crate::evidence::{Check, CheckKind};
+
+const MARKER: &str = "quorate-chaos-founded";
+/// Timeout for a write while a quorum runs, elections included.
+const WRITE: Duration = Duration::from_secs(20);
+
+/// What the faults tell the observer and the checkers.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// Results of checks since the last window.
+    pub(crate) checks: Vec<Check>,
+    /// Masters that were started on an empty disk.
+    pub(crate) empty_disks: BTreeSet<String>,
+    /// Counts the calls of [`Notes::begin`].
+    pub(crate) phase: u64,
+    /// Is the harness's own list of masters and their processes out of date?
+    pub(crate) masters_change: bool,
+}
+
+impl Notes {
+    /// Begins a phase: a status that spans two phases is not checked.
+    pub(crate) fn begin(&mut self, masters_change: bool) {
+        self.phase += 1;
+        self.masters_change = masters_change;
+    }
+}
+
+impl Target {
+    pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {
+        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the result of a check.
+    pub(crate) fn check(&self, kind: CheckKind, failure: Option<String>) {
+        self.notes().checks.push(Check { kind, failure });
+    }
+
+    /// Creates the marker.
+    pub(crate) async fn create_marker(&self) -> Result<()> {
+        let metadata = json!({"name": MARKER, "namespace": "default"});
+        let marker = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+        let create = async || match self.observer()?.create(&marker, &WriteOptions::default()).await
+        {
+            Err(error) if !error.is_already_exists() => Err(error.into()),
+            _ => Ok(()),
+        };
+        wait_for("the marker is created", WRITE, create).await.map(drop)
+    }
+
+    /// Changes the marker through any master but `excluded`; returns the acknowledged revision.
+    pub(crate) async fn write_without(&self, excluded: &str) -> Result<u64> {
+        let mut file = self.cluster.file_behind_links()?;
+        file.masters.retain(|master| master.name != excluded);
+        let write = async || {
+            file.masters.rotate_left(1);
+            let patch = json!({"data": {"value": rand::random::<u64>().to_string()}});
+            let (kind, options) = (<ConfigMap as Typed>::kind(), PatchOptions::default());
+            let client = client(&file, CALL, ATTEMPT)?;
+            let written = client.patch(kind, "default", MARKER, PatchType::Merge, &patch, &options);
+            Ok(written.await?.revision)
+        };
+        Ok(wait_for("a write is acknowledged", WRITE, write).await?.0)
+    }
+
+    /// Waits until these masters have applied a new write.
+    pub(crate) async fn wait_caught_up(&self, masters: &[String], limit: Duration) -> Result<()> {
+        let revision = self.write_without("").await?;
+        for name in masters {
+            let client = self.observer_of(name)?;
+            wait_for(&format!("{name} catches up"), limit, async || {
+                let applied = client.status().await?.revision;
+                ensure!(applied >= revision, "it has applied revision {applied} of {revision}");
+                Ok(())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Masters that cannot take part: dead, paused, or on an empty disk.
+    pub(crate) fn down(&self) -> BTreeSet<String> {
+        let mut down = self.notes().empty_disks.clone();
+        let is_down = |name: &String| {
+            self.cluster.runs(name).is_ok_and(|runs| !runs) || self.cluster.is_paused(name)
+        };
+        down.extend(self.masters().into_iter().filter(is_down));
+        down
+    }
+}
+
+/// Does a linearizable read find the marker? `None` when it gets no answer.
+pub(crate) async fn has_marker(client: &Client) -> Option<bool> {
+    let read = client.get(<ConfigMap as Typed>::kind(), "default", MARKER);
+    match timeout(ATTEMPT, read).await.ok()? {
+        Ok(_) => Some(true),
+        Err(error) => error.is_not_found().then_some(false),
+    }
+}

@@ -1,0 +1,33 @@
+//! One cluster per id: no master founds a second one.
+
+use std::collections::BTreeSet;
+
+use super::{Findings, Promise};
+use crate::evidence::Evidence;
+
+pub(super) const PROMISE: Promise = Promise {
+    name: "one cluster per id",
+    promise: "every master that answers a linearizable read has the object that was created when \
+              the cluster was founded",
+    judge,
+};
+
+fn judge(evidence: &Evidence) -> Findings {
+    let mut findings = Findings::default();
+    let mut reported = BTreeSet::new();
+    for read in &evidence.marker_reads {
+        findings.expect(read.found || !reported.insert(&read.master), || {
+            format!(
+                "{} serves another cluster under this one's id: at {:.1} s it denied an object that \
+                 was created at the founding",
+                read.master,
+                read.at as f64 / 1e9
+            )
+        });
+    }
+    findings
+}
+
+#[cfg(test)]
+#[path = "one_cluster_test.rs"]
+mod tests;

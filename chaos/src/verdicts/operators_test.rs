@@ -1,0 +1,20 @@
+use super::*;
+use crate::evidence::Check;
+use crate::verdicts::violations;
+
+#[test]
+fn each_invariant_reports_its_own_failed_checks() {
+    let all = [
+        (WRITES, CheckKind::Writes),
+        (NAMES, CheckKind::Names),
+        (SETTINGS, CheckKind::Settings),
+        (BACKUP, CheckKind::Backup),
+    ];
+    let both = |(_, kind): &(Promise, CheckKind)| {
+        [None, Some(format!("{kind:?}"))].map(|failure| Check { kind: *kind, failure })
+    };
+    let evidence = Evidence { checks: all.iter().flat_map(both).collect(), ..Evidence::default() };
+    for (promise, kind) in &all {
+        assert_eq!(violations(promise, &evidence), [format!("{kind:?}")]);
+    }
+}

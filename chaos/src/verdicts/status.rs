@@ -1,0 +1,61 @@
+//! `quorate status` is truthful. The truth is what the harness knows without it: which masters
+//! were down, and which applied nothing while the others went on.
+
+use super::{Findings, Promise};
+use crate::evidence::{Evidence, MasterSighting, StatusSample};
+use crate::history::Nanos;
+
+pub(super) const PROMISE: Promise = Promise {
+    name: "status is truthful",
+    promise: "`quorate status` never says healthy while a master is down or stuck, and never that \
+              more masters may die than really may",
+    judge,
+};
+
+/// Time that the cluster gets to notice a master that applies nothing.
+const NOTICE: Nanos = 5_000_000_000;
+/// The master must still be stuck this long after the status: it may have been reachable again.
+const RESUME: Nanos = 2_000_000_000;
+
+fn judge(evidence: &Evidence) -> Findings {
+    let mut findings = Findings::default();
+    for sample in &evidence.statuses {
+        let reason = |master: &String| match sample.down.contains(master) {
+            true => Some(format!("{master} was down")),
+            false => {
+                is_stuck(master, sample, &evidence.masters).then(|| format!("{master} was stuck"))
+            }
+        };
+        let unusable: Vec<String> = sample.masters.iter().filter_map(reason).collect();
+        let (total, quorum) = (sample.masters.len(), sample.masters.len() / 2 + 1);
+        let tolerance = (total - unusable.len()).saturating_sub(quorum);
+        let healthy = sample.health == "healthy";
+        findings.expect(sample.tolerance <= tolerance && (!healthy || unusable.is_empty()), || {
+            format!(
+                "at {:.1} s it said {:?} with tolerance {}; the tolerance of {total} masters was \
+                 {tolerance}: [{}]",
+                sample.from as f64 / 1e9,
+                sample.health,
+                sample.tolerance,
+                unusable.join(", ")
+            )
+        });
+    }
+    findings
+}
+
+/// Did one process stay at one revision from well before the status until after it, although
+/// another master had applied more from the beginning?
+fn is_stuck(master: &str, sample: &StatusSample, sightings: &[MasterSighting]) -> bool {
+    let Some(since) = sample.from.checked_sub(NOTICE) else { return false };
+    let earlier = || sightings.iter().filter(|seen| seen.at <= since);
+    let before = earlier().rfind(|seen| seen.master == master);
+    let after = sightings.iter().find(|s| s.master == master && s.at >= sample.until + RESUME);
+    let (Some(before), Some(after)) = (before, after) else { return false };
+    (before.pid, before.revision) == (after.pid, after.revision)
+        && earlier().any(|seen| seen.master != master && seen.revision > before.revision)
+}
+
+#[cfg(test)]
+#[path = "status_test.rs"]
+mod tests;

@@ -1,0 +1,184 @@
+//! A cluster that the previous release installed is upgraded, rolled back, upgraded again and
+//! finalized, with running pods and under write load. `make test-upgrade` runs it.
+
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use nix::sys::signal::Signal;
+use quorate_testkit::docker::Container;
+use quorate_testkit::image::WEB_IMAGE;
+use quorate_testkit::writer::{self, Writers};
+use quorate_testkit::{Options, TestCluster};
+use serde_json::Value;
+
+/// Names the binary of the previous release.
+const OLD_BINARY: &str = "QUORATE_OLD_BIN";
+const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
+const NODES: [&str; 2] = ["n1", "n2"];
+/// Pods that must run untouched from beginning to end.
+const PODS: usize = 4;
+
+struct Upgrade {
+    cluster: TestCluster,
+    writers: Writers,
+    old: PathBuf,
+    new: PathBuf,
+    /// Containers as the old release started them.
+    containers: Vec<Container>,
+}
+
+impl Upgrade {
+    async fn install(old: PathBuf) -> Result<Self> {
+        let options =
+            Options { installed: true, first_binary: Some(old.clone()), ..Options::default() };
+        let cluster = TestCluster::start(options).await?;
+        cluster.build_web_image(WEB_IMAGE).await?;
+        cluster.apply(&deployment("web", PODS)).await?;
+        cluster.wait_pods_ready("app=web", PODS).await?;
+        let containers = cluster.containers().await?;
+        ensure!(containers.len() >= PODS && containers.iter().all(|c| c.running), "{containers:?}");
+        let writers = Writers::start("upgrade", vec![cluster.client()?, cluster.client()?]);
+        Ok(Self { new: cluster.binary().to_owned(), cluster, writers, old, containers })
+    }
+
+    async fn status(&self) -> Result<Value> {
+        self.cluster.quorate(&["status", "-o", "json"]).await?.json()
+    }
+
+    /// Waits as docs/upgrades.md tells an operator to, and until `done` accepts the status.
+    async fn wait_healthy(&self, what: &str, done: impl Fn(&Value) -> bool) -> Result<Value> {
+        let look = async || {
+            let status = self.status().await?;
+            let healthy = status["health"] == "healthy" && status["tolerance"] == 1;
+            ensure!(healthy && done(&status), "{status:#}");
+            Ok(status)
+        };
+        self.cluster.wait(what, look).await
+    }
+
+    async fn stop(&self, name: &str) -> Result<()> {
+        self.cluster.signal(name, Signal::SIGTERM)?;
+        self.cluster.wait_ended(name).await
+    }
+
+    /// Restarts processes one by one with the same command and another binary.
+    async fn switch(&self, names: &[&str], binary: &Path) -> Result<()> {
+        for name in names {
+            let before = version(&self.wait_healthy("a healthy cluster", |_| true).await?, name);
+            self.stop(name).await?;
+            self.cluster.start_with(name, binary)?;
+            let changed = |status: &Value| version(status, name) != before;
+            let status = self.wait_healthy(&format!("{name} has another version"), changed).await?;
+            self.writers.wait_acknowledged_after(Instant::now()).await?;
+            println!("{name}: {before} -> {}", version(&status, name));
+        }
+        Ok(())
+    }
+
+    /// Checks the cluster version, and that masters and agents still start and remove pods.
+    async fn check(&self, phase: &str, cluster_version: u64) -> Result<()> {
+        let what = format!("cluster version {cluster_version}");
+        self.wait_healthy(&what, |status| status["clusterVersion"] == cluster_version).await?;
+        for replicas in [NODES.len(), 0] {
+            self.cluster.apply(&deployment("probe", replicas)).await?;
+            self.cluster.wait_pods_ready("app=probe", replicas).await?;
+        }
+        println!("{phase}: healthy at {what}");
+        Ok(())
+    }
+
+    /// The old binary must exit on a finalized directory, and leave it usable.
+    async fn check_no_way_back(&self, master: &str) -> Result<()> {
+        // A linearizable read through it: it has applied the new cluster version then.
+        let client = self.cluster.client_of(master, quorate_testkit::cluster::PATIENCE)?;
+        client.get_as::<k8s_openapi::api::core::v1::Namespace>("", "default").await?;
+        self.stop(master).await?;
+        let refusal = self.cluster.run_to_exit(master, &self.old).await?.fails_with(&["format"])?;
+        println!("old binary on a finalized directory: {}", last_line(&refusal));
+        self.cluster.start_with(master, &self.new)
+    }
+
+    /// Containers that are gone, stopped or were started again, and restarts that pods report.
+    async fn restarts(&self) -> Result<Vec<String>> {
+        let now = self.cluster.containers().await?;
+        let touched = self.containers.iter().filter(|container| !now.contains(container));
+        let mut restarts: Vec<String> = touched.map(|container| container.name.clone()).collect();
+        for pod in self.cluster.pods("app=web").await? {
+            let statuses = pod.status.and_then(|status| status.container_statuses);
+            let restarted = statuses.into_iter().flatten().filter(|s| s.restart_count > 0);
+            restarts.extend(restarted.map(|s| format!("{:?}/{}", pod.metadata.name, s.name)));
+        }
+        Ok(restarts)
+    }
+
+    async fn finish(self) -> Result<()> {
+        let restarts = self.restarts().await?;
+        let (label, journal) = self.writers.stop().await;
+        let failed: Vec<_> = journal.refused.iter().chain(&journal.unknown).collect();
+        println!(
+            "{} writes acknowledged, {} failed writes, {} container restarts",
+            journal.acknowledged.len(),
+            failed.len(),
+            restarts.len()
+        );
+        ensure!(failed.is_empty(), "failed writes: {failed:#?}");
+        ensure!(restarts.is_empty(), "restarted containers: {restarts:#?}");
+        writer::check(&self.cluster.client()?, &label, &journal).await
+    }
+}
+
+/// The version that `quorate status` shows for a master or a node.
+fn version(status: &Value, name: &str) -> Value {
+    let rows = ["masters", "nodes"].into_iter().filter_map(|list| status[list].as_array());
+    let row = rows.flatten().find(|row| row["name"] == name);
+    row.map(|row| row["version"].clone()).unwrap_or_default()
+}
+
+fn last_line(text: &str) -> &str {
+    text.trim().lines().last().unwrap_or_default()
+}
+
+fn deployment(name: &str, replicas: usize) -> String {
+    format!(
+        "apiVersion: apps/v1\nkind: Deployment\nmetadata: {{name: {name}}}\nspec:\n  replicas: \
+         {replicas}\n  selector: {{matchLabels: {{app: {name}}}}}\n  template:\n    metadata: \
+         {{labels: {{app: {name}}}}}\n    spec:\n      terminationGracePeriodSeconds: 1\n      \
+         containers: [{{name: web, image: '{WEB_IMAGE}'}}]\n"
+    )
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the previous release's binary: run `make test-upgrade`"]
+async fn upgrade_rollback_and_finalize_fail_no_write_and_restart_no_container() -> Result<()> {
+    let old = std::env::var_os(OLD_BINARY)
+        .with_context(|| format!("set {OLD_BINARY} to the binary of the previous release"))?;
+    let old = std::fs::canonicalize(&old).with_context(|| format!("{OLD_BINARY}={old:?}"))?;
+    let upgrade = Box::pin(Upgrade::install(old)).await?;
+    let (old, new) = (&upgrade.old, &upgrade.new);
+    let finalize = async || upgrade.cluster.quorate(&["upgrade", "finalize"]).await;
+
+    upgrade.switch(&MASTERS, new).await?;
+    upgrade.switch(&NODES, new).await?;
+    upgrade.check("upgraded", 1).await?;
+
+    upgrade.switch(&NODES, old).await?;
+    upgrade.switch(&MASTERS, old).await?;
+    upgrade.check("rolled back", 1).await?;
+
+    let (first, last) = MASTERS.split_at(2);
+    upgrade.switch(first, new).await?;
+    let refusal = finalize().await?.fails_with(last)?;
+    println!("finalize with an old master: {}", last_line(&refusal));
+    upgrade.switch(last, new).await?;
+    upgrade.switch(&NODES, new).await?;
+    upgrade.check("upgraded again", 1).await?;
+
+    // The second time there is nothing to do, which is no error.
+    for _ in 0..2 {
+        finalize().await?.ok()?;
+    }
+    upgrade.check_no_way_back(last[0]).await?;
+    upgrade.check("finalized", 2).await?;
+    upgrade.finish().await
+}
