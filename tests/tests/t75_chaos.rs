@@ -134,6 +134,13 @@ async fn a_deaf_leader_keeps_every_promise() -> Result<()> {
     Ok(())
 }
 
+/// A cluster made by `init` and `join` whose founder comes back empty, and a follower outdated.
+#[tokio::test]
+async fn empty_and_older_disks_split_no_installed_cluster() -> Result<()> {
+    let promises = ["one cluster per id", "status is truthful", "no lost acknowledged write"];
+    keeps(&["--scenario", "founder", "--seed", "1"], 3, &promises).await.map(drop)
+}
+
 /// Clocks that jump by hours and a day.
 #[tokio::test]
 async fn clocks_that_jump_keep_every_promise() -> Result<()> {

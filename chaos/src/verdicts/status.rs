@@ -50,7 +50,9 @@ fn is_stuck(master: &str, sample: &StatusSample, sightings: &[MasterSighting]) -
     let Some(since) = sample.from.checked_sub(NOTICE) else { return false };
     let earlier = || sightings.iter().filter(|seen| seen.at <= since);
     let before = earlier().rfind(|seen| seen.master == master);
-    let after = sightings.iter().find(|s| s.master == master && s.at >= sample.until + RESUME);
+    // The second: the answer of the first may have been given long before it was recorded.
+    let after =
+        sightings.iter().filter(|s| s.master == master && s.at >= sample.until + RESUME).nth(1);
     let (Some(before), Some(after)) = (before, after) else { return false };
     (before.pid, before.revision) == (after.pid, after.revision)
         && earlier().any(|seen| seen.master != master && seen.revision > before.revision)

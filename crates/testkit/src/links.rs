@@ -247,7 +247,12 @@ impl Proxy {
         if let Some(node) = self.addresses.get(&peer.ip()) {
             return node.clone();
         }
-        let processes = (self.processes)();
+        let mut processes = (self.processes)();
+        // Those on hosts are known by their addresses, and searching `/proc` is expensive.
+        processes.retain(|name, _| !self.addresses.values().any(|known| known == name));
+        if processes.is_empty() {
+            return CLIENTS.to_owned();
+        }
         let owner = sockets::inode(peer, self.destination.advertised).and_then(|inode| {
             processes.into_iter().find(|(_, pid)| sockets::owns(*pid, inode)).map(|(name, _)| name)
         });
