@@ -13,9 +13,9 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 # Scripts that are older than this check are exempt from it.
 UNCHECKED_SCRIPTS := $(patsubst %,deploy/install-%.sh,cargo-deny deps helm kube-apiserver kubectl python-client)
-SHELL_SCRIPTS := $(filter-out $(UNCHECKED_SCRIPTS),$(wildcard deploy/*.sh)) tests/fixtures/record.sh
+SHELL_SCRIPTS := $(filter-out $(UNCHECKED_SCRIPTS),$(wildcard deploy/*.sh)) tests/fixtures/record.sh fuzz/run fuzz/rustc-wrapper
 
-.PHONY: help demo test unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release up down clients deps
+.PHONY: help demo test test-upgrade fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -41,6 +41,17 @@ e2e: clients ## Tests of the real binary: real processes, real Docker
 	    -- --test-threads=1 || failed=1; \
 	wait $$chaos || failed=1; \
 	cat "$$log"; rm "$$log"; exit $$failed
+
+# The commit of the last release.
+RELEASED := 77dfe58
+
+test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
+	old=$${QUORATE_OLD_BIN:-$$(deploy/build-old-release.sh $(RELEASED))}; \
+	$(CARGO_BUILD); \
+	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test upgrade -- --ignored --nocapture
+
+fuzz: ## Fuzzes the request parsers for ten minutes
+	fuzz/run
 
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
 # printed. About eight minutes; each run leaves its folder in $(CHAOS_OUT).

@@ -43,6 +43,8 @@ pub(crate) struct ClusterService {
     pub version: String,
     /// `None`: others cannot join by way of this master.
     pub joining: Option<Arc<Joining>>,
+    /// See [`crate::ApiOptions::master_options`].
+    pub master_options: Vec<String>,
 }
 
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -239,7 +241,7 @@ impl ClusterService {
             cluster_version: s.cluster_version,
             newest_cluster_version: NEWEST_VERSION,
             incarnation: self.store.incarnation().unwrap_or(0),
-            options: self.joining.iter().flat_map(|j| j.master_options.clone()).collect(),
+            options: self.master_options.clone(),
             ignored_options: self.registry.ignored_options(),
         }
     }

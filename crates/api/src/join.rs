@@ -26,8 +26,6 @@ pub struct Joining {
     pub authority: Authority,
     /// Address of the Service `kubernetes`, at which masters serve, too.
     pub service: Option<IpAddr>,
-    /// Options of `quorate master` that must be the same on all.
-    pub master_options: Vec<String>,
 }
 
 impl ClusterService {
@@ -76,7 +74,7 @@ impl ClusterService {
                 response.master = Some(v1::MasterSetup {
                     authority_key: joining.authority.key(),
                     service_address: joining.service.map(|s| s.to_string()).unwrap_or_default(),
-                    options: joining.master_options.clone(),
+                    options: self.master_options.clone(),
                 });
             }
         }

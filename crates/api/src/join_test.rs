@@ -35,12 +35,13 @@ async fn without_roles(joining: Option<Joining>) -> (ClusterService, DropGuard) 
         cluster_id: "blue".into(),
         version: String::new(),
         joining: joining.map(Arc::new),
+        master_options: Vec::new(),
     };
     (service, cancel.drop_guard())
 }
 
 fn joining() -> Joining {
-    Joining { authority: Authority::new().unwrap(), service: None, master_options: Vec::new() }
+    Joining { authority: Authority::new().unwrap(), service: None }
 }
 
 /// Whoever shows a token with these groups.

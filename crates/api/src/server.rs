@@ -70,6 +70,8 @@ pub struct ApiOptions {
     pub etcd_admin: bool,
     /// How other machines join; `None`: not by way of this master.
     pub joining: Option<Arc<Joining>>,
+    /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
+    pub master_options: Vec<String>,
 }
 
 impl ApiOptions {
@@ -85,6 +87,7 @@ impl ApiOptions {
             heartbeat_interval: Duration::from_millis(500),
             etcd_admin: false,
             joining: None,
+            master_options: Vec::new(),
         }
     }
 }
@@ -233,6 +236,7 @@ impl Server {
             cluster_id: self.options.cluster_id.clone(),
             version: self.options.version.clone(),
             joining: self.options.joining.clone(),
+            master_options: self.options.master_options.clone(),
         };
         let scheduler = SchedulerServer::new(SchedulerService {
             store: Arc::clone(&self.store),

@@ -131,7 +131,7 @@ impl ApiService {
             return Ok(());
         }
         let (name, port) = PORT;
-        let network = self.context.registry().options().service_cidr;
+        let network = self.context.registry().service_cidr().await?;
         let service = Service {
             metadata: meta(NAMESPACE, SERVICE),
             spec: Some(ServiceSpec {

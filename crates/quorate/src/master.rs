@@ -367,7 +367,7 @@ fn joining(args: &MasterArgs) -> Option<Arc<Joining>> {
         }
     };
     let service = args.service_cidr.nth(1).map(IpAddr::from);
-    Some(Arc::new(Joining { authority, service, master_options: common_options(args) }))
+    Some(Arc::new(Joining { authority, service }))
 }
 
 /// What must be the same on all masters.
@@ -396,6 +396,7 @@ fn api_options(
         explain: Some(explain(explainer.clone())),
         etcd_admin: args.etcd_admin,
         joining: joining(args),
+        master_options: common_options(args),
         ..ApiOptions::new(listener, &args.cluster_id)
     }
 }
