@@ -177,6 +177,9 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     wait_for("a healthy cluster", PATIENCE, async || {
         let status = cluster.quorate(&["status", "-o", "json"]).await?.json()?;
         ensure!(status["health"] == "healthy" && status["tolerance"] == 1, "{status}");
+        // It was started without the cluster's CIDRs.
+        let warnings = status["warnings"].to_string();
+        ensure!(warnings.contains("m4: --pod-cidr=10.144.0.0/16 is ignored"), "{status}");
         Ok(())
     })
     .await?;

@@ -192,6 +192,9 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
             let known =
                 std::fs::read_to_string(folder.path().join(early).join("data/agent/masters"))?;
             ensure!(known.lines().count() == 3, "{early}: {known}");
+            let stored = folder.path().join(early).join("data/agent/assignments.json");
+            let stored: Value = serde_json::from_slice(&std::fs::read(stored)?)?;
+            ensure!(stored["incarnation"].is_u64(), "{early} has pinned no incarnation");
             Ok(())
         })
         .await?;

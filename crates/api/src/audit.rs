@@ -19,6 +19,7 @@ const UNWRITTEN: &[&str] = &[
     "/quorate.v1.Nodes/Logs",
     "/quorate.v1.Nodes/GetUsage",
     "/quorate.v1.Cluster/Status",
+    "/quorate.v1.Cluster/Probe",
     "/quorate.v1.Cluster/Members",
     "/quorate.v1.Scheduler/",
     "/etcdserverpb.Cluster/MemberList",

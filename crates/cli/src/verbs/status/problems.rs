@@ -157,12 +157,15 @@ pub fn warnings(
     }
     let mut flags: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
     for answer in answers {
+        let ignored = answer.ignored_options.iter();
+        warnings.extend(ignored.map(|text| format!("{}: {text}; correct the flag", answer.name)));
         for (flag, value) in answer.options.iter().filter_map(|option| option.split_once('=')) {
             flags.entry(flag).or_default().push((&answer.name, value));
         }
     }
     for (flag, values) in flags {
-        if values.iter().any(|(_, value)| *value != values[0].1) {
+        let is_reported = warnings.iter().any(|warning| warning.contains(&format!("{flag}=")));
+        if !is_reported && values.iter().any(|(_, value)| *value != values[0].1) {
             let values: Vec<_> =
                 values.iter().map(|(name, value)| format!("{name}: {value:?}")).collect();
             warnings.push(format!(

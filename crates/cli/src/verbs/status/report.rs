@@ -223,10 +223,6 @@ pub fn build(
              has lost its data (docs/production.md, \"A master is lost\")"
         )
     }));
-    for answer in &answers {
-        let ignored = answer.ignored_options.iter();
-        problems.extend(ignored.map(|text| format!("{}: {text}; correct the flag", answer.name)));
-    }
     let health = match (quorum, problems.is_empty()) {
         (false, _) => "unavailable",
         (true, false) => "degraded",
