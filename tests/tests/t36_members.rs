@@ -387,6 +387,10 @@ async fn a_full_store_is_emptied_and_compacted(cluster: Arc<TestCluster>) -> Res
         at(&cluster, &master, &["create", "-f", &file.display().to_string()]).await?.fails_with(&["no space"])
     })
     .await?;
+    let refused = at(&cluster, &master, &["create", "namespace", "room"])
+        .await?
+        .fails_with(&["quorate compact"])?;
+    ensure!(!refused.contains("Try again"), "{refused}");
     at(&cluster, &master, &["delete", "namespace", "large"]).await?.ok()?;
     at(&cluster, &master, &["compact"]).await?.ok()?;
     at(&cluster, &master, &["create", "namespace", "room"]).await?.ok().map(drop)

@@ -173,7 +173,9 @@ pub(crate) fn classify(status: Status) -> Outcome {
     let from_master = status.get_error_details().error_info().is_some();
     if from_master {
         let error = ClientError::from(status);
-        return if error.retryable() { Outcome::Later(error) } else { Outcome::Final(error) };
+        // A full store shares its reason with overload, but no other master and no pause helps.
+        let later = error.retryable() && !error.message.contains("no space: ");
+        return if later { Outcome::Later(error) } else { Outcome::Final(error) };
     }
     if let Some(problem) = never_sent(&status) {
         return Outcome::NotSent(innermost(problem));

@@ -33,6 +33,8 @@ use crate::stall::Stall;
 
 /// Runs a master in the foreground.
 #[derive(Args, Debug)]
+// `quorate join` writes options into `machine.env`, and operators append theirs.
+#[command(args_override_self = true)]
 pub struct MasterArgs {
     /// Name of this master, as --initial-masters has it
     #[arg(long)]

@@ -27,6 +27,7 @@ pub async fn restore(request: RestoreRequest) -> Result<String, String> {
     let masters: Vec<_> = masters.collect::<Result<_, _>>()?;
     members::check(&masters, &request.name).map_err(|error| error.to_string())?;
     let tls = masters.iter().any(|master| master.peer_url.starts_with("https://"));
+    let names = masters.iter().map(|master| master.name.as_str()).collect::<Vec<_>>().join(", ");
     let members = masters.into_iter().map(|master| InitialMember {
         name: master.name,
         peer_url: master.peer_url,
@@ -38,6 +39,7 @@ pub async fn restore(request: RestoreRequest) -> Result<String, String> {
     let options = Options::new(data_dir, cluster_id, name, nowhere, members.collect());
     let restored = quorate_raftstore::restore(&request.file, &options, tls).await;
     let restored = restored.map_err(|error| error.to_string())?;
+    eprintln!("The new cluster's masters are: {names}. Restore each of them with this same list.");
     Ok(format!("{} restored: {}", data_dir.display(), describe(restored)))
 }
 

@@ -115,8 +115,9 @@ pub enum RaftStoreError {
     /// This member's data is gone while the cluster exists.
     #[error(
         "master {name:?} has been part of its cluster, but not with this data directory: its \
-         data was lost, and with it votes and entries that it has acknowledged; remove the member \
-         and add a new one (`quorate members replace`)"
+         data was lost, and with it votes and entries that it has acknowledged. If the disk is not \
+         mounted, mount it; else remove this master on another one (`quorate members remove \
+         {name}`) and join again under a new name"
     )]
     LostData {
         /// This member.

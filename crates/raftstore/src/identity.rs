@@ -75,10 +75,14 @@ pub(crate) struct DirectoryLock {
 impl DirectoryLock {
     /// Locks the directory of a master that has run before, and says whose it is.
     pub(crate) fn of_master(directory: &Path) -> Result<(Self, Identity), RaftStoreError> {
+        let empty = || {
+            let text = "belongs to no master: it is empty, or its disk is not mounted";
+            RaftStoreError::Options(format!("{} {text}", directory.display()))
+        };
+        Identity::read(directory)?.ok_or_else(empty)?;
         let lock = Self::acquire(directory)?;
-        let nobodys = || format!("{} belongs to no master", directory.display());
-        let identity = Identity::read(directory)?;
-        Ok((lock, identity.ok_or_else(|| RaftStoreError::Options(nobodys()))?))
+        // Again: whoever held the lock may have changed it.
+        Ok((lock, Identity::read(directory)?.ok_or_else(empty)?))
     }
 
     /// Locks `directory`, which must exist. One of a newer version is refused untouched.

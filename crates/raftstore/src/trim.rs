@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::log::LogReader;
 use crate::peer::Peers;
@@ -50,16 +50,21 @@ impl Trim {
     pub(crate) async fn run(self) {
         let mut tick = interval(INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // After its installation a member needs a moment before it answers heartbeats again.
+        let mut transfer_until = Instant::now();
         loop {
             tick.tick().await;
-            if self.look().await.is_none() {
+            if self.peers.transfers.load(Relaxed) > 0 {
+                transfer_until = Instant::now() + self.peers.timers.scale(CATCHING_UP);
+            }
+            if self.look(Instant::now() < transfer_until).await.is_none() {
                 return;
             }
         }
     }
 
     /// `None`: raft has ended.
-    async fn look(&self) -> Option<()> {
+    async fn look(&self, is_transferring: bool) -> Option<()> {
         let (snapshot, purged) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -80,7 +85,7 @@ impl Trim {
             upto = upto.max(snapshot.min(first.saturating_sub(1)));
         }
         if upto > purged && self.may_hold(bytes) {
-            upto = upto.min(self.replicated());
+            upto = if is_transferring { purged } else { upto.min(self.replicated()) };
         }
         if upto > purged {
             self.raft.trigger().purge_log(upto).await.ok()?;
@@ -95,9 +100,6 @@ impl Trim {
 
     /// The index up to which every member that is catching up from this leader has the log.
     fn replicated(&self) -> u64 {
-        if self.peers.transfers.load(Relaxed) > 0 {
-            return 0;
-        }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let answers = |id| {

@@ -44,7 +44,11 @@ pub fn rivals<'a>(asked: &'a [Asked], leader: &StatusResponse) -> Vec<&'a str> {
         // A deposed leader has no quorum, and is a member.
         let leads_apart =
             status.has_quorum && !leader.members.is_empty() && !knows(leader, &status.name);
-        status.cluster_id == leader.cluster_id && (other_incarnation(status, leader) || leads_apart)
+        // A member's name on an empty disk: it leads a cluster that has never had our leader.
+        let leads_alone =
+            status.role == "leader" && !status.members.is_empty() && !knows(status, &leader.name);
+        status.cluster_id == leader.cluster_id
+            && (other_incarnation(status, leader) || leads_apart || leads_alone)
     };
     let answers = asked.iter().filter_map(|master| master.answer.as_ref().ok());
     answers.filter(is_rival).map(|status| status.name.as_str()).collect()

@@ -31,8 +31,8 @@ fn revive(master: &Master, restart: &str) -> String {
             "when it is new, start it on its machine with `quorate master --join`".into()
         }
         None => format!(
-            "see on its machine whether it runs, and what its log says; when its disk is lost, put \
-             another one in its place with `quorate members replace {}`",
+            "see on its machine whether it runs, whether its disk is full, and what its log says; if \
+             its data is lost, run `quorate members remove {}` and join it again under a new name",
             master.name
         ),
     }

@@ -110,6 +110,14 @@ fn two_clusters_under_one_id_are_not_healthy() {
     let r = report(vec![master("m1", Ok(alone)), master("m2", Ok(real)), alive("m3", "follower")]);
     assert_eq!(r.health, "degraded");
     assert!(r.problems[0].contains("two clusters have this id"), "{:?}", r.problems);
+
+    // The same when the real cluster has the higher term.
+    let alone = StatusResponse { members: members(&["m1"]), ..answer("m1", "leader", 1) };
+    let real =
+        StatusResponse { members: members(&["m1", "m2", "m3"]), ..answer("m2", "leader", 5) };
+    let r = report(vec![master("m1", Ok(alone)), master("m2", Ok(real)), alive("m3", "follower")]);
+    assert_eq!((r.health, r.tolerance), ("degraded", 0));
+    assert!(r.problems[0].contains("m1 belongs to the other one"), "{:?}", r.problems);
 }
 
 #[test]
@@ -201,7 +209,7 @@ fn nobody_is_told_to_start_here_what_runs_elsewhere() {
     };
     let masters = two.into_iter().chain([dead("m3")]).map(elsewhere).collect();
     let r = build(Path::new("/c"), masters, &[], &[node], &[]);
-    assert!(r.problems[0].contains("quorate members replace m3"), "{:?}", r.problems);
+    assert!(r.problems[0].contains("quorate members remove m3"), "{:?}", r.problems);
     assert!(r.problems[1].contains("quorate agent"), "{:?}", r.problems);
     let r = report(["m1", "m2", "m3"].map(|name| elsewhere(dead(name))).into());
     assert!(r.problems[3].contains("/c/cluster.json"), "{:?}", r.problems);
