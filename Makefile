@@ -29,15 +29,19 @@ test: deps unit e2e ## All tests; those of real processes last
 unit: ## Tests inside the crates
 	$(CARGO) test --workspace --lib --bins
 
+# `--test NAME` for every integration test of the workspace, except those named.
+e2e_tests = $(addprefix --test ,$(filter-out $(1),$(shell cargo metadata --no-deps --format-version 1 | \
+    jq -r '.packages[].targets[] | select(.kind == ["test"]) | .name')))
+
 # Processes wait for each other most of the time, so the chaos harness, which takes as long as half of
 # the others, runs beside them. Its verdicts count time: the others give way to it. And they say
 # what went wrong, which a backtrace of the test would only bury.
 e2e: clients ## Tests of the real binary: real processes, real Docker
 	$(CARGO) build --workspace --bins --tests
 	log=$$(mktemp); \
-	RUST_LIB_BACKTRACE=0 $(CARGO) test --workspace --test t75_chaos >"$$log" 2>&1 & chaos=$$!; \
+	RUST_LIB_BACKTRACE=0 $(CARGO) test --workspace --test chaos >"$$log" 2>&1 & chaos=$$!; \
 	failed=0; \
-	nice $(CARGO) test --workspace --test 't[0-6]*' --test 't7[0-4]*' --test api --test docker \
+	nice $(CARGO) test --workspace $(call e2e_tests,chaos) \
 	    -- --test-threads=1 || failed=1; \
 	wait $$chaos || failed=1; \
 	cat "$$log"; rm "$$log"; exit $$failed

@@ -55,7 +55,7 @@ if [ "${1:-}" != --build ]; then
     # The tests ask a master as pods do, and fetch kubectl, Helm, the Python client and Kubernetes' API
     # server.
     need curl have curl
-    need zstd have zstd
+    need jq have jq
     need python3-venv have_python ensurepip
     need shellcheck have shellcheck
 fi

@@ -1,2 +1,3 @@
-//! End-to-end tests: real processes, real Docker. See `tests/`: t10 is the basics, t20 the
-//! layers of the code, t30 masters, t40 nodes, t50 what users run, t60 what goes wrong.
+//! The runner of the end-to-end tests in `tests/`, which start real processes and use real Docker.
+
+pub mod suite;

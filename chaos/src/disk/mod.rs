@@ -162,7 +162,3 @@ impl Drop for Disk {
         drop(self.session.take());
     }
 }
-
-#[cfg(test)]
-#[path = "disk_test.rs"]
-mod tests;

@@ -17,7 +17,7 @@ fn all() -> LogOptions {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t10_a_pods_containers_share_network_and_volume() {
+async fn a_pods_containers_share_network_and_volume() {
     let mut cluster = Cluster::start("share", 10).await;
     let writer = "mkdir -p /www; echo served > /www/index.html; echo written > /shared/f; \
                   exec busybox httpd -f -p 8080 -h /www";
@@ -64,7 +64,7 @@ async fn t10_a_pods_containers_share_network_and_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t20_exits_are_told_and_crashes_restarted() {
+async fn exits_are_told_and_crashes_restarted() {
     let mut cluster = Cluster::start("exit", 20).await;
     let done = pod("done", "Never", &[("c", "echo bye; exit 0")]);
     let fail = pod("fail", "Never", &[("c", "exit 7")]);
@@ -112,7 +112,7 @@ fn starts(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t30_a_restarted_agent_adopts_and_then_removes_what_is_not_assigned() {
+async fn a_restarted_agent_adopts_and_then_removes_what_is_not_assigned() {
     let mut cluster = Cluster::start("adopt", 30).await;
     let keep = pod("keep", "Always", &[("c", "exec sleep 1000")]);
     let gone = pod("gone", "Always", &[("c", "exec sleep 1000")]);
@@ -164,7 +164,7 @@ async fn t30_a_restarted_agent_adopts_and_then_removes_what_is_not_assigned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t40_a_master_known_by_two_urls_has_one_session() {
+async fn a_master_known_by_two_urls_has_one_session() {
     let mut cluster = Cluster::start_at("localhost", "twice", 40).await;
     // A session of the other URL would end this one within a second.
     cluster.calm(50).await;
@@ -173,7 +173,7 @@ async fn t40_a_master_known_by_two_urls_has_one_session() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t50_a_pod_keeps_its_address_and_a_new_one_gets_none_that_was_free_just_now() {
+async fn a_pod_keeps_its_address_and_a_new_one_gets_none_that_was_free_just_now() {
     let mut cluster = Cluster::start("address", 50).await;
     let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
     let address = |status: Value| status["podIP"].as_str().unwrap().to_owned();
@@ -196,7 +196,7 @@ async fn t50_a_pod_keeps_its_address_and_a_new_one_gets_none_that_was_free_just_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t60_an_agent_that_waits_for_connections_to_end_is_still_heard() {
+async fn an_agent_that_waits_for_connections_to_end_is_still_heard() {
     let mut cluster = Cluster::start("planned", 60).await;
     let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let service = json!({
@@ -228,7 +228,7 @@ async fn t60_an_agent_that_waits_for_connections_to_end_is_still_heard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t70_impostors_and_incompatible_masters_touch_no_container() {
+async fn impostors_and_incompatible_masters_touch_no_container() {
     let mut cluster = Cluster::start("impostor", 70).await;
     let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
     (cluster.revision, cluster.incarnation) = (100, Some(7));
@@ -257,7 +257,7 @@ async fn t70_impostors_and_incompatible_masters_touch_no_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn t80_a_clone_starts_none_of_the_pods_in_its_data_directory() {
+async fn a_clone_starts_none_of_the_pods_in_its_data_directory() {
     let mut cluster = Cluster::start("clone", 80).await;
     cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
     cluster.status("p", "running", |s, _| running(s)).await;

@@ -23,7 +23,6 @@ pub mod ports;
 pub mod process;
 mod sockets;
 mod state;
-pub mod suite;
 pub mod wait;
 pub mod writer;
 

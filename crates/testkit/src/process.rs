@@ -39,7 +39,7 @@ pub fn binary() -> Result<PathBuf> {
         return Ok(path);
     }
     let own = std::env::current_exe().context("where this program is")?;
-    // target/debug/quorate-demo, or target/debug/deps/t10_basic-0123456789abcdef
+    // target/debug/quorate-demo, or target/debug/deps/basics-0123456789abcdef
     let found =
         own.ancestors().skip(1).take(2).map(|dir| dir.join("quorate")).find(|p| p.is_file());
     found.with_context(|| {

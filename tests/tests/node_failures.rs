@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::Pod;
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, name, node_of};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster, cases, docker, process, suite};
+use quorate_testkit::{Options, TestCluster, docker, process};
+use quorate_tests::{cases, suite};
 use tokio::net::TcpStream;
 
 fn main() -> ExitCode {

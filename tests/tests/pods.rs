@@ -10,7 +10,8 @@ use quorate_client::ListOptions;
 use quorate_objects::node;
 use quorate_testkit::cluster::PATIENCE;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster, cases, http, suite};
+use quorate_testkit::{Options, TestCluster, http};
+use quorate_tests::{cases, suite};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 fn main() -> ExitCode {

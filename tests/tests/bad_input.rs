@@ -9,7 +9,8 @@ use anyhow::{Context, Result, ensure};
 use quorate_client::WriteOptions;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::writer::config_map;
-use quorate_testkit::{Options, TestCluster, cases, process, suite};
+use quorate_testkit::{Options, TestCluster, process};
+use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
     let cases = cases![

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Service;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::load::Load;
-use quorate_testkit::{Options, TestCluster, cases, http, suite, wait_for};
+use quorate_testkit::{Options, TestCluster, http, wait_for};
+use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
     let cases = cases![

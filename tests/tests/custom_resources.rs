@@ -15,7 +15,8 @@ use kube::runtime::controller::Action;
 use kube::runtime::{Controller, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, Options, TestCluster, cases, suite, wait_for};
+use quorate_testkit::{Kubectl, Options, TestCluster, wait_for};
+use quorate_tests::{cases, suite};
 use serde_json::json;
 
 fn main() -> ExitCode {

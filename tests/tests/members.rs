@@ -12,7 +12,8 @@ use quorate_client::{Client, ClientOptions};
 use quorate_testkit::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::Output;
-use quorate_testkit::{Options, TestCluster, cases, suite, wait_for};
+use quorate_testkit::{Options, TestCluster, wait_for};
+use quorate_tests::{cases, suite};
 use tokio::process::{Child, Command};
 
 const PATIENCE: Duration = Duration::from_secs(60);

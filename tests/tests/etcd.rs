@@ -1,9 +1,9 @@
 //! Clients of etcd against three masters: Debian's etcdctl, the crate `etcd-client`, and Kubernetes' API
 //! server. And etcd itself, for what the answers should be.
 
-#[path = "t35_etcd/beside_etcd/mod.rs"]
+#[path = "etcd/beside_etcd/mod.rs"]
 mod beside_etcd;
-#[path = "t35_etcd/rust_client.rs"]
+#[path = "etcd/rust_client.rs"]
 mod rust_client;
 
 use std::collections::BTreeSet;
@@ -15,7 +15,8 @@ use anyhow::{Context, Result, bail, ensure};
 use beside_etcd::answers_are_those_of_etcd;
 use nix::sys::signal::Signal;
 use quorate_testkit::process::{self, Output};
-use quorate_testkit::{KubeApiserver, Options, TestCluster, cases, etcdctl, suite, wait_for};
+use quorate_testkit::{KubeApiserver, Options, TestCluster, etcdctl, wait_for};
+use quorate_tests::{cases, suite};
 use rust_client::{a_rust_client_has_leases_and_locks, a_rust_client_writes_and_watches};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};

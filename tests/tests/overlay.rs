@@ -6,7 +6,8 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::pod;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::{Options, TestCluster, cases, suite};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
     let cases = cases![pods_and_services_reach_each_other_across_machines];

@@ -8,7 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::cluster::{is_serving, name, node_of};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_testkit::{Options, TestCluster, cases, suite};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
     let cases = cases![

@@ -16,7 +16,8 @@ use kube::runtime::{Controller, WatchStreamExt as _, reflector, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Helm, Kubectl, Options, TestCluster, cases, suite, wait_for};
+use quorate_testkit::{Helm, Kubectl, Options, TestCluster, wait_for};
+use quorate_tests::{cases, suite};
 use serde_json::{Value, json};
 
 fn main() -> ExitCode {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_testkit::{Options, TestCluster, cases, http, suite};
+use quorate_testkit::{Options, TestCluster, http};
+use quorate_tests::{cases, suite};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;

@@ -1,27 +1,21 @@
-//! With a real mount: needs `/dev/fuse` and the right to mount.
+//! The fault-injecting file system, really mounted: needs root and `/dev/fuse`.
+#![allow(clippy::expect_used, reason = "helpers of tests")]
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write as _;
+use std::path::Path;
+use std::time::Duration;
 
+use quorate_chaos::disk::{Disk, Names, Trouble};
+use quorate_chaos::plan::Torn;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
-use super::*;
-
-/// Who has neither says so, and checks nothing.
-const WITHOUT: &str = "QUORATE_WITHOUT_FUSE";
-
-/// `None` where nothing can be mounted, and that is known.
-fn disk() -> Option<(tempfile::TempDir, Disk)> {
-    let folder = tempfile::tempdir().expect("a folder");
-    if !(nix::unistd::geteuid().is_root() && Path::new("/dev/fuse").exists()) {
-        let known = std::env::var_os(WITHOUT).is_some();
-        assert!(known, "mounting needs root and /dev/fuse: set {WITHOUT}=1 to go without");
-        return None;
-    }
+fn disk() -> (tempfile::TempDir, Disk) {
+    let folder = tempfile::tempdir().expect("a directory");
     fs::write(folder.path().join("there before"), "text").expect("written");
-    let disk = Disk::mount(folder.path(), Names::WithDirectory).expect("mounted");
-    Some((folder, disk))
+    let disk = Disk::mount(folder.path(), Names::WithDirectory);
+    (folder, disk.expect("mounting needs root and /dev/fuse"))
 }
 
 fn append(path: &Path) -> File {
@@ -30,7 +24,7 @@ fn append(path: &Path) -> File {
 
 #[test]
 fn files_are_files_until_the_power_fails() {
-    let Some((folder, disk)) = disk() else { return };
+    let (folder, disk) = disk();
     let at = folder.path();
     assert_eq!(fs::read_to_string(at.join("there before")).expect("read"), "text");
     fs::create_dir(at.join("d")).expect("made");
@@ -54,7 +48,7 @@ fn files_are_files_until_the_power_fails() {
 
 #[test]
 fn troubles_come_and_go() {
-    let Some((folder, disk)) = disk() else { return };
+    let (folder, disk) = disk();
     let mut file = append(&folder.path().join("f"));
     let code = |result: std::io::Result<()>| result.map_err(|error| error.raw_os_error());
     disk.trouble(Trouble::SyncsFail);
@@ -77,7 +71,7 @@ fn troubles_come_and_go() {
 
 #[test]
 fn a_disk_that_is_dropped_is_unmounted_even_while_files_are_open() {
-    let Some((folder, disk)) = disk() else { return };
+    let (folder, disk) = disk();
     let _file = append(&folder.path().join("f"));
     drop(disk);
     assert!(!folder.path().join("f").exists());

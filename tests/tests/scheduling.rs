@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::Node;
 use quorate_client::{ListOptions, PatchOptions, PatchType};
 use quorate_objects::kinds;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster, cases, suite};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
 use serde_json::{Value, json};
 
 fn main() -> ExitCode {

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 use quorate_testkit::cluster::{name, node_of};
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster, cases, suite};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
     let cases = cases![

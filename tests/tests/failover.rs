@@ -13,7 +13,8 @@ use quorate_objects::Typed;
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::writer::{self, Journal, Writers, config_map};
-use quorate_testkit::{Options, TestCluster, cases, suite, wait_for};
+use quorate_testkit::{Options, TestCluster, wait_for};
+use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
     let cases = cases![

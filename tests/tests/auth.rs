@@ -9,7 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{self, Output, has};
-use quorate_testkit::{Kubectl, Options, TestCluster, cases, etcdctl, suite, wait_for};
+use quorate_testkit::{Kubectl, Options, TestCluster, etcdctl, wait_for};
+use quorate_tests::{cases, suite};
 use serde_json::json;
 
 fn main() -> ExitCode {

@@ -12,7 +12,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, Options, TestCluster, cases, suite, wait_for};
+use quorate_testkit::{Kubectl, Options, TestCluster, wait_for};
+use quorate_tests::{cases, suite};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 fn main() -> ExitCode {

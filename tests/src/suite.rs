@@ -1,0 +1,116 @@
+//! A test harness, on libtest-mimic, whose tests share one cluster and run in order.
+//!
+//! libtest cannot share a cluster between tests and still stop it at the end; starting one per
+//! test would cost a minute per file. Test files that use this set `harness = false`.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow};
+use libtest_mimic::{Arguments, Trial};
+use quorate_testkit::{Options, TestCluster};
+use tokio::runtime::Runtime;
+use tokio::sync::Mutex;
+use tokio::task::LocalSet;
+use tokio::time::timeout;
+
+/// Longest time that one case may take: more than all the waits of the slowest one together, whose
+/// own messages say what was missing.
+const CASE_LIMIT: Duration = Duration::from_secs(400);
+
+/// Longest time for the start of the cluster.
+const CLUSTER_LIMIT: Duration = Duration::from_secs(90);
+
+/// The future of one case.
+pub type CaseFuture = Pin<Box<dyn Future<Output = Result<()>>>>;
+
+/// One test: a name, and what to do with the cluster.
+pub struct Case {
+    /// Name, as printed and as matched by filters.
+    pub name: &'static str,
+    /// The test.
+    pub run: fn(Arc<TestCluster>) -> CaseFuture,
+}
+
+/// Makes a `Vec<Case>` of async functions that take an `Arc<TestCluster>`.
+#[macro_export]
+macro_rules! cases {
+    ($($case:ident),+ $(,)?) => {
+        vec![$($crate::suite::Case {
+            name: stringify!($case),
+            run: |cluster| Box::pin($case(cluster)),
+        }),+]
+    };
+}
+
+/// The `main` of a test file. The first selected case starts the cluster, and it is stopped after
+/// the last one.
+#[must_use]
+pub fn main(options: Options, cases: Vec<Case>) -> ExitCode {
+    let runtime = match Runtime::new() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            eprintln!("failed to start the async runtime: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    let suite = Arc::new(Suite { runtime, options, cluster: Mutex::new(None) });
+    let trials = cases.into_iter().map(|case| {
+        let suite = Arc::clone(&suite);
+        Trial::test(case.name, move || {
+            // Local: the cases' futures borrow conditions that need not be `Send`.
+            let result = LocalSet::new().block_on(&suite.runtime, suite.run(&case));
+            result.map_err(|error| format!("{error:#}").into())
+        })
+    });
+    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
+    let conclusion = libtest_mimic::run(&arguments, trials.collect());
+    suite.runtime.block_on(async { drop(suite.cluster.lock().await.take()) });
+    conclusion.exit_code()
+}
+
+struct Suite {
+    runtime: Runtime,
+    options: Options,
+    /// `None` before the first case. An error fails every remaining case.
+    cluster: Mutex<Option<Result<Arc<TestCluster>>>>,
+}
+
+impl Suite {
+    async fn run(&self, case: &Case) -> Result<()> {
+        let mut slot = self.cluster.lock().await;
+        let started = match slot.take() {
+            Some(started) => started,
+            None => Box::pin(self.start()).await.context("failed to start the cluster"),
+        };
+        let cluster = match slot.insert(started) {
+            Ok(cluster) => Arc::clone(cluster),
+            Err(error) => return Err(anyhow!("not run: {error:#}")),
+        };
+        let Err(error) = run_case(case, &cluster).await else { return Ok(()) };
+        let error = anyhow!("{error:#}\n{}", cluster.describe().await);
+        // The next case must not suffer from what this one left behind.
+        if let Err(error) = cluster.heal().await {
+            *slot = Some(Err(error.context("failed to heal the cluster after an earlier case")));
+        }
+        Err(error)
+    }
+
+    async fn start(&self) -> Result<Arc<TestCluster>> {
+        let started = timeout(CLUSTER_LIMIT, TestCluster::start(self.options.clone())).await;
+        Ok(Arc::new(started.with_context(|| format!("not up within {CLUSTER_LIMIT:?}"))??))
+    }
+}
+
+async fn run_case(case: &Case, cluster: &Arc<TestCluster>) -> Result<()> {
+    // A task of its own, so that a panic fails this case and the cluster is still healed.
+    let mut task = tokio::task::spawn_local((case.run)(Arc::clone(cluster)));
+    let Ok(joined) = timeout(CASE_LIMIT, &mut task).await else {
+        task.abort();
+        return Err(anyhow!("not done within {CASE_LIMIT:?}"));
+    };
+    joined.map_err(|panic| anyhow!("{panic}"))?
+}
