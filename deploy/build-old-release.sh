@@ -12,7 +12,8 @@ if [ ! -x "$dir/quorate" ]; then
     rm -rf "$dir"
     mkdir -p "$dir/source"
     git -C "$root" archive "$1" | tar -x -C "$dir/source"
-    (cd "$dir/source" && CARGO_INCREMENTAL=0 "$root/deploy/cargo.sh" build --locked --workspace --bin quorate) >&2
+    (cd "$dir/source" && CARGO_INCREMENTAL=0 QUORATE_FAULT_INJECTION=0 \
+        "$root/deploy/cargo.sh" build --locked --workspace --bin quorate) >&2
     # The next build of the checkout puts its own binary back.
     mv "$CARGO_TARGET_DIR/debug/quorate" "$dir/quorate"
     rm -rf "$dir/source"

@@ -2,6 +2,7 @@
 # cargo for development, the demo and CI: links conda-forge's build of RocksDB instead of compiling it,
 # which takes longer than all the Rust. Binaries built this way run on this machine only.
 # With ROCKSDB_COMPILE=1, or where the library cannot be had, RocksDB is compiled from source.
+# `--workspace` enables the feature fault-injection, unless QUORATE_FAULT_INJECTION=0.
 #
 #   deploy/cargo.sh test --workspace --lib
 set -euo pipefail
@@ -24,4 +25,11 @@ if [ "${ROCKSDB_COMPILE:-}" != 1 ] && [ ! -e "$from_source" ]; then
         touch "$from_source"
     fi
 fi
-exec cargo "$@"
+arguments=()
+for argument in "$@"; do
+    arguments+=("$argument")
+    if [ "$argument" = --workspace ] && [ "${QUORATE_FAULT_INJECTION:-1}" = 1 ]; then
+        arguments+=(--features quorate/fault-injection)
+    fi
+done
+exec cargo "${arguments[@]}"

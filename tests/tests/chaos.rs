@@ -141,13 +141,6 @@ async fn empty_and_older_disks_split_no_installed_cluster() -> Result<()> {
     keeps(&["--scenario", "founder", "--seed", "1"], 3, &promises).await.map(drop)
 }
 
-/// Clocks that jump by hours and a day.
-#[tokio::test]
-async fn clocks_that_jump_keep_every_promise() -> Result<()> {
-    let promises = ["no burst of cron runs", "leases live their time", "one leader per term"];
-    keeps(&["--scenario", "clocks", "--hollow", "3", "--seed", "1"], 10, &promises).await.map(drop)
-}
-
 /// In somebody else's cluster nothing is judged or removed but what the harness has made.
 #[tokio::test]
 async fn a_running_cluster_keeps_its_own_data() -> Result<()> {
@@ -208,36 +201,50 @@ fn processes_with(variable: &str) -> Result<usize> {
     Ok(environments.filter(has).count())
 }
 
-/// Runs until the harness has caught the defect: a few times at most, for some defects show only
-/// when something is on its way at the wrong moment.
-async fn is_caught(defect: &str, args: &[&str], by: &str) -> Result<()> {
-    let mut last = String::new();
-    for seed in ["1", "2", "3"] {
-        let args = [args, &["--seed", seed]].concat();
-        let (output, report) = chaos(&args, Some(defect)).await?;
-        let (outcome, _) = verdict(&report, by)?;
-        if output.code == Some(1) && outcome.get("violated").is_some() {
-            return Ok(());
-        }
-        last = format!("{by}: {outcome}\n{output}");
+/// These need a binary with that feature, so `make test-dist` skips them.
+mod fault_injection {
+    use super::*;
+
+    /// Clocks that jump by hours and a day.
+    #[tokio::test]
+    async fn clocks_that_jump_keep_every_promise() -> Result<()> {
+        let promises = ["no burst of cron runs", "leases live their time", "one leader per term"];
+        keeps(&["--scenario", "clocks", "--hollow", "3", "--seed", "1"], 10, &promises)
+            .await
+            .map(drop)
     }
-    anyhow::bail!("not caught: {last}")
-}
 
-#[tokio::test]
-async fn an_early_acknowledgement_is_caught() -> Result<()> {
-    // Whenever the power fails, something has been acknowledged that is not on a disk yet.
-    let plan = ["--scenario", "power"];
-    is_caught("early-acknowledgement", &plan, "no lost acknowledged write").await
-}
+    /// Runs until the harness has caught the defect: a few times at most, for some defects show only
+    /// when something is on its way at the wrong moment.
+    async fn is_caught(defect: &str, args: &[&str], by: &str) -> Result<()> {
+        let mut last = String::new();
+        for seed in ["1", "2", "3"] {
+            let args = [args, &["--seed", seed]].concat();
+            let (output, report) = chaos(&args, Some(defect)).await?;
+            let (outcome, _) = verdict(&report, by)?;
+            if output.code == Some(1) && outcome.get("violated").is_some() {
+                return Ok(());
+            }
+            last = format!("{by}: {outcome}\n{output}");
+        }
+        anyhow::bail!("not caught: {last}")
+    }
 
-#[tokio::test]
-async fn a_log_that_is_not_synced_is_caught() -> Result<()> {
-    is_caught("skip-sync", &["--scenario", "power"], "no lost acknowledged write").await
-}
+    #[tokio::test]
+    async fn an_early_acknowledgement_is_caught() -> Result<()> {
+        // Whenever the power fails, something has been acknowledged that is not on a disk yet.
+        let plan = ["--scenario", "power"];
+        is_caught("early-acknowledgement", &plan, "no lost acknowledged write").await
+    }
 
-#[tokio::test]
-async fn an_ignored_fence_is_caught() -> Result<()> {
-    let plan = ["--scenario", "transfers", "--nodes", "1"];
-    is_caught("ignore-fence", &plan, "deposed leaders decide nothing").await
+    #[tokio::test]
+    async fn a_log_that_is_not_synced_is_caught() -> Result<()> {
+        is_caught("skip-sync", &["--scenario", "power"], "no lost acknowledged write").await
+    }
+
+    #[tokio::test]
+    async fn an_ignored_fence_is_caught() -> Result<()> {
+        let plan = ["--scenario", "transfers", "--nodes", "1"];
+        is_caught("ignore-fence", &plan, "deposed leaders decide nothing").await
+    }
 }

@@ -21,7 +21,7 @@ pub enum Ability {
     Pods,
     /// Nodes on hosts of their own, whose Docker daemons may be killed and paused.
     Docker,
-    /// Processes of a debug build, whose clocks may be turned.
+    /// Processes built with fault injection, whose clocks may be skewed.
     Clock,
     /// What operators do to a cluster that `init` and `join` have made.
     Operators,
@@ -38,7 +38,7 @@ impl Ability {
             Self::Nodes => "--nodes or --hollow; with --cluster: --allow nodes",
             Self::Pods => "--nodes or --hollow; with --cluster: --allow pods",
             Self::Docker => "--nodes with --own-docker",
-            Self::Clock => "a cluster of its own, of a debug build",
+            Self::Clock => "a cluster of its own, of a binary with the feature fault-injection",
             Self::Operators => "--installed, with --masters 3 or more",
         };
         format!("{} ({remedy})", format!("{self:?}").to_lowercase())

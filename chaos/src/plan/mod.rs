@@ -133,8 +133,7 @@ impl Plan {
     /// # Errors
     /// When nothing is; names what the cluster lacks, and what gives it.
     pub fn within(mut self, abilities: &Abilities) -> Result<Self> {
-        let missing = self.needs().into_iter().filter(|need| !abilities.contains(need));
-        let missing: Vec<String> = missing.map(|need| need.remedy()).collect();
+        let missing = self.missing(abilities);
         let possible = |fault: &Fault| fault.needs().iter().all(|need| abilities.contains(need));
         for step in &mut self.steps {
             step.faults.retain(possible);
@@ -146,6 +145,12 @@ impl Plan {
             missing.join("; ")
         );
         Ok(self)
+    }
+
+    /// The kinds of fault that it has and `abilities` rule out, each with what would allow it.
+    #[must_use]
+    pub fn missing(&self, abilities: &Abilities) -> Vec<String> {
+        self.needs().difference(abilities).map(|need| need.remedy()).collect()
     }
 
     /// Everything that its faults need.

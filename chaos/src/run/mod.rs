@@ -84,6 +84,9 @@ pub async fn run(config: Config) -> Result<Report> {
     progress.line("starting the cluster");
     let target = start(&config).await?;
     let plan = config.plan.clone().within(&target.abilities())?;
+    for missing in config.plan.missing(&target.abilities()) {
+        progress.line(&format!("skipping the faults that need: {missing}"));
+    }
     let mut run = Run {
         random: StdRng::seed_from_u64(plan.seed),
         report: Report::new(plan.clone(), &target),

@@ -5,19 +5,10 @@
 //! [`std::time::Instant`], which no one can turn. The wall clock is for what people read, and for
 //! times that somebody outside has named.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-
-/// Is this a debug build, in which tests may turn the clock and break a master on purpose? Asked
-/// here and nowhere else: of our crates only this one is told by cargo (see the profile in the
-/// workspace's `Cargo.toml`).
-pub const DEBUG_BUILD: bool = cfg!(debug_assertions);
-
-/// Names a file beside the data directory, with the number of seconds by which the clock of this
-/// process is wrong. Only debug builds look at it.
-const VARIABLE: &str = "QUORATE_CLOCK_FILE";
 
 /// Milliseconds between two looks at the file.
 const LOOK: u64 = 50;
@@ -41,20 +32,15 @@ pub fn since_epoch() -> Duration {
     now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// In a debug build that is asked to by `QUORATE_CLOCK_FILE`: lets the file there turn the clock
-/// from now on. Creates the file, so that whoever wants to turn the clock knows that he can.
-pub fn obey(data_dir: &Path) {
-    if !DEBUG_BUILD {
-        return;
-    }
-    let Some(path) = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()) else { return };
-    let path = data_dir.with_file_name(path);
-    if let Err(error) = std::fs::OpenOptions::new().append(true).create(true).open(&path) {
-        tracing::error!(%error, path = %path.display(), "{VARIABLE} names a file that is of no use");
-        return;
-    }
-    tracing::error!(path = %path.display(), "THE CLOCK OF THIS PROCESS CAN BE TURNED: {VARIABLE}");
+/// Skews this process's clock from now on by the number of seconds in the file at `path`. Creates the
+/// file, which tells the chaos harness that the clock can be skewed.
+///
+/// # Errors
+/// When the file cannot be created.
+pub fn enable_skew(path: PathBuf) -> std::io::Result<()> {
+    std::fs::OpenOptions::new().append(true).create(true).open(&path)?;
     TURNED.get_or_init(|| Turned::by(path));
+    Ok(())
 }
 
 /// A clock that a file turns.
@@ -91,7 +77,7 @@ impl Turned {
         // A file that is being written keeps what was said before.
         let Ok(seconds) = text.trim().parse::<i64>() else { return };
         if self.seconds.swap(seconds, Ordering::Relaxed) != seconds {
-            tracing::error!(seconds, "THE CLOCK OF THIS PROCESS IS TURNED ON PURPOSE: {VARIABLE}");
+            tracing::error!(seconds, "FAULT INJECTION: clock skewed");
         }
     }
 }

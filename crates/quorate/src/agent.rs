@@ -100,7 +100,8 @@ fn load_tls(folder: &Path, name: &str) -> std::io::Result<Tls> {
 pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
     let cancel = shutdown::on_signal()?;
     if let Some(data_dir) = &args.data_dir {
-        quorate_clock::obey(data_dir);
+        #[cfg(feature = "fault-injection")]
+        crate::fault_injection::from_environment(data_dir)?;
         endpoint::add_known_masters(&mut args.masters, data_dir);
     }
     let tls = args.tls_dir.as_deref().map(|folder| load_tls(folder, &args.name)).transpose()?;

@@ -3,6 +3,8 @@
 mod agent;
 mod endpoint;
 mod explain;
+#[cfg(feature = "fault-injection")]
+mod fault_injection;
 mod files;
 mod founding;
 mod listen;

@@ -120,7 +120,8 @@ type Part = JoinHandle<anyhow::Result<()>>;
 /// What failed, in words for an operator.
 pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     let signal = shutdown::on_signal()?;
-    quorate_clock::obey(&args.data_dir);
+    #[cfg(feature = "fault-injection")]
+    crate::fault_injection::from_environment(&args.data_dir)?;
     let raft = RaftThread::start().context("cannot start Raft's thread")?;
     let stall = Stall::start().context("cannot start a thread")?;
     stall.watch(&Handle::current(), "main");

@@ -54,12 +54,12 @@ pub(crate) fn arm(name: Option<&'static str>) {
     ARMED.set(name);
 }
 
-/// Names the one defect that this process has. Only debug builds look at it.
-const VARIABLE: &str = "QUORATE_DEFECT";
+/// The one defect that this process has.
+static INJECTED: OnceLock<Defect> = OnceLock::new();
 
 /// A defect that breaks a promise on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Defect {
+pub enum Defect {
     /// Writes of the log are not synced: a power cut loses what was acknowledged.
     SkipSync,
     /// Writes are acknowledged some time before they are on disk.
@@ -69,28 +69,13 @@ pub(crate) enum Defect {
 }
 
 impl Defect {
-    fn parse(name: &str) -> Option<Self> {
-        match name {
-            "skip-sync" => Some(Self::SkipSync),
-            "early-acknowledgement" => Some(Self::EarlyAcknowledgement),
-            "ignore-fence" => Some(Self::IgnoreFence),
-            _ => None,
-        }
+    /// Gives this process the defect, unless it has one already.
+    pub fn inject(self) {
+        INJECTED.get_or_init(|| self);
     }
 
     /// Does this process have the defect?
     pub(crate) fn is_present(self) -> bool {
-        static PRESENT: OnceLock<Option<Defect>> = OnceLock::new();
-        quorate_clock::DEBUG_BUILD && *PRESENT.get_or_init(from_environment) == Some(self)
+        INJECTED.get() == Some(&self)
     }
-}
-
-fn from_environment() -> Option<Defect> {
-    let name = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
-    let defect = Defect::parse(&name);
-    match defect {
-        Some(defect) => tracing::error!(?defect, "THIS MASTER IS BROKEN ON PURPOSE: {VARIABLE}"),
-        None => tracing::error!(name, "{VARIABLE} names no defect that is known"),
-    }
-    defect
 }

@@ -55,6 +55,7 @@ mod waiters;
 mod writes_test;
 
 pub use error::RaftStoreError;
+pub use failpoint::Defect;
 pub use options::{AutoCompaction, InitialMember, Options, PeerListen};
 pub use rebuild::rebuild;
 pub use recover::{Survivor, recover};

@@ -79,7 +79,7 @@ impl TestCluster {
         .map(drop)
     }
 
-    /// Can the clock of a process be turned? Only that of a debug build can.
+    /// Can the clock of a process be skewed? That needs the feature `fault-injection`.
     #[must_use]
     pub fn has_clock(&self, name: &str) -> bool {
         self.clock(name).exists()
@@ -89,10 +89,10 @@ impl TestCluster {
     /// forward, or backward when the number is negative; with 0 it is right again.
     ///
     /// # Errors
-    /// When the process does not obey, which only a debug build does.
+    /// When the binary lacks the feature `fault-injection`.
     pub fn turn_clock(&self, name: &str, by_seconds: i64) -> Result<()> {
         let path = self.clock(name);
-        ensure!(path.exists(), "{name} does not obey {}: is it no debug build?", CLOCK_FILE.0);
+        ensure!(path.exists(), "cannot skew the clock of {name}: its binary lacks fault injection");
         Ok(replace_file(&path, format!("{by_seconds}\n").as_bytes(), 0o644)?)
     }
 

@@ -49,7 +49,7 @@ pub struct Options {
     pub links: bool,
     /// Keep ports for one more master: see [`TestCluster::new_place`].
     pub spare_place: bool,
-    /// Processes of a debug build have clocks that can be turned: see
+    /// Processes built with fault injection have clocks that can be skewed: see
     /// [`TestCluster::turn_clock`].
     pub clocks: bool,
     /// The binary under test, when not [`process::binary`].
