@@ -1,7 +1,6 @@
 //! Code generated from `proto/`: messages, clients and servers of Quorate's own services, and of
 //! etcd's; the decoder of Kubernetes' protobuf; what a failed call has certainly not done, and whether
 //! its server's machine is there; what browsers send for pages of others; files that are replaced whole.
-#![allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 
 mod browser;
 mod codec;
@@ -16,17 +15,20 @@ pub use file::replace_file;
 pub use port::Port;
 
 /// The public API, `quorate.v1`.
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, reason = "generated")]
 pub mod v1 {
     tonic::include_proto!("quorate.v1");
 }
 
 /// Between masters: Raft, forwarding, snapshots. Not an API.
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, reason = "generated")]
 pub mod peer {
     tonic::include_proto!("quorate.peer.v1");
 }
 
 /// etcd's v3 API: the same messages on the wire, in `.proto` files of our own. One module per
 /// package, named as etcd names it.
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, reason = "generated")]
 pub mod etcd {
     /// Keys, values and events.
     pub mod mvccpb {
@@ -39,16 +41,6 @@ pub mod etcd {
     /// The services KV, Watch, Lease, Cluster, Maintenance and Auth.
     pub mod etcdserverpb {
         tonic::include_proto!("etcdserverpb");
-
-        impl WatchResponse {
-            /// The events, which the message holds encoded (`build.rs` says why).
-            ///
-            /// # Errors
-            /// When one of them is no event.
-            pub fn decode_events(&self) -> Result<Vec<super::mvccpb::Event>, prost::DecodeError> {
-                self.events.iter().cloned().map(prost::Message::decode).collect()
-            }
-        }
     }
     /// The service Election.
     pub mod v3electionpb {
@@ -57,6 +49,16 @@ pub mod etcd {
     /// The service Lock.
     pub mod v3lockpb {
         tonic::include_proto!("v3lockpb");
+    }
+}
+
+impl etcd::etcdserverpb::WatchResponse {
+    /// The events, which the message holds encoded (`build.rs` says why).
+    ///
+    /// # Errors
+    /// When one of them is not a valid event.
+    pub fn decode_events(&self) -> Result<Vec<etcd::mvccpb::Event>, prost::DecodeError> {
+        self.events.iter().cloned().map(prost::Message::decode).collect()
     }
 }
 
