@@ -36,6 +36,8 @@ const LAYERS: &[(&str, &[&str])] = &[
         &[
             "quorate-agent",
             "quorate-api",
+            // For the package's second binary.
+            "quorate-chaos",
             "quorate-cli",
             "quorate-client",
             "quorate-clock",

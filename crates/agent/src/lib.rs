@@ -85,6 +85,8 @@ pub struct AgentOptions {
     pub cluster_id: Option<String>,
     /// Certificates; none: plain http, to masters on loopback only.
     pub tls: Option<quorate_pki::Tls>,
+    /// Called once the runtime has answered and the data directory is open; no master is needed.
+    pub on_ready: fn(),
 }
 
 impl AgentOptions {
@@ -104,6 +106,7 @@ impl AgentOptions {
             pods: None,
             cluster_id: None,
             tls: None,
+            on_ready: || {},
         }
     }
 
@@ -157,6 +160,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
         Ok(Arc::new(Docker::connect(&docker, &cluster, &name).await?) as Arc<dyn Runtime>)
     };
     let known = known.or_else(|| options.cluster_id.clone());
+    (options.on_ready)();
     run_node(&options, known, introduction, machine, connect, cancel).await
 }
 
@@ -215,6 +219,7 @@ pub async fn run_hollow(
         });
     }
     info!(count, prefix = options.node_name, "hollow nodes run");
+    (options.on_ready)();
     let mut result = Ok(());
     while let Some(ended) = nodes.join_next().await {
         stop.cancel();

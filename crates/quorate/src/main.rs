@@ -15,6 +15,7 @@ mod recover;
 mod shutdown;
 mod snapshot;
 mod stall;
+mod systemd;
 
 use std::process::ExitCode;
 
@@ -28,7 +29,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A container orchestrator whose masters may die at any moment without anyone noticing.
 #[derive(Parser)]
-#[command(name = "quorate", version, max_term_width = 100)]
+#[command(name = "quorate", version = env!("QUORATE_VERSION"), max_term_width = 100)]
 struct Cli {
     #[command(flatten)]
     globals: Globals,

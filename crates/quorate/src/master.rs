@@ -30,6 +30,7 @@ use crate::listen::{bind, check_insecure};
 use crate::members::{self, InitialMaster};
 use crate::shutdown;
 use crate::stall::Stall;
+use crate::systemd;
 
 /// Runs a master in the foreground.
 #[derive(Args, Debug)]
@@ -133,11 +134,13 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     let founding =
         Founding::examine(&args.data_dir, args.tls_dir.as_deref(), &args.cluster_id, args.join);
     let mut options = store_options(&args, &founding, tls.clone());
+    systemd::status("waiting for free disk space");
     // With its ports closed, so that nobody counts on a master that waits.
     match signal.run_until_cancelled(quorate_raftstore::wait_for_disk_space(&options)).await {
         Some(waited) => waited.context("cannot start the store")?,
         None => return Ok(()),
     }
+    systemd::status("opening the store; a new master waits for the other masters");
     let listener = bind("--listen", args.listen)?;
     options.peer_listen = bind("--peer-listen", args.peer_listen)?.into();
 
@@ -204,6 +207,7 @@ async fn serve(
     let server =
         Server::new(registry.clone(), shared.clone(), api_options(args, &explainer, listener, tls));
     tracing::info!(name = args.name, listen = %args.listen, "master started");
+    systemd::ready();
 
     // Task "api" and task "lead": the end of either ends the process.
     let cancel = serving.clone();

@@ -23,6 +23,7 @@ pub fn on_signal() -> anyhow::Result<CancellationToken> {
             }
         };
         tracing::info!("{}: shutting down", next().await);
+        crate::systemd::stopping();
         cancel.cancel();
         tracing::warn!("{} again: leaving at once", next().await);
         std::process::exit(130);

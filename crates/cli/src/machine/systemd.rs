@@ -3,8 +3,9 @@
 use std::fmt::Write as _;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt as _, chown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 use nix::unistd::{User, geteuid};
 
@@ -14,6 +15,12 @@ use crate::local::file::write_atomically;
 /// Where the units expect this very binary.
 const BINARY: &str = "/usr/local/bin/quorate";
 const UNITS: &str = "/etc/systemd/system";
+/// Where the Debian package has its binary and its units.
+const PACKAGED_BINARY: &str = "/usr/bin/quorate";
+const PACKAGED_UNITS: &str = "/lib/systemd/system";
+/// How long an agent may take to start, and how often systemd is asked.
+const AGENT_START: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(100);
 /// There when systemd runs this machine.
 const RUNNING: &str = "/run/systemd/system";
 /// Whose process a master is.
@@ -38,6 +45,10 @@ impl Unit {
             Self::Master => "quorate-master",
             Self::Agent => "quorate-agent",
         }
+    }
+
+    fn file(self, directory: &str) -> PathBuf {
+        Path::new(directory).join(format!("{}.service", self.name()))
     }
 
     fn text(self) -> &'static str {
@@ -114,22 +125,49 @@ pub fn check() -> Result<()> {
     Ok(())
 }
 
-/// Installs the units and this binary, and starts them, now and whenever the machine does.
+/// Starts the units, now and at every boot. Installs them and this binary first, unless both are the
+/// Debian package's, which must stay upgradable by dpkg.
 ///
 /// # Errors
-/// When that is refused.
+/// When that is refused, or the agent does not start.
 pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
-    install_binary()?;
+    let packaged = std::env::current_exe()? == Path::new(PACKAGED_BINARY)
+        && units.iter().all(|unit| unit.file(PACKAGED_UNITS).exists());
+    if !packaged {
+        install_binary()?;
+    }
+    for unit in units {
+        let path = unit.file(UNITS);
+        if !packaged {
+            write_atomically(&path, unit.text().as_bytes(), 0o644)?;
+        } else if path.exists() {
+            eprintln!("warning: {} overrides the package's unit", path.display());
+        }
+    }
     if units.contains(&Unit::Master) {
         give_keys(pki)?;
     }
-    for unit in units {
-        let path = Path::new(UNITS).join(format!("{}.service", unit.name()));
-        write_atomically(&path, unit.text().as_bytes(), 0o644)?;
-    }
     run(&["systemctl", "daemon-reload"])?;
     for unit in units {
-        run(&["systemctl", "enable", "--now", unit.name()])?;
+        // The start of a master has no time limit; the caller waits for it with one.
+        run(&["systemctl", "enable", "--now", "--no-block", unit.name()])?;
+    }
+    if units.contains(&Unit::Agent) {
+        wait_for_agent()?;
+    }
+    Ok(())
+}
+
+fn wait_for_agent() -> Result<()> {
+    let name = Unit::Agent.name();
+    let deadline = Instant::now() + AGENT_START;
+    while run(&["systemctl", "is-active", "--quiet", name]).is_err() {
+        if Instant::now() >= deadline {
+            return Err(CliError::local(format!(
+                "{name} has not started after {AGENT_START:?}; see `journalctl -u {name}`"
+            )));
+        }
+        std::thread::sleep(POLL);
     }
     Ok(())
 }

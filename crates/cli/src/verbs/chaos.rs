@@ -29,7 +29,7 @@ impl Chaos {
         // Returns only when it fails.
         let error = Command::new(program).args(self.args).env("QUORATE_BIN", &own).exec();
         Err(CliError::local(format!(
-            "cannot run {PROGRAM}, neither beside {} nor from PATH: {error}; `make build` builds it",
+            "cannot run {PROGRAM}, neither beside {} nor from PATH: {error}; install it from the same package",
             own.display()
         )))
     }

@@ -1,4 +1,5 @@
-//! `quorate-chaos`, which `quorate chaos` runs.
+//! `quorate-chaos`, the program that `quorate chaos` runs. It is in this package so that
+//! `cargo install quorate` installs it too.
 
 use std::process::ExitCode;
 
