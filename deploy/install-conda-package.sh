@@ -6,25 +6,14 @@
 set -euo pipefail
 
 name=$1 version=$2
-cache=${QUORATE_CONDA_DIR:-$HOME/.cache/quorate-conda}
+cache=$HOME/.cache/quorate-conda
 prefix=$cache/$name-$version
 
 with_rattler() {
     local client=$cache/py-rattler
     [ -d "$client/rattler" ] ||
         python3 -m pip install -q --disable-pip-version-check --only-binary :all: --target "$client" py-rattler
-    PYTHONPATH=$client python3 - "$name==$version" "$prefix" <<'PYTHON'
-import asyncio, os, sys
-from rattler import VirtualPackage, install, solve
-
-async def main(spec: str, prefix: str) -> None:
-    records = await solve(["conda-forge"], [spec], virtual_packages=VirtualPackage.detect())
-    await install(records, prefix, show_progress=False)
-
-asyncio.run(main(*sys.argv[1:]))
-# Its threads can crash an interpreter that shuts down.
-os._exit(0)
-PYTHON
+    PYTHONPATH=$client python3 "$(dirname "$0")/conda_install.py" "$name==$version" "$prefix"
 }
 
 mkdir -p "$cache"

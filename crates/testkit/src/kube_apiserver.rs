@@ -36,7 +36,7 @@ impl KubeApiserver {
     /// # Errors
     /// When there is none, or it does not become ready; its log is in the cluster's folder.
     pub async fn start(cluster: &TestCluster) -> Result<Self> {
-        let place = format!("quorate-kube-apiserver/kube-apiserver-{VERSION}");
+        let place = format!("quorate-conda/kubernetes-server-{VERSION}/bin/kube-apiserver");
         let script = "install-kube-apiserver.sh";
         let program = installed("QUORATE_KUBE_APISERVER", &place, script)?;
         let folder = cluster.dir().join("kube-apiserver");

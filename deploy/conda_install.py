@@ -1,0 +1,18 @@
+"""Installs a conda-forge package with py-rattler: conda_install.py NAME==VERSION PREFIX."""
+
+import asyncio
+import os
+import sys
+
+from rattler import VirtualPackage, install, solve
+
+
+async def main(spec: str, prefix: str) -> None:
+    records = await solve(["conda-forge"], [spec], virtual_packages=VirtualPackage.detect())
+    await install(records, prefix, show_progress=False)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(*sys.argv[1:]))
+    # py-rattler's threads can crash an interpreter that shuts down.
+    os._exit(0)
