@@ -1,4 +1,4 @@
-# One target directory outside the checkout and one profile, shared by the demo, the tests and CI.
+# One target directory outside the checkout, shared by the demo, the tests and CI.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/quorate-target
 
 SHELL := /bin/bash
@@ -11,22 +11,21 @@ BIN := $(CARGO_TARGET_DIR)/debug
 CARGO := deploy/cargo.sh
 CARGO_BUILD := $(CARGO) build --workspace --bins
 
-# Scripts that are older than this check are exempt from it.
-UNCHECKED_SCRIPTS := $(patsubst %,deploy/install-%.sh,cargo-deny deps helm kube-apiserver kubectl python-client)
-SHELL_SCRIPTS := $(filter-out $(UNCHECKED_SCRIPTS),$(wildcard deploy/*.sh)) tests/fixtures/record.sh fuzz/run fuzz/rustc-wrapper
+DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release up down clients deps
+.PHONY: help demo test test-upgrade fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
 demo: deps ## Three masters, two nodes, a web application; kills the leader, then a node
-	$(CARGO_BUILD)
+	$(CARGO) build --workspace --bin quorate --bin quorate-chaos --bin quorate-demo
 	$(BIN)/quorate-demo
 
 test: deps unit e2e ## All tests; those of real processes last
 
-unit: ## Tests inside the crates
+unit: ## Tests inside the crates; they need neither root nor Docker
+	@deploy/install-deps.sh --build
 	$(CARGO) test --workspace --lib --bins
 
 # `--test NAME` for every integration test of the workspace, except those named.
@@ -35,16 +34,30 @@ e2e_tests = $(addprefix --test ,$(filter-out $(1),$(shell cargo metadata --no-de
 
 # Processes wait for each other most of the time, so the chaos harness, which takes as long as half of
 # the others, runs beside them. Its verdicts count time: the others give way to it. And they say
-# what went wrong, which a backtrace of the test would only bury.
-e2e: clients ## Tests of the real binary: real processes, real Docker
-	$(CARGO) build --workspace --bins --tests
+# what went wrong, which a backtrace of the test would only bury. $(1): options for the chaos tests.
+define run_e2e
+	$(CARGO) test --workspace --test '*' --no-run
 	log=$$(mktemp); \
-	RUST_LIB_BACKTRACE=0 $(CARGO) test --workspace --test chaos >"$$log" 2>&1 & chaos=$$!; \
+	RUST_LIB_BACKTRACE=0 $(CARGO) test --workspace --test chaos -- $(1) >"$$log" 2>&1 & chaos=$$!; \
 	failed=0; \
-	nice $(CARGO) test --workspace $(call e2e_tests,chaos) \
-	    -- --test-threads=1 || failed=1; \
+	nice $(CARGO) test --workspace --no-fail-fast $(call e2e_tests,chaos) -- --test-threads=1 || failed=1; \
 	wait $$chaos || failed=1; \
 	cat "$$log"; rm "$$log"; exit $$failed
+endef
+
+e2e: clients ## Tests of the real binary: real processes, real Docker
+	$(CARGO_BUILD)
+	$(call run_e2e)
+
+# Where test-dist unpacks the package. Not in the home directory: some tests run it as another user.
+UNPACKED := /var/tmp/quorate-test-dist
+
+test-dist: export QUORATE_BIN := $(UNPACKED)/usr/bin/quorate
+test-dist: dist clients ## Tests the Debian package: under systemd, and with the end-to-end tests
+	tests/dist/contents.sh dist $(UNPACKED)
+	tests/dist/systemd.sh dist/quorate_*.deb
+	$(call run_e2e,--skip fault_injection::)
+	rm -r $(UNPACKED)
 
 # The commit of the last release.
 RELEASED := 77dfe58
@@ -81,14 +94,14 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 
 verify: lint test ## Everything that CI checks; changes no file of the checkout
 
-lint: deps ## Format, clippy, shellcheck, licences and bans of dependencies
+lint: deps ## Format, linters and type checkers of all languages, licences and bans of dependencies
 	cargo fmt --all --check
-	shellcheck $(SHELL_SCRIPTS)
+	deploy/lint/run
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
-	deny=$$(deploy/install-cargo-deny.sh) && "$$deny" check bans licenses sources
+	$(DENY) check bans licenses sources
 
 advisories: ## Checks dependencies against the advisory database (downloads it)
-	deny=$$(deploy/install-cargo-deny.sh) && "$$deny" check advisories
+	$(DENY) check advisories
 
 fix: ## Formats, and applies what clippy can fix by itself
 	cargo fmt --all
@@ -111,10 +124,14 @@ build: ## Builds the binary
 	$(CARGO_BUILD)
 	@echo "Built $(BIN)/quorate"
 
-release: ## Builds the binary for servers (see docs/production.md); compiles RocksDB from source
+release: ## Builds the binaries for servers; compiles RocksDB from source
 	deploy/install-deps.sh --build
-	cargo build --workspace --release --bin quorate
+	env -u ROCKSDB_LIB_DIR QUORATE_COMMIT=$$(git describe --always --dirty --abbrev=7 --exclude '*' || echo unknown) \
+	    cargo build --locked --release --package quorate
 	@echo "Built $(CARGO_TARGET_DIR)/release/quorate"
+
+dist: deps release ## Writes a Debian package, a tarball and a container image to dist/
+	deploy/package/build.sh $(CARGO_TARGET_DIR)/release dist
 
 up: deps ## Builds, and starts a local cluster of three masters and two nodes
 	$(CARGO_BUILD)

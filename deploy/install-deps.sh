@@ -39,6 +39,9 @@ need libclang-dev have_libclang
 need g++ have g++
 need make have make
 need pkg-config have pkg-config
+# The crate etcd-client, with which the tests try the masters, compiles its .proto files with these.
+need protobuf-compiler have protoc
+need libprotobuf-dev test -e /usr/include/google/protobuf/descriptor.proto
 # To fetch the prebuilt RocksDB.
 need python3-pip have_python pip
 if [ "${1:-}" != --build ]; then
@@ -49,13 +52,11 @@ if [ "${1:-}" != --build ]; then
     need busybox-static have_static_busybox
     need docker.io have docker
     need etcd-client have etcdctl
-    # The crate etcd-client, with which the tests try the masters, compiles its .proto files with these.
-    need protobuf-compiler have protoc
-    need libprotobuf-dev test -e /usr/include/google/protobuf/descriptor.proto
     # The tests ask a master as pods do, and fetch kubectl, Helm, the Python client and Kubernetes' API
     # server.
     need curl have curl
     need jq have jq
+    need dpkg-dev have dpkg-shlibdeps
     need python3-venv have_python ensurepip
     need shellcheck have shellcheck
 fi
