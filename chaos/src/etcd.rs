@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use quorate_net_util::never_sent;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcd::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcd::mvccpb;
-use quorate_proto::never_sent;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;

@@ -65,7 +65,7 @@ fn yaml(input: &[u8]) {
 }
 
 fn protobuf(input: &[u8]) {
-    if let Ok(value) = quorate_proto::kubernetes::decode(input) {
+    if let Ok(value) = quorate_api::protobuf::decode(input) {
         assert!(value["kind"].is_string() && value["apiVersion"].is_string());
     }
 }

@@ -9,6 +9,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     // Put in the place of openraft's histograms; nobody of ours uses it.
     ("base2histogram", &[]),
     ("quorate-clock", &[]),
+    ("quorate-fs-util", &[]),
+    ("quorate-net-util", &[]),
     ("quorate-objects", &["quorate-clock"]),
     ("quorate-pki", &[]),
     ("quorate-proto", &[]),
@@ -29,7 +31,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-cli", &["quorate-client", "quorate-objects", "quorate-pki", "quorate-proto"]),
     ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
     ("quorate-chaos", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
-    ("quorate-fuzz", &["quorate-objects", "quorate-proto", "quorate-registry"]),
+    ("quorate-fuzz", &["quorate-api", "quorate-objects", "quorate-registry"]),
+    ("quorate-tools", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     ("quorate-tests", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     (
         "quorate",
@@ -53,6 +56,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
+/// Crates of ours that depend on no other, and that any may use.
+const UTILITIES: &[&str] = &["quorate-fs-util", "quorate-net-util"];
+
 /// What tests inside a crate may use beyond that.
 const TESTS_ONLY: &[(&str, &str)] = &[("quorate-api", "quorate-client")];
 
@@ -65,8 +71,8 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("tonic-reflection", &["quorate-api"]),
     // The service in api; its client in the agent, for gRPC probes; both in the bench, as the call
     // that costs least.
-    ("tonic-health", &["quorate-api", "quorate-agent", "quorate-testkit"]),
-    // Servers in api and raftstore, clients in raftstore, client, agent, and testkit's bench.
+    ("tonic-health", &["quorate-api", "quorate-agent", "quorate-tools"]),
+    // Servers in api and raftstore, clients in raftstore, client, agent, and the benchmarks.
     (
         "tonic",
         &[
@@ -79,6 +85,8 @@ const RESERVED: &[(&str, &[&str])] = &[
             "quorate-agent",
             "quorate-testkit",
             "quorate-tests",
+            "quorate-tools",
+            "quorate-net-util",
         ],
     ),
 ];
@@ -100,7 +108,8 @@ fn violations(crates: &BTreeSet<String>, edges: &[Edge]) -> Vec<String> {
     }
     for Edge { from, to, test } in edges {
         let allowed = layers.get(from.as_str()).copied().unwrap_or_default();
-        let excepted = *test && TESTS_ONLY.contains(&(from, to));
+        let excepted =
+            UTILITIES.contains(&to.as_str()) || *test && TESTS_ONLY.contains(&(from, to));
         if crates.contains(to) && !allowed.contains(&to.as_str()) && !excepted {
             wrong.push(format!("{from} must not depend on {to}"));
         }

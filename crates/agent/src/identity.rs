@@ -7,7 +7,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use serde::{Deserialize, Serialize};
 
 use crate::error::AgentError;

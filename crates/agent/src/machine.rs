@@ -4,7 +4,8 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use parking_lot::Mutex;
-use quorate_proto::{replace_file, v1};
+use quorate_fs_util::replace_file;
+use quorate_proto::v1;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 

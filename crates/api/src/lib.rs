@@ -18,6 +18,7 @@ mod offload;
 mod plain;
 mod prometheus;
 mod prompt;
+pub mod protobuf;
 mod rest;
 mod scheduler;
 mod server;

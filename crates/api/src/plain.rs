@@ -2,7 +2,7 @@
 //! whoever uses its machine; but not the pages that their browsers show.
 
 use axum::http::{Request, Version};
-use quorate_proto::{ForeignPage, check_browser};
+use quorate_net_util::{CrossOrigin, check_origin};
 
 /// Refuses what a browser sends for a page of somebody else. Browsers speak HTTP/2 over TLS only, so
 /// that gRPC's calls are not looked at, and clients may give any authority there.
@@ -13,12 +13,12 @@ pub(crate) fn check<B>(request: &Request<B>) -> Result<(), String> {
     if request.version() >= Version::HTTP_2 {
         return Ok(());
     }
-    check_browser(request.headers()).map_err(|foreign| match foreign {
-        ForeignPage::Host(host) => format!(
+    check_origin(request.headers()).map_err(|foreign| match foreign {
+        CrossOrigin::Host(host) => format!(
             "a master without TLS answers to names of its own machine only, not to {host:?}: use \
              127.0.0.1 or localhost"
         ),
-        ForeignPage::Origin(origin) => format!(
+        CrossOrigin::Origin(origin) => format!(
             "a master without TLS takes nothing from web pages, and this is from {origin:?}"
         ),
     })

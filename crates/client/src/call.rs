@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_proto::never_sent;
+use quorate_net_util::never_sent;
 use rand::Rng as _;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::transport::Channel;

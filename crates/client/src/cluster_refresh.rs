@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 

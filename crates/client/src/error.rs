@@ -3,7 +3,7 @@
 use std::error::Error as _;
 use std::fmt::Write as _;
 
-use quorate_proto::never_sent;
+use quorate_net_util::never_sent;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_proto::Port;
+use quorate_net_util::ProbeResult;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -121,16 +121,16 @@ impl Pool {
     /// nowhere to go.
     async fn probe(&self, index: usize) -> bool {
         let index = index % self.len();
-        let first = Port::probe(&self.masters[index].uri, CONNECT_TIMEOUT);
+        let first = ProbeResult::probe(&self.masters[index].uri, CONNECT_TIMEOUT);
         let second = async {
             let half = CONNECT_TIMEOUT / 2;
             sleep(half).await;
-            join_all(self.iter().map(|master| Port::probe(&master.uri, half))).await
+            join_all(self.iter().map(|master| ProbeResult::probe(&master.uri, half))).await
         };
         tokio::select! {
             biased;
-            Port::Open | Port::Closed | Port::Unknown = first => false,
-            ports = second => ports[index] == Port::Unreachable && ports.contains(&Port::Open),
+            ProbeResult::Open | ProbeResult::Closed | ProbeResult::Unknown = first => false,
+            ports = second => ports[index] == ProbeResult::Unreachable && ports.contains(&ProbeResult::Open),
         }
     }
 }

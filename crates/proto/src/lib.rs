@@ -1,18 +1,7 @@
-//! Code generated from `proto/`: messages, clients and servers of Quorate's own services, and of
-//! etcd's; the decoder of Kubernetes' protobuf; what a failed call has certainly not done, and whether
-//! its server's machine is there; what browsers send for pages of others; files that are replaced whole.
+//! Code generated from `proto/`: messages, clients and servers of Quorate's and etcd's gRPC services,
+//! and the descriptors of Kubernetes' protobuf messages.
 
-mod browser;
 mod codec;
-mod failed;
-mod file;
-pub mod kubernetes;
-mod port;
-
-pub use browser::{ForeignPage, check_browser};
-pub use failed::never_sent;
-pub use file::replace_file;
-pub use port::Port;
 
 /// The public API, `quorate.v1`.
 #[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, reason = "generated")]
@@ -64,3 +53,7 @@ impl etcd::etcdserverpb::WatchResponse {
 
 /// Descriptors of the public APIs, for gRPC reflection.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/public.bin"));
+
+/// Descriptors of Kubernetes' messages, for which no code is generated.
+pub const KUBERNETES_DESCRIPTOR_SET: &[u8] =
+    include_bytes!(concat!(env!("OUT_DIR"), "/kubernetes.bin"));

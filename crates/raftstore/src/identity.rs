@@ -7,7 +7,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use quorate_store::{
     ClusterInfo, ClusterVersion, MemberId, NEWEST_VERSION, OLDEST_VERSION, too_new,
 };

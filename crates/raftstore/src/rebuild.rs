@@ -7,7 +7,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use openraft::storage::RaftLogStorage as _;
-use quorate_proto::{peer as pb, replace_file};
+use quorate_fs_util::replace_file;
+use quorate_proto::peer as pb;
 
 use crate::error::RaftStoreError;
 use crate::identity::{DirectoryLock, Identity, PRIVATE_FILE};

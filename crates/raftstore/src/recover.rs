@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::TryStreamExt as _;
 use futures::future::join_all;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use quorate_store::{Alarm, AlarmKind, MemberId, Restart};
 use tokio::net::TcpStream;
 use tonic::transport::Uri;

@@ -11,8 +11,9 @@ use bytes::Bytes;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use prost::Message as _;
+use quorate_net_util::never_sent;
+use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
-use quorate_proto::{never_sent, peer as pb};
 use quorate_store::{
     ClusterVersion, Command, CommandKind, CommandResult, Feature, Leadership, LeaseId, Member,
     MemberId, Revision, StoreError, check_command,

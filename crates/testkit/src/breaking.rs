@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_client::ClusterFile;
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use tokio::process::Command;
 
 use crate::cluster::{PATIENCE, TestCluster};

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::ClusterFile;
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use serde_json::{Value, json};
 
 use crate::breaking::BEHIND;

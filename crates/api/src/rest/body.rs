@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
 use quorate_objects::manifest;
-use quorate_proto::kubernetes::{self, MEDIA_TYPE as PROTOBUF};
 use serde_json::{Map, Value};
 
 use super::accept::MediaType;
@@ -14,6 +13,7 @@ use super::failure::{Failure, Result};
 use super::query::Validation;
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::offload::Cost;
+use crate::protobuf::{self, MEDIA_TYPE as PROTOBUF};
 
 /// Reads the body.
 ///
@@ -58,7 +58,7 @@ pub(crate) fn decode(media_type: &str, body: &[u8], validation: Validation) -> R
         "" | "application/json" if strict => manifest::parse_json(body).map_err(broken)?,
         "" | "application/json" => serde_json::from_slice(body).map_err(broken)?,
         "application/yaml" => manifest::parse_yaml(body).map_err(broken)?,
-        PROTOBUF => kubernetes::decode(body).map_err(broken)?,
+        PROTOBUF => protobuf::decode(body).map_err(broken)?,
         other => {
             return Err(Failure::media_type(format!(
                 "the body of the request was in an unknown format {other:?} - accepted media \

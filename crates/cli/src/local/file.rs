@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use quorate_client::{ClusterFile, v1};
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 

@@ -14,7 +14,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_client::{Body, Client};
-use quorate_proto::check_browser;
+use quorate_net_util::check_origin;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
@@ -83,7 +83,7 @@ async fn serve(stream: TcpStream, client: Client) -> hyper::Result<()> {
     let answer = service_fn(|request| {
         let client = client.clone();
         async move {
-            let answer = match check_browser(request.headers()) {
+            let answer = match check_origin(request.headers()) {
                 Ok(()) => pass(&client, request).await,
                 Err(foreign) => refuse(StatusCode::FORBIDDEN, &foreign.to_string()),
             };

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
-use quorate_proto::{Port, peer as pb};
+use quorate_net_util::ProbeResult;
+use quorate_proto::peer as pb;
 use quorate_store::MemberId;
 use tokio_util::sync::CancellationToken;
 
@@ -145,7 +146,7 @@ impl LeaderWatch {
                 continue;
             }
             let (port, ()) = tokio::join!(leader.probe(patience), tokio::time::sleep(patience));
-            if port != Port::Unreachable {
+            if port != ProbeResult::Unreachable {
                 continue;
             }
             let others = self.ask_followers(leader.id).await;
@@ -292,7 +293,7 @@ async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
                 pause = FIRST_RETRY;
             }
         }
-        if peer.probe(peers.timers.scale(PROBE_TIMEOUT)).await == Port::Closed {
+        if peer.probe(peers.timers.scale(PROBE_TIMEOUT)).await == ProbeResult::Closed {
             return;
         }
         tokio::time::sleep(pause).await;

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use futures::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
 use prost::Message as _;
-use quorate_proto::never_sent;
+use quorate_net_util::never_sent;
 use quorate_proto::peer::{ForwardReply, ForwardRequest};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;

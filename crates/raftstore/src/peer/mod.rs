@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use quorate_net_util::ProbeResult;
 use quorate_pki::Tls;
-use quorate_proto::Port;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::MemberId;
@@ -84,8 +84,8 @@ impl Peer {
     }
 
     /// What its machine says to a handshake.
-    async fn probe(&self, patience: Duration) -> Port {
-        Port::probe(self.endpoint.uri(), patience).await
+    async fn probe(&self, patience: Duration) -> ProbeResult {
+        ProbeResult::probe(self.endpoint.uri(), patience).await
     }
 }
 

@@ -16,7 +16,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use quorate_proto::{never_sent, peer as pb};
+use quorate_net_util::never_sent;
+use quorate_proto::peer as pb;
 use quorate_store::MemberId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

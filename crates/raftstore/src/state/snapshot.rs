@@ -9,7 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use quorate_proto::{peer as pb, replace_file};
+use quorate_fs_util::replace_file;
+use quorate_proto::peer as pb;
 use quorate_store::Space;
 
 use super::backend::{Checkpoint, RocksBackend, Sink, space_from_number, space_number};

@@ -14,7 +14,7 @@ use quorate_testkit::{Options, TestCluster, http, process, wait_for};
 
 use crate::report::Report;
 
-const MANIFEST: &str = include_str!("../../../../../deploy/demo/web.yaml");
+const MANIFEST: &str = include_str!("../../../../deploy/demo/web.yaml");
 /// `nodePort` of the manifest.
 const NODE_PORT: u16 = 30080;
 /// Label selector of the application's pods.

@@ -7,7 +7,7 @@ use hyper::header::{HOST, HeaderValue, ORIGIN};
 
 /// A request may have been made by a page of somebody else. The text is what the header says.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ForeignPage {
+pub enum CrossOrigin {
     /// Anybody can give a name an address of this machine; a page there is then of the same origin.
     #[error("{0:?} is no name of this machine")]
     Host(String),
@@ -21,19 +21,19 @@ pub enum ForeignPage {
 ///
 /// # Errors
 /// When it may be such a page's.
-pub fn check_browser(headers: &HeaderMap) -> Result<(), ForeignPage> {
+pub fn check_origin(headers: &HeaderMap) -> Result<(), CrossOrigin> {
     let text = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     // No browser leaves it out.
     let host = headers.get(HOST);
     if let Some(host) = host.filter(|host| !host.to_str().is_ok_and(is_loopback)) {
-        return Err(ForeignPage::Host(text(host)));
+        return Err(CrossOrigin::Host(text(host)));
     }
     let Some(origin) = headers.get(ORIGIN) else { return Ok(()) };
     let own = origin.as_bytes().strip_prefix(b"http://");
     if own.is_some() && own == host.map(HeaderValue::as_bytes) {
         return Ok(());
     }
-    Err(ForeignPage::Origin(text(origin)))
+    Err(CrossOrigin::Origin(text(origin)))
 }
 
 /// Is it this machine, with or without a port?
@@ -59,7 +59,7 @@ mod tests {
         let ask = |host: &str, origin: Option<&str>| {
             let mut headers = HeaderMap::from_iter([(HOST, host.parse().unwrap())]);
             headers.extend(origin.map(|origin| (ORIGIN, origin.parse().unwrap())));
-            check_browser(&headers).is_ok()
+            check_origin(&headers).is_ok()
         };
         assert!(
             ask("127.0.0.1:8001", None) && ask("localhost:8001", Some("http://localhost:8001"))

@@ -52,5 +52,5 @@ fn lock(folder: &File) -> io::Result<()> {
 }
 
 #[cfg(test)]
-#[path = "file_test.rs"]
+#[path = "atomic_write_test.rs"]
 mod tests;

@@ -24,5 +24,5 @@ pub fn never_sent(status: &Status) -> Option<&(dyn Error + 'static)> {
 }
 
 #[cfg(test)]
-#[path = "failed_test.rs"]
+#[path = "retry_test.rs"]
 mod tests;

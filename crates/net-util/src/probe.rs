@@ -9,7 +9,7 @@ use tonic::transport::Uri;
 
 /// What comes of a handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Port {
+pub enum ProbeResult {
     /// Somebody listens.
     Open,
     /// The machine says that nobody listens.
@@ -20,7 +20,7 @@ pub enum Port {
     Unknown,
 }
 
-impl Port {
+impl ProbeResult {
     /// Connects to the host and port of `url`, and hangs up. Takes `patience` at most.
     pub async fn probe(url: &Uri, patience: Duration) -> Self {
         let (Some(host), Some(port)) = (url.host(), url.port_u16()) else { return Self::Unknown };

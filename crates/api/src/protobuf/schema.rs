@@ -6,8 +6,8 @@ use std::sync::LazyLock;
 use prost::Message as _;
 use prost_types::field_descriptor_proto::{Label, Type as ProtoType};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
+use quorate_proto::KUBERNETES_DESCRIPTOR_SET;
 
-const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/kubernetes.bin"));
 /// Package of what all groups share.
 const META: &str = "meta.v1";
 
@@ -71,7 +71,9 @@ pub(crate) struct Schema {
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
     // The build wrote these bytes itself; should they be broken, no kind is known and every body
     // is refused with a clear error, and every test of decoding fails.
-    FileDescriptorSet::decode(DESCRIPTORS).map(|set| Schema::index(&set)).unwrap_or_default()
+    FileDescriptorSet::decode(KUBERNETES_DESCRIPTOR_SET)
+        .map(|set| Schema::index(&set))
+        .unwrap_or_default()
 });
 
 impl Schema {
