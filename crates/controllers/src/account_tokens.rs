@@ -1,5 +1,6 @@
-//! Secrets of type `kubernetes.io/service-account-token`: each gets a token of the account that it
-//! names, for programs outside of the cluster that need one without an end.
+//! Service account token controller: populates each Secret of type
+//! `kubernetes.io/service-account-token` with a token for the account that it names. These tokens
+//! do not expire and are meant for clients outside the cluster.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! What programs in pods need to reach the masters: the authority's certificate in every namespace,
-//! and the Service `kubernetes`, behind which the masters are.
+//! Controllers for in-cluster API access: one publishes the cluster's CA certificate in every
+//! namespace, the other maintains the `kubernetes` Service, whose endpoints are the masters.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -215,7 +215,9 @@ fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
         let address = url.split_once("://").map(|(_, rest)| rest.trim_end_matches('/'));
         match address.and_then(|address| address.parse::<SocketAddr>().ok()) {
             Some(address) => by_port.entry(address.port()).or_default().push(address.ip()),
-            None => tracing::debug!(url, "not behind the Service kubernetes: no address"),
+            None => {
+                tracing::debug!(url, "omitted master without IP:port from the kubernetes Service");
+            }
         }
     }
     let subset = |(port, mut addresses): (u16, Vec<IpAddr>)| {

@@ -1,4 +1,4 @@
-//! Removes the tokens with which machines join when their time is over.
+//! Bootstrap token cleaner: deletes the Secrets of expired join tokens.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! [`Context`]: how a controller reads the cache and writes with the term as fence.
+//! Controller client: [`Context`] reads objects from the watch cache and writes them through the
+//! registry. Every write is fenced with the leader's Raft term, so writes of a deposed leader are
+//! rejected.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -263,7 +265,7 @@ fn decoded<T: Typed>(object: &Arc<Object>) -> Option<Arc<T>> {
     match object.typed::<T>() {
         Ok(typed) => Some(typed),
         Err(error) => {
-            tracing::error!(?object, "an object in the cache cannot be decoded: {error}");
+            tracing::error!(?object, %error, "failed to decode cached object");
             None
         }
     }

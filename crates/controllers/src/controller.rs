@@ -1,4 +1,5 @@
-//! What a controller is, and the workers that run one.
+//! Controller runtime: the [`Controller`] trait, the worker loop that reconciles queued keys, and
+//! the periodic resync.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -80,7 +81,7 @@ pub(crate) async fn work(
         };
         let Ok(result) = result else {
             // Where and why is in the log already, as of every panic.
-            tracing::error!(controller = controller.name(), %key, "a panic over this object: a bug");
+            tracing::error!(controller = controller.name(), %key, "reconcile panicked; requeueing");
             queue.failed(&key);
             continue;
         };
@@ -88,15 +89,16 @@ pub(crate) async fn work(
             Ok(Requeue::Done) => queue.done(&key, None),
             Ok(Requeue::After(wait)) => queue.done(&key, Some(wait)),
             Err(error) => {
+                let controller = controller.name();
                 if let ControllerError::Fenced(_) = error {
-                    tracing::info!(controller = controller.name(), %key, "{error}; leader work ends");
+                    tracing::info!(controller, %key, %error, "write fenced; stopping controllers");
                     cancel.cancel();
                     return;
                 }
                 if error.is_benign() {
-                    tracing::debug!(controller = controller.name(), %key, "{error}");
+                    tracing::debug!(controller, %key, %error, "failed to reconcile");
                 } else {
-                    tracing::warn!(controller = controller.name(), %key, "{error}");
+                    tracing::warn!(controller, %key, %error, "failed to reconcile");
                 }
                 queue.failed(&key);
             }

@@ -1,8 +1,8 @@
-//! CronJobs: a Job at each time of a schedule.
+//! CronJob controller: creates a Job at each scheduled time.
 //!
-//! Invariant: a Job is named after the time it stands for, so that no time is served twice,
-//! whatever leaders do. Of times that were missed only the last is made up for: when the clock
-//! jumps, or no leader was there for a while, there is no burst of Jobs.
+//! Invariant: a Job is named after its scheduled time, so no run is started twice, even across
+//! leader changes. Only the latest missed run is started, so a clock jump or a period without a
+//! leader causes no burst of Jobs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -221,8 +221,8 @@ impl CronJobs {
         let last = status.last_schedule_time.as_ref().map(|time| time.0);
         let due = due(&schedule, created, last, spec.starting_deadline_seconds, now);
         if due.reset && last.is_some() {
-            let text = "the last schedule time lies in the future: the clock has gone back; \
-                        going on from the present";
+            let text = "lastScheduleTime is in the future, so the clock moved backwards; \
+                        resuming from the current time";
             self.context.event(owner, EventType::Warning, "ClockSkew", text);
             status.last_schedule_time = Some(Time(now));
         }

@@ -1,4 +1,5 @@
-//! Custom kinds: their names are accepted, and with the definition go its objects.
+//! CustomResourceDefinition (CRD) controller: accepts a CRD's names unless they conflict with
+//! another kind, and deletes its custom resources when the CRD is deleted.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Disruption budgets: how many pods may be evicted now. Evictions themselves are the
-//! registry's, which counts them in the status that is written here.
+//! PodDisruptionBudget controller: computes how many pods may currently be evicted. The registry
+//! serves evictions and deducts them from the status that is written here.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
@@ -27,8 +27,8 @@ use crate::workload::{self, count, share};
 /// An eviction that was allowed and did not take place counts no longer after this time.
 const EVICTION_PATIENCE: Duration = Duration::from_secs(120);
 /// Why a budget allows nothing.
-const NOBODY_SAYS: &str = "spec.maxUnavailable and percentages need pods whose controller has \
-                           replicas, such as a Deployment; give spec.minAvailable as a number";
+const NOBODY_SAYS: &str = "spec.maxUnavailable and percentages require pods of a scalable \
+    controller, such as a Deployment; otherwise specify spec.minAvailable as a number";
 
 /// The controller of PodDisruptionBudgets.
 pub struct DisruptionBudgets {

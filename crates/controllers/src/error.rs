@@ -1,4 +1,4 @@
-//! What can go wrong in leader work.
+//! Error types of the controllers and the controller manager.
 
 use quorate_registry::RegistryError;
 
@@ -15,7 +15,7 @@ pub enum ControllerError {
     #[error("already exists: {0}")]
     AlreadyExists(String),
     /// The store is in a newer term: this leader's work is over.
-    #[error("the term of this leader is over: {0}")]
+    #[error("leadership lost: {0}")]
     Fenced(String),
     /// The write may or may not take effect.
     #[error("outcome unknown: {0}")]
@@ -35,7 +35,7 @@ impl ControllerError {
 
 impl From<serde_json::Error> for ControllerError {
     fn from(error: serde_json::Error) -> Self {
-        Self::Other(format!("cannot encode an object: {error}"))
+        Self::Other(format!("failed to encode or decode object: {error}"))
     }
 }
 
@@ -57,7 +57,7 @@ impl From<RegistryError> for ControllerError {
 #[derive(Debug, thiserror::Error)]
 pub enum LeaderError {
     /// A task of leader work panicked: a bug. The process must not go on half alive.
-    #[error("{task} has failed: {reason}")]
+    #[error("controller manager task \"{task}\" failed: {reason}")]
     TaskFailed {
         /// Which.
         task: String,

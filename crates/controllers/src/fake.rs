@@ -1,4 +1,5 @@
-//! A cluster in memory for tests: a store, a registry, and nodes that run what is bound to them.
+//! Fake cluster for tests: an in-memory store, a registry, and simulated node agents that mark
+//! their pods as running.
 
 use std::collections::HashSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What controllers look at regularly, of all the pods there are.
+//! Resync tests: check which pods each controller enqueues in its periodic resync.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,5 +1,5 @@
-//! What owned objects leave behind: dependents of an owner that is gone, and the finalizers
-//! with which an owner waits for its dependents.
+//! Garbage collector: deletes objects whose owners no longer exist, and processes the
+//! `foregroundDeletion` and `orphan` finalizers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl GarbageCollector {
         } else {
             Propagation::Background
         };
-        tracing::info!(?object, "deleted: its owner is gone");
+        tracing::info!(?object, "garbage-collecting object whose owners were deleted");
         self.context.delete(object.kind, &object.meta, None, propagation).await?;
         Ok(false)
     }

@@ -1,11 +1,12 @@
-//! Controllers under random interleavings, with a leader that dies between any two of its writes.
+//! Deterministic simulation tests: run the controllers under random interleavings, with a leader
+//! failure between any two writes.
 //!
-//! Nothing runs by itself here: one seeded loop decides which controller looks at which key
-//! next, which node's agent takes a step, which pod is bound, when a user changes something, and
-//! after which write the leader is deposed. What every state of the store must satisfy is
-//! checked at every change; in the end all seeds of a scenario must reach the same state.
+//! There are no background tasks. One seeded loop chooses which controller reconciles which key,
+//! which node agent takes a step, which pod is bound, when a user edits an object, and after which
+//! write the leader is deposed. Invariants are checked after every change to the store, and all
+//! seeds of a scenario must converge to the same state.
 //!
-//! `QUORATE_SEED` and `QUORATE_CASES` choose the seeds; a failure prints its own.
+//! `QUORATE_SEED` and `QUORATE_CASES` choose the seeds; a failure prints its seed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;

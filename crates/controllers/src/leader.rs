@@ -1,4 +1,5 @@
-//! [`Leader`]: all that only the leader does, in one value that can be stopped.
+//! Controller manager: runs the controllers and the scheduler while this master is the Raft leader,
+//! dispatches watch events to their work queues, and stops them when leadership is lost.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -79,10 +80,10 @@ impl Tasks {
             let reason = match result {
                 Err(error) => error.to_string(),
                 // Without cancellation no task has a reason to end.
-                Ok(()) if !cancel.is_cancelled() => "it ended by itself".to_owned(),
+                Ok(()) if !cancel.is_cancelled() => "exited unexpectedly".to_owned(),
                 Ok(()) => continue,
             };
-            tracing::error!(task, reason, "a task of the leader's work has failed");
+            tracing::error!(task, reason, "controller manager task failed");
             cancel.cancel();
             if outcome.is_ok() {
                 outcome = Err(LeaderError::TaskFailed { task, reason });
@@ -121,7 +122,7 @@ impl Leader {
             start_controllers(&mut tasks, &registry, controllers, &options, &inner);
             start_rest(&mut tasks, &registry, term, standby, &inner);
             let after = begin.elapsed().as_millis();
-            tracing::info!(term, after_ms = after, "leader work started");
+            tracing::info!(term, after_ms = after, "controller manager and scheduler started");
             tasks.join(&inner).await
         });
         Self { term, cancel, supervisor }
@@ -158,13 +159,13 @@ impl Leader {
         let result = loop {
             match tokio::time::timeout(STOP_PATIENCE, self.ended()).await {
                 Ok(result) => break result,
-                Err(_) => tracing::error!(term = self.term, "leader work takes long to stop"),
+                Err(_) => tracing::error!(term = self.term, "controllers are slow to stop"),
             }
         };
         tracing::info!(
             term = self.term,
             after_ms = begin.elapsed().as_millis(),
-            "leader work stopped"
+            "controller manager and scheduler stopped"
         );
         result
     }
@@ -194,10 +195,10 @@ async fn prepare(registry: &Registry, term: Term, cancel: &CancellationToken) ->
         match result {
             Ok(()) => return true,
             Err(error @ RegistryError::Fenced(_)) => {
-                tracing::info!(term, "{error}; leader work does not begin");
+                tracing::info!(term, %error, "leadership lost before controllers started");
                 return false;
             }
-            Err(error) => tracing::warn!(term, "leader work cannot begin yet: {error}"),
+            Err(error) => tracing::warn!(term, %error, "failed to start controllers; retrying"),
         }
         tokio::time::sleep(RETRY).await;
     }
@@ -275,7 +276,7 @@ fn start_controllers(
             tasks.spawn(name, controller::work(c, q, x, cancel.clone()));
         }
         let interval = controller.interval().unwrap_or(options.full_pass);
-        let name = format!("controller {} full passes", controller.name());
+        let name = format!("controller {} resync", controller.name());
         let (turns, missed, cancel) = (Arc::clone(&turns), missed.subscribe(), cancel.clone());
         let passes = controller::full_passes(controller, queue, interval, turns, missed, cancel);
         tasks.spawn(name, passes);
@@ -299,7 +300,7 @@ fn start_rest(
         over.cancel();
     });
     let (registry, cancel) = (registry.clone(), cancel.clone());
-    tasks.spawn("expiry of events".to_owned(), async move {
+    tasks.spawn("event expiry".to_owned(), async move {
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -329,9 +330,7 @@ async fn dispatch(
             () = cancel.cancelled() => return,
             error = follow(&registry, &routes, from) => error,
         };
-        tracing::warn!(
-            "the leader's watch was interrupted, every controller looks at all: {error}"
-        );
+        tracing::warn!(%error, "controller watch was interrupted; resyncing all controllers");
         tokio::select! {
             () = cancel.cancelled() => return,
             () = tokio::time::sleep(RETRY) => {}
@@ -364,7 +363,7 @@ async fn follow(registry: &Registry, routes: &Routes, from: u64) -> RegistryErro
 /// master leads, a standby of the scheduler follows the cache.
 ///
 /// # Errors
-/// [`LeaderError`] when a task of the leader's work has failed: the process has to end, so that
+/// [`LeaderError`] when a controller manager task failed: the process has to end, so that
 /// another master takes over instead of a leader that works by half.
 pub async fn lead(
     mut leadership: watch::Receiver<Leadership>,

@@ -1,4 +1,5 @@
-//! Namespaces that are being deleted are emptied first.
+//! Namespace controller: deletes the contents of a terminating namespace before the namespace is
+//! removed.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Settings of leader work.
+//! Configuration of the controller manager and the scheduler.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! [`WorkQueue`]: the keys that a controller has to look at.
+//! Work queue: a controller's deduplicating queue of object keys to reconcile, with delayed
+//! requeues and per-key exponential backoff.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Resource quotas: what is used of them. The registry counts creations itself; here what went
-//! away, or changed, is taken into account.
+//! ResourceQuota controller: recomputes quota usage after objects are deleted or changed. The
+//! registry charges new objects to the quota at admission.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! ReplicaSets: as many pods as the set says, neither more nor less.
+//! ReplicaSet controller: creates and deletes pods to match `spec.replicas`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -185,7 +185,7 @@ impl Controller for ReplicaSets {
             return Ok(Requeue::Done);
         };
         let Some(selector) = selector_of(&set) else {
-            return Err(ControllerError::Other("the selector cannot be read".into()));
+            return Err(ControllerError::Other("invalid spec.selector".into()));
         };
         let workload = Workload { context: &self.context, owner: &*set, selector };
         let plan = plan(&set, workload.claim(|_| true).await?);

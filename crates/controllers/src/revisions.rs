@@ -1,7 +1,7 @@
-//! The history of templates of StatefulSets and DaemonSets: ControllerRevisions.
+//! ControllerRevision history: records the pod templates of StatefulSets and DaemonSets.
 //!
-//! The data is the patch that brings the template back, in Kubernetes' form, because `rollout
-//! undo` of every client applies it as it is.
+//! A revision's data is a patch that restores the template. It uses Kubernetes' format because
+//! clients apply it unchanged for `rollout undo`.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -135,7 +135,7 @@ async fn create<T: Typed>(
             Err(error) => return Err(error),
         }
     }
-    Err(ControllerError::Other("no name is free for the template's revision".into()))
+    Err(ControllerError::Other("failed to name ControllerRevision: too many collisions".into()))
 }
 
 /// Removes the oldest revisions beyond `limit`, but none of those whose names are `live`.

@@ -1,4 +1,4 @@
-//! Service accounts: every namespace has the one that pods get which name none.
+//! ServiceAccount controller: ensures that every namespace has the `default` service account.
 
 use std::sync::Arc;
 

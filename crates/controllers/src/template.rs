@@ -1,4 +1,4 @@
-//! Templates of pods, told apart by their content.
+//! Pod template hashing and semantic comparison, used to detect template changes.
 
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use quorate_objects::{fnv, semantic};

@@ -1,5 +1,5 @@
-//! What controllers of pods have in common: which pods are theirs, how pods are created and
-//! deleted many at a time, and when a pod counts as available.
+//! Helpers shared by the workload controllers: adopting and releasing pods, creating and deleting
+//! pods in batches, and computing when a pod becomes available.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Workloads under a whole leader, on nodes in memory.
+//! Integration tests of the workload controllers: run the full controller manager against a fake
+//! in-memory cluster.
 
 use std::collections::HashSet;
 

@@ -1,6 +1,6 @@
-//! How many pods a second are created and bound, registry and scheduler together, on the store in
-//! memory: what is left of the way when Raft, disk and network cost nothing. Part of
-//! `make bench-scheduler`.
+//! Benchmark of pods created and bound per second by the registry and the scheduler together. It
+//! uses the in-memory store, so it excludes the cost of Raft, disk and network. Part of `make
+//! bench-scheduler`.
 #![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};

@@ -1,8 +1,8 @@
-//! How many pods a second are decided about, by size of the cluster: `make bench-scheduler`.
+//! Benchmark of scheduling decisions per second, by cluster size: `make bench-scheduler`.
 //!
-//! Only deciding is measured (queue, decision, taking it for done), on one thread; binding is
-//! measured end to end by `make bench-scale`. Prints a table, and writes JSON to the file named
-//! by `--json`. `cargo test` runs it with a small cluster, to see that it works.
+//! It measures only the decision (dequeue, decide, assume), on one thread; `make bench-scale`
+//! measures binding end to end. Prints a table, and writes JSON to the file named by `--json`.
+//! `cargo test` runs it on a small cluster as a smoke test.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

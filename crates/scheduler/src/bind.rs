@@ -1,5 +1,5 @@
-//! Commits decisions: bindings, what is said about pods that fit nowhere, and the deletion of
-//! those that have to leave for others.
+//! Binder: writes a batch of scheduling decisions to the registry. It binds pods, sets
+//! `PodScheduled=False` on unschedulable pods, and deletes preemption victims.
 
 use std::sync::Arc;
 
@@ -135,7 +135,7 @@ fn verdict(attempt: &Attempt, error: Option<&RegistryError>) -> Verdict {
         Code::OutcomeUnknown => Verdict::Unknown,
         Code::Conflict => Verdict::Conflict,
         _ => {
-            tracing::warn!("a decision of the scheduler could not be written: {error}");
+            tracing::warn!(%error, "failed to write scheduling decision");
             Verdict::Conflict
         }
     }
@@ -182,7 +182,8 @@ async fn make_room(
             Ok(_) => registry.events().record(record(victim, "Preempted", by.clone(), true, term)),
             Err(error) if error.is_not_found() => {}
             Err(error) => {
-                tracing::warn!("{}/{} was to leave: {error}", victim.namespace, victim.name);
+                let (namespace, pod) = (&victim.namespace, &victim.name);
+                tracing::warn!(%namespace, %pod, %error, "failed to delete preemption victim");
                 staying.push(victim.clone());
             }
         }

@@ -1,5 +1,5 @@
-//! Tells claims on which node their volume is to be made, or which one they shall have, before
-//! their pod is bound there.
+//! Volume binding: before a pod is bound, annotates its PVCs with the selected node and reserves
+//! any existing PVs that were chosen for them.
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use quorate_objects::storage::{self, SELECTED_NODE};
@@ -35,7 +35,7 @@ fn conflict(kind: &Kind, name: &str, message: String) -> RegistryError {
 }
 
 fn gone(claim: &str) -> RegistryError {
-    let text = format!("persistentvolumeclaim \"{claim}\" is gone");
+    let text = format!("persistentvolumeclaim \"{claim}\" no longer exists");
     conflict(&kinds::PERSISTENT_VOLUME_CLAIM, claim, text)
 }
 
@@ -64,7 +64,7 @@ async fn keep(
     match written {
         Err(error) if !error.is_not_found() => Err(error),
         Ok(_) if free => Ok(()),
-        _ => Err(conflict(kind, volume, "the volume is gone or another claim's".to_owned())),
+        _ => Err(conflict(kind, volume, "PV was deleted or claimed by another PVC".to_owned())),
     }
 }
 
@@ -92,7 +92,7 @@ async fn select_one(
             Err(error) => return Err(error),
         }
     }
-    Err(last.unwrap_or_else(|| RegistryError::Timeout("a claim could not be written".into())))
+    Err(last.unwrap_or_else(|| RegistryError::Timeout("failed to update the PVC".into())))
 }
 
 /// Time for the cache to see a change that made a write fail.

@@ -1,4 +1,5 @@
-//! [`decide`]: from a snapshot and a pod to a node, or to the reasons why there is none.
+//! Scheduling algorithm: [`decide`] filters and scores the nodes of a snapshot for one pod, and
+//! returns the best node or the reasons why the pod is unschedulable. It does no I/O.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Nodes and pods for tests.
+//! Test fixtures: Node and Pod objects.
 #![allow(clippy::unwrap_used)]
 
 use k8s_openapi::api::core::v1::{Node, Pod};

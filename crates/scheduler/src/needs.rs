@@ -1,4 +1,5 @@
-//! What a pod asks of the cluster, worked out once per pod and not once per pod and node.
+//! Pod requirements: the resource requests, host ports, affinity, tolerations and spread
+//! constraints of a pod, parsed once per pod instead of once per candidate node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};

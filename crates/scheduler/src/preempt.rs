@@ -1,4 +1,5 @@
-//! Preemption: which pods of lower priority are to leave which node, so that a pod fits there.
+//! Preemption: selects a node and the lower-priority pods to evict from it so that a pending pod
+//! fits.
 
 use std::cmp::Reverse;
 

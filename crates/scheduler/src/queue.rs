@@ -1,4 +1,5 @@
-//! [`Queue`]: the pods that wait for a node, and when each of them is tried next.
+//! Scheduling queue: holds pending pods as active, backing off, unschedulable or in flight, and
+//! decides when each is retried.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};

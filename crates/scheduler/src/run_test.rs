@@ -201,7 +201,7 @@ async fn why_a_pod_was_evicted_is_known_when_it_has_gone() {
         told.history.last().map(|happening| happening.what.clone())
     };
     let told = async {
-        while last().await.as_deref() != Some("left n1: Eviction API: evicting") {
+        while last().await.as_deref() != Some("evicted from n1: Eviction API: evicting") {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };

@@ -1,6 +1,7 @@
-//! Scores: which of the nodes that would do is best?
+//! Node scoring: ranks the nodes that passed the filters.
 //!
-//! Each part is brought to 0 to 100 over the nodes that would do, and counts with its weight.
+//! Each score component is normalised to the range 0 to 100 across those nodes and multiplied by
+//! its weight.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -58,10 +59,10 @@ impl Default for Weights {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WeightsError {
     /// Not `NAME=NUMBER`.
-    #[error("{0:?} is not NAME=NUMBER, with a number from 0 to 1000")]
+    #[error("{0:?} is not a valid weight; use NAME=NUMBER, from 0 to 1000")]
     Pair(String),
     /// No such part.
-    #[error("there is no score {0:?}; the scores are {known}", known = PARTS.join(", "))]
+    #[error("unknown score {0:?}; valid scores are {known}", known = PARTS.join(", "))]
     Name(String),
 }
 

@@ -151,9 +151,12 @@ fn weights_are_read_by_the_names_of_the_scores() {
     assert_eq!(weights.to_string(), "LeastAllocated=0,MostAllocated=5");
     assert_eq!(Weights::default().to_string(), "");
     for (text, message) in [
-        ("MostAllocated", "\"MostAllocated\" is not NAME=NUMBER, with a number from 0 to 1000"),
-        ("MostAllocated=-1", "\"MostAllocated=-1\" is not NAME=NUMBER"),
-        ("Most=1", "there is no score \"Most\"; the scores are TaintToleration, "),
+        (
+            "MostAllocated",
+            "\"MostAllocated\" is not a valid weight; use NAME=NUMBER, from 0 to 1000",
+        ),
+        ("MostAllocated=-1", "\"MostAllocated=-1\" is not a valid weight"),
+        ("Most=1", "unknown score \"Most\"; valid scores are TaintToleration, "),
     ] {
         let error = text.parse::<Weights>().expect_err(text).to_string();
         assert!(error.starts_with(message), "{error}");

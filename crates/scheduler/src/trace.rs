@@ -1,5 +1,5 @@
-//! [`Explainer`]: why pods are where they are, or nowhere. Keeps the last decisions in memory and
-//! asks the running scheduler for others.
+//! Scheduling explanations for `quorate why`: [`Explainer`] keeps recent decisions in memory, and
+//! asks the running scheduler to re-evaluate pods that it has no record of.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -51,13 +51,13 @@ pub struct Explanation {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExplainError {
     /// The scheduler runs on another master.
-    #[error("no scheduler runs on this master, ask the leader")]
+    #[error("the scheduler is not running on this master; retry on the leader")]
     NotRunning,
     /// The pod is not known.
     #[error("pods \"{0}\" not found")]
     NotFound(String),
     /// Another scheduler takes care of the pod.
-    #[error("pod \"{pod}\" is scheduled by {scheduler}, and not by this scheduler")]
+    #[error("pod \"{pod}\" is handled by another scheduler ({scheduler})")]
     NotOurs {
         /// The pod.
         pod: String,
@@ -211,10 +211,10 @@ fn in_words(decision: &Decision) -> String {
             let victims: Vec<String> =
                 preemption.victims.iter().map(|v| format!("{}/{}", v.namespace, v.name)).collect();
             let who = match victims.len() {
-                0 => "pods that leave already".to_owned(),
+                0 => "terminating pods".to_owned(),
                 _ => victims.join(", "),
             };
-            format!("waits for {who} to leave {}: {why}", preemption.node)
+            format!("waiting for {who} to be removed from {}: {why}", preemption.node)
         }
     }
 }

@@ -1,4 +1,5 @@
-//! How fast replicas may follow a proposal: stabilisation windows and policies. Pure.
+//! HPA scaling behaviour (`spec.behavior`): applies stabilization windows and scaling policies to a
+//! proposed replica count. Does no I/O.
 
 use k8s_openapi::api::autoscaling::v2::{
     HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerSpec,

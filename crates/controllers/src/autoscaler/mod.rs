@@ -1,4 +1,5 @@
-//! Horizontal autoscalers: replicas follow the processor and memory that pods use.
+//! HorizontalPodAutoscaler (HPA) controller: scales workloads by the CPU and memory usage of their
+//! pods.
 
 mod behavior;
 mod proposal;
@@ -70,13 +71,13 @@ impl Autoscalers {
         let kind = Kind::by_gvk(api_version, &reference.kind);
         let kind = kind
             .filter(|kind| scalable.contains(kind))
-            .ok_or_else(|| format!("no scale is known of {} in {api_version:?}", reference.kind))?;
+            .ok_or_else(|| format!("cannot scale kind {} in {api_version:?}", reference.kind))?;
         let found = self.context.registry().cache().get(kind, namespace, &reference.name);
         let object =
             found.ok_or_else(|| format!("{} \"{}\" not found", kind.resource(), reference.name))?;
         let value = object.value();
         let selector: LabelSelector = serde_json::from_str(&value["spec"]["selector"].to_string())
-            .map_err(|error| format!("the selector cannot be read: {error}"))?;
+            .map_err(|error| format!("invalid spec.selector: {error}"))?;
         let selector = Selector::from_label_selector(&selector).map_err(|e| e.to_string())?;
         let replicas = value["spec"]["replicas"].as_i64().unwrap_or(1);
         let replicas = i32::try_from(replicas).unwrap_or(i32::MAX);

@@ -1,7 +1,7 @@
-//! How many replicas a figure asks for: pure.
+//! HPA replica calculator: computes the desired replica count for one metric. Does no I/O.
 //!
-//! The rules are Kubernetes': replicas follow the ratio of the present average to the target,
-//! pods without a figure are assumed to be at the end of the scale that changes least.
+//! As in Kubernetes, replicas scale with the ratio of the current average to the target, and pods
+//! without metrics are assumed to have the usage that causes the smallest change.
 
 /// A pod of the target.
 #[derive(Clone, Copy, Debug, Default)]

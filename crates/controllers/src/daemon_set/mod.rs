@@ -1,4 +1,4 @@
-//! DaemonSets: one pod on every node that the template allows.
+//! DaemonSet controller: runs one pod on every eligible node.
 
 mod plan;
 
@@ -62,7 +62,7 @@ impl Controller for DaemonSets {
             return Ok(Requeue::Done);
         }
         let Some(selector) = selector_of(&set) else {
-            return Err(ControllerError::Other("the selector cannot be read".into()));
+            return Err(ControllerError::Other("invalid spec.selector".into()));
         };
         let workload = Workload { context: &self.context, owner: &*set, selector };
         let pods = workload.claim(|_| true).await?;

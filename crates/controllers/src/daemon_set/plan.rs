@@ -1,4 +1,4 @@
-//! What has to be done for a DaemonSet: pure.
+//! DaemonSet planner: computes the pods to create and delete, and the status. Does no I/O.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Deployments: from the pods of the old template to those of the new one, within the bounds
-//! of maxSurge and maxUnavailable at every moment.
+//! Deployment controller: rolls pods over from the old template to the new one, staying within
+//! maxSurge and maxUnavailable at all times.
 
 mod plan;
 mod status;

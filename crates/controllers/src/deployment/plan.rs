@@ -1,7 +1,7 @@
-//! What has to be done for a Deployment: pure.
+//! Deployment rollout planner: computes the ReplicaSets to create, scale and delete. Does no I/O.
 //!
-//! Pods are counted in `i64`: each number of a user may be the largest `i32`, and here they are
-//! added up.
+//! Pod counts are `i64` because they are sums of user-supplied values, each of which may be
+//! `i32::MAX`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The status of a Deployment: pure.
+//! Deployment status: computes the replica counts and the Available, Progressing and ReplicaFailure
+//! conditions. Does no I/O.
 
 use std::time::Duration;
 

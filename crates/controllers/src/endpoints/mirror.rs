@@ -1,4 +1,4 @@
-//! Endpoints, the older form of EndpointSlices, from and to slices.
+//! Conversions between EndpointSlices and the legacy Endpoints API, in both directions.
 
 use k8s_openapi::api::core::v1::{
     EndpointAddress, EndpointPort as AddressPort, EndpointSubset, Endpoints, Service,

@@ -1,5 +1,6 @@
-//! EndpointSlices: which pods stand behind a Service. Endpoints, their older form, are written
-//! from them; those that users write for Services without a selector become slices.
+//! EndpointSlice controller: lists the pods that back each Service, and derives the legacy
+//! Endpoints object from the slices. For a Service without a selector, it mirrors user-written
+//! Endpoints into slices.
 
 mod mirror;
 

@@ -1,7 +1,7 @@
-//! Whether a Job has ended, and how: pure.
+//! Job completion: decides whether a Job has succeeded or failed. Does no I/O.
 //!
-//! What is decided comes first (SuccessCriteriaMet or FailureTarget), while pods are being
-//! stopped; Complete or Failed follow when nothing runs any more and all completions are counted.
+//! The outcome is recorded first (SuccessCriteriaMet or FailureTarget), while pods are being
+//! stopped. Complete or Failed follows once no pod is running and all completions are counted.
 
 use std::time::Duration;
 

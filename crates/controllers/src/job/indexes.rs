@@ -1,4 +1,5 @@
-//! Sets of indexes as statuses of Indexed Jobs write them: `1,3-5,7`.
+//! Index sets of Indexed Jobs: parses and formats the notation of the Job status, such as
+//! `1,3-5,7`.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Jobs: pods that run until enough of them have succeeded.
+//! Job controller: runs pods until the required number have succeeded.
 
 mod end;
 mod indexes;
@@ -195,7 +195,7 @@ impl Controller for Jobs {
             return Ok(Requeue::Done);
         }
         let (Some(spec), Some(selector)) = (&job.spec, selector_of(&job)) else {
-            return Err(ControllerError::Other("the selector cannot be read".into()));
+            return Err(ControllerError::Other("invalid spec.selector".into()));
         };
         let uid = job.metadata.uid.as_deref().unwrap_or_default();
         let mut pods = self.context.owned::<Pod>(uid);

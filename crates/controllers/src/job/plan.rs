@@ -1,8 +1,8 @@
-//! What has to be done for a Job: pure.
+//! Job planner: computes the pods to create and delete, and the status. Does no I/O.
 //!
-//! Invariant: every pod that ends counts exactly once. Its uid is written into
-//! `status.uncountedTerminatedPods` while its finalizer keeps it; only then the finalizer goes;
-//! and only when that is seen, the uid becomes a number. A leader may die between any two.
+//! Invariant: every terminated pod is counted exactly once. First its UID is written to
+//! `status.uncountedTerminatedPods`, then its finalizer is removed, and only when that removal is
+//! observed is the UID replaced by a counter increment. The leader may fail between any two steps.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What the failure of a pod means for its Job, and which successes are enough.
+//! Job policies: evaluates `podFailurePolicy` and `successPolicy`.
 
 use k8s_openapi::api::batch::v1::{JobSpec, PodFailurePolicyRule};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};

@@ -1,4 +1,4 @@
-//! Every node gets its own part of the pods' addresses.
+//! Node CIDR allocator: assigns each node its own /24 of the cluster's pod CIDR (`spec.podCIDR`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -89,7 +89,7 @@ impl Controller for NodeAddresses {
         for this in waiting {
             let free = parts.by_ref().map(|part| part.to_string()).find(|p| !taken.contains(p));
             let Some(free) = free else {
-                let message = format!("no addresses are left in {pods}");
+                let message = format!("pod CIDR {pods} has no free /{NODE_PREFIX} for this node");
                 self.context.event(&**this, EventType::Warning, "CIDRNotAvailable", &message);
                 without += 1;
                 continue;
@@ -108,7 +108,7 @@ impl Controller for NodeAddresses {
             return Err(error);
         }
         if without > 0 {
-            tracing::warn!(nodes = without, %pods, "no addresses are left for nodes");
+            tracing::warn!(nodes = without, %pods, "failed to allocate node CIDRs: range is full");
         }
         Ok(Requeue::Done)
     }

@@ -1,4 +1,4 @@
-//! Pods that do not tolerate a NoExecute taint of their node are deleted.
+//! Taint eviction controller: deletes pods that do not tolerate a NoExecute taint of their node.
 
 use std::sync::Arc;
 use std::time::Duration;

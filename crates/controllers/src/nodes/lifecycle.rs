@@ -1,4 +1,6 @@
-//! Which nodes are alive: from heartbeats in memory to conditions and taints in the store.
+//! Node lifecycle controller: sets each node's Ready condition and taints from its agent's
+//! heartbeats, which masters keep in memory only. It also rate-limits evictions, and transfers
+//! leadership when another master can reach more nodes.
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
@@ -176,9 +178,9 @@ impl NodeLifecycle {
     }
 
     async fn give_way(&self, to: MemberId) {
-        tracing::warn!(to, "another master hears more nodes than this one, and is to lead");
+        tracing::warn!(to, "transferring leadership to a master that can reach more nodes");
         if let Err(error) = self.context.registry().hand_over(to).await {
-            tracing::warn!(%error, "leadership was not handed over");
+            tracing::warn!(%error, "failed to transfer leadership");
         }
     }
 
@@ -275,7 +277,7 @@ pub(crate) fn condition(node: &Node, verdict: Verdict) -> Option<NodeCondition> 
     let (status, reason, message) = match verdict {
         Verdict::Alive => ("True", "AgentReady", "the agent is posting ready status"),
         Verdict::Broken => {
-            ("False", "RuntimeNotReady", "the agent cannot reach its container engine")
+            ("False", "RuntimeNotReady", "the agent cannot reach its container runtime")
         }
         Verdict::Silent | Verdict::NotNow | Verdict::NotHere => {
             ("Unknown", "NodeStatusUnknown", "the agent stopped posting node status")
@@ -392,8 +394,8 @@ impl Controller for NodeLifecycle {
             let ready = condition.status == "True";
             let word = match verdict {
                 Verdict::Alive => "ready",
-                Verdict::Broken => "not ready: its container engine does not answer",
-                Verdict::Silent | Verdict::NotNow => "unknown: its agent does not answer",
+                Verdict::Broken => "not ready: its container runtime is not responding",
+                Verdict::Silent | Verdict::NotNow => "unknown: its agent is unreachable",
                 Verdict::NotHere => "unknown: its agent reaches other masters, but not the leader",
             };
             let status = node.status.get_or_insert_default();
@@ -408,7 +410,7 @@ impl Controller for NodeLifecycle {
             };
             let message = format!("Node {} status is now: {word}", key.name);
             self.context.event(&node, type_, reason, &message);
-            tracing::info!(node = key.name, ?verdict, "{message}");
+            tracing::info!(node = key.name, ?verdict, status = word, "node status changed");
         }
         if let Some(taints) = taints(&node, verdict) {
             node.spec.get_or_insert_default().taints = Some(taints);

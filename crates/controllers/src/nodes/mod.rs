@@ -1,4 +1,5 @@
-//! Controllers of nodes: who lives, who gets which addresses, whose pods have to go.
+//! Node controllers: node lifecycle, pod CIDR allocation, taint-based eviction and pod garbage
+//! collection.
 
 mod address;
 mod eviction;

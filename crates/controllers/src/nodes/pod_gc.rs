@@ -1,5 +1,6 @@
-//! Pods whose node will not report their end: it is gone, or has been silent for very long. And
-//! those that have ended, when they are too many.
+//! Pod garbage collector: force-deletes pods whose node was deleted, and terminating pods whose
+//! node is out of service or has been unreachable for too long. It also deletes the oldest
+//! terminated pods when there are too many.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -168,8 +169,8 @@ impl Controller for PodCollector {
         match self.wait(&object) {
             None => Ok(Requeue::Done),
             Some(wait) if wait.is_zero() => {
-                tracing::info!(pod = %key, "removed: its node is gone or has been silent for too long");
-                let why = ("DeletionByPodGC", "PodGC: its node is gone or does not answer");
+                tracing::info!(pod = %key, "force-deleting pod of a deleted or unreachable node");
+                let why = ("DeletionByPodGC", "PodGC: node no longer exists or is unreachable");
                 disrupt(&self.context, &object, Some(0), why).await?;
                 Ok(Requeue::Done)
             }

@@ -1,5 +1,6 @@
-//! A gentle rebalance, when it is asked for: after nodes have returned or joined, pods move to
-//! them, a few at a time and as disruption budgets allow.
+//! Pod rebalancer (an opt-in descheduler): after nodes join or recover, evicts pods from busier
+//! nodes so that their replacements spread out. It evicts a few at a time and respects
+//! PodDisruptionBudgets.
 
 mod plan;
 
@@ -88,7 +89,7 @@ impl Rebalance {
         let name = meta.name.as_deref().unwrap_or_default();
         match self.context.registry().evict(namespace, name, &options).await {
             Ok(_) => {
-                let text = format!("Evicted to even out the nodes: {} has room", step.towards);
+                let text = format!("Evicted to rebalance: node {} has fewer pods", step.towards);
                 self.context.event(&*step.pod, EventType::Normal, "Rebalanced", &text);
                 Ok(true)
             }

@@ -1,8 +1,8 @@
-//! Which pod to move next: pure.
+//! Rebalance planner: selects the pods to move. Does no I/O.
 //!
-//! A pod is moved only when another node, which the pod allows, has at least two pods of its
-//! owner fewer; or one fewer and clearly fewer pods altogether. Each move so makes the cluster
-//! more even, and none can be followed by its reverse.
+//! A pod is moved only if another eligible node runs at least two fewer pods of the same owner, or
+//! one fewer and clearly fewer pods in total. Every move therefore makes the cluster more even, and
+//! no move is undone by the next.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Who a pod of a StatefulSet is: its name, its host name, its claims.
+//! StatefulSet pod identity: derives a pod's name, hostname and PVCs from its ordinal, and the
+//! PVCs' owner references from the retention policy.
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{

@@ -1,9 +1,9 @@
-//! StatefulSets: pods with names, host names and claims that outlive them, and never two pods
-//! of one identity.
+//! StatefulSet controller: runs pods with stable names, hostnames and PVCs, with at most one pod
+//! per identity.
 //!
-//! Invariant: a pod of a set is made only under its own fixed name, so that the store itself
-//! refuses a second one. A pod that is being deleted holds its name until its agent has said
-//! that its containers are gone, or an administrator has removed the node.
+//! Invariant: a pod is only created under its fixed name, so the store itself rejects a duplicate.
+//! A terminating pod keeps its name until its agent confirms that the containers are gone, or an
+//! administrator deletes the Node or taints it as out of service.
 
 mod identity;
 mod plan;
@@ -65,7 +65,7 @@ impl Controller for StatefulSets {
             return Ok(Requeue::Done);
         }
         let Some(selector) = selector_of(&set) else {
-            return Err(ControllerError::Other("the selector cannot be read".into()));
+            return Err(ControllerError::Other("invalid spec.selector".into()));
         };
         let workload = Workload { context: &self.context, owner: &*set, selector };
         let number = |pod: &Pod| identity::ordinal(&set, pod.metadata.name.as_deref()?);

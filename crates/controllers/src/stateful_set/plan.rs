@@ -1,8 +1,8 @@
-//! What has to be done for a StatefulSet: pure.
+//! StatefulSet planner: computes the pods to create and delete, and the status. Does no I/O.
 //!
-//! Rules from Kubernetes' documentation of StatefulSets: pods are made in order and taken away
-//! in reverse order, each only when those before it are available; `Parallel` lifts the order
-//! but not the identities.
+//! It follows the rules in Kubernetes' documentation: pods are created in ordinal order and deleted
+//! in reverse order, each only when its predecessors are available. `Parallel` pod management drops
+//! the ordering but keeps the identities.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Claims get volumes.
+//! PersistentVolumeClaim controller: binds each PVC to a matching PV or provisions one, and keeps a
+//! deleted PVC until no pod uses it.
 
 use std::sync::Arc;
 
@@ -93,7 +94,7 @@ impl Claims {
         if !storage::is_bound_to(&volume, claim) && !storage::suits(&volume, claim) {
             let text = format!(
                 "Cannot bind to requested volume \"{name}\": its class, access modes, mode, \
-                 labels or size are not what the claim asks for"
+                 labels or size do not match the PVC"
             );
             return Ok(Some(Pending::warning("VolumeMismatch", text)));
         }
@@ -173,7 +174,7 @@ impl Claims {
             annotations.remove(SELECTED_NODE);
         }
         self.context.update(&changed).await?;
-        let text = format!("node \"{node}\" is gone; another is chosen with the next pod");
+        let text = format!("node \"{node}\" no longer exists; the next pod will select another");
         Ok(Some(Pending::warning("ProvisioningFailed", text)))
     }
 
@@ -211,8 +212,8 @@ impl Claims {
         node: Option<Arc<Node>>,
     ) -> Result<Option<Pending>, ControllerError> {
         if class.provisioner == storage::NO_PROVISIONER {
-            let text = "no persistent volumes available for this claim; make one, its class has no \
-                        provisioner";
+            let text = "no persistent volumes available for this claim; its StorageClass has no \
+                        provisioner, so create a PersistentVolume manually";
             return Ok(Some(Pending::warning("FailedBinding", text)));
         }
         if class.provisioner != storage::PROVISIONER {
@@ -227,7 +228,7 @@ impl Claims {
             return Ok(Some(Pending::warning("ProvisioningFailed", why)));
         }
         let Some(node) = node.or_else(|| self.emptiest_node()) else {
-            let text = "no node is ready, schedulable and without taints that a volume could be on";
+            let text = "no ready, schedulable and untainted node is available for the volume";
             return Ok(Some(Pending::warning("ProvisioningFailed", text)));
         };
         let node = node.metadata.name.as_deref().unwrap_or_default();
@@ -239,7 +240,8 @@ impl Claims {
             Err(ControllerError::AlreadyExists(_)) => {
                 let known = self.context.get::<PersistentVolume>("", &name);
                 let known = known.filter(|volume| volume.metadata.deletion_timestamp.is_none());
-                known.ok_or_else(|| ControllerError::Conflict(format!("volume {name} is busy")))?
+                known
+                    .ok_or_else(|| ControllerError::Conflict(format!("PV {name} is not usable")))?
             }
             Err(error) => return Err(error),
         };

@@ -1,4 +1,5 @@
-//! Claims that pods bring along: made for the pod, gone with it.
+//! Ephemeral volume controller: creates the PVCs for a pod's generic ephemeral volumes. The pod
+//! owns them, so they are deleted with it.
 
 use std::sync::Arc;
 
@@ -35,8 +36,8 @@ impl EphemeralClaims {
             let owner = pod::controller_of(&present.metadata).map(|owner| owner.uid.as_str());
             if owner != meta.uid.as_deref() {
                 let text = format!(
-                    "PVC \"{namespace}/{name}\" was not created for the pod; delete it, or call \
-                     the volume otherwise"
+                    "PVC \"{namespace}/{name}\" was not created for the pod; delete it, or \
+                     rename the pod's volume"
                 );
                 self.context.event(object, EventType::Warning, "FailedBinding", &text);
             }

@@ -1,10 +1,10 @@
-//! Claims and volumes: claims are bound to volumes that exist, or to Docker volumes on a node that
-//! are made for them; volumes whose claim is gone are kept or go.
+//! Storage controllers: bind PVCs to existing PVs or provision node-local Docker volumes for them,
+//! and apply the reclaim policy when a PVC is deleted.
 //!
-//! A volume's object is written before its claim refers to it, under a name made of the claim's
-//! uid, so that a leader that dies in between leaves nothing that the next one makes twice. The
-//! data is made by the node's agent when a container first mounts it, and removed by that agent
-//! alone, when the object is being deleted and says so ([`quorate_objects::storage`]).
+//! A PV is created before its PVC refers to it, under a name derived from the PVC's UID, so a
+//! leader failure in between cannot cause a duplicate. The node's agent creates the Docker volume
+//! when a container first mounts it. Only that agent deletes it, and only when the PV is
+//! terminating and its policy asks for that ([`quorate_objects::storage`]).
 
 mod claims;
 mod ephemeral;

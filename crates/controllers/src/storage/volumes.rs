@@ -1,4 +1,5 @@
-//! Volumes: whose they are, and what becomes of them when their claim is gone.
+//! PersistentVolume controller: maintains each PV's phase, and applies its reclaim policy once its
+//! PVC is deleted.
 
 use std::sync::Arc;
 
@@ -56,7 +57,7 @@ impl Volumes {
                 Ok(None)
             }
             Some(policy @ ("Delete" | "Recycle")) => {
-                let text = format!("nobody here can {} its data", policy.to_lowercase());
+                let text = format!("reclaim policy {policy} is not supported for this volume");
                 self.context.event(volume, EventType::Warning, "VolumeFailedDelete", &text);
                 Ok(Some(text))
             }
@@ -92,7 +93,7 @@ impl Volumes {
         match storage::data_to_remove(&freed) {
             Some(data) if self.context.get::<Node>("", data.node).is_some() => {}
             Some(data) => {
-                let text = format!("node \"{}\" is gone, and the data with it", data.node);
+                let text = format!("node \"{}\" no longer exists; its data is lost", data.node);
                 self.context.event(volume, EventType::Warning, "VolumeDelete", &text);
                 changed |= release(&mut freed.metadata, DATA_FINALIZER);
             }

@@ -1,4 +1,5 @@
-//! Filters: may this pod run on that node? In Kubernetes' words where it refuses.
+//! Node filters (predicates): decide whether a pod may run on a node. Rejections use the same
+//! messages as kube-scheduler.
 
 mod pods;
 mod reason;

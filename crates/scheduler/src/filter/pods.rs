@@ -1,4 +1,5 @@
-//! Filters that look at pods elsewhere: topology spread, affinity and anti-affinity.
+//! Inter-pod filters: topology spread constraints, pod affinity and pod anti-affinity. Unlike the
+//! other filters, these depend on the pods of other nodes.
 
 use std::sync::Arc;
 

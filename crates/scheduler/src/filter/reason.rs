@@ -1,4 +1,4 @@
-//! The filters' names, and the reasons they give.
+//! Filter names, sets of filters, and the reasons for which a filter rejects a node.
 
 use std::fmt;
 use std::ops::{BitOr, BitOrAssign};

@@ -1,4 +1,6 @@
-//! [`Follower`]: the snapshot and the queue, kept as the cache shows them.
+//! Cluster cache: keeps the scheduler's snapshot and queue in sync with the registry's watch cache.
+//! [`Standby`] does this on masters that are not the leader, so that a new leader can schedule at
+//! once.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -164,7 +166,7 @@ impl Standby {
             tokio::time::sleep(LAG).await;
             if let Err(error) = self.step().await {
                 // Nobody waits for it: a cache that is not ready yet is nothing to speak of.
-                tracing::debug!("the standby scheduler begins anew: {error}");
+                tracing::debug!(%error, "failed to sync standby scheduler; relisting");
                 self.follower = None;
             }
         }

@@ -1,4 +1,5 @@
-//! The loop: from the cache's changes to bindings.
+//! Scheduler main loop: consumes watch events, schedules pending pods and commits the bindings in
+//! batches.
 
 mod follow;
 mod new_pods;
@@ -77,7 +78,7 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
                 None => Follower::start(&registry, &options).await?,
             };
             let pods = (cluster.snapshot.pod_count(), cluster.queue.len());
-            tracing::info!(term, placed = pods.0, waiting = pods.1, "the scheduler begins");
+            tracing::info!(term, placed = pods.0, waiting = pods.1, "scheduler started");
             let mut scheduler = Scheduler::new(registry.clone(), term, options.clone(), cluster);
             let mut new_pods = registry.place_new_pods();
             scheduler.schedule_all(&mut questions, &mut new_pods).await
@@ -88,12 +89,12 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
         };
         match end {
             Ok(()) => {
-                tracing::info!(term, "the term is over, the scheduler ends");
+                tracing::info!(term, "leadership lost; scheduler stopped");
                 break;
             }
             // A new snapshot after an interruption: nothing of the old one can be trusted then.
             Err(error) => {
-                tracing::warn!("the scheduler's watch was interrupted, it begins anew: {error}");
+                tracing::warn!(%error, "scheduler watch was interrupted; relisting");
             }
         }
         tokio::select! {
@@ -219,7 +220,7 @@ impl Scheduler {
             // Task "scheduler batch report": hands the result, or the loss of it, back.
             tokio::spawn(async move {
                 let settled = task.await.unwrap_or_else(|error| {
-                    tracing::error!("a batch of the scheduler has failed: {error}");
+                    tracing::error!(%error, "failed to commit scheduling batch");
                     Settled::default()
                 });
                 // Nobody listens any more when the scheduler has ended.

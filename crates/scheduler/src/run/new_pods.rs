@@ -1,5 +1,6 @@
-//! Pods that get their node before they are written, when one will do: most of them. The others are
-//! written without one and wait in the queue.
+//! Fast path for new pods: picks a node before the pod is first stored, so that creating and
+//! binding it take one write. Pods that cannot be placed this way are stored unbound and go through
+//! the scheduling queue.
 
 use std::time::Instant;
 

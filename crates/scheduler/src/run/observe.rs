@@ -1,4 +1,5 @@
-//! From events of the cache to the snapshot and the queue.
+//! Watch event handlers: apply each event to the snapshot and the queue, and record which
+//! unschedulable pods it may unblock.
 
 use std::sync::Arc;
 
@@ -166,7 +167,7 @@ fn eviction(object: &Pod) -> Option<String> {
         pod::condition(object, pod::DISRUPTION_TARGET).filter(|mark| mark.status == "True")?;
     let others = mark.reason.as_deref() != Some(PREEMPTED);
     let why = mark.message.as_deref().filter(|_| others)?;
-    Some(format!("left {}: {why}", pod::node_name(object).unwrap_or_default()))
+    Some(format!("evicted from {}: {why}", pod::node_name(object).unwrap_or_default()))
 }
 
 /// For kinds of which there are few: each time anew.
@@ -175,5 +176,5 @@ fn decoded<T: DeserializeOwned>(object: &Object) -> Result<T, serde_json::Error>
 }
 
 fn readable<T, E: std::fmt::Display>(result: Result<T, E>) -> Result<T, E> {
-    result.inspect_err(|error| tracing::error!("an object in the cache cannot be read: {error}"))
+    result.inspect_err(|error| tracing::error!(%error, "failed to decode cached object"))
 }

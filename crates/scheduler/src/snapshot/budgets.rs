@@ -1,4 +1,5 @@
-//! [`Budgets`]: how many pods may be asked to leave, by PodDisruptionBudgets.
+//! PodDisruptionBudget accounting for preemption: tracks how many more pods each budget allows to
+//! be evicted.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,4 +1,5 @@
-//! [`Memory`]: what has been found out about a class of pods, and still holds.
+//! Filter result cache: records which nodes rejected a class of pods (pods with identical
+//! requirements). An entry is valid until its node changes.
 
 use std::sync::Arc;
 

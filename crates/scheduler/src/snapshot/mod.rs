@@ -1,4 +1,5 @@
-//! [`ClusterSnapshot`]: nodes and what they carry, kept up to date by one change at a time.
+//! Cluster snapshot: the scheduler's in-memory model of nodes and the pods assigned to them,
+//! updated incrementally.
 
 mod budgets;
 mod memory;

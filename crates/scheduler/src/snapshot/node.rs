@@ -1,4 +1,5 @@
-//! [`NodeInfo`]: a node, and the sums of what is placed on it.
+//! Per-node scheduling state: a node's labels, taints and allocatable resources, and the total
+//! requests of its pods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

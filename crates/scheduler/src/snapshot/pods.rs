@@ -1,4 +1,4 @@
-//! Pods as the snapshot knows them.
+//! Pod records of the snapshot: a pod's key, its equivalence class and the node it is assigned to.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
-//! [`Topology`]: how many pods of which kind are in which domain, kept up by one change at a time.
+//! Topology index: incrementally maintained pod counts per topology domain, used for pod affinity
+//! and topology spread.
 //!
-//! A *domain* is a value of a label of nodes (a zone, a host). Pods with equal needs are one
-//! *class*, so a term (a selector with a topology key) is matched once per class and not once
-//! per pod.
+//! A *domain* is one value of a node label (a zone, a host). Pods with identical requirements form
+//! one *class*, so a *term* (a label selector with a topology key) is matched once per class
+//! instead of once per pod.
 
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! [`Claims`]: on which nodes the volumes of persistent volume claims can be.
+//! Volume index: tracks PVCs, PVs and StorageClasses, and derives the nodes on which a pod's
+//! volumes can be used.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
