@@ -1,5 +1,6 @@
-//! The agent's one loop: sessions, the runtime's events and timers come in; pods, services
-//! and statuses follow. It never waits for any of them.
+//! Main event loop of the agent. It receives session events, container runtime events and timer
+//! ticks, and from them drives pod workers, Services and status reports. It never blocks on any of
+//! them.
 
 mod leader;
 mod net;
@@ -119,9 +120,9 @@ pub(crate) struct Machine {
 fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
     let kept = Assignments::load(file).map_err(|e| AgentError::DataDir {
         path: file.to_owned(),
-        message: format!("cannot read the assignments: {e}; remove the file to start without"),
+        message: format!("failed to read assignments: {e}; remove the file to start without them"),
     })?;
-    info!(pods = kept.pods().count(), term = kept.fence().term(), "kept assignments");
+    info!(pods = kept.pods().count(), term = kept.fence().term(), "loaded stored assignments");
     Ok(kept)
 }
 
@@ -271,7 +272,7 @@ impl Agent {
                     self.report_rejection(&url, &rejection);
                     return Ok(());
                 }
-                debug!(session, url, "session is up");
+                debug!(session, url, "session established");
                 self.welcomed = true;
                 let (named, in_sync) = (Vec::new(), false);
                 let up = Session { url: url.clone(), named, control, channel, reconnect, in_sync };
@@ -283,7 +284,7 @@ impl Agent {
             Event::Down { session } => self.down(session),
             Event::Duplicate { message } => return Err(AgentError::Duplicate(message)),
             Event::Replaced { message } => {
-                error!(message, "a master refuses this agent");
+                error!(error = message, "a master rejected this agent: a newer one has registered");
                 return Err(AgentError::Replaced(self.node_name.clone()));
             }
             // Once a master has welcomed it, another master's word does not end it.
@@ -334,7 +335,7 @@ impl Agent {
         if self.shared.read().fence().term() == 0 {
             return Err(wrong);
         }
-        error!("{wrong}");
+        error!(error = %wrong, "ignoring a master of another cluster");
         Ok(())
     }
 
@@ -383,7 +384,7 @@ impl Agent {
         tokio::spawn(async move {
             match runtime.list(None).await {
                 Ok(records) => drop(internal.send(Internal::Records(records)).await),
-                Err(error) => debug!(%error, "cannot look for orphans"),
+                Err(error) => debug!(%error, "failed to list containers for orphan cleanup"),
             }
         });
     }

@@ -1,5 +1,6 @@
-//! What the node shall run: the newest word of a leader, kept on disk so that the node
-//! carries on without masters and after its own restart.
+//! Assignment cache: the pods that the leader has assigned to this node and the objects they need.
+//! It is persisted, so that the node keeps working without a control plane and across agent
+//! restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -154,7 +155,9 @@ impl Assignments {
         for object in message.set {
             match serde_json::from_slice(&object.json) {
                 Ok(value) => self.put(value, &mut change),
-                Err(error) => warn!(%error, name = object.name, "an object is not JSON"),
+                Err(error) => {
+                    warn!(%error, name = object.name, "failed to parse assigned object as JSON")
+                }
             }
         }
         Ok(change)
@@ -249,7 +252,7 @@ impl Assignments {
             match T::deserialize(&raw) {
                 Ok(typed) => Some((key, Held { typed: Arc::new(typed), raw })),
                 Err(error) => {
-                    warn!(%error, name = key.1, "cannot read an object from the leader");
+                    warn!(%error, name = key.1, "failed to decode assigned object");
                     None
                 }
             }

@@ -1,5 +1,6 @@
-//! Tasks that run as long as the agent does: the pod network, the runtime's events, and the
-//! file of assignments. Each survives every failure and tries again.
+//! Background tasks that run for the life of the agent: they maintain the pod network, forward
+//! container runtime events, delete volume data, and persist assignments and master URLs. A failure
+//! never stops a task.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -50,7 +51,7 @@ pub(crate) fn network(
                         return false;
                     }
                     if let Network::Waiting(why) = &next {
-                        warn!("{why}");
+                        warn!(error = %why, "failed to set up the pod network; retrying");
                     }
                     *present = next;
                     true
@@ -78,7 +79,7 @@ pub(crate) fn keep_masters(
             let written = tokio::task::spawn_blocking(write).await;
             if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
                 // The next start knows those of its command line.
-                warn!(%error, "cannot write the masters' addresses down");
+                warn!(%error, "failed to save the master URLs");
             }
         }
     };
@@ -98,7 +99,7 @@ pub(crate) fn events(
             let trouble = match in_time(runtime.events()).await {
                 Ok(stream) => {
                     if std::mem::take(&mut down) {
-                        info!("the container runtime answers again");
+                        info!("container runtime recovered");
                     }
                     let _ = out.send(Internal::Runtime(None)).await;
                     let _ = out.send(Internal::Resync).await;
@@ -108,7 +109,7 @@ pub(crate) fn events(
             };
             if let Some(error) = trouble {
                 if !std::mem::replace(&mut down, true) {
-                    error!("{error}");
+                    error!(%error, "container runtime became unavailable");
                 }
                 let _ = out.send(Internal::Runtime(Some(error.to_string()))).await;
             }
@@ -177,12 +178,12 @@ async fn remove_doomed(context: &Context) -> bool {
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         match context.runtime.remove_volume(data.name).await {
             Ok(()) => {
-                info!(volume = data.name, "removed the data of a volume");
+                info!(volume = data.name, "deleted volume data");
                 let (name, uid) = (text(&volume.metadata.name), text(&volume.metadata.uid));
                 context.outbox.removed(v1::RemovedVolume { name, uid });
             }
             Err(error) => {
-                warn!(volume = data.name, %error, "cannot remove the data of a volume yet");
+                warn!(volume = data.name, %error, "failed to delete volume data; retrying");
                 done = false;
             }
         }
@@ -198,7 +199,7 @@ pub(crate) fn save(shared: Shared, dirty: Arc<Notify>, file: PathBuf, cancel: Ca
             let (copy, path) = (shared.read().clone(), file.clone());
             let saved = tokio::task::spawn_blocking(move || copy.save(&path)).await;
             if let Ok(Err(error)) = saved {
-                error!(%error, "cannot keep the assignments; trying again");
+                error!(%error, "failed to save assignments; retrying");
                 tokio::time::sleep(RETRY).await;
                 dirty.notify_one();
             }

@@ -1,6 +1,6 @@
-//! Connections to masters, shared by the nodes of one process: an agent of one node has one
-//! with each master, a process of thousands of nodes has a few. Over each go a session and the
-//! streams of every node that uses it.
+//! gRPC connection pool for the masters, shared by all nodes in a process. A regular agent has one
+//! connection per master; a process with thousands of hollow nodes has a few. Each connection
+//! multiplexes the sessions and streams of the nodes that use it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl Connections {
         let endpoint = self.endpoint(url)?;
         let connected = tokio::time::timeout(CONNECT, endpoint.connect()).await;
         let connected = connected
-            .map_err(|_| "no answer in time".to_owned())
+            .map_err(|_| "connection timed out".to_owned())
             .and_then(|result| result.map_err(|e| deepest(&e)));
         match connected {
             Ok(channel) => {
@@ -104,7 +104,11 @@ impl Connections {
             }
             Err(why) => {
                 if self.nodes > 1 && slot.failed.is_none() {
-                    tracing::warn!(master = url, error = why, "no connection; retrying");
+                    tracing::warn!(
+                        master = url,
+                        error = why,
+                        "failed to connect to master; retrying"
+                    );
                 }
                 slot.failed = Some((Instant::now(), why.clone()));
                 Err(tonic::Status::unavailable(why))

@@ -1,4 +1,4 @@
-//! Why the agent cannot start or go on.
+//! Fatal errors: the reasons why the agent fails to start or exits.
 
 use std::path::PathBuf;
 

@@ -1,7 +1,8 @@
-//! Fencing of leaders: what a leader's messages must match before the agent acts on them.
+//! Leader fencing: the term, revision and cluster incarnation checks that a leader's message must
+//! pass before the agent acts on it.
 //!
-//! A master that lost its disk can lead an empty cluster under the id of the real one, in any term.
-//! Obeying it would remove every container.
+//! A master that lost its disk can lead an empty cluster with the same cluster id, in any term.
+//! Applying its assignments would remove every container.
 
 use quorate_proto::v1;
 use serde::{Deserialize, Serialize};

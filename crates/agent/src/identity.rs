@@ -1,5 +1,5 @@
-//! Whose data directory it is. A lock keeps a second agent out; a file keeps another
-//! cluster's or node's agent out.
+//! Data directory of the agent: lock, format version, owner and saved master URLs. The lock keeps
+//! out a second agent; `identity.json` keeps out the agent of another node or cluster.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
@@ -68,7 +68,7 @@ impl DataDir {
     pub fn open(path: &Path) -> Result<Self, AgentError> {
         let refuse = |message: String| AgentError::DataDir { path: path.to_owned(), message };
         let format = read_format(path).map_err(refuse)?;
-        fs::create_dir_all(path).map_err(|e| refuse(format!("cannot make it: {e}")))?;
+        fs::create_dir_all(path).map_err(|e| refuse(format!("failed to create it: {e}")))?;
         // Docker takes absolute paths only.
         let path = path.canonicalize().map_err(|e| refuse(e.to_string()))?;
         let file = OpenOptions::new()
@@ -76,14 +76,14 @@ impl DataDir {
             .truncate(false)
             .write(true)
             .open(path.join("lock"))
-            .map_err(|e| refuse(format!("cannot write to it: {e}")))?;
+            .map_err(|e| refuse(format!("failed to open its lock file: {e}")))?;
         let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| {
             refuse("another agent is using it; stop that agent or use another --data-dir".into())
         })?;
         let pods = path.join(PODS);
         fs::create_dir_all(&pods)
             .and_then(|()| fs::set_permissions(&pods, Permissions::from_mode(PRIVATE_DIRECTORY)))
-            .map_err(|e| refuse(format!("cannot keep other users out of {PODS:?} in it: {e}")))?;
+            .map_err(|e| refuse(format!("failed to create private directory {PODS:?}: {e}")))?;
         if format < FORMAT {
             replace_file(&path.join(FORMAT_FILE), format!("{FORMAT}\n").as_bytes(), PRIVATE_FILE)
                 .map_err(|e| refuse(format!("failed to write {FORMAT_FILE:?}: {e}")))?;
@@ -115,10 +115,10 @@ impl DataDir {
         let text = match fs::read(self.path.join("identity.json")) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(refuse(format!("cannot read identity.json: {e}"))),
+            Err(e) => return Err(refuse(format!("failed to read identity.json: {e}"))),
         };
         let identity: Identity = serde_json::from_slice(&text)
-            .map_err(|e| refuse(format!("identity.json is damaged: {e}")))?;
+            .map_err(|e| refuse(format!("identity.json is corrupt: {e}")))?;
         if identity.node_name != node {
             return Err(refuse(format!(
                 "it belongs to node \"{}\", not to \"{node}\"; use another --data-dir or that name",
@@ -148,7 +148,7 @@ impl DataDir {
         replace_file(&path, format!("{next}\n").as_bytes(), PRIVATE_FILE).map_err(|e| {
             AgentError::DataDir {
                 path: self.path.clone(),
-                message: format!("cannot write incarnation: {e}"),
+                message: format!("failed to write the incarnation file: {e}"),
             }
         })?;
         Ok(next)
@@ -164,7 +164,7 @@ impl DataDir {
         replace_file(&self.path.join("identity.json"), &text, PRIVATE_FILE).map_err(|e| {
             AgentError::DataDir {
                 path: self.path.clone(),
-                message: format!("cannot write identity.json: {e}"),
+                message: format!("failed to write identity.json: {e}"),
             }
         })
     }

@@ -1,5 +1,6 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
-#![cfg_attr(not(doc), doc = "See OVERVIEW.md. (Who edits it need not compile.)")]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod agent;
 mod assignments;
@@ -112,10 +113,10 @@ impl AgentOptions {
 
     fn check(&self) -> Result<(), AgentError> {
         if self.node_name.is_empty() {
-            return Err(AgentError::Options("the node needs a name".into()));
+            return Err(AgentError::Options("the node name must not be empty".into()));
         }
         if self.masters.is_empty() {
-            return Err(AgentError::Options("name at least one master's URL".into()));
+            return Err(AgentError::Options("at least one master URL is required".into()));
         }
         let loopback = |url: &String| {
             let host = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
@@ -123,8 +124,8 @@ impl AgentOptions {
         };
         match self.masters.iter().find(|url| self.tls.is_none() && !loopback(url)) {
             Some(url) => Err(AgentError::Options(format!(
-                "{url} is not on this machine: without certificates (--tls-dir) only masters on \
-                 loopback are spoken to"
+                "{url} is not on this machine: without TLS certificates (--tls-dir) the agent \
+                 connects only to masters on loopback"
             ))),
             None => Ok(()),
         }
@@ -218,12 +219,13 @@ pub async fn run_hollow(
             run_node(&options, known, introduction, machine, connect, stop).await
         });
     }
-    info!(count, prefix = options.node_name, "hollow nodes run");
+    info!(count, prefix = options.node_name, "started hollow nodes");
     (options.on_ready)();
     let mut result = Ok(());
     while let Some(ended) = nodes.join_next().await {
         stop.cancel();
-        let ended = ended.unwrap_or_else(|e| Err(AgentError::Options(format!("a node: {e}"))));
+        let ended = ended
+            .unwrap_or_else(|e| Err(AgentError::Options(format!("hollow node task failed: {e}"))));
         if result.is_ok() {
             result = ended;
         }
@@ -279,7 +281,7 @@ async fn serve_node(
     };
     let _ = introduction.cluster_id.set(cluster.clone());
     let runtime = connect(cluster.clone()).await?;
-    debug!(node = options.node_name, cluster, "the agent runs");
+    debug!(node = options.node_name, cluster, "agent started");
     let serving = cancel.child_token();
     let (agent, proxy) =
         Agent::start(options, machine, &cluster, runtime, sessions, stop.clone(), serving.clone())?;
@@ -319,7 +321,7 @@ async fn await_admission(
     loop {
         let event = tokio::select! {
             () = &mut timeout, if limited => {
-                info!("no master has answered; starting from the stored assignments");
+                info!("no master responded; starting from the stored assignments");
                 return Ok(known);
             }
             event = events.recv() => event,

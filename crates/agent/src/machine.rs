@@ -1,4 +1,5 @@
-//! The machine's identity, by which masters tell it from another one under the same node name.
+//! Machine identity, which lets the control plane distinguish two machines that register under the
+//! same node name.
 
 use std::path::PathBuf;
 use std::{fs, io};
@@ -57,7 +58,7 @@ impl MachineId {
         };
         let (stored, directory) = open().map_err(|error| AgentError::DataDir {
             path: data_dir.path().to_owned(),
-            message: format!("failed to open {FILE}: {error}; if it is damaged, remove it"),
+            message: format!("failed to open {FILE}: {error}; if it is corrupt, remove it"),
         })?;
         let instance = format!("{boot}/{directory}");
         Ok(Self { file: Some(file), directory, instance, stored: Mutex::new(stored) })
@@ -104,7 +105,7 @@ impl MachineId {
         let text = serde_json::to_vec(&*stored).unwrap_or_default();
         if let Err(error) = replace_file(file, &text, PRIVATE_FILE) {
             // The next start asks the masters again.
-            warn!(%error, file = %file.display(), "failed to record the masters' decision");
+            warn!(%error, file = %file.display(), "failed to save the node's admission state");
         }
     }
 }

@@ -1,5 +1,5 @@
-//! What the node's network needs beside Docker: tools of the system, and rules that let packets pass
-//! between pods of different nodes.
+//! Host networking helpers: the iptables rules that allow cross-node pod traffic, a runner for `ip`
+//! and `iptables`, and connections into a pod's network namespace.
 
 use std::net::Ipv4Addr;
 use std::process::Stdio;
@@ -55,8 +55,8 @@ pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     match tokio::time::timeout(LIMIT, talk).await {
-        Err(_) => Err(format!("{program} did not end in time")),
-        Ok(Err(e)) => Err(format!("cannot run {program}: {e}")),
+        Err(_) => Err(format!("{program} timed out")),
+        Ok(Err(e)) => Err(format!("failed to run {program}: {e}")),
         Ok(Ok(output)) if output.status.success() => Ok(text(&output.stdout)),
         Ok(Ok(output)) => Err(text(&output.stderr)),
     }
@@ -71,11 +71,11 @@ pub async fn allow_between_nodes() {
             continue;
         }
         match run("iptables", &with("-I")).await {
-            Ok(_) => debug!(table, "pods may reach those of other nodes"),
+            Ok(_) => debug!(table, "installed iptables rule for cross-node pod traffic"),
             Err(error) if !WARNED.swap(true, Ordering::Relaxed) => warn!(
                 error,
-                "pods may not reach those of other nodes; as root: iptables -t {table} -I {chain} {}",
-                rule.join(" ")
+                remedy = %format!("as root: iptables -t {table} -I {chain} {}", rule.join(" ")),
+                "failed to install iptables rule; cross-node pod traffic may be dropped"
             ),
             Err(_) => {}
         }

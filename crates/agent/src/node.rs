@@ -1,4 +1,4 @@
-//! The Node object: what the agent knows of its machine.
+//! Node object that the agent registers: labels, taints, capacity, system info and conditions.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -175,8 +175,8 @@ pub fn conditions(
 pub fn parse_taint(text: &str) -> Result<Taint, AgentError> {
     let wrong = || {
         AgentError::Options(format!(
-            "taint \"{text}\": write key=value:Effect, with NoSchedule, PreferNoSchedule or \
-             NoExecute for Effect"
+            "invalid taint \"{text}\": expected key=value:Effect, where Effect is NoSchedule, \
+             PreferNoSchedule or NoExecute"
         ))
     };
     let (rest, effect) = text.rsplit_once(':').ok_or_else(wrong)?;

@@ -1,9 +1,9 @@
-//! The way to pods on other machines: a tunnel (VXLAN over UDP, with IP packets directly inside), and a
-//! route for each node that says which machine its packets go to.
+//! VXLAN overlay for pod traffic between machines: one VXLAN-GPE device (IP packets directly in
+//! UDP), and one route per remote node that maps its pod CIDR to its machine.
 //!
-//! The kernel passes the packets on, also while the agent is away. All agents of a machine share the
-//! tunnel. Routes bear the address of their node's bridge, which others then answer to, and by which
-//! an agent finds those that it made in an earlier life.
+//! The kernel forwards the packets, so traffic continues while the agent is down. All agents on a
+//! machine share the device. Each route has the node's bridge IP as its source address: remote pods
+//! reply to that IP, and a restarted agent recognizes its own routes by it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -71,7 +71,7 @@ impl Overlay {
             self.problem.send_if_modified(|present| {
                 let news = *present != problem;
                 if let Some(problem) = problem.as_ref().filter(|_| news) {
-                    warn!("{problem}");
+                    warn!(error = %problem, "failed to sync overlay routes; retrying");
                 }
                 *present = problem;
                 news
@@ -96,7 +96,10 @@ impl Overlay {
         let (routes, unknown) = routes(&self.routes.borrow_and_update(), self.own);
         if !routes.is_empty() || Path::new("/sys/class/net").join(DEVICE).exists() {
             let failed = |error| {
-                format!("pods on other machines cannot be reached: {error}; is the agent root?")
+                format!(
+                    "failed to set up the VXLAN overlay, so pods on other machines cannot be \
+                     reached: {error}; check that the agent runs as root"
+                )
             };
             ensure_device(self.own).await.map_err(failed)?;
             set(bridge, &routes).await.map_err(failed)?;
@@ -104,8 +107,8 @@ impl Overlay {
         match unknown.as_slice() {
             [] => Ok(()),
             nodes => Err(format!(
-                "pods of {} cannot be reached: the address of their node is no IPv4 address, or its \
-                 range is none",
+                "pods of {} cannot be reached: the node address is not a valid IPv4 address, or \
+                 the pod CIDR is invalid",
                 nodes.join(", ")
             )),
         }
@@ -135,9 +138,9 @@ async fn ensure_device(own: IpAddr) -> Result<(), String> {
     let (mtu, port) = (mtu(own).saturating_sub(HEADERS).to_string(), PORT.to_string());
     let add = ["link", "add", DEVICE, "mtu", &mtu, "type", "vxlan", "external", "gpe"];
     match run("ip", &[&add[..], &["dstport", &port]].concat()).await {
-        Ok(_) => info!(device = DEVICE, mtu, port, "made the tunnel to other machines"),
+        Ok(_) => info!(device = DEVICE, mtu, port, "created VXLAN device"),
         // Another agent of this machine was faster.
-        Err(error) if error.contains("File exists") => debug!(error, "the tunnel is there"),
+        Err(error) if error.contains("File exists") => debug!(error, "VXLAN device already exists"),
         Err(error) => return Err(error),
     }
     run("ip", &["link", "set", DEVICE, "up"]).await.map(drop)
@@ -185,7 +188,7 @@ pub(crate) async fn remove_unused() {
     if routes.is_ok_and(|routes| routes.is_empty())
         && let Err(error) = run("ip", &["link", "del", DEVICE]).await
     {
-        warn!(error, "the tunnel {DEVICE} was not removed");
+        warn!(error, device = DEVICE, "failed to remove VXLAN device");
     }
 }
 

@@ -1,5 +1,6 @@
-//! Sessions: one with every master, all the time, so that whichever leads next already
-//! hears this node. Each reconnects by itself; none ever stops anything on the node.
+//! gRPC sessions with the masters. The agent keeps one open to every master, so that a newly
+//! elected leader is already receiving this node's heartbeats. Each session reconnects on its own,
+//! and losing one never stops a pod.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -193,7 +194,7 @@ impl Sessions {
             others.into_iter().filter(|other| !named(other)).cloned().collect();
         given_up.extend(better.then(|| url.to_owned()));
         for url in &given_up {
-            info!(master, url, "the master is known by another URL; this one is given up");
+            info!(master, url, "dropped duplicate URL of a master");
             if let Some(kept) = self.kept.remove(url) {
                 kept.end.cancel();
             }
@@ -259,16 +260,28 @@ impl Keeper {
                     let _ = self.events.send(Event::Replaced { message }).await;
                 }
                 Err(status) if status.code() == tonic::Code::FailedPrecondition => {
-                    warn!(master = self.url, error = status.message(), "refused");
+                    warn!(
+                        master = self.url,
+                        error = status.message(),
+                        "master rejected the session"
+                    );
                     let message = status.message().to_owned();
                     let _ = self.events.send(Event::Refused { message }).await;
                 }
                 // Of many nodes' sessions the connection tells, once.
                 Err(status) if !retry.reported && self.introduction.process.is_empty() => {
                     retry.reported = true;
-                    warn!(master = self.url, error = status.message(), "no session; retrying");
+                    warn!(
+                        master = self.url,
+                        error = status.message(),
+                        "session with master failed; retrying"
+                    );
                 }
-                Err(status) => debug!(master = self.url, error = status.message(), "no session"),
+                Err(status) => debug!(
+                    master = self.url,
+                    error = status.message(),
+                    "session with master failed"
+                ),
             }
             let jitter = rand::rng().random_range(0.7..1.3);
             tokio::time::sleep(retry.wait.mul_f64(jitter)).await;
@@ -313,20 +326,21 @@ impl Keeper {
         let mut client =
             NodesClient::<Channel>::new(channel.clone()).max_decoding_message_size(MESSAGE);
         let opened = tokio::time::timeout(WELCOME, client.session(outgoing)).await;
-        let mut incoming =
-            opened.map_err(|_| tonic::Status::unavailable("no answer in time"))??.into_inner();
-        let first = tokio::time::timeout(WELCOME, incoming.message())
-            .await
-            .map_err(|_| tonic::Status::unavailable("no welcome in time"))??;
+        let mut incoming = opened
+            .map_err(|_| tonic::Status::unavailable("timed out opening the session"))??
+            .into_inner();
+        let first = tokio::time::timeout(WELCOME, incoming.message()).await.map_err(|_| {
+            tonic::Status::unavailable("timed out waiting for the Welcome message")
+        })??;
         let Some(FromMaster::Welcome(welcome)) = first.and_then(|m| m.message) else {
-            return Err(tonic::Status::internal("the master did not begin with a welcome"));
+            return Err(tonic::Status::internal("the master's first message was not Welcome"));
         };
         let protocol = check_protocol(&welcome)?;
         // A master that the agent rejects is asked again every second.
         if self.introduction.process.is_empty() && !std::mem::take(&mut retry.rejected) {
-            info!(master = welcome.master_name, url = self.url, protocol, "session");
+            info!(master = welcome.master_name, url = self.url, protocol, "connected to master");
         } else {
-            debug!(master = welcome.master_name, url = self.url, "session");
+            debug!(master = welcome.master_name, url = self.url, "connected to master");
         }
         (retry.wait, retry.reported) = (FIRST_RETRY, false);
         let interval = u64::from(welcome.heartbeat_interval_ms.clamp(50, 60_000));

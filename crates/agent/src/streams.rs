@@ -1,6 +1,6 @@
-//! Streams with pods that masters ask for over their sessions: logs, exec, attach and
-//! port-forward. Each is a call of its own on the session's connection, so that its flow
-//! control is HTTP/2's and a slow reader slows nothing but itself.
+//! Streaming handlers for logs, exec, attach and port-forward, which a master requests over its
+//! session. Each stream is a separate gRPC call on the session's connection, so HTTP/2 flow control
+//! keeps a slow reader from blocking other streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,8 +114,10 @@ pub async fn serve(
     let opened = tokio::time::timeout(OPEN, client.stream(ReceiverStream::new(receiver))).await;
     let mut input = match opened {
         Ok(Ok(response)) => response.into_inner(),
-        Ok(Err(status)) => return debug!(error = status.message(), "no stream"),
-        Err(_) => return debug!("the master did not take a stream in time"),
+        Ok(Err(status)) => {
+            return debug!(error = status.message(), "failed to open stream to master");
+        }
+        Err(_) => return debug!("timed out opening stream to master"),
     };
     let result = converse(&runtime, pod.as_deref(), request, &mut input, &sink).await;
     if let Err(Failure { reason, message }) = result {
@@ -135,8 +137,9 @@ async fn converse(
     sink: &Sink,
 ) -> Result<(), Failure> {
     let pod = pod.filter(|pod| pod.metadata.uid.as_deref() == Some(&request.uid));
-    let pod =
-        pod.ok_or_else(|| gone(format!("pod \"{}\" is not on its node (yet)", request.pod)))?;
+    let pod = pod.ok_or_else(|| {
+        gone(format!("pod \"{}\" is not on its node yet, or was removed", request.pod))
+    })?;
     let records = runtime.list(Some(&request.uid)).await?;
     match request.kind {
         Some(Kind::Logs(options)) => tokio::select! {
@@ -197,7 +200,7 @@ async fn exec(
         () = sink.while_read(feed(runtime, &process, writer, input)) => {
             // Whoever ran it has gone, and nobody would end it.
             if let Err(error) = runtime.exec_kill(exec).await {
-                debug!(%error, "cannot end a program that nobody waits for");
+                debug!(%error, "failed to kill exec process after client disconnect");
             }
             return Ok(());
         }
@@ -213,7 +216,7 @@ async fn exec(
     });
     let code = code.await.map_err(|_| Failure {
         reason: "Failed",
-        message: "the program closed its output and goes on running".into(),
+        message: "the command closed its output but is still running".into(),
     })??;
     sink.send(Out::Exit(v1::Exit { code })).await;
     Ok(())
@@ -271,7 +274,7 @@ async fn feed(
                 let number = |n: u32| u16::try_from(n).unwrap_or(u16::MAX);
                 let (columns, rows) = (number(size.columns), number(size.rows));
                 if let Err(error) = runtime.resize(process, columns, rows).await {
-                    debug!(%error, "cannot resize a terminal");
+                    debug!(%error, "failed to resize terminal");
                 }
             }
             None => {}
@@ -290,7 +293,7 @@ async fn port_forward(
         .iter()
         .filter(|r| r.role == Role::Sandbox && r.state == RunState::Running)
         .max_by_key(|r| r.attempt)
-        .ok_or_else(|| gone("the pod's network is not there (yet)".into()))?;
+        .ok_or_else(|| gone("the pod sandbox is not running".into()))?;
     let port = u16::try_from(port).unwrap_or_default();
     let (mut reader, mut writer) = tokio::io::split(runtime.connect(&sandbox.id, port).await?);
     let upwards = async {
@@ -334,7 +337,7 @@ async fn logs(
     let record = find(records, name, options.previous).ok_or_else(|| {
         let which = if options.previous { "previous terminated container" } else { "container" };
         let pod = pod.metadata.name.as_deref().unwrap_or_default();
-        Failure::bad_request(format!("{which} \"{name}\" in pod \"{pod}\" is not there (yet)"))
+        Failure::bad_request(format!("{which} \"{name}\" in pod \"{pod}\" not found"))
     })?;
     let query = log_query(options)?;
     let mut pieces = runtime.logs(&record.id, &query).await?.ready_chunks(64);
@@ -370,7 +373,10 @@ fn log_query(options: &v1::LogOptions) -> Result<LogQuery, Failure> {
         None
     } else {
         let time: Timestamp = options.since_time.parse().map_err(|_| {
-            Failure::bad_request(format!("sinceTime {:?} is no RFC 3339 time", options.since_time))
+            Failure::bad_request(format!(
+                "sinceTime {:?} is not a valid RFC 3339 time",
+                options.since_time
+            ))
         })?;
         Some(time.as_second())
     };
@@ -379,7 +385,7 @@ fn log_query(options: &v1::LogOptions) -> Result<LogQuery, Failure> {
         "Stdout" => Some(Output::Stderr),
         "Stderr" => Some(Output::Stdout),
         other => {
-            let message = format!("stream {other:?}: only All, Stdout and Stderr are known");
+            let message = format!("invalid stream {other:?}: must be All, Stdout or Stderr");
             return Err(Failure::bad_request(message));
         }
     };
@@ -425,7 +431,7 @@ fn running<'a>(pod: &Pod, records: &'a [Record], name: &str) -> Result<&'a Recor
     let record = find(records, name, false);
     record
         .filter(|record| record.state == RunState::Running)
-        .ok_or_else(|| Failure::bad_request(format!("container \"{name}\" does not run")))
+        .ok_or_else(|| Failure::bad_request(format!("container \"{name}\" is not running")))
 }
 
 fn find<'a>(records: &'a [Record], name: &str, last: bool) -> Option<&'a Record> {

@@ -1,5 +1,5 @@
-//! TLS to containers, for probes. What a certificate says is not checked, as in Kubernetes:
-//! a probe sends no secrets, and pods have certificates of any kind.
+//! TLS client for HTTPS probes and hooks. As in Kubernetes, the server certificate is not verified:
+//! a probe sends no secrets, and pods use arbitrary certificates.
 
 use std::io;
 use std::sync::Arc;

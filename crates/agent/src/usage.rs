@@ -1,4 +1,5 @@
-//! What the node and its containers use: measured regularly, told to every master.
+//! Resource usage collector: samples CPU and memory of the node and its containers periodically,
+//! for reporting to every master.
 
 use std::collections::HashMap;
 use std::fs;
@@ -35,7 +36,7 @@ pub fn measure(runtime: Arc<dyn Runtime>, out: mpsc::Sender<Internal>, cancel: C
             match meter.measure(runtime.as_ref()).await {
                 Ok(Some(report)) => drop(out.send(Internal::Usage(report)).await),
                 Ok(None) => {}
-                Err(error) => debug!(%error, "cannot measure"),
+                Err(error) => debug!(%error, "failed to collect resource usage"),
             }
         }
     };

@@ -1,4 +1,4 @@
-//! The agent with a real Docker and a pretended master.
+//! Integration tests of the agent against a real Docker Engine and a mock master.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod support;

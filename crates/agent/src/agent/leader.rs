@@ -1,4 +1,5 @@
-//! Following the leader: whose assignments and list of masters the agent accepts.
+//! Leader tracking: decides from which master (control-plane replica) the agent accepts pod
+//! assignments and the list of masters.
 
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
@@ -77,7 +78,7 @@ impl Agent {
             self.lose_leader();
             self.leader = Some(session);
             let url = self.up.get(&session).map_or("", |s| s.url.as_str());
-            info!(term, url, "taking assignments from the leader");
+            info!(term, url, "accepted assignments from a new leader");
             self.choose_channel();
             self.adopt_masters();
             self.machine_id.record_admitted();
@@ -109,7 +110,7 @@ impl Agent {
         let Some(up) = self.up.get_mut(&session) else { return };
         up.in_sync = false;
         if let Rejection::OldTerm { term, newest } = rejection {
-            warn!(term, newest, "refused assignments of a leader of an older term");
+            warn!(term, newest, "rejected assignments from a leader with a stale term");
             return;
         }
         let url = up.url.clone();

@@ -1,4 +1,5 @@
-//! What the loop says to the parts of the node's network, and hears from them.
+//! Network handle for the main loop: starts the pod bridge, DNS server, VXLAN overlay and service
+//! proxy, sends them updates, and exposes their errors.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -43,7 +44,7 @@ impl Net {
         serving: CancellationToken,
     ) -> (Self, Option<JoinHandle<()>>) {
         let (cidr, range) = watch::channel(None);
-        let waiting = || Network::Waiting("the node has no pod address range yet".into());
+        let waiting = || Network::Waiting("the node has no pod CIDR yet".into());
         let (ready, state) = watch::channel(if is { waiting() } else { Network::Ready });
         let (table, frontends) = watch::channel(Table::new());
         let (zone, names) = watch::channel(Arc::default());

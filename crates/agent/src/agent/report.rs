@@ -1,4 +1,5 @@
-//! What the leader is told of the node, a batch at a time.
+//! Status reporting: sends pod statuses, Events and node conditions to the leader, with one batch
+//! in flight at a time.
 
 use std::time::Duration;
 
@@ -60,7 +61,7 @@ impl Agent {
     pub(super) fn send(&mut self) {
         let Some(leader) = self.leader.and_then(|session| self.up.get(&session)) else { return };
         if self.in_flight.take_if(|sent| sent.sent.elapsed() >= ACK).is_some() {
-            warn!("the leader has not acknowledged a batch of statuses; sending it again");
+            warn!("status batch not acknowledged by the leader in time; resending");
         }
         if self.in_flight.is_some() {
             return;

@@ -1,5 +1,6 @@
-//! The pods' name server: answers for the cluster's names from what the node knows, with or
-//! without masters, and passes everything else on to the node's own name servers.
+//! Cluster DNS server for this node's pods. It resolves cluster names from the node's cached
+//! Services, even when no master is reachable, and forwards other queries to the node's upstream
+//! DNS servers.
 
 pub mod zone;
 
@@ -65,9 +66,9 @@ pub async fn run(
                     Ok(sockets) => serve(sockets, names.clone()).await,
                     Err(error) if !told => {
                         told = error.kind() != io::ErrorKind::AddrNotAvailable;
-                        debug!(%address, %error, "cannot serve names yet");
+                        debug!(%address, %error, "failed to bind the DNS server; retrying");
                         if told {
-                            warn!(%address, %error, "pods cannot look up names");
+                            warn!(%address, %error, "failed to start the DNS server; pods cannot resolve names");
                         }
                     }
                     Err(_) => {}
@@ -89,7 +90,7 @@ type Sockets = (Arc<UdpSocket>, TcpListener);
 async fn bind(address: SocketAddr) -> io::Result<Sockets> {
     let udp = UdpSocket::bind(address).await?;
     let tcp = TcpListener::bind(udp.local_addr()?).await?;
-    info!(%address, "serving names");
+    info!(%address, "started DNS server");
     Ok((Arc::new(udp), tcp))
 }
 
@@ -140,7 +141,7 @@ async fn serve((udp, tcp): Sockets, names: Names) {
                 // Task "dns connection": ends when it is idle or broken.
                 tokio::spawn(async move {
                     if let Err(error) = converse(stream, &names).await {
-                        debug!(%error, "a connection for names ended");
+                        debug!(%error, "DNS connection closed");
                     }
                     drop(permit);
                 });
@@ -336,8 +337,8 @@ impl Upstream {
             };
             match tokio::time::timeout(UPSTREAM, asked).await {
                 Ok(Ok(answer)) => return Some(answer),
-                Ok(Err(error)) => debug!(%server, %error, "a name server does not answer"),
-                Err(_) => debug!(%server, "a name server does not answer in time"),
+                Ok(Err(error)) => debug!(%server, %error, "failed to query upstream DNS server"),
+                Err(_) => debug!(%server, "upstream DNS query timed out"),
             }
         }
         None

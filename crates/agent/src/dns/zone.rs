@@ -1,5 +1,5 @@
-//! What names of services stand for: a pure function of Services and EndpointSlices, as the
-//! specification of Kubernetes' service discovery by DNS has it.
+//! Cluster DNS zone: records computed from Services and EndpointSlices, following the Kubernetes
+//! DNS-based service discovery specification. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

@@ -1,9 +1,9 @@
-//! How programs in a pod reach the masters: a token of the pod's service account, the authority's
-//! certificate and the namespace, in the folder where client libraries look for them. (The
-//! address is in the environment, see `env.rs`.)
+//! Service account volume: the token, CA certificate and namespace that in-cluster clients read
+//! from `/var/run/secrets/kubernetes.io/serviceaccount`, and the cache that renews the tokens. The
+//! API server address is passed in environment variables.
 //!
-//! In Kubernetes admission writes this volume into every pod; here the node adds it, so that
-//! objects do not carry it.
+//! Kubernetes adds this volume to every Pod at admission. Here the agent adds it, so stored Pods do
+//! not contain it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -189,7 +189,7 @@ impl Tokens {
             }
             Err(error) => match kept.filter(|kept| kept.age(now) < kept.life) {
                 Some(kept) => {
-                    warn!(error, "cannot renew a token yet");
+                    warn!(error, "failed to renew service account token; using the cached one");
                     Ok(kept.token)
                 }
                 None => Err(error),
@@ -199,7 +199,7 @@ impl Tokens {
 
     async fn ask(&self, pod: &Pod, audience: &str, seconds: i64) -> Result<Kept, String> {
         let channel = self.channel.borrow().clone();
-        let channel = channel.ok_or("no master answers that could give a token")?;
+        let channel = channel.ok_or("failed to request token: no master is reachable")?;
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let request = v1::CreateTokenRequest {
             namespace: text(&pod.metadata.namespace),
@@ -211,8 +211,9 @@ impl Tokens {
         let asked = (Instant::now(), quorate_objects::time::timestamp());
         let mut client = NodesClient::new(channel);
         let answer = tokio::time::timeout(LIMIT, client.create_token(request)).await;
-        let answer = answer.map_err(|_| format!("no token within {LIMIT:?}"))?;
-        let answer = answer.map_err(|e| format!("no token: {}", e.message()))?.into_inner();
+        let answer = answer.map_err(|_| format!("token request timed out after {LIMIT:?}"))?;
+        let answer =
+            answer.map_err(|e| format!("failed to request token: {}", e.message()))?.into_inner();
         // Masters give the time that was asked for, or nothing; they name its end by their own clock.
         let life = Duration::from_secs(seconds.unsigned_abs());
         Ok(Kept { token: answer.token, life, asked })

@@ -1,5 +1,6 @@
-//! Which address a pod gets. Whoever has not heard of a pod's end still connects to where it was, and
-//! without a leader nobody hears of it: another pod must not answer there.
+//! Pod IP address management (IPAM). IPs are allocated round-robin to delay reuse: clients with
+//! stale endpoints still connect to a deleted pod's IP, endpoints are not updated while there is no
+//! leader, and such clients must not reach a different pod.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,7 +1,7 @@
-//! How long a failed container, image or sandbox waits for its next try.
+//! Exponential backoff for container restarts, image pulls and sandbox creation.
 //!
-//! 1 s, doubling to 5 minutes. Kubernetes begins at 10 s; a local cluster's user waits for
-//! every one of them, and five tries in the first half minute harm nobody.
+//! It starts at 1 s and doubles up to 5 minutes. Kubernetes starts at 10 s, but the user of a local
+//! cluster waits through every delay, and five attempts in the first 30 s are harmless.
 
 use jiff::{SignedDuration, Timestamp};
 

@@ -1,5 +1,5 @@
-//! Where the data of a pod's claims is: a claim is bound to a PersistentVolume, and that is a
-//! Docker volume of this node, or a directory on it.
+//! PVC resolution: maps each PersistentVolumeClaim of a pod, through its bound PersistentVolume, to
+//! a Docker volume or a directory on this node.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -45,7 +45,7 @@ pub async fn places(
             Source::Directory { path, kind } => {
                 let made = tokio::task::spawn_blocking(move || host_path(&path, &kind)).await;
                 let made = made.unwrap_or_else(|e| Err(e.to_string()));
-                Place::Path(made.map_err(|e| config_error(format!("claim \"{claim}\": {e}")))?)
+                Place::Path(made.map_err(|e| config_error(format!("PVC \"{claim}\": {e}")))?)
             }
         };
         let ours = matches!(place, Place::Volume { .. }) && context.runtime.runs_processes();
@@ -53,7 +53,9 @@ pub async fn places(
             let (owned, folder) = (pod.clone(), place.path().to_owned());
             let given = tokio::task::spawn_blocking(move || disk::give(&owned, &folder)).await;
             if let Ok(Err(error)) = given {
-                return Err(config_error(format!("fsGroup of claim \"{claim}\": {error}")));
+                return Err(config_error(format!(
+                    "failed to apply fsGroup to PVC \"{claim}\": {error}"
+                )));
             }
         }
         places.insert(volume.to_owned(), place);
@@ -91,7 +93,7 @@ fn source(pod: &Pod, name: &str, lookup: &dyn Lookup, node: &str) -> Result<Sour
         return Err(waiting(format!("persistentvolume \"{volume}\" not found")));
     };
     if !storage::is_bound_to(&object, &claim) {
-        let text = format!("persistentvolume \"{volume}\" is not bound to claim \"{name}\" yet");
+        let text = format!("persistentvolume \"{volume}\" is not bound to PVC \"{name}\" yet");
         return Err(waiting(text));
     }
     of_volume(&object, &claim, node).map_err(config_error)
@@ -105,7 +107,7 @@ fn of_volume(
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     if let Some(docker) = storage::docker_volume(volume) {
         if !docker.node.is_empty() && docker.node != node {
-            return Err(format!("volume \"{name}\" is on node {}, not here", docker.node));
+            return Err(format!("volume \"{name}\" is on node {}, not on this node", docker.node));
         }
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let meta = &claim.metadata;
@@ -123,7 +125,7 @@ fn of_volume(
         return Ok(Source::Directory { path: (&host.path).into(), kind });
     }
     Err(format!(
-        "volume \"{name}\" is of a kind that nodes cannot mount; use hostPath, local, or class \
+        "volume \"{name}\" has an unsupported type; use hostPath, local, or storage class \
          \"{}\"",
         storage::LOCAL_CLASS
     ))

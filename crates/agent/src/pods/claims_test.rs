@@ -61,7 +61,7 @@ fn what_is_not_there_yet_is_waited_for() {
                 free["spec"].as_object_mut().unwrap().remove("claimRef");
                 free
             }],
-            "is not bound to claim",
+            "is not bound to PVC",
         ),
     ];
     for (objects, says) in cases {

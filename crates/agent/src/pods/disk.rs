@@ -1,4 +1,4 @@
-//! Whose a volume's files are (`fsGroup`), and how large they may become (`sizeLimit`).
+//! Volume ownership (`fsGroup`) and emptyDir disk usage checks (`sizeLimit`).
 
 use std::fs;
 use std::io;

@@ -1,5 +1,5 @@
-//! A container's environment: Kubernetes' variables for services, `envFrom`, `env` with its
-//! references, and `$(NAME)` in values, command and arguments. Pure.
+//! Container environment variables: Service variables, `envFrom`, `env` with `valueFrom`, and
+//! `$(NAME)` expansion in values, command and arguments. No I/O.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

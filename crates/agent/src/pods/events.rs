@@ -1,5 +1,5 @@
-//! What happens to pods on the node, told to people: reasons and messages as `kubectl describe`
-//! shows them for Kubernetes' own nodes.
+//! Event recorder for pods, with rate limiting. Reasons and messages match those that `kubectl
+//! describe` shows for a kubelet.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! A container engine in memory, for tests of everything above the runtime.
+//! Fake in-memory container runtime, for unit tests of the code that uses the `Runtime` trait.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeSet;

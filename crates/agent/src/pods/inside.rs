@@ -1,5 +1,5 @@
-//! Ways through directories that containers write to: never out of them by a link, and however deep
-//! somebody has made them.
+//! Safe path operations for directories that containers can write to: resolve, create and remove
+//! paths without following a symlink out of the directory, at any nesting depth.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -15,7 +15,7 @@ use nix::fcntl::OFlag;
 const TAKEN_OVER: u32 = 0o2777;
 
 fn outside() -> io::Error {
-    io::Error::other("it must stay inside of its volume")
+    io::Error::other("the path must stay inside its volume")
 }
 
 /// Where `path` leads in the directory `root`, with links followed. What is not there (yet) is named
@@ -97,7 +97,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
             at = Held::open(&at.path().join(".."))?;
             // A directory that was moved has another one above it, perhaps not of this tree.
             if at.identity()? != above.identity {
-                return Err(io::Error::other("somebody moves what is to be removed"));
+                return Err(io::Error::other("a directory was moved while it was being removed"));
             }
             fs::remove_dir(at.path().join(empty))?;
         }

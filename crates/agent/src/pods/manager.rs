@@ -1,4 +1,5 @@
-//! The set of workers: one for each pod that is assigned or of which something is left.
+//! Pod worker manager: runs one worker for each pod that is assigned to the node, or that has left
+//! containers or files behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +45,7 @@ impl Manager {
         }
         for (uid, handle) in &self.workers {
             if !assigned.contains(uid) && !matches!(*handle.desired.borrow(), Desired::Removed) {
-                info!(pod = %handle.pod, "no longer assigned");
+                info!(pod = %handle.pod, "pod unassigned from this node");
                 handle.desired.send_replace(Desired::Removed);
             }
         }
@@ -55,7 +56,7 @@ impl Manager {
     pub fn remove_orphans(&mut self, records: &[Record]) {
         for record in records {
             if !self.workers.contains_key(&record.pod.uid) {
-                info!(pod = %record.pod, uid = record.pod.uid, "found containers of no pod");
+                info!(pod = %record.pod, uid = record.pod.uid, "found orphaned containers");
                 self.want(record.pod.clone(), Desired::Removed);
             }
         }
@@ -66,7 +67,7 @@ impl Manager {
             left.into_iter().flatten().flatten().map(|entry| entry.file_name().into_string());
         for uid in uids.flatten() {
             if !self.workers.contains_key(&uid) {
-                info!(uid, "found files of no pod");
+                info!(uid, "found orphaned pod directory");
                 let pod = PodRef { namespace: String::new(), name: uid.clone(), uid };
                 self.want(pod, Desired::Removed);
             }
@@ -113,7 +114,7 @@ impl Manager {
         let (id, died) = match self.tasks.join_next_with_id().await {
             Some(Ok((id, ()))) => (id, false),
             Some(Err(failure)) => {
-                error!(error = %failure, "a pod worker died; starting it again");
+                error!(error = %failure, "pod worker crashed; restarting it");
                 (failure.id(), true)
             }
             None => return std::future::pending().await,

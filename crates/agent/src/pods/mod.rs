@@ -1,5 +1,5 @@
-//! Pods: one worker per pod looks at what there is, decides one step (`plan`, pure), takes
-//! it, tells the status (`status`, pure), and looks again.
+//! Pod lifecycle. One worker per pod lists its containers, reports the pod's status (`status`),
+//! chooses the next step (`plan`), executes it (`steps`), and repeats.
 
 pub mod access;
 pub mod addresses;

@@ -1,5 +1,5 @@
-//! What the leader has not confirmed yet: statuses (the newest of each pod, no queue), volumes that
-//! were removed, and events.
+//! Outbox of updates that the leader has not yet acknowledged: the latest status of each pod (older
+//! ones are overwritten), deleted volumes, and Events.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;

@@ -1,5 +1,5 @@
-//! What to do next for a pod: a pure function of the pod, of the containers that exist and
-//! of failures remembered. It names one step; when the step is done, it is asked again.
+//! Pod sync planner: a pure function from the Pod, its existing containers and its recorded
+//! failures to the next step. The worker executes that one step and then plans again.
 
 use std::collections::HashMap;
 use std::net::IpAddr;

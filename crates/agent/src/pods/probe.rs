@@ -1,5 +1,5 @@
-//! Probes and hooks: whether a container has started, is ready and is alive, and what it runs
-//! at its beginning and end.
+//! Probe and lifecycle hook execution: the exec, HTTP, TCP and gRPC handlers behind startup,
+//! readiness and liveness probes, and the postStart and preStop hooks.
 
 use std::error::Error;
 use std::io;
@@ -165,7 +165,7 @@ pub async fn watch(
                 Err(message)
             }
             Err(Fault::Engine(message)) => {
-                debug!(container = target.id, message, "cannot probe now");
+                debug!(container = target.id, error = message, "failed to run probe; not counted");
                 continue;
             }
         };
@@ -177,14 +177,16 @@ pub async fn watch(
 
 /// Probes once.
 async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Fault> {
-    let late = || format!("no answer within {limit:?}");
+    let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
         // The limit is the program's: how long the engine takes to start it does not count.
         let mut program = match Program::start(target, action).await {
             // An engine that answers otherwise can start nothing in this container.
             Err(RuntimeError::Timeout(_)) => {
                 target.runtime.info().await?;
-                return Err(Fault::Container("no program can be started in it".into()));
+                return Err(Fault::Container(
+                    "timed out starting the exec process in the container".into(),
+                ));
             }
             started => started?,
         };
@@ -265,7 +267,9 @@ impl Program {
         let runtime = target.runtime.clone();
         let Attached { process, input, output } = runtime.exec(&target.id, &spec).await?;
         let Process::Exec(exec) = process else {
-            return Err(RuntimeError::Failed("the engine has started no program".into()));
+            return Err(RuntimeError::Failed(
+                "the container runtime started no exec process".into(),
+            ));
         };
         Ok(Self { runtime, exec, _input: input, output, ended: false })
     }
@@ -321,7 +325,7 @@ async fn connect(target: &Target, host: Option<&str>, port: u16) -> Result<TcpSt
 /// Why there is no connection. That this machine has no more files or ports for us says nothing of
 /// the container.
 fn unconnected(port: u16, error: &(dyn Error + 'static)) -> Fault {
-    let message = format!("cannot connect to port {port}: {error}");
+    let message = format!("failed to connect to port {port}: {error}");
     let causes = std::iter::successors(Some(error), |&error| error.source());
     let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()?.raw_os_error());
     let ours = |code| {

@@ -117,16 +117,16 @@ async fn tcp_and_exec_probes_and_what_takes_too_long() {
     assert!(bad(once(&to, &exec, LIMIT).await).contains("exit code 4"));
     fake.state.lock().exec_runs = true;
     let late = bad(once(&to, &exec, Duration::from_millis(50)).await);
-    assert!(late.contains("no answer within"), "{late}");
+    assert!(late.contains("timed out after"), "{late}");
     // Nothing can be started in the container; that is its own fault if all else works.
     fake.state.lock().exec_stuck = true;
-    assert!(bad(once(&to, &exec, LIMIT).await).contains("no program can be started"));
+    assert!(bad(once(&to, &exec, LIMIT).await).contains("timed out starting the exec"));
     // Accepts and says nothing.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent = listener.local_addr().unwrap().port();
     let http = probe(json!({"httpGet": {"port": silent}}));
     let late = bad(once(&to, &http, Duration::from_millis(50)).await);
-    assert!(late.contains("no answer within"), "{late}");
+    assert!(late.contains("timed out after"), "{late}");
 }
 
 #[tokio::test(start_paused = true)]

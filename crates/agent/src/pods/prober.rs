@@ -1,4 +1,5 @@
-//! The probes of a pod's running containers: one task for each container that has some.
+//! Probe manager of a pod: runs one task per running container that has probes, and collects the
+//! results.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -199,7 +200,13 @@ impl Task {
 
     fn condemn(&self, kind: &str, message: String) {
         let container = &self.target.container.name;
-        info!(pod = self.pod, container, message, "{kind} probe failed, the container ends");
+        info!(
+            pod = self.pod,
+            container,
+            probe = kind,
+            error = message,
+            "probe failed; killing container"
+        );
         let text = format!("Container {container} failed {kind} probe");
         self.note(|probed| probed.failed = Some(text));
     }

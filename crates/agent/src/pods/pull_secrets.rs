@@ -1,5 +1,5 @@
-//! As whom images are pulled: what the Secrets in a pod's `imagePullSecrets` say of an image's
-//! registry. Pure.
+//! Image pull credentials: selects the entries of a pod's `imagePullSecrets` that match an image's
+//! registry. No I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! From a pod to what the runtime needs: every reference resolved, every default applied.
+//! Runtime spec builder: converts a Pod into sandbox and container specs, with all references
+//! resolved and all defaults applied.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -240,7 +241,7 @@ fn binds(
     for mount in container.volume_mounts.iter().flatten() {
         let place = places
             .get(&mount.name)
-            .ok_or_else(|| format!("no volume \"{}\" in the pod", mount.name))?;
+            .ok_or_else(|| format!("volume \"{}\" not found in the pod spec", mount.name))?;
         let path = match (&mount.sub_path, &mount.sub_path_expr) {
             (Some(path), _) if !path.is_empty() => Some(path.clone()),
             (_, Some(path)) if !path.is_empty() => Some(expand(path, env)),

@@ -1,4 +1,5 @@
-//! A pod's status, computed from its containers. Pure.
+//! Pod status computation: derives the phase, conditions and container statuses from the pod's
+//! containers. No I/O.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,5 @@
-//! The steps of a pod's worker: sandbox and containers, their beginnings and their ends.
+//! Sync step execution for a pod worker: creates the sandbox, pulls images, and starts, stops and
+//! removes containers, including their lifecycle hooks.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -87,12 +88,12 @@ async fn stop_one(
         let failed = |text: String| {
             let part = Some((record.role, record.container.as_str()));
             events.warning(part, "FailedPreStopHook", text.clone());
-            warn!(pod = %record.pod, text, "a preStop hook failed");
+            warn!(pod = %record.pod, error = text, "preStop hook failed");
         };
         match tokio::time::timeout(grace, probe::hook(&target, &hook)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => failed(error),
-            Err(_) => failed("it took all of the grace period".to_owned()),
+            Err(_) => failed("preStop hook did not finish within the grace period".to_owned()),
         }
         grace = grace.saturating_sub(begun.elapsed()).max(LEAST_GRACE);
     }
@@ -291,11 +292,11 @@ async fn start_container(
     let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
     let mut spec = resolved
         .await
-        .map_err(|e| config_error(format!("cannot prepare the container: {e}")))?
+        .map_err(|e| config_error(format!("failed to prepare the container: {e}")))?
         .map_err(config_error)?;
     if let Some(name) = target_container.filter(|_| role == Role::Ephemeral) {
         let running = newest(records, Role::App, &name).filter(|r| r.state == RunState::Running);
-        let missing = || config_error(format!("container \"{name}\" does not run"));
+        let missing = || config_error(format!("target container \"{name}\" is not running"));
         spec.pid = PidNamespace::Of(running.ok_or_else(missing)?.id.clone());
     }
     let part = Some((role, spec.name.as_str()));

@@ -1,5 +1,5 @@
-//! What a container leaves as its last words: the file at `terminationMessagePath`, or the end of
-//! its log.
+//! Container termination messages: read from the file at `terminationMessagePath`, or from the tail
+//! of the log with `FallbackToLogsOnError`.
 
 use std::fs;
 use std::io::{self, Read as _};

@@ -1,8 +1,8 @@
-//! A pod's volumes as directories on the node.
+//! Pod volumes on the node's file system: emptyDir, hostPath, ConfigMap, Secret, downward API and
+//! projected volumes.
 //!
-//! Files from ConfigMaps, Secrets and the downward API are written as Kubernetes does it: a
-//! directory with all files of one version, and a link `..data` to it that is replaced in one
-//! step, so that a reader sees one version or the other.
+//! Files are updated atomically, as in Kubernetes: each version is written to its own directory,
+//! and the `..data` symlink is then swapped, so a reader never sees a mix of versions.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -103,7 +103,7 @@ fn one(base: &Path, uid: &str, volume: &Volume, sources: &Sources<'_>) -> Result
         return make_empty_dir(sources.pod, &place).map(|()| place).map_err(|e| e.to_string());
     }
     let files = files(volume, sources)?;
-    let files = files.ok_or("this kind of volume is not supported")?;
+    let files = files.ok_or("this volume type is not supported")?;
     write_files(&place, &files, disk::fs_group(sources.pod)).map_err(|e| e.to_string())?;
     Ok(place)
 }
@@ -120,7 +120,9 @@ fn make_private(folder: &Path) -> io::Result<()> {
     }
     let found = fs::symlink_metadata(folder)?;
     if !found.is_dir() || found.uid() != nix::unistd::geteuid().as_raw() {
-        return Err(io::Error::other("somebody else has made it; remove it"));
+        return Err(io::Error::other(
+            "it exists but is not a directory owned by the agent; remove it",
+        ));
     }
     fs::set_permissions(folder, fs::Permissions::from_mode(PRIVATE_DIRECTORY))
 }
@@ -155,10 +157,10 @@ pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
     let shown = path.display();
     match kind {
         "DirectoryOrCreate" => {
-            fs::create_dir_all(path).map_err(|e| format!("cannot make {shown}: {e}"))?;
+            fs::create_dir_all(path).map_err(|e| format!("failed to create {shown}: {e}"))?;
         }
         "FileOrCreate" if !path.exists() => {
-            fs::write(path, []).map_err(|e| format!("cannot make {shown}: {e}"))?;
+            fs::write(path, []).map_err(|e| format!("failed to create {shown}: {e}"))?;
         }
         "Directory" if !path.is_dir() => return Err(format!("{shown} is not a directory")),
         "File" if !path.is_file() => return Err(format!("{shown} is not a file")),
@@ -202,7 +204,7 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String
         }
         if let Some(source) = &source.service_account_token {
             let token = sources.tokens.get(&(volume.name.clone(), source.path.clone()));
-            let token = token.ok_or("there is no token of the pod's service account yet")?;
+            let token = token.ok_or("the service account token is not available yet")?;
             all.insert(source.path.clone(), (token.clone()?.into_bytes(), mode));
         }
     }
@@ -256,7 +258,7 @@ impl Sources<'_> {
         let mut files = Files::new();
         for item in items {
             let Some(reference) = &item.field_ref else {
-                return Err("downwardAPI knows only fieldRef".into());
+                return Err("downwardAPI volumes support only fieldRef".into());
             };
             let text = field(self.pod, &reference.field_path, self.node)?;
             files.insert(item.path.clone(), (text.into_bytes(), item.mode.unwrap_or(mode)));
@@ -286,7 +288,7 @@ fn select(
                 files.insert(item.path.clone(), (value, item.mode.unwrap_or(mode)));
             }
             None if optional == Some(true) => {}
-            None => return Err(format!("no key \"{}\"", item.key)),
+            None => return Err(format!("key \"{}\" not found", item.key)),
         }
     }
     Ok(files)
@@ -296,7 +298,7 @@ fn select(
 /// read them.
 fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()> {
     if files.keys().any(|name| Path::new(name).is_absolute() || name.contains("..")) {
-        return Err(io::Error::other("a file's path must stay inside of the volume"));
+        return Err(io::Error::other("a file's path must stay inside the volume"));
     }
     let version = format!("..{:016x}", quorate_objects::fnv(&encode(files)));
     fs::create_dir_all(place)?;

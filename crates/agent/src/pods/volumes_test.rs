@@ -73,7 +73,7 @@ fn nobody_else_gets_at_what_is_in_memory() {
         std::os::unix::fs::chown(&older, Some(12_345), None).unwrap();
         other = &older;
     }
-    assert!(make_private(other).unwrap_err().to_string().contains("somebody else"));
+    assert!(make_private(other).unwrap_err().to_string().contains("owned by the agent"));
 }
 
 #[test]
@@ -102,7 +102,9 @@ fn a_projected_volume_has_the_files_of_all_its_sources() {
     assert!(error.contains("none"), "{error}");
     let token = |path: &str| volume(serde_json::json!([{"serviceAccountToken": {"path": path}}]));
     assert_eq!(super::files(&token("t"), &sources).unwrap().unwrap()["t"].0, b"secret");
-    assert!(super::files(&token("other"), &sources).unwrap_err().contains("no token"));
+    assert!(
+        super::files(&token("other"), &sources).unwrap_err().contains("token is not available")
+    );
 }
 
 #[test]
@@ -123,14 +125,14 @@ fn what_one_volume_lacks_keeps_no_other_from_being_refreshed() {
     let place = pod_dir(folder.path(), "u").join("volumes").join("access").join("t");
     for token in ["first", "renewed"] {
         let tokens = [
-            (file("early"), Err("no token within 5s".to_owned())),
+            (file("early"), Err("token request timed out after 5s".to_owned())),
             (file("access"), Ok(token.to_owned())),
         ]
         .into();
         let errors = refresh(folder.path(), &pod, &lookup, &node, &tokens);
         assert_eq!(errors.len(), 2, "{errors:?}");
         assert!(errors[0].contains("configmap \"none\" not found"), "{errors:?}");
-        assert!(errors[1].contains("no token within"), "{errors:?}");
+        assert!(errors[1].contains("token request timed out"), "{errors:?}");
         assert_eq!(fs::read_to_string(&place).unwrap(), token);
         // A container does not start without what it mounts.
         let error = prepare(folder.path(), &pod, &lookup, &node, &tokens).unwrap_err();

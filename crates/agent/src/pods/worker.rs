@@ -1,5 +1,6 @@
-//! The task of one pod. It looks, decides, takes one step, tells the status, and waits for
-//! something to happen. Only it touches the pod's containers, so no two steps collide.
+//! Pod worker: the task that reconciles one pod. It lists the containers, reports the status,
+//! executes one step, and waits for a change. No other task modifies the pod's containers, so steps
+//! never race.
 
 use std::io;
 use std::net::IpAddr;
@@ -144,7 +145,7 @@ impl Worker {
                 Ok(None) if self.gone && matches!(desired, Desired::Removed) => return,
                 Ok(None) => continue,
                 Err(error) => {
-                    warn!(pod = %self.pod, %error, "cannot work on a pod; trying again");
+                    warn!(pod = %self.pod, %error, "failed to sync pod; retrying");
                     RETRY
                 }
             };
@@ -182,7 +183,7 @@ impl Worker {
         self.tell(pod, &records, now);
         let Plan { mut step, wake } = plan(pod, &records, &self.memory, now);
         if matches!(step, Step::StartSandbox { .. }) && is_doubtful(&self.context, pod) {
-            info!(pod = %self.pod, "not started before a leader says that it is still this node's");
+            info!(pod = %self.pod, "deferring pod start until the leader confirms the assignment");
             step = Step::Idle;
         }
         if step == Step::Idle {
@@ -195,7 +196,7 @@ impl Worker {
             self.refresh_volumes(pod).await;
             return Ok(self.measure_volumes(pod).await.map(|again| again.min(due)));
         }
-        debug!(pod = %self.pod, ?step, "step");
+        debug!(pod = %self.pod, ?step, "running sync step");
         let mut interrupt = self.desired.clone();
         let (condemned, told) = (self.condemned(), self.status.as_ref());
         tokio::select! {
@@ -228,7 +229,7 @@ impl Worker {
             (_, Ok(())) => {}
             (_, Err(StepError::Runtime(error))) => return Err(error),
             (Step::StartSandbox { .. }, Err(StepError::Failed { reason, message })) => {
-                warn!(pod = %self.pod, message, "cannot make the pod's sandbox");
+                warn!(pod = %self.pod, error = message, "failed to create pod sandbox");
                 let (name, text) = if reason == NO_NETWORK {
                     (NO_NETWORK, format!("network is not ready: {message}"))
                 } else {
@@ -239,7 +240,7 @@ impl Worker {
                 self.memory.sandbox = Some(Failure { reason, message, at: now, before });
             }
             (Step::Start { role, name, .. }, Err(StepError::Failed { reason, message })) => {
-                info!(pod = %self.pod, container = name, reason, message, "cannot start");
+                info!(pod = %self.pod, container = name, reason, error = message, "failed to start container");
                 let before = self.memory.containers.get(name).map_or(0, |f| f.before + 1);
                 if reason == CONFIG_ERROR {
                     let part = Some((*role, name.as_str()));
@@ -251,7 +252,7 @@ impl Worker {
                 self.memory.containers.insert(name.clone(), failure);
             }
             (_, Err(StepError::Failed { message, .. })) => {
-                warn!(pod = %self.pod, message, "a step failed");
+                warn!(pod = %self.pod, error = message, "failed to run sync step; retrying");
                 return Ok(Some(RETRY));
             }
         }
@@ -292,7 +293,7 @@ impl Worker {
             Step::Stop(ids) => {
                 let all = self.grace(records);
                 let grace = all.saturating_sub(begun.elapsed()).max(LEAST_GRACE.min(all));
-                info!(pod = %self.pod, grace_seconds = grace.as_secs(), "stopping");
+                info!(pod = %self.pod, grace_seconds = grace.as_secs(), "stopping pod");
                 let mut interrupt = self.desired.clone();
                 let none = Condemned::new();
                 let pod = self.object.as_deref();
@@ -317,7 +318,7 @@ impl Worker {
     async fn finish(&mut self, assigned: Option<&Pod>) -> Result<Option<Duration>, RuntimeError> {
         let removed = self.remove_volumes().await;
         if !self.gone {
-            info!(pod = %self.pod, "the pod has ended and is removed");
+            info!(pod = %self.pod, "pod terminated and removed");
         }
         self.gone = true;
         let Some(pod) = assigned else {
@@ -336,7 +337,7 @@ impl Worker {
         let uid = self.pod.uid.clone();
         let removed = tokio::task::spawn_blocking(move || volumes::remove(&folder, &uid)).await;
         let Err(error) = removed.unwrap_or_else(|e| Err(e.into())) else { return true };
-        warn!(pod = %self.pod, %error, "cannot remove the pod's volumes");
+        warn!(pod = %self.pod, %error, "failed to remove pod volumes");
         error.kind() == io::ErrorKind::PermissionDenied
     }
 
@@ -402,7 +403,7 @@ impl Worker {
         let measured = pod.clone();
         let excess = tokio::task::spawn_blocking(move || disk::excess(&folder, &measured)).await;
         let Ok(Some(why)) = excess else { return Some(MEASURE) };
-        info!(pod = %self.pod, why, "the pod is evicted");
+        info!(pod = %self.pod, reason = why, "evicted pod");
         self.events.warning(None, "Evicted", why.clone());
         self.memory.evicted = Some(why);
         None
@@ -468,7 +469,7 @@ impl Worker {
         });
         let Ok(errors) = refreshed.await else { return };
         for error in errors.iter().filter(|error| !self.stale.contains(error)) {
-            warn!(pod = %self.pod, error, "a volume is not refreshed; its files stay as they are");
+            warn!(pod = %self.pod, error, "failed to refresh volume; keeping its current files");
         }
         self.stale = errors;
     }

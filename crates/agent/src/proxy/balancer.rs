@@ -1,5 +1,6 @@
-//! Which endpoint a connection goes to: each in turn from a random start; those that failed
-//! a moment ago last; a client's own one first where the service asks for that.
+//! Load balancer of the service proxy: round-robin from a random start. Endpoints that failed
+//! recently are tried last; with `ClientIP` session affinity, the client's previous endpoint is
+//! tried first.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,4 +1,5 @@
-//! One address that is listened on: accepts, finds an endpoint that answers, and copies.
+//! TCP listener for one Service address: accepts connections, connects to a reachable endpoint, and
+//! copies data in both directions.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -63,7 +64,7 @@ pub async fn serve(listener: TcpListener, listening: Listening, cancel: Cancella
         let (client, from) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                warn!(%error, "cannot accept a connection");
+                warn!(%error, "failed to accept service connection");
                 tokio::time::sleep(ROUND).await;
                 continue;
             }
@@ -79,7 +80,7 @@ pub async fn serve(listener: TcpListener, listening: Listening, cancel: Cancella
         // A connection of a service; its failure is the client's to see, and is logged.
         listening.tasks.spawn(async move {
             if let Err(error) = connection(client, from.ip(), &balancer, frontend).await {
-                debug!(%error, %from, "a connection of a service ended");
+                debug!(%error, %from, "service connection failed");
             }
             drop(place);
         });
@@ -124,19 +125,19 @@ async fn connect(
                     balancer.connected(address, from, affinity, Instant::now());
                     return Ok(server);
                 }
-                Ok(Err(error)) => debug!(%address, %error, "an endpoint does not answer"),
-                Err(_) => debug!(%address, "an endpoint does not answer in time"),
+                Ok(Err(error)) => debug!(%address, %error, "failed to connect to endpoint"),
+                Err(_) => debug!(%address, "connection to endpoint timed out"),
             }
             balancer.failed(address, Instant::now());
         }
         if Instant::now() >= deadline {
             let service = frontend.borrow().service.clone();
-            return Err(io::Error::other(format!("no endpoint of service {service} answers")));
+            return Err(io::Error::other(format!("no reachable endpoint for service {service}")));
         }
         tokio::select! {
             () = tokio::time::sleep(ROUND) => {}
             changed = frontend.changed() => if changed.is_err() {
-                return Err(io::Error::other("the service is gone"));
+                return Err(io::Error::other("the service was removed"));
             },
         }
     }

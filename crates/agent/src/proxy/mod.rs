@@ -1,5 +1,5 @@
-//! Services: connections to a service's cluster address or node port go to a pod that is
-//! ready. Works from the last known state for as long as no master says otherwise.
+//! Userspace service proxy (the role of kube-proxy): forwards TCP connections to a ClusterIP or
+//! NodePort to a ready pod. It keeps using the last known endpoints while no master is reachable.
 
 pub mod balancer;
 pub mod frontend;
@@ -80,7 +80,7 @@ impl Proxy {
         self.listeners.clear();
         self.tasks.close();
         if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
-            debug!(count = self.tasks.len(), "connections are cut");
+            debug!(count = self.tasks.len(), "drain timed out; closing service connections");
         }
         self.routes.clear().await;
     }
@@ -129,7 +129,7 @@ impl Proxy {
                 return false;
             }
             for problem in &problems {
-                warn!("{problem}");
+                warn!(error = %problem, "failed to serve service address; retrying");
             }
             *present = problems;
             true
@@ -139,9 +139,9 @@ impl Proxy {
 
     fn listen(&mut self, address: SocketAddr, frontend: Frontend) -> Result<(), String> {
         let listener = bind(address, frontend.cluster_address).map_err(|e| {
-            format!("cannot listen on {address} for service {}: {e}", frontend.service)
+            format!("failed to listen on {address} for service {}: {e}", frontend.service)
         })?;
-        info!(%address, service = frontend.service, "serving");
+        info!(%address, service = frontend.service, "started service listener");
         let (sender, receiver) = watch::channel(frontend);
         let cancel = CancellationToken::new();
         let listening = Listening {

@@ -1,4 +1,4 @@
-//! Places for connections: how many are passed on at the same time, of all services.
+//! Connection limiter: caps the number of concurrent proxied connections across all Services.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -43,7 +43,10 @@ impl Places {
     /// None: the places are never closed.
     pub async fn take(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
         if self.free.available_permits() == 0 && self.is_news() {
-            warn!(connections = self.all, "no more connections to services fit; clients wait");
+            warn!(
+                connections = self.all,
+                "service proxy connection limit reached; new connections are queued"
+            );
         }
         Arc::clone(&self.free).acquire_owned().await
     }

@@ -1,5 +1,5 @@
-//! Makes addresses of services belong to this host, so that packets to them reach the
-//! agents' sockets: one local route each.
+//! Local routes for ClusterIPs: one route per IP makes the host accept its packets, so that they
+//! reach the service proxy's listeners.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -48,8 +48,8 @@ impl Routes {
                 }
                 Err(error) => {
                     problem = Some(format!(
-                        "services cannot be reached at their cluster addresses (node ports work): \
-                         adding a local route failed: {error}; run the agent as root"
+                        "ClusterIPs are unreachable (NodePorts work): \
+                         failed to add a local route: {error}; run the agent as root"
                     ));
                     break;
                 }
@@ -58,7 +58,7 @@ impl Routes {
         if problem != self.problem
             && let Some(problem) = &problem
         {
-            warn!("{problem}");
+            warn!(error = %problem, "failed to sync ClusterIP routes");
         }
         self.problem.clone_from(&problem);
         problem

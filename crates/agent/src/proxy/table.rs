@@ -1,4 +1,5 @@
-//! From Services and EndpointSlices to what the node listens on. Pure.
+//! Service table: computes the proxy's listen addresses and their ready endpoints from Services and
+//! EndpointSlices. No I/O.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -1,16 +1,17 @@
-//! Containers that only pretend to run: for tests of clusters of any size. Annotations of the
-//! pod say what its containers do (times are in seconds and may have fractions):
+//! Simulated container runtime for hollow nodes, used to test clusters of any size. No process
+//! runs; pod annotations control how containers behave (times are in seconds and may be
+//! fractional):
 //!
 //! | annotation | meaning |
 //! |---|---|
-//! | `quorate.dev/hollow-start-seconds` | from the start of a container until it runs |
-//! | `quorate.dev/hollow-ready-after` | from then until it is ready |
-//! | `quorate.dev/hollow-run-seconds` | it runs for so long; without it, until it is stopped |
-//! | `quorate.dev/hollow-exit-code` | with which it ends by itself; 0 without |
-//! | `quorate.dev/hollow-stop-seconds` | it takes so long to stop |
-//! | `quorate.dev/hollow-cpu`, `-memory` | what each container uses, as quantities |
+//! | `quorate.dev/hollow-start-seconds` | delay from container start to Running |
+//! | `quorate.dev/hollow-ready-after` | delay from Running to ready |
+//! | `quorate.dev/hollow-run-seconds` | run time before it exits; default: until stopped |
+//! | `quorate.dev/hollow-exit-code` | exit code when it exits on its own; default: 0 |
+//! | `quorate.dev/hollow-stop-seconds` | time it takes to stop |
+//! | `quorate.dev/hollow-cpu`, `-memory` | reported usage of each container, as quantities |
 //!
-//! Init containers end at once, and well.
+//! Init containers exit immediately with code 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -222,7 +223,7 @@ fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> Record {
 }
 
 fn nothing_runs<T>() -> Result<T, RuntimeError> {
-    Err(RuntimeError::Failed("nothing really runs on a hollow node".into()))
+    Err(RuntimeError::Failed("not supported on a hollow node: its containers are simulated".into()))
 }
 
 #[async_trait]
@@ -339,7 +340,7 @@ impl Runtime for Hollow {
         id: &str,
         _query: &LogQuery,
     ) -> Result<BoxStream<'static, Result<Bytes, RuntimeError>>, RuntimeError> {
-        let text = format!("hollow container {id}: nothing really runs here\n");
+        let text = format!("hollow container {id}: simulated, no process is running\n");
         Ok(futures::stream::iter([Ok(Bytes::from(text))]).boxed())
     }
 

@@ -1,5 +1,5 @@
-//! What the agent asks of a container engine. The reconcile loop knows only this trait; it
-//! never sees Docker.
+//! Container runtime interface: the [`Runtime`] trait and its types. Pod workers depend on this
+//! trait, not on Docker.
 
 pub mod docker;
 pub mod hollow;
@@ -45,7 +45,7 @@ pub enum ImageError {
     #[error("image \"{0}\" is not present on the node and imagePullPolicy is Never")]
     NeverPull(String),
     /// The pull failed.
-    #[error("cannot pull image \"{image}\": {message}")]
+    #[error("failed to pull image \"{image}\": {message}")]
     Pull {
         /// As the pod names it.
         image: String,

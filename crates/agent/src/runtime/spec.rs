@@ -1,4 +1,4 @@
-//! What sandboxes, volumes and containers are made from.
+//! Runtime-independent specs for creating sandboxes, containers and volumes.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

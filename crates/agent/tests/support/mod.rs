@@ -1,4 +1,4 @@
-//! A master of one session for the agent to talk to, and Docker by its command line.
+//! Test harness: a mock master that serves one agent session, and helpers that call the Docker CLI.
 
 use std::path::Path;
 use std::process::{Command, Stdio};

@@ -1,5 +1,5 @@
-//! Calls of the Docker Engine API, each with a limit of time and an error that a person
-//! can act on. No decisions here.
+//! Docker Engine API client. Adds a timeout and an actionable error message to each call, and
+//! contains no policy.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -471,7 +471,7 @@ fn unavailable(host: &str, error: &Error) -> String {
     let advice = if reason.contains("ermission denied") {
         "run the agent as root or add its user to the group \"docker\""
     } else {
-        "start Docker (for instance \"systemctl start docker\"), or name another engine with \
+        "start Docker (for instance \"systemctl start docker\"), or select another engine with \
          --docker unix:///PATH"
     };
     format!("cannot reach Docker at {host}: {reason}; {advice}")

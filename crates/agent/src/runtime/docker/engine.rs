@@ -1,4 +1,5 @@
-//! What `quorate up` and `quorate down` ask of a Docker Engine, with no agent running.
+//! Docker helpers for `quorate up` and `quorate down`, which run without an agent: list the subnets
+//! in use, and remove a cluster's containers, networks and volumes.
 
 use quorate_objects::net::Ipv4Net;
 

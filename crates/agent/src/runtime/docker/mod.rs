@@ -1,5 +1,5 @@
-//! Containers by Docker: `adapter` calls its API, `spec` translates (purely), and the
-//! `Docker` value here joins the two to a [`Runtime`].
+//! Docker implementation of [`Runtime`]. `adapter` calls the Engine API, and `spec` converts
+//! between the agent's types and Docker's.
 
 mod adapter;
 mod engine;
@@ -72,10 +72,10 @@ impl Docker {
         }
         let architecture = self.adapter.architecture().await?;
         let program = pause::program(&architecture).ok_or_else(|| {
-            RuntimeError::Failed(format!("no sandbox program for the architecture {architecture}"))
+            RuntimeError::Failed(format!("no pause binary for architecture {architecture}"))
         })?;
         let context = pause_context(&program)
-            .map_err(|e| RuntimeError::Failed(format!("cannot pack an image: {e}")))?;
+            .map_err(|e| RuntimeError::Failed(format!("failed to pack the sandbox image: {e}")))?;
         self.adapter.build(spec::PAUSE_IMAGE, context).await?;
         info!(image = spec::PAUSE_IMAGE, "built the sandbox image");
         Ok(())
@@ -149,16 +149,16 @@ impl Runtime for Docker {
                 String::new()
             } else {
                 format!(
-                    "; it overlaps with the Docker network {}: if nothing needs that, \"docker \
-                     network rm\" it, else start the cluster with another pod range",
+                    "; it overlaps with the Docker network {}: if that is unused, \"docker \
+                     network rm\" it, else start the cluster with another pod CIDR",
                     others.join(", ")
                 )
             };
             return Err(RuntimeError::Failed(format!(
-                "cannot make the pod network {name} with {cidr}: {error}{hint}"
+                "failed to create pod network {name} with {cidr}: {error}{hint}"
             )));
         }
-        info!(network = name, cidr, "made the pod network");
+        info!(network = name, cidr, "created pod network");
         network::allow_between_nodes().await;
         Ok(())
     }
@@ -194,7 +194,7 @@ impl Runtime for Docker {
         if let Some(id) = id {
             // Without its network it is of no use; a later attempt makes a new one.
             if let Err(e) = self.adapter.remove(&id).await {
-                warn!(pod = %spec.pod, error = %e, "cannot remove a sandbox that did not start");
+                warn!(pod = %spec.pod, error = %e, "failed to remove a sandbox that did not start");
             }
         }
         Err(error)
@@ -246,7 +246,9 @@ impl Runtime for Docker {
         let Some(volume) = self.adapter.volume(name).await? else { return Ok(()) };
         if volume.labels.get(label::CLUSTER) != Some(&self.owner.cluster) {
             // Somebody has made a PersistentVolume of it; that is no leave to remove it.
-            let text = format!("the Docker volume {name} is not this cluster's; remove it by hand");
+            let text = format!(
+                "the Docker volume {name} does not belong to this cluster; remove it manually"
+            );
             return Err(RuntimeError::Failed(text));
         }
         self.adapter.remove_volume(name).await
@@ -266,7 +268,7 @@ impl Runtime for Docker {
         query: &LogQuery,
     ) -> Result<BoxStream<'static, Result<Bytes, RuntimeError>>, RuntimeError> {
         if self.adapter.inspect(id).await?.is_none() {
-            return Err(RuntimeError::NotFound("the container is gone".into()));
+            return Err(RuntimeError::NotFound("the container no longer exists".into()));
         }
         Ok(self.adapter.logs(id, query))
     }
@@ -286,7 +288,7 @@ impl Runtime for Docker {
         let Some(pid) = pid else { return Ok(()) };
         match nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL) {
             Ok(()) | Err(nix::errno::Errno::ESRCH) => Ok(()),
-            Err(e) => Err(RuntimeError::Failed(format!("cannot end process {pid}: {e}"))),
+            Err(e) => Err(RuntimeError::Failed(format!("failed to kill process {pid}: {e}"))),
         }
     }
 
@@ -301,10 +303,10 @@ impl Runtime for Docker {
     async fn connect(&self, sandbox: &str, port: u16) -> Result<Box<dyn Io>, RuntimeError> {
         let inspected = self.adapter.inspect(sandbox).await?;
         let pid = inspected.and_then(|i| i.state).and_then(|s| s.pid).filter(|pid| *pid > 0);
-        let gone = || RuntimeError::NotFound("the pod's network is gone".into());
+        let gone = || RuntimeError::NotFound("the pod sandbox is not running".into());
         let stream = network::connect_inside(pid.ok_or_else(gone)?, port).await;
         let stream = stream.map_err(|e| {
-            RuntimeError::Failed(format!("cannot connect to port {port} of the pod: {e}"))
+            RuntimeError::Failed(format!("failed to connect to port {port} of the pod: {e}"))
         })?;
         Ok(Box::new(stream))
     }

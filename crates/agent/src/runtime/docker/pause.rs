@@ -1,7 +1,8 @@
-//! The program in every sandbox: it holds the pod's network until SIGTERM comes.
+//! Pause binary: the sandbox container's process, which holds the pod's network namespace until it
+//! receives SIGTERM.
 //!
-//! It is assembled here, so that neither a registry nor a compiler nor any file of the host
-//! is needed on the node. In C it would read
+//! The ELF file is assembled here, so that a node needs no registry, compiler or host file for it.
+//! The equivalent in C:
 //!
 //! ```c
 //! sigset_t set = { SIGINT, SIGTERM };
@@ -10,8 +11,7 @@
 //! exit(0);
 //! ```
 //!
-//! A blocked signal reaches even process 1 of a namespace through `sigtimedwait`, so no
-//! handler is needed.
+//! `sigtimedwait` receives a blocked signal even in PID 1 of a namespace, so no handler is needed.
 
 /// Where the kernel puts the file; also the alignment of its only segment.
 const BASE: u64 = 0x40_0000;

@@ -1,4 +1,5 @@
-//! From our words to Docker's and back. Pure.
+//! Type conversions between the agent's specs and Docker Engine API requests and responses, and the
+//! Docker labels that the agent writes. No I/O.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
