@@ -1,6 +1,6 @@
-//! What the Kubernetes API costs on one master, over real sockets and on the store in memory:
-//! a list of 10,000 pods as a table, 1,000 watches on pods, and reads of single objects while
-//! others write. `cargo bench -p quorate-api --bench rest`
+//! Benchmark of the Kubernetes REST API on one master, over real sockets and an in-memory store:
+//! listing 10,000 pods as a Table, 1,000 pod watches, and single-object reads during writes. Run
+//! with `cargo bench -p quorate-api --bench rest`.
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used)]
 
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! The audit log: one line for each request that changes something: who, what, and what came of it.
+//! Audit log: one line per mutating request, with the user, the request and its outcome.
 
 use axum::http::{Method, Request};
 

@@ -1,4 +1,5 @@
-//! `quorate.v1.Cluster`: the answering master's view of the cluster.
+//! gRPC service `quorate.v1.Cluster`: status, membership, leadership transfer, snapshots,
+//! compaction and upgrades. Status reflects the view of the master that responds.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -131,7 +132,9 @@ impl Cluster for ClusterService {
         let read_error = match read {
             Ok(Ok(_)) => String::new(),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "it is cut off from the leader, or lags behind".to_owned(),
+            Err(_) => {
+                "read timed out: partitioned from the leader, or lagging behind it".to_owned()
+            }
         };
         let unreachable = unreachable.into_iter().map(|member| member.name).collect();
         Ok(Response::new(v1::ProbeResponse { read_error, unreachable }))
@@ -190,7 +193,7 @@ impl ClusterService {
     pub(crate) async fn add(&self, new: v1::AddMemberRequest) -> Result<v1::Member, Status> {
         let v1::AddMemberRequest { name, peer_url, client_url, learner } = new;
         if name.is_empty() {
-            return Err(bad_request("name: a new master needs one"));
+            return Err(bad_request("name: required for a new master"));
         }
         let new = NewMember { name, peer_url, client_url, learner };
         let member = self.store.member_add(new).await.map_err(store_status)?;
@@ -249,9 +252,9 @@ impl ClusterService {
     fn member_id(&self, name: &str) -> Result<u64, Status> {
         let members = self.known_members()?.members;
         let named = members.iter().find(|m| m.member.name == name);
-        named.map(|m| m.member.id).ok_or_else(|| {
-            status(Code::NotFound, "NotFound", format!("there is no master {name:?}"))
-        })
+        named
+            .map(|m| m.member.id)
+            .ok_or_else(|| status(Code::NotFound, "NotFound", format!("master {name:?} not found")))
     }
 
     /// The store's status, when it tells the members; another master may know them.
@@ -261,7 +264,7 @@ impl ClusterService {
             return Ok(status);
         }
         Err(unavailable(format!(
-            "{} does not know the members: it has not been admitted to the cluster yet",
+            "{} has no member list: it has not been admitted to the cluster yet",
             status.name
         )))
     }
@@ -271,7 +274,7 @@ impl ClusterService {
         let now = leadership.borrow().clone();
         if now.ready.is_none() {
             return Err(registry_status(RegistryError::Unavailable {
-                reason: "this master does not lead, ask the leader".into(),
+                reason: "this master is not the leader; send the request to the leader".into(),
                 leader: now.leader.map(|m| m.client_url),
             }));
         }

@@ -1,4 +1,4 @@
-//! Between wire messages and the registry's types.
+//! Conversions between `quorate.v1` protobuf messages and registry types.
 
 use quorate_objects::{FieldSelector, FieldValidation, Kind, Selector};
 use quorate_proto::v1;
@@ -11,7 +11,7 @@ use crate::error::{bad_request, registry_status};
 
 /// The kind that a request names.
 pub(crate) fn kind(wanted: Option<&v1::KindRef>) -> Result<&'static Kind, Status> {
-    let wanted = wanted.ok_or_else(|| bad_request("the request names no kind"))?;
+    let wanted = wanted.ok_or_else(|| bad_request("the request does not specify a kind"))?;
     Kind::by_gvk(&wanted.api_version, &wanted.kind).ok_or_else(|| {
         bad_request(format!(
             "no matches for kind {:?} in version {:?}",

@@ -1,4 +1,4 @@
-//! Errors as gRPC statuses with google.rpc details.
+//! Error mapping to gRPC statuses with `google.rpc` details.
 
 use std::collections::HashMap;
 

@@ -1,5 +1,6 @@
-//! The one layer that every request passes: who may come in at all, bounds on concurrency,
-//! counters, tracing, and gRPC's own refusals in our words.
+//! Request middleware that every request passes: authentication, path-level authorization,
+//! concurrency limits, metrics, tracing and audit logging. It also rewrites tonic's "message too
+//! large" error to this API's own.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::pin::Pin;
@@ -198,7 +199,7 @@ impl Shape {
 
     /// This master does not know yet whether the caller may do this.
     fn not_ready(&self) -> Response<Body> {
-        let text = "this master is still reading who may do what; try again in a moment";
+        let text = "RBAC cache not synced yet; retry";
         if self.grpc {
             return unavailable(text).into_http();
         }
@@ -366,7 +367,7 @@ fn reword(response: Response<Body>, path: &str) -> Response<Body> {
     if etcd::is_etcd(path) {
         return etcd::too_large().into_http();
     }
-    let text = format!("the request is too large: at most {MAX_REQUEST_BYTES} bytes are taken");
+    let text = format!("the request is too large: the limit is {MAX_REQUEST_BYTES} bytes");
     status(Code::ResourceExhausted, "RequestEntityTooLarge", text).into_http()
 }
 

@@ -1,4 +1,5 @@
-//! `Cluster.Join`: a machine that shows a token gets a certificate, or a place among the masters.
+//! Handler of `Cluster.Join`: a machine that presents a join token gets a node certificate, or is
+//! added as a master.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -36,7 +37,7 @@ impl ClusterService {
     ) -> Result<v1::JoinResponse, Status> {
         let machine = request
             .machine
-            .ok_or_else(|| bad_request("machine: say whether it is a node or a master"))?;
+            .ok_or_else(|| bad_request("machine: must specify either node or master"))?;
         let (resource, name) = match &machine {
             Machine::Node(new) => ("nodes", &new.name),
             Machine::Master(new) => ("masters", &new.name),
@@ -54,7 +55,7 @@ impl ClusterService {
         // Another master may have it.
         let joining = self.joining.as_ref().ok_or_else(|| {
             unavailable(
-                "this master can make no certificates, as its --tls-dir has no ca.key; make them \
+                "this master cannot issue certificates: its --tls-dir has no ca.key; create them \
                  with `quorate certificates`",
             )
         })?;
@@ -118,9 +119,7 @@ impl ClusterService {
             Err(RegistryError::NotFound { .. }) if is_master => Err(status(
                 Code::AlreadyExists,
                 "AlreadyExists",
-                format!(
-                    "there is a master {name:?} already: choose another --name for this machine"
-                ),
+                format!("master {name:?} already exists: choose another --name for this machine"),
             )),
             Err(RegistryError::NotFound { .. }) => Ok(()),
             Err(error) => Err(registry_status(error)),
@@ -128,8 +127,8 @@ impl ClusterService {
                 Code::AlreadyExists,
                 "AlreadyExists",
                 format!(
-                    "there is a node {name:?} already: choose another name for the new one, or \
-                     remove it first (`quorate delete node {name}`)"
+                    "node {name:?} already exists: choose another name for the new node, or \
+                     delete the old one first (`quorate delete node {name}`)"
                 ),
             )),
         }

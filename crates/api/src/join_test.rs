@@ -127,5 +127,5 @@ async fn a_node_is_refused_the_name_of_a_master() {
     let name = service.store.status().name;
     let taken = service.admit(bearer(bootstrap_token::NODES), node(&name)).await.unwrap_err();
     assert_eq!(taken.code(), Code::AlreadyExists, "{taken}");
-    assert!(taken.message().contains("there is a master"), "{taken}");
+    assert!(taken.message().contains(&format!("master {name:?} already exists")), "{taken}");
 }

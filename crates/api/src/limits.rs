@@ -1,4 +1,4 @@
-//! Limits of requests.
+//! Request limits: size, deadline and concurrency, and the connection limit.
 
 use std::time::Duration;
 
@@ -66,13 +66,15 @@ pub(crate) async fn within<T>(
 ) -> Result<T, Status> {
     deadline(metadata, work).await.unwrap_or_else(|limit| {
         Err(match effect {
-            Effect::Read => {
-                status(Code::DeadlineExceeded, "Timeout", format!("no answer within {limit:?}"))
-            }
+            Effect::Read => status(
+                Code::DeadlineExceeded,
+                "Timeout",
+                format!("request timed out after {limit:?}"),
+            ),
             Effect::Write => status(
                 Code::Unknown,
                 "OutcomeUnknown",
-                format!("not done within {limit:?}; the write may or may not take effect"),
+                format!("request timed out after {limit:?}; the write may or may not take effect"),
             ),
         })
     })

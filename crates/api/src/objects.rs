@@ -1,4 +1,5 @@
-//! `quorate.v1.Objects`: decode, call, encode.
+//! gRPC service `quorate.v1.Objects`: get, list, watch and write Kubernetes objects. Handlers
+//! decode and authorize the request, call the registry and encode the result.
 
 use std::sync::Arc;
 
@@ -298,7 +299,7 @@ fn subresource(name: &str) -> Result<Subresource, Status> {
     match name {
         "" => Ok(Subresource::Main),
         "status" => Ok(Subresource::Status),
-        other => Err(bad_request(format!("no subresource {other:?}; there is \"status\""))),
+        other => Err(bad_request(format!("unknown subresource {other:?}; supported: \"status\""))),
     }
 }
 
@@ -307,7 +308,7 @@ fn patch_kind(wanted: v1::patch_request::Type) -> Result<PatchKind, Status> {
         v1::patch_request::Type::Json => Ok(PatchKind::Json),
         v1::patch_request::Type::Merge => Ok(PatchKind::Merge),
         v1::patch_request::Type::Strategic => Ok(PatchKind::Strategic),
-        v1::patch_request::Type::Unspecified => Err(bad_request("the patch has no type")),
+        v1::patch_request::Type::Unspecified => Err(bad_request("patch type is required")),
     }
 }
 
@@ -317,7 +318,7 @@ fn propagation(text: &str) -> Result<Propagation, Status> {
         "Foreground" => Ok(Propagation::Foreground),
         "Orphan" => Ok(Propagation::Orphan),
         other => Err(bad_request(format!(
-            "propagation {other:?} is none of Background, Foreground, Orphan"
+            "invalid propagation {other:?}: must be Background, Foreground or Orphan"
         ))),
     }
 }

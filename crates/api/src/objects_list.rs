@@ -1,7 +1,7 @@
-//! The response of `Objects.List`, encoded a chunk at a time.
+//! Chunked encoder for large `Objects.List` responses.
 //!
-//! tonic encodes a message whole. But protobuf messages that follow each other on the wire are read
-//! as one, so a list can be sent as its length and then a few items at a time.
+//! tonic encodes a message in one piece. Concatenated protobuf messages decode as one, however, so
+//! a list can be sent as its total length followed by a few items at a time.
 
 use std::convert::Infallible;
 use std::sync::Arc;

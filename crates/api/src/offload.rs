@@ -1,7 +1,7 @@
-//! Concurrency limit for writes that may take much CPU time or memory.
+//! Concurrency limit for writes that may use much CPU time or memory.
 //!
-//! They run off the runtime's worker threads, which stay free for health checks, heartbeats and
-//! small requests. The limit is the process's, as CPUs and memory are.
+//! They run off Tokio's worker threads, which stay free for health checks, heartbeats and small
+//! requests. The limit is per process, as CPUs and memory are.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! Who may speak to a master without TLS. Everybody who reaches it is an administrator, and that is
-//! whoever uses its machine; but not the pages that their browsers show.
+//! Origin check for the plain-HTTP listener (CSRF and DNS rebinding protection). Without TLS every
+//! local client is an administrator; web pages open in a local browser must not be.
 
 use axum::http::{Request, Version};
 use quorate_net_util::{CrossOrigin, check_origin};
@@ -15,11 +15,12 @@ pub(crate) fn check<B>(request: &Request<B>) -> Result<(), String> {
     }
     check_origin(request.headers()).map_err(|foreign| match foreign {
         CrossOrigin::Host(host) => format!(
-            "a master without TLS answers to names of its own machine only, not to {host:?}: use \
-             127.0.0.1 or localhost"
+            "host {host:?} refused: without TLS a master accepts only loopback host names (DNS \
+             rebinding protection); use 127.0.0.1 or localhost"
         ),
         CrossOrigin::Origin(origin) => format!(
-            "a master without TLS takes nothing from web pages, and this is from {origin:?}"
+            "cross-origin request from {origin:?} refused: without TLS a master accepts no \
+             requests from other sites' web pages (CSRF protection)"
         ),
     })
 }

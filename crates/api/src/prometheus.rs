@@ -1,5 +1,5 @@
-//! `GET /metrics`: the master's condition as Prometheus text. Where the meaning is that of one of
-//! etcd's metrics, so is the name: etcd's dashboards and alerts work.
+//! Prometheus endpoint `GET /metrics`: this master's own metrics. A metric with the same meaning as
+//! one of etcd's has etcd's name, so etcd dashboards and alerts work.
 
 mod cluster;
 
@@ -47,7 +47,7 @@ fn route(router: Router, store: SharedStore, metrics: Arc<Metrics>) -> Router {
 
 fn render(status: &StoreStatus, has_leader: bool, metrics: &Metrics) -> Text {
     let mut text = Text::default();
-    let help = "1 when this master reaches a leader that has a majority.";
+    let help = "1 if this master can reach a leader that has a quorum.";
     text.gauge("etcd_server_has_leader", help, u8::from(has_leader));
     store(&mut text, status);
     requests(&mut text, metrics);
@@ -57,47 +57,51 @@ fn render(status: &StoreStatus, has_leader: bool, metrics: &Metrics) -> Text {
 
 fn store(text: &mut Text, s: &StoreStatus) {
     let bit = u8::from;
-    text.gauge("etcd_server_is_leader", "1 when this master leads.", bit(s.role == Role::Leader));
+    text.gauge("etcd_server_is_leader", "1 if this master is leader.", bit(s.role == Role::Leader));
     let learner = s.role == Role::Learner;
-    text.gauge("etcd_server_is_learner", "1 when this master has no vote.", bit(learner));
+    text.gauge("etcd_server_is_learner", "1 if this master is a learner.", bit(learner));
     let ready = s.leadership.ready.is_some();
     text.gauge(
         "quorate_leader_work_running",
-        "1 when scheduler and controllers run here.",
+        "1 if the scheduler and controllers run on this master.",
         bit(ready),
     );
-    text.gauge("quorate_raft_term", "The newest term known.", s.leadership.term);
-    text.gauge("quorate_raft_last_index", "Last index in the log.", s.last_index);
-    text.gauge("etcd_server_proposals_applied_total", "Last index applied.", s.applied_index);
-    text.gauge("etcd_debugging_mvcc_current_revision", "Revision applied.", s.revision);
+    text.gauge("quorate_raft_term", "Current Raft term.", s.leadership.term);
+    text.gauge("quorate_raft_last_index", "Last index in the Raft log.", s.last_index);
+    text.gauge("etcd_server_proposals_applied_total", "Last applied Raft index.", s.applied_index);
+    text.gauge("etcd_debugging_mvcc_current_revision", "Current store revision.", s.revision);
     let help = "Revision up to which history is compacted.";
     text.gauge("etcd_debugging_mvcc_compact_revision", help, s.compact_revision);
-    let help = "Bytes on disk of the state.";
+    let help = "Size of the state database on disk, in bytes.";
     text.gauge("etcd_mvcc_db_total_size_in_bytes", help, s.state_bytes);
-    let help = "Bytes of the state that are not deleted or compacted, about.";
+    let help = "Estimated size of the live (not deleted or compacted) state, in bytes.";
     text.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, s.state_bytes_in_use);
-    let help = "Bytes on disk of state and log.";
+    let help = "Size of the state database and the Raft log on disk, in bytes.";
     text.gauge("quorate_store_disk_bytes", help, s.disk_bytes);
-    let help = "The size budget of the state; 0 for none.";
+    let help = "Storage quota in bytes; 0 if unlimited.";
     text.gauge("etcd_server_quota_backend_bytes", help, s.budget_bytes);
-    text.gauge("quorate_store_alarms", "Alarms that are on.", s.alarms.len());
+    text.gauge("quorate_store_alarms", "Number of active alarms.", s.alarms.len());
     if let Some(ms) = s.quorum_ack_ms {
         let seconds = ms as f64 / 1e3;
-        let help = "Time since a quorum last answered this leader.";
+        let help = "Seconds since a quorum last acknowledged this leader.";
         text.gauge("quorate_leader_quorum_age_seconds", help, seconds);
     }
 }
 
 fn requests(text: &mut Text, metrics: &Metrics) {
     let of = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    text.counter("quorate_api_requests_total", "Requests taken.", of(&metrics.requests));
+    text.counter("quorate_api_requests_total", "Requests received.", of(&metrics.requests));
     let help = "Requests refused because too many were in flight.";
     text.counter("quorate_api_requests_shed_total", help, of(&metrics.shed));
-    let help = "Requests answered at once with an error.";
+    let help = "Requests that failed with an immediate error response.";
     text.counter("quorate_api_requests_failed_total", help, of(&metrics.failed));
-    let help = "Requests being carried out, without streams.";
+    let help = "Requests in flight, excluding streams.";
     text.gauge("quorate_api_requests_in_flight", help, metrics.in_flight());
-    text.gauge("quorate_api_streams_open", "Watches, sessions and logs.", metrics.open_streams());
+    text.gauge(
+        "quorate_api_streams_open",
+        "Open watch, session and log streams.",
+        metrics.open_streams(),
+    );
 }
 
 /// The names that Prometheus' own libraries use.
@@ -105,7 +109,7 @@ fn process(text: &mut Text) {
     let resident = crate::cluster::resident_bytes();
     text.gauge("process_resident_memory_bytes", "Resident memory.", resident);
     if let Some(seconds) = cpu_seconds() {
-        text.counter("process_cpu_seconds_total", "Processor time, user and system.", seconds);
+        text.counter("process_cpu_seconds_total", "User and system CPU time.", seconds);
     }
     if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
         text.gauge("process_open_fds", "Open file descriptors.", files.count());

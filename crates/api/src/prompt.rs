@@ -1,4 +1,4 @@
-//! [`Prompt`]: a request's body that has to come in time.
+//! Request body timeout: fails a unary gRPC call whose message does not arrive in time.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -43,7 +43,7 @@ where
         }
         let sleep = || Box::pin(tokio::time::sleep(REQUEST_TIMEOUT));
         ready!(self.late.get_or_insert_with(sleep).as_mut().poll(context));
-        let text = format!("the request did not come within {REQUEST_TIMEOUT:?}");
+        let text = format!("request body not received within {REQUEST_TIMEOUT:?}");
         Poll::Ready(Some(Err(status(Code::DeadlineExceeded, "Timeout", text).into())))
     }
 

@@ -1,4 +1,4 @@
-//! `quorate.v1.Scheduler`: why pods are where they are.
+//! gRPC service `quorate.v1.Scheduler`: explains the scheduling decision for a pod.
 
 use quorate_proto::v1;
 use quorate_proto::v1::scheduler_server::Scheduler;
@@ -23,12 +23,12 @@ impl Scheduler for SchedulerService {
     ) -> Result<Response<v1::ExplainResponse>, Status> {
         let (metadata, _, r) = request.into_parts();
         if r.namespace.is_empty() || r.name.is_empty() {
-            return Err(bad_request("namespace and name of the pod must be given"));
+            return Err(bad_request("pod namespace and name are required"));
         }
         let leadership = self.store.leadership().borrow().clone();
         let Some(explain) = self.explain.as_ref().filter(|_| leadership.ready.is_some()) else {
             return Err(registry_status(RegistryError::Unavailable {
-                reason: "this master does not lead, ask the leader".into(),
+                reason: "this master is not the leader; send the request to the leader".into(),
                 leader: leadership.leader.map(|m| m.client_url),
             }));
         };

@@ -1,4 +1,4 @@
-//! [`Server`]: one port, all services.
+//! API server: assembles all services and middleware on one port.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -96,19 +96,22 @@ impl ApiOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
     /// Plain HTTP where others can listen.
-    #[error("{0} is no loopback address: plain HTTP is for loopback only, use certificates")]
+    #[error(
+        "{0} is not a loopback address: plain HTTP is for loopback only; configure TLS \
+         certificates"
+    )]
     PlainText(std::net::SocketAddr),
     /// The listener is broken.
     #[error("cannot listen: {0}")]
     Listen(#[from] std::io::Error),
     /// The certificates cannot be used.
-    #[error("cannot speak TLS: {0}")]
+    #[error("invalid TLS configuration: {0}")]
     Certificates(String),
     /// The descriptors of our own services are broken.
-    #[error("reflection: {0}")]
+    #[error("failed to set up gRPC reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
     /// The users of the etcd API cannot be read.
-    #[error("the users of the etcd API cannot be read: {0}")]
+    #[error("failed to load etcd API users: {0}")]
     Etcd(String),
 }
 
@@ -172,7 +175,7 @@ impl Server {
         self.options.listen.set_nonblocking(true)?;
         socket2::SockRef::from(&self.options.listen).listen(BACKLOG)?;
         let listener = tokio::net::TcpListener::from_std(self.options.listen)?;
-        tracing::info!(%address, tls = tls.is_some(), "API is served");
+        tracing::info!(%address, tls = tls.is_some(), "API server started");
         let serve = connections::serve(
             listener,
             tls,

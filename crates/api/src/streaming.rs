@@ -1,7 +1,8 @@
-//! Large responses: made a chunk at a time, with a timeout for clients that stop reading.
+//! Write timeout for large responses, which are sent in chunks and aborted when the client stops
+//! reading.
 //!
-//! hyper does not poll a body while the client's window is closed, so the timeout needs a task of
-//! its own.
+//! hyper does not poll a body while the client's flow-control window is closed, so the timeout
+//! needs its own task.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,16 +48,16 @@ pub(crate) fn with_timeout(
         tokio::spawn(async move {
             let _permit = permit;
             if timeout(TOTAL_TIMEOUT, send(body, &sender)).await != Ok(Err(Stop::Dropped)) {
-                tracing::info!(
-                    "closed the connection of a client that reads a response too slowly"
-                );
+                tracing::info!("closed connection: client read the response too slowly");
                 if let Some(connection) = connection {
                     connection.close();
                 }
             }
         });
         let frames = futures::stream::unfold(receiver, |mut receiver| async move {
-            let timed_out = || Some(Err(axum::Error::new("the response was not read in time")));
+            let timed_out = || {
+                Some(Err(axum::Error::new("timed out waiting for the client to read the response")))
+            };
             Some((receiver.recv().await.unwrap_or_else(timed_out)?, receiver))
         });
         Body::new(StreamBody::new(futures::StreamExt::fuse(frames)))

@@ -410,7 +410,7 @@ async fn a_token_ends_with_the_secret_that_holds_it() {
     f.registry.delete(&kinds::SECRET, "default", "held", &now).await.unwrap();
     f.caught_up().await;
     let error = f.auth.tokens.authenticate(&token).unwrap_err();
-    assert!(error.to_string().contains("its Secret is gone"), "{error}");
+    assert!(error.to_string().contains("its Secret no longer exists"), "{error}");
 }
 
 #[tokio::test]

@@ -1,6 +1,6 @@
-//! Nobody gives away what they do not have: whoever writes a role must hold all that is in it, or
-//! may `escalate`; whoever writes a binding must hold the role's rules, or may `bind` it. The rules
-//! of a role that is not there yet are not known, so that takes `bind`.
+//! RBAC privilege escalation check. Writing a role requires holding all its permissions, or the
+//! `escalate` verb. Writing a binding requires holding the role's permissions, or the `bind` verb.
+//! Binding a role that does not exist yet always requires `bind`, because its rules are unknown.
 
 use std::sync::Arc;
 

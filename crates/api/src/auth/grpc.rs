@@ -1,4 +1,4 @@
-//! What gRPC's methods need, as far as their path tells.
+//! Authorization rules for gRPC methods, as far as the method path alone decides them.
 
 use super::Attributes;
 

@@ -1,4 +1,4 @@
-//! Acting as somebody else: `kubectl --as`.
+//! User impersonation (`kubectl --as`): header parsing and the permissions it requires.
 
 use std::collections::BTreeMap;
 
@@ -38,8 +38,8 @@ pub(super) fn wanted(headers: &HeaderMap) -> Result<Option<User>, String> {
         return Ok(None);
     }
     if user.name.is_empty() {
-        let text = "groups, uid and extra are impersonated together with a user: Impersonate-User \
-                    is missing";
+        let text =
+            "impersonating groups, a uid or extras requires a user: Impersonate-User is missing";
         return Err(text.into());
     }
     Ok(Some(user))

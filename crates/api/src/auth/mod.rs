@@ -1,17 +1,17 @@
-//! Who a caller is, and what it may do.
+//! Authentication and authorization.
 //!
 //! ```text
 //!  certificate ─┐
-//!  bearer token ┼─ authenticate ─▶ User ─▶ authorize ─▶ yes, or 403 in Kubernetes' words
-//!  impersonation┘   (gate.rs)               ├ system:masters: everything
-//!                                           ├ node.rs: what a node's agent needs
-//!                                           └ rbac.rs: roles and bindings, from the cache
+//!  bearer token ┼─ authenticate ─▶ User ─▶ authorize ─▶ allowed, or Kubernetes' 403 message
+//!  impersonation┘                           ├ system:masters: everything
+//!                                           ├ node.rs: node authorizer
+//!                                           └ rbac.rs: roles and bindings
 //! ```
 //!
-//! Everything is answered from the registry's cache, so that no request waits for it and a master
-//! without a quorum still knows its users; only who writes roles and bindings waits until it is up to
-//! date. A master that has not caught up since its start refuses nobody for good. Without TLS
-//! (loopback only) everybody is an admin.
+//! Decisions use the watch cache, so they never block and keep working without a quorum. Only
+//! writes of roles and bindings wait for the cache to be current. Until its first sync after
+//! startup, a master returns 503 instead of a denial. Without TLS (loopback only) every caller is
+//! an administrator.
 
 mod escalation;
 mod grpc;
@@ -215,7 +215,7 @@ impl Auth {
     /// what that is.
     pub(crate) async fn catch_up(&self) {
         while let Err(error) = self.registry.freshen(Consistency::Linearizable).await {
-            tracing::debug!(%error, "roles and accounts may be old");
+            tracing::debug!(%error, "failed to sync RBAC and service account cache; retrying");
             tokio::time::sleep(RETRY).await;
         }
         self.caught_up.store(true, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! What the agent of a node may do: read what its pods need, and nothing of others' secrets. Its
-//! statuses come over its session, which is the node's own.
+//! Node authorizer: a node's agent may read what its pods need, and no other Secrets or ConfigMaps.
+//! It needs no permission to write status, which it reports over its own session.
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use quorate_objects::kinds;

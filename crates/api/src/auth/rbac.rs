@@ -1,4 +1,4 @@
-//! Roles and bindings.
+//! RBAC authorizer: evaluates Roles, ClusterRoles and their bindings from the watch cache.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,4 +1,5 @@
-//! The reviews with which clients ask who they are and what they may do.
+//! Review APIs (TokenReview, SubjectAccessReview and their variants), which back `kubectl auth
+//! can-i` and `kubectl auth whoami`.
 
 use k8s_openapi::api::rbac::v1::PolicyRule;
 use serde_json::{Map, Value, json};

@@ -1,4 +1,5 @@
-//! Bearer tokens: of service accounts (JWTs that the cluster signs) and for joining.
+//! Bearer tokens: issues and verifies service account tokens (JWTs signed by the cluster), and
+//! verifies join tokens (Kubernetes bootstrap tokens).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub(crate) enum TokenError {
     Request { field: &'static str, value: String, message: String },
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    #[error("the key of service accounts is broken: {0}")]
+    #[error("service account signing key error: {0}")]
     Key(String),
 }
 
@@ -206,7 +207,7 @@ impl Tokens {
         let fitting = claims.aud.iter().filter(|aud| audiences.contains(aud));
         let fitting: Vec<String> = fitting.cloned().collect();
         if fitting.is_empty() {
-            return Err(invalid("it is for somebody else"));
+            return Err(invalid("audience does not match"));
         }
         Ok((self.bound_user(&claims)?, fitting))
     }
@@ -214,7 +215,9 @@ impl Tokens {
     /// What a token with a good signature says. Whether that still holds is not looked at: the
     /// answer is kept, because the same token comes with each request of its owner.
     fn verified(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
-        let keys = self.stored_keys()?.ok_or_else(|| invalid("no token was ever given out"))?;
+        let keys = self
+            .stored_keys()?
+            .ok_or_else(|| invalid("no signing key exists, so no token has been issued"))?;
         let digest = Digest::of(token);
         if let Some(claims) = keys.known.lock().get(&digest) {
             return Ok(Arc::clone(claims));
@@ -242,13 +245,13 @@ impl Tokens {
             found.is_some_and(|object| object.uid() == reference.uid)
         };
         if !same(&kinds::SERVICE_ACCOUNT, account) {
-            return Err(invalid("its service account is gone"));
+            return Err(invalid("its service account no longer exists"));
         }
         if pod.as_ref().is_some_and(|pod| !same(&kinds::POD, pod)) {
-            return Err(invalid("its pod is gone"));
+            return Err(invalid("its pod no longer exists"));
         }
         if secret.as_ref().is_some_and(|secret| !same(&kinds::SECRET, secret)) {
-            return Err(invalid("its Secret is gone"));
+            return Err(invalid("its Secret no longer exists"));
         }
         let mut user = User {
             name: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{}", account.name),
@@ -395,7 +398,7 @@ impl Tokens {
         }
         let secret = object.typed::<Secret>()?;
         let der = secret.data.as_ref().and_then(|data| data.get(KEY_FIELD));
-        let der = der.ok_or_else(|| TokenError::Key(format!("it has no {KEY_FIELD}")))?;
+        let der = der.ok_or_else(|| TokenError::Key(format!("the Secret has no {KEY_FIELD}")))?;
         let random = SystemRandom::new();
         let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &der.0, &random)
             .map_err(|error| TokenError::Key(error.to_string()))?;
@@ -416,7 +419,7 @@ impl Tokens {
         }
         let der =
             EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())
-                .map_err(|_| TokenError::Key("no key could be made".into()))?;
+                .map_err(|_| TokenError::Key("failed to generate a key".into()))?;
         let data = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, der.as_ref());
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "quorate.dev/service-account-key",

@@ -1,10 +1,9 @@
-//! [`Lenient`]: takes HTTP/2 requests whose `:authority` is a whole URL.
+//! HTTP/2 `:authority` rewrite, for clients that send a full URL in that header.
 //!
-//! clientv3 3.4, and with it Debian's etcdctl, sends "http://127.0.0.1:7001" there in calls that
-//! go to one endpoint (status, defragment, hashes). Go's server takes that; ours refuses the
-//! request, as RFC 9113 demands. So the value is replaced before hyper sees it. A connection
-//! whose first request has a proper authority is left alone from then on: such a client uses one
-//! authority all the time.
+//! etcd's clientv3 3.4, and so Debian's etcdctl, sends `http://127.0.0.1:7001` there in
+//! single-endpoint calls (status, defragment, hashes). Go's server accepts that; hyper rejects it,
+//! as RFC 9113 requires. So the value is replaced before hyper sees it. If the first request on a
+//! connection has a valid authority, the rest is passed through: a client always uses the same one.
 
 use std::io;
 use std::pin::Pin;

@@ -1,8 +1,8 @@
-//! [`Calls`]: where the calls of one HTTP/2 connection are carried out.
+//! Executor for the requests of one HTTP/2 connection.
 //!
-//! hyper gives each call a task. For one that only passes a key on to the store, the task, the thread
-//! that is woken to look at it and the way back to the connection are a third of its cost. Such calls
-//! run in the task of their connection.
+//! hyper spawns a task per request. For a cheap etcd KV call, the spawn, the thread wake-up and the
+//! handoff back to the connection are a third of its cost. Such calls run inline in the
+//! connection's task.
 
 use std::future::poll_fn;
 use std::pin::pin;

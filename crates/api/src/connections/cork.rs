@@ -1,7 +1,8 @@
-//! [`Corked`]: what a connection has to say in one turn leaves in one write.
+//! Write coalescing, like `TCP_CORK`: all output from one poll of a connection is sent in one
+//! write.
 //!
-//! h2 writes and flushes after each frame with 256 bytes of data or more: a system call, a TLS record
-//! and a wake-up of the client for each answer, though a dozen are ready.
+//! h2 flushes after every frame with 256 or more bytes of data. That costs a system call, a TLS
+//! record and a client wake-up per response, even when a dozen are ready.
 
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};

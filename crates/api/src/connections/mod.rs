@@ -1,5 +1,5 @@
-//! Connections: TLS, HTTP/1.1 and HTTP/2 on one port, a bound on their number, and an end that
-//! lets requests finish.
+//! Listener and connection handling: TLS, HTTP/1.1 and HTTP/2 on one port, keepalives, the
+//! connection limit and graceful shutdown.
 
 mod authority;
 mod calls;
@@ -153,7 +153,7 @@ pub(crate) async fn serve<S>(
                 ended = connection(stream, tls, service, cancel) => ended,
             };
             if let Err(error) = ended {
-                tracing::debug!(%address, "connection: {error}");
+                tracing::debug!(%address, %error, "connection closed with an error");
             }
             drop(slot);
         };
@@ -169,7 +169,7 @@ pub(crate) async fn serve<S>(
         match accepted {
             Ok(accepted) => start(accepted, slots.take().await, service.clone()),
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "failed to accept connection");
                 tokio::time::sleep(EXHAUSTED).await;
             }
         }
@@ -180,7 +180,7 @@ pub(crate) async fn serve<S>(
     }
     tasks.close();
     if tokio::time::timeout(DRAIN, tasks.wait()).await.is_err() {
-        tracing::warn!("requests were still open when the API ended");
+        tracing::warn!("API server shut down with requests still in flight");
     }
 }
 
@@ -289,7 +289,7 @@ where
     let served = std::pin::pin!(async {
         tokio::select! {
             ended = connection.as_mut() => return ended,
-            () = silent => return Err("nothing was said on it".into()),
+            () = silent => return Err("timed out waiting for the client's first bytes".into()),
             () = end => {}
         }
         connection.as_mut().graceful_shutdown();

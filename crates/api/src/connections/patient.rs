@@ -1,4 +1,5 @@
-//! [`Patient`]: a connection that lets what answers its requests go first.
+//! Future wrapper that yields before each poll under load, so that a connection's request handlers
+//! run first and their responses are sent in one batch.
 
 use std::future::Future;
 use std::pin::Pin;

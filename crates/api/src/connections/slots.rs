@@ -1,9 +1,9 @@
-//! Connection limit that a flood cannot use to lock others out.
+//! Connection limit that a connection flood cannot use to lock out other clients.
 //!
-//! When all slots are taken, a new connection replaces the oldest one that is not established. A
-//! connection is established by its first authenticated request, but some slots are never given to
-//! established connections. So a health check always gets in, and a flood of anonymous connections
-//! displaces no client that is at work.
+//! At the limit, a new connection evicts the oldest one that is not established. A connection
+//! becomes established with its first authenticated request, and some slots are never given to
+//! established connections. So health checks always get in, and anonymous connections cannot evict
+//! an active client.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Who calls, and what the caller may touch.
+//! Access control for the etcd API: identifies the caller and checks which keys and operations it
+//! may use.
 
 use std::sync::Arc;
 use std::time::Duration;

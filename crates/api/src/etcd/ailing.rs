@@ -1,4 +1,5 @@
-//! [`Ailing`]: a store in memory that fails like that of a master whose others cannot be reached.
+//! Test double: an in-memory store that can simulate a master that is partitioned from its peers or
+//! lagging behind them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

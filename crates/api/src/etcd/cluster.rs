@@ -1,4 +1,4 @@
-//! `etcdserverpb.Cluster`: the masters as etcd's members.
+//! gRPC service `etcdserverpb.Cluster`: lists and changes the masters as etcd members.
 
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::cluster_server::Cluster;
@@ -54,7 +54,8 @@ impl Cluster for Etcd {
         let members = self.known_members()?;
         let known = members.iter().find(|m| m.id == r.id).ok_or_else(error::member_not_found)?;
         if known.peer_ur_ls != [url] {
-            let text = "etcdserver: a member's address does not change: remove it, and add another";
+            let text = "etcdserver: a member's peer URL cannot be changed: remove the member and \
+                        add a new one";
             return Err(Status::unimplemented(text));
         }
         Ok(Response::new(pb::MemberUpdateResponse { header: self.header_now(), members }))
@@ -126,7 +127,7 @@ fn peer_url(urls: Vec<String>) -> Result<String, Status> {
 /// Clients know one message for changes that cannot be made; the reason goes to the log.
 fn change_status(error: StoreError) -> Status {
     if let StoreError::Membership(reason) = &error {
-        tracing::info!(%reason, "a change of members was refused");
+        tracing::info!(%reason, "refused membership change");
         return error::not_enough_started();
     }
     store_status(error)

@@ -1,5 +1,5 @@
-//! Does this master reach a leader that has a majority? Whom it believes to lead does not say: one
-//! that is cut off from the others goes on naming the last leader.
+//! Leader check, and etcd's "require leader" (`hasleader`) option for streams. The check is a
+//! linearizable read, because a partitioned master keeps reporting the last leader it knew.
 
 use std::time::Duration;
 

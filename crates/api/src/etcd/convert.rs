@@ -1,5 +1,5 @@
-//! etcd's messages to the store's and back. They differ in signs and in how a missing field is
-//! spelled, not in meaning.
+//! Conversions between etcd's protobuf messages and the store's types. They differ only in integer
+//! signedness and in how unset fields are represented.
 
 use bytes::Bytes;
 use quorate_proto::etcd::etcdserverpb as pb;

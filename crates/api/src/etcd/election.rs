@@ -1,4 +1,4 @@
-//! `v3electionpb.Election`.
+//! gRPC service `v3electionpb.Election`: leader election for etcd clients.
 
 use std::pin::Pin;
 

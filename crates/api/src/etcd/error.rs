@@ -1,5 +1,5 @@
-//! The statuses that etcd's clients know. Codes and messages are part of etcd's API: clients
-//! compare them (etcd: `api/v3rpc/rpctypes/error.go`).
+//! Error statuses of the etcd API. Codes and messages must equal etcd's, because clients compare
+//! them (etcd: `api/v3rpc/rpctypes/error.go`).
 
 use quorate_store::StoreError;
 use tonic::{Code, Status};
@@ -85,7 +85,7 @@ pub(crate) fn store_status(error: StoreError) -> Status {
         StoreError::Invalid(text) => Status::invalid_argument(format!("etcdserver: {text}")),
         error @ StoreError::Unsupported(_) => Status::unimplemented(format!("etcdserver: {error}")),
         error @ (StoreError::Fenced(_) | StoreError::Internal(_)) => {
-            tracing::error!(%error, "internal error of the store");
+            tracing::error!(%error, "internal store error");
             Status::internal(format!("etcdserver: {error}"))
         }
     }

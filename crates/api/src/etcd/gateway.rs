@@ -1,9 +1,8 @@
-//! etcd's JSON gateway: `POST /v3/kv/put` and the like, for clients without gRPC, such as Patroni,
-//! APISIX and curl.
+//! JSON gateway of the etcd API (`POST /v3/kv/put` and so on), for clients without gRPC such as
+//! Patroni, APISIX and curl.
 //!
-//! Each request becomes the call of gRPC that it stands for and passes everything that those pass, so
-//! that there is one set of rules. Messages are translated by their descriptors (proto3's JSON
-//! mapping), with the names that `.proto` files give to fields.
+//! Each request is translated to its gRPC call and passes the same middleware, so both follow the
+//! same rules. Messages use the proto3 JSON mapping with the field names of the `.proto` files.
 
 use std::convert::Infallible;
 use std::sync::{Arc, LazyLock, OnceLock};
@@ -102,7 +101,7 @@ const CALLS: &[(&str, &str)] = &[
     ("lock/unlock", "/v3lockpb.Lock/Unlock"),
 ];
 
-#[expect(clippy::expect_used, reason = "the build has made them of our own files")]
+#[expect(clippy::expect_used, reason = "generated at build time from our .proto files")]
 static DESCRIPTORS: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("our own descriptors"));
 
@@ -178,7 +177,7 @@ async fn translate(
     call: &'static str,
     request: Request<Body>,
 ) -> Result<Response<Body>, Status> {
-    let method = method(call).ok_or_else(|| Status::unimplemented("unknown call"))?;
+    let method = method(call).ok_or_else(|| Status::unimplemented("unknown method"))?;
     let (parts, body) = request.into_parts();
     let problem = Arc::new(OnceLock::new());
     let messages = messages(body, method.input(), Arc::clone(&problem));

@@ -1,4 +1,4 @@
-//! `etcdserverpb.KV`.
+//! gRPC service `etcdserverpb.KV`: range, put, delete, transactions and compaction.
 
 use std::collections::BTreeSet;
 
@@ -119,7 +119,7 @@ fn leases(txn: &TxnRequest) -> BTreeSet<LeaseId> {
 
 /// A bug: every operation has a result of its kind.
 fn mismatch() -> Status {
-    crate::error::internal("the store answered another operation than the one asked for")
+    crate::error::internal("the store's result does not match the requested operation")
 }
 
 #[cfg(test)]

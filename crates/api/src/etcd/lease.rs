@@ -1,4 +1,4 @@
-//! `etcdserverpb.Lease`.
+//! gRPC service `etcdserverpb.Lease`: grant, revoke, keep-alive and lease queries.
 
 use std::future::ready;
 use std::pin::{Pin, pin};

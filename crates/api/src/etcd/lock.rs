@@ -1,4 +1,4 @@
-//! `v3lockpb.Lock`.
+//! gRPC service `v3lockpb.Lock`: distributed locks for etcd clients.
 
 use quorate_proto::etcd::v3lockpb as pb;
 use quorate_proto::etcd::v3lockpb::lock_server::Lock;

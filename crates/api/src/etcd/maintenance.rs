@@ -1,4 +1,5 @@
-//! `etcdserverpb.Maintenance`.
+//! gRPC service `etcdserverpb.Maintenance`: status, alarms, defragmentation, hashes, snapshots and
+//! leadership transfer.
 
 use std::pin::Pin;
 

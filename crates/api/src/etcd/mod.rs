@@ -1,7 +1,7 @@
-//! etcd's v3 API on our store: one file per service, `Etcd` implements them all.
+//! etcd v3 API on Quorate's store. Each service has one file; [`Etcd`] implements them all.
 //!
-//! Handlers decode, call the store and encode. What clients match on (codes, messages, revisions
-//! in headers) is etcd's, as clientv3, etcdctl and jetcd expect it.
+//! Handlers decode the request, call the store and encode the result. Codes, messages and header
+//! revisions equal etcd's, because clientv3, etcdctl and jetcd depend on them.
 
 mod access;
 #[cfg(test)]

@@ -1,6 +1,5 @@
-//! Random operations through the service, against a model of etcd's semantics that is too simple
-//! to be wrong: a full copy of all keys for every revision, in the messages of the wire. And
-//! random bytes into every method.
+//! Model-based tests: random operations on the etcd services are compared with a trivial model of
+//! etcd that keeps a full copy of all keys per revision. Also sends random bytes to every method.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};

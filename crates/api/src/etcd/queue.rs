@@ -1,6 +1,6 @@
-//! What Election and Lock have in common: a queue of keys below a prefix, each on the lease of
-//! the one who waits. Whose key was created first has the turn. The layout is that of clientv3's
-//! `concurrency` package, so that both kinds of clients may stand in the same queue.
+//! Wait queue behind the Election and Lock services: one key per waiter under a prefix, attached to
+//! the waiter's lease. The oldest key holds the lock. The key layout is that of clientv3's
+//! `concurrency` package, so its clients can share a queue with callers of these services.
 
 use std::time::Duration;
 
@@ -157,7 +157,7 @@ impl Etcd {
                 _ = alive.tick() => {
                     // A failure is not the end of the lease; its end is noticed at the turn.
                     if let Err(error) = self.store.lease_keep_alive(place.lease).await {
-                        tracing::debug!(%error, "a lease that waits was not kept alive");
+                        tracing::debug!(%error, "failed to renew the lease of a lock waiter");
                     }
                 }
             }
@@ -199,7 +199,7 @@ impl Drop for Leave {
                 ..TxnRequest::delete(KeyRange::single(place.key))
             };
             if let Err(status) = etcd.transact(txn).await {
-                tracing::debug!(%status, "a place in a queue was not given up; its lease ends it");
+                tracing::debug!(%status, "failed to delete waiter key; its lease will expire it");
             }
         });
     }

@@ -1,4 +1,4 @@
-//! etcd's services over a store in memory, for the tests of this module.
+//! Test helpers: the etcd services on an in-memory store.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::time::Duration;
@@ -35,7 +35,7 @@ pub(crate) async fn on(store: SharedStore, change: impl FnOnce(&mut EtcdOptions)
 
 /// Fails the test instead of hanging it.
 pub(crate) async fn soon<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, work).await.expect("an answer within the test's patience")
+    tokio::time::timeout(PATIENCE, work).await.expect("a response within the test timeout")
 }
 
 pub(crate) fn put_of(key: &str, value: &str) -> pb::PutRequest {

@@ -1,8 +1,8 @@
-//! `etcdserverpb.Watch`: many watches on one stream.
+//! gRPC service `etcdserverpb.Watch`: many watches multiplexed on one stream.
 //!
-//! The stream of responses is the session itself: it looks for changes when the connection asks
-//! for a response. A client that does not read therefore stops its own session, nothing else:
-//! what it misses stays in the store's history.
+//! The response stream is pull-based: it fetches events only when the connection asks for a
+//! response. A client that stops reading stalls only its own stream, and unsent events stay in the
+//! store's history.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;

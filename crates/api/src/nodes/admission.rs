@@ -1,7 +1,8 @@
-//! Admission of agents: protocol negotiation, and one machine for each node name.
+//! Admission of node agents: negotiates the protocol version, and allows one machine per node name.
 //!
-//! Every master decides by itself, from the claim on the Node and from the heartbeats that all
-//! masters receive. Only the leader records a claim, and sends assignments only after that.
+//! Each master decides independently, from the ownership annotation on the Node (`claim.rs`) and
+//! the heartbeats that all masters receive. Only the leader writes that annotation, and it sends
+//! assignments only afterwards.
 
 use std::collections::HashMap;
 use std::ops::RangeInclusive;

@@ -1,4 +1,5 @@
-//! What a node shall run, and what it needs to know for that: first all, then what changes.
+//! Assignment stream to a node's agent: its pods and the objects they need, first in full and then
+//! as deltas.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,7 +33,7 @@ pub(crate) async fn caught_up(shared: &Shared) {
         let applied = *shared.store.applied().borrow();
         match shared.registry.cache().wait(applied, CATCH_UP).await {
             Ok(()) => return,
-            Err(error) => tracing::warn!(%error, "the cache is behind, assignments wait"),
+            Err(error) => tracing::warn!(%error, "watch cache is lagging; delaying assignments"),
         }
         tokio::time::sleep(RETRY).await;
     }
@@ -322,7 +323,7 @@ pub(crate) fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
     let pod = match object.typed::<Pod>() {
         Ok(pod) => pod,
         Err(error) => {
-            tracing::error!(pod = object.name(), %error, "a pod cannot be read");
+            tracing::error!(pod = object.name(), %error, "failed to decode pod");
             return found;
         }
     };

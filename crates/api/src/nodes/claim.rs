@@ -1,4 +1,5 @@
-//! Node claims: which agent holds a node's name. The leader records it in an annotation of the Node.
+//! Node name ownership: a claim identifies the agent that holds a node's name. The leader records
+//! it in an annotation on the Node.
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;

@@ -1,7 +1,6 @@
-//! Who is told of a change: one watch for the whole master notes, for each node that takes
-//! assignments from it, the keys of what changed. A session that wakes looks at the cache for
-//! what is there now, so that a slow one costs keys and nothing else, and many changes of one
-//! object are one message.
+//! Change fan-out to node sessions. One watch per master marks changed keys as dirty for each
+//! affected node, and the node's session then reads their current state from the cache. So a slow
+//! agent costs only a set of keys, and repeated changes to one object become one message.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -117,7 +116,7 @@ impl Feeds {
             let revision = registry.cache().revision();
             self.begin(registry);
             if let Err(error) = self.follow(registry, revision).await {
-                tracing::warn!(%error, "changes were missed, all nodes get everything again");
+                tracing::warn!(%error, "assignment watch failed; resyncing all nodes");
             }
             tokio::time::sleep(RETRY).await;
         }

@@ -1,4 +1,5 @@
-//! `quorate.v1.Nodes`: sessions of agents, and streams with pods through them.
+//! gRPC service `quorate.v1.Nodes`: sessions with node agents, and pod streams (logs, exec, attach,
+//! port-forward) relayed through them.
 
 mod admission;
 mod assignments;

@@ -1,4 +1,4 @@
-//! The Node object of an agent that has registered.
+//! Node registration: creates or updates the Node object from what its agent reports.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ impl Registration {
             json(&register.node_json, "node_json")?
         };
         let mut node: Node = serde_json::from_slice(value.to_string().as_bytes())
-            .map_err(|e| bad_request(format!("node_json is no Node: {e}")))?;
+            .map_err(|e| bad_request(format!("node_json is not a valid Node: {e}")))?;
         node.metadata.name = Some(register.node_name.clone());
         let claim = Claim::new(cluster, register, &node)?;
         claim.record(&mut node.metadata);

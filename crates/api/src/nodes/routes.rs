@@ -1,4 +1,4 @@
-//! Where the pods of each node are: what all other nodes must know to reach them.
+//! Route table of the pod network: each node's pod CIDR and address, as sent to all other nodes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +51,7 @@ impl Routes {
 fn route(object: &Object) -> Option<v1::NodeRoute> {
     let node = object.typed::<Node>();
     let node = node.inspect_err(|error| {
-        tracing::error!(node = object.name(), %error, "a node cannot be read");
+        tracing::error!(node = object.name(), %error, "failed to decode node");
     });
     let node = node.ok()?;
     let pod_cidr = node.spec.as_ref()?.pod_cidr.clone().filter(|range| !range.is_empty())?;

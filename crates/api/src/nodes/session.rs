@@ -1,4 +1,5 @@
-//! One agent's session: what it says goes to the registry, what changes goes to it.
+//! Session with one node agent: receives its registration, heartbeats and status reports, and sends
+//! it leadership changes and pod assignments.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,11 +41,12 @@ pub(crate) async fn open(
     caller: Option<Arc<User>>,
     mut inbound: Streaming<v1::AgentMessage>,
 ) -> Result<BoxStream<'static, Result<v1::MasterMessage, Status>>, Status> {
-    let first = tokio::time::timeout(REGISTER_TIMEOUT, inbound.message())
-        .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "no Register came"))??;
+    let first =
+        tokio::time::timeout(REGISTER_TIMEOUT, inbound.message()).await.map_err(|_| {
+            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for Register")
+        })??;
     let Some(FromAgent::Register(register)) = first.and_then(|first| first.message) else {
-        return Err(bad_request("a session begins with Register"));
+        return Err(bad_request("a session must begin with Register"));
     };
     check(&shared, &register)?;
     check_node(caller.as_deref(), &register.node_name)?;
@@ -70,8 +72,8 @@ fn check(shared: &Shared, register: &v1::Register) -> Result<(), Status> {
     // An agent that has never been in a cluster does not know its id yet.
     if !register.cluster_id.is_empty() && register.cluster_id != *shared.cluster_id {
         let text = format!(
-            "node {:?} belongs to cluster {:?}, this is cluster {:?}; give the agent the right \
-             masters, or another data directory",
+            "node {:?} belongs to cluster {:?}, but this is cluster {:?}; point the agent at its \
+             own cluster's masters, or use another data directory",
             register.node_name, register.cluster_id, shared.cluster_id
         );
         return Err(status(Code::FailedPrecondition, "WrongCluster", text));
@@ -105,7 +107,7 @@ struct Guard {
 
 impl Drop for Guard {
     fn drop(&mut self) {
-        self.session.end(unavailable("the agent has gone"));
+        self.session.end(unavailable("the agent disconnected"));
         self.shared.table.leave(&self.session);
     }
 }
@@ -223,13 +225,13 @@ async fn read(
     loop {
         let message = match tokio::time::timeout(silence, inbound.message()).await {
             Ok(Ok(Some(message))) => message.message,
-            Ok(Ok(None)) => return unavailable("the agent ended the session"),
+            Ok(Ok(None)) => return unavailable("the agent closed the session"),
             Ok(Err(status)) => {
-                return unavailable(format!("the connection broke: {}", status.message()));
+                return unavailable(format!("connection lost: {}", status.message()));
             }
             // Perhaps another session of its process was heard.
             Err(_) if session.silence() < silence => continue,
-            Err(_) => return unavailable(format!("nothing heard for {silence:?}")),
+            Err(_) => return unavailable(format!("no heartbeat received for {silence:?}")),
         };
         shared.table.heard(session, &shared.registry.heartbeats());
         match message {
@@ -247,7 +249,7 @@ async fn read(
             }
             Some(FromAgent::Holding(holding)) => drop(session.holding.send_replace(holding)),
             Some(FromAgent::Heartbeat(_)) | None => {}
-            Some(FromAgent::Register(_)) => return bad_request("Register came twice"),
+            Some(FromAgent::Register(_)) => return bad_request("duplicate Register message"),
         }
     }
 }

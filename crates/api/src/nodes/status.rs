@@ -1,4 +1,4 @@
-//! Statuses that agents report, written in batches by the leader.
+//! Status writer: the leader stores the batches of pod and node status that an agent reports.
 
 use std::sync::Arc;
 
@@ -94,7 +94,7 @@ impl<'a> StatusWriter<'a> {
             match self.shared.registry.modify(kind, "", &volume.name, &options, change).await {
                 Ok(_) | Err(RegistryError::NotFound { .. }) => {}
                 Err(error) => {
-                    tracing::warn!(volume = %volume.name, %error, "a volume cannot be let go yet");
+                    tracing::warn!(volume = %volume.name, %error, "failed to remove PV finalizer");
                     retry.push(volume.uid.clone());
                 }
             }
@@ -164,18 +164,18 @@ impl<'a> StatusWriter<'a> {
         let status: NodeStatus = match serde_json::from_slice(json) {
             Ok(status) => status,
             Err(error) => {
-                tracing::error!(%error, "the node's status is no NodeStatus");
+                tracing::error!(%error, "failed to decode node status");
                 return true;
             }
         };
         match write_status(&self.shared.registry, name, &status, term).await {
             Ok(()) | Err(RegistryError::NotFound { .. }) => true,
             Err(RegistryError::Invalid(invalid)) => {
-                tracing::error!(%invalid, "the node's status was refused");
+                tracing::error!(%invalid, "rejected invalid node status");
                 true
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot write the node's status");
+                tracing::warn!(%error, "failed to write node status");
                 false
             }
         }
@@ -216,11 +216,11 @@ fn settled(pod: &v1::PodStatus, result: &Result<Arc<Object>, RegistryError>) -> 
     match result {
         Ok(_) | Err(RegistryError::NotFound { .. } | RegistryError::Conflict { .. }) => true,
         Err(RegistryError::Invalid(invalid)) => {
-            tracing::error!(pod = %pod.name, %invalid, "a status was refused");
+            tracing::error!(pod = %pod.name, %invalid, "rejected invalid pod status");
             true
         }
         Err(error) => {
-            tracing::warn!(pod = %pod.name, %error, "a status could not be written");
+            tracing::warn!(pod = %pod.name, %error, "failed to write pod status");
             false
         }
     }

@@ -1,8 +1,8 @@
-//! Streams between a caller and a pod: logs, exec, attach, port-forward.
+//! Pod stream relay for logs, exec, attach and port-forward.
 //!
-//! The master asks for a stream over the node's session; the agent opens `Nodes.Stream` on the
-//! same connection, and from there on HTTP/2 does the flow control in both directions. When
-//! either side drops its end, the other side's end is over, too.
+//! The master requests a stream over the node's session, and the agent opens a `Nodes.Stream` call
+//! on the same connection. HTTP/2 then provides flow control in both directions. Closing either end
+//! closes the other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub(crate) async fn open(
     let read = shared.registry.get(&kinds::POD, namespace, name, Consistency::Linearizable);
     let object = tokio::time::timeout(READ_TIMEOUT, read)
         .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "the pod could not be read"))?
+        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "timed out reading the pod"))?
         .map_err(registry_status)?;
     let pod = object.typed::<Pod>().map_err(registry_status)?;
     check(&pod, name, &mut kind)?;
@@ -146,14 +146,14 @@ pub(crate) async fn join(
     caller: Option<Arc<User>>,
     mut frames: Streaming<v1::AgentFrame>,
 ) -> Result<BoxStream<'static, Result<v1::Input, Status>>, Status> {
-    let first = tokio::time::timeout(FIRST_MESSAGE, frames.message())
-        .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "no StreamOpen came"))??;
+    let first = tokio::time::timeout(FIRST_MESSAGE, frames.message()).await.map_err(|_| {
+        status(Code::DeadlineExceeded, "Timeout", "timed out waiting for StreamOpen")
+    })??;
     let Some(Frame::Open(open)) = first.and_then(|frame| frame.frame) else {
-        return Err(bad_request("a stream begins with StreamOpen"));
+        return Err(bad_request("a stream must begin with StreamOpen"));
     };
     super::session::check_node(caller.as_deref(), &open.node_name)?;
-    let gone = || status(Code::NotFound, "NotFound", "nobody waits for this stream");
+    let gone = || status(Code::NotFound, "NotFound", "no pending request for this stream");
     let session = shared.table.now(&open.node_name).ok_or_else(gone)?;
     let waiting = session.take_stream(open.id).ok_or_else(gone)?;
     let (input, receiver) = mpsc::channel(INPUT);
@@ -214,11 +214,11 @@ pub(crate) async fn serve<R: Request>(
     caller: Option<Arc<User>>,
     mut requests: Streaming<R>,
 ) -> Result<BoxStream<'static, Result<v1::Output, Status>>, Status> {
-    let first = tokio::time::timeout(FIRST_MESSAGE, requests.message())
-        .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "no start came"))??;
+    let first = tokio::time::timeout(FIRST_MESSAGE, requests.message()).await.map_err(|_| {
+        status(Code::DeadlineExceeded, "Timeout", "timed out waiting for the start message")
+    })??;
     let Some(Part::Start(namespace, pod, kind)) = first.and_then(Request::part) else {
-        return Err(bad_request("the first message must be a start with its options"));
+        return Err(bad_request("the first message must be a start message with options"));
     };
     shared.require_pod(caller.as_deref(), &namespace, &pod, &kind)?;
     let PodStream { input, output } = open(shared, &namespace, &pod, kind).await?;
@@ -261,7 +261,7 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
         Kind::Logs(options) => options.container = choose(pod, name, &options.container)?,
         Kind::Exec(options) => {
             if options.command.is_empty() {
-                return Err(bad_request("no command is given"));
+                return Err(bad_request("no command specified"));
             }
             options.container = default_or(pod, name, &options.container)?;
             running(pod, name)?;
@@ -272,7 +272,7 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
         }
         Kind::PortForward(options) => {
             if !(1..=65_535).contains(&options.port) {
-                return Err(bad_request(format!("{} is not a port", options.port)));
+                return Err(bad_request(format!("{} is not a valid port", options.port)));
             }
             running(pod, name)?;
         }
@@ -299,7 +299,10 @@ fn default_or(pod: &Pod, name: &str, wanted: &str) -> Result<String, Status> {
     }
     let annotated = pod.metadata.annotations.as_ref().and_then(|a| a.get(DEFAULT_CONTAINER));
     let first = || pod.spec.as_ref().and_then(|s| s.containers.first()).map(|c| c.name.clone());
-    annotated.cloned().or_else(first).ok_or_else(|| bad_request(format!("pod {name:?} is empty")))
+    annotated
+        .cloned()
+        .or_else(first)
+        .ok_or_else(|| bad_request(format!("pod {name:?} has no containers")))
 }
 
 /// The container asked for, or the only one.

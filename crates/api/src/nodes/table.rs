@@ -1,4 +1,4 @@
-//! Which nodes have a session with this master.
+//! Session table: the node agents connected to this master, by node name.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -265,8 +265,8 @@ impl Table {
 
 fn displaced(node: &str) -> Status {
     let text = format!(
-        "a newer agent runs as node {node:?}: this one must stop. If both machines are to be \
-         nodes, give one of them another --name"
+        "a newer agent is running as node {node:?}, so this one must stop. To use both machines \
+         as nodes, give one of them another --name"
     );
     status(Code::Aborted, "Displaced", text)
 }

@@ -1,4 +1,4 @@
-//! Tokens of service accounts for the pods of a node.
+//! Handler of `Nodes.CreateToken`: issues a service account token bound to a pod.
 
 use quorate_objects::kinds;
 use quorate_proto::v1;

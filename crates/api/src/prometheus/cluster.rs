@@ -1,6 +1,7 @@
-//! `GET /metrics/cluster`: nodes, workloads and pods, as this master's cache has them. Names and labels
-//! are those of kube-state-metrics and of the kubelet where the meaning is, so that their dashboards and
-//! alerts work. Of values that are 0 or 1 only those are told that are 1.
+//! Prometheus endpoint `GET /metrics/cluster`: node, workload and pod metrics from this master's
+//! watch cache. Names and labels match kube-state-metrics and the kubelet where the meaning does,
+//! so their dashboards and alerts work. One-hot series (conditions, phases) are exported only when
+//! 1.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ const RESOURCES: [(&str, &str); 3] = [("cpu", "core"), ("memory", "byte"), ("pod
 
 pub(super) async fn answer(registry: Registry) -> Response {
     if !registry.cache().synced() {
-        let text = "this master is still reading the cluster's objects\n";
+        let text = "watch cache not synced yet; retry\n";
         return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
     }
     // A look at all pods takes a while.
@@ -65,7 +66,7 @@ fn nodes(text: &mut Text, cache: &Cache) {
     let unschedulable = nodes
         .iter()
         .map(|(object, node)| Sample([name(object)], u8::from(cordoned(node).unwrap_or_default())));
-    let help = "Whether a node takes no new pods.";
+    let help = "Whether a node is unschedulable (cordoned).";
     text.family("kube_node_spec_unschedulable", Kind::Gauge, help, unschedulable);
     let allocatable = nodes.iter().flat_map(|(object, node)| {
         let resources = node.status.as_ref().and_then(|status| status.allocatable.as_ref());
@@ -75,26 +76,26 @@ fn nodes(text: &mut Text, cache: &Cache) {
             Some(Sample(labels, value))
         })
     });
-    let help = "What of a node pods may ask for.";
+    let help = "Allocatable resources of a node.";
     text.family("kube_node_status_allocatable", Kind::Gauge, help, allocatable);
 }
 
 fn workloads(text: &mut Text, cache: &Cache) {
     let mut deployments = Numbers::<Deployment>::new(text, cache, "deployment");
-    deployments.add("kube_deployment_spec_replicas", "Replicas wanted.", |deployment| {
+    deployments.add("kube_deployment_spec_replicas", "Desired replicas.", |deployment| {
         deployment.spec.replicas
     });
-    let help = "Replicas available.";
+    let help = "Available replicas.";
     deployments.add("kube_deployment_status_replicas_available", help, |deployment| {
         deployment.status.as_ref()?.available_replicas
     });
     let mut sets = Numbers::<StatefulSet>::new(text, cache, "statefulset");
-    sets.add("kube_statefulset_replicas", "Replicas wanted.", |set| set.spec.replicas);
-    sets.add("kube_statefulset_status_replicas_ready", "Replicas ready.", |set| {
+    sets.add("kube_statefulset_replicas", "Desired replicas.", |set| set.spec.replicas);
+    sets.add("kube_statefulset_status_replicas_ready", "Ready replicas.", |set| {
         set.status.as_ref()?.ready_replicas
     });
     let mut sets = Numbers::<DaemonSet>::new(text, cache, "daemonset");
-    let help = "Nodes that are to have a pod.";
+    let help = "Nodes that should run the daemon pod.";
     sets.add("kube_daemonset_status_desired_number_scheduled", help, |set| {
         Some(set.status.as_ref()?.desired_number_scheduled)
     });
@@ -102,11 +103,9 @@ fn workloads(text: &mut Text, cache: &Cache) {
         Some(set.status.as_ref()?.number_ready)
     });
     let mut jobs = Numbers::<Job>::new(text, cache, "job_name");
-    jobs.add("kube_job_status_active", "Pods that work.", |job| job.status.as_ref()?.active);
-    jobs.add("kube_job_status_failed", "Pods that failed.", |job| job.status.as_ref()?.failed);
-    jobs.add("kube_job_status_succeeded", "Pods that are done.", |job| {
-        job.status.as_ref()?.succeeded
-    });
+    jobs.add("kube_job_status_active", "Active pods.", |job| job.status.as_ref()?.active);
+    jobs.add("kube_job_status_failed", "Failed pods.", |job| job.status.as_ref()?.failed);
+    jobs.add("kube_job_status_succeeded", "Succeeded pods.", |job| job.status.as_ref()?.succeeded);
 }
 
 /// Writes numbers of the objects of one type.
@@ -178,7 +177,7 @@ fn pods(text: &mut Text, cache: &Cache) {
         let uid = ("uid", pod.uid().to_owned());
         Sample([namespace, name, uid, ("node", field(pod, "spec.nodeName"))], 1)
     });
-    text.family("kube_pod_info", Kind::Gauge, "Where a pod is.", places);
+    text.family("kube_pod_info", Kind::Gauge, "Pod UID and node.", places);
     let phases = pods.iter().map(|pod| {
         let [namespace, name] = of(pod);
         Sample([namespace, name, ("phase", field(pod, "status.phase"))], 1)
@@ -195,14 +194,14 @@ fn pods(text: &mut Text, cache: &Cache) {
         let labels = [namespace, name, ("container", container.name.clone())];
         Sample(labels, container.restart_count)
     });
-    let help = "How often a container was started again.";
+    let help = "Number of container restarts.";
     text.family("kube_pod_container_status_restarts_total", Kind::Counter, help, restarts);
     let waiting = containers.iter().filter_map(|(pod, container)| {
         let [namespace, name] = of(pod);
         let reason = ("reason", container.state.waiting.as_ref()?.reason.clone());
         Some(Sample([namespace, name, ("container", container.name.clone()), reason], 1))
     });
-    let help = "Why a container does not run yet.";
+    let help = "Reason why a container is waiting.";
     text.family("kube_pod_container_status_waiting_reason", Kind::Gauge, help, waiting);
 }
 
@@ -226,13 +225,13 @@ fn usage(text: &mut Text, metrics: &Metrics) {
         containers.iter().map(move |(labels, usage)| Sample(labels.clone(), value(*usage)))
     };
     let bytes = |usage: Usage| usage.memory_bytes as f64;
-    let help = "Processors that a node uses.";
+    let help = "CPU usage of a node, in cores.";
     text.family("quorate_node_cpu_cores", Kind::Gauge, help, of_nodes(cores));
-    let help = "Memory that a node uses.";
+    let help = "Memory working set of a node, in bytes.";
     text.family("node_memory_working_set_bytes", Kind::Gauge, help, of_nodes(bytes));
-    let help = "Processors that a container uses.";
+    let help = "CPU usage of a container, in cores.";
     text.family("quorate_container_cpu_cores", Kind::Gauge, help, of_containers(cores));
-    let help = "Memory that a container uses.";
+    let help = "Memory working set of a container, in bytes.";
     text.family("container_memory_working_set_bytes", Kind::Gauge, help, of_containers(bytes));
 }
 

@@ -1,4 +1,4 @@
-//! The form in which a client wants its answer: media types.
+//! Content negotiation: selects the response format from the `Accept` header.
 
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};

@@ -1,4 +1,4 @@
-//! Bodies of requests: bounded, and decoded by their media type.
+//! Request bodies: size limit, and decoding of JSON, YAML and protobuf.
 
 use axum::body::Body;
 use axum::http::HeaderMap;
@@ -30,7 +30,7 @@ pub(crate) async fn read(body: Body) -> Result<Bytes> {
             }
             source = inner.source();
         }
-        Failure::bad_request(format!("the body could not be read: {error}"))
+        Failure::bad_request(format!("failed to read the request body: {error}"))
     })
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn decode(media_type: &str, body: &[u8], validation: Validation) -> R
         }
     };
     if !value.is_object() {
-        return Err(Failure::bad_request("the body is no object"));
+        return Err(Failure::bad_request("the request body is not an object"));
     }
     Ok(value)
 }

@@ -1,4 +1,4 @@
-//! Deleting one object, or a collection.
+//! Handlers for `delete` and `deletecollection`.
 
 use std::sync::Arc;
 
@@ -109,7 +109,7 @@ pub(super) fn parse_options(value: &Value) -> Result<DeleteOptions> {
     let revision = revision
         .map(|text| text.parse())
         .transpose()
-        .map_err(|_| Failure::bad_request("preconditions.resourceVersion is no number"))?;
+        .map_err(|_| Failure::bad_request("preconditions.resourceVersion is not a number"))?;
     let grace = &value["gracePeriodSeconds"];
     let grace_seconds = match grace.as_i64() {
         None if grace.is_null() => None,

@@ -1,4 +1,4 @@
-//! What is served: `/api`, `/apis` and below, plain and aggregated.
+//! API discovery under `/api` and `/apis`, in the legacy and the aggregated format.
 
 use std::cmp::Reverse;
 

@@ -1,4 +1,4 @@
-//! Errors as Kubernetes' `Status`.
+//! Error responses as Kubernetes `Status` objects.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! `/healthz`, `/livez`, `/readyz`: checks by name; and etcd's `/health`.
+//! Health endpoints: `/healthz`, `/livez` and `/readyz` with their named checks, and etcd's
+//! `/health`.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
@@ -76,12 +77,14 @@ async fn as_etcd(rest: &Rest) -> Response {
 /// Why a check fails, if it does.
 async fn problem(rest: &Rest, check: &str) -> Option<&'static str> {
     let (fails, reason) = match check {
-        "caches" => (!rest.registry.cache().synced(), "this master is still reading its state"),
+        "caches" => (!rest.registry.cache().synced(), "watch cache not synced yet"),
         "data" => (
             rest.store.status().own_alarms().any(|kind| kind == AlarmKind::Corrupt),
-            "it differs from the other masters': start this one with --rebuild",
+            "data diverged from the other masters; restart this master with --rebuild",
         ),
-        "leader" => (!has_leader(&*rest.store).await, "no leader answers: nothing can be written"),
+        "leader" => {
+            (!has_leader(&*rest.store).await, "no leader is reachable; writes are unavailable")
+        }
         "shutdown" => (rest.cancel.is_cancelled(), "this master is shutting down"),
         // A ping is answered by the answer.
         _ => (false, ""),

@@ -1,4 +1,4 @@
-//! List responses, rendered a chunk at a time from the objects that the cache shares.
+//! List responses, rendered in chunks directly from the objects in the watch cache.
 
 use std::sync::Arc;
 

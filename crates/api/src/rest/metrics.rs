@@ -1,4 +1,5 @@
-//! `metrics.k8s.io`: what nodes and pods use, as their agents measured it last.
+//! Resource metrics API (`metrics.k8s.io`): the latest CPU and memory usage of nodes and pods, as
+//! reported by the node agents.
 
 use std::sync::Arc;
 

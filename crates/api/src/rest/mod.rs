@@ -1,8 +1,8 @@
-//! The Kubernetes API over HTTP: one set of handlers over the table of kinds.
+//! Kubernetes REST API: one set of generic handlers for all resource kinds.
 //!
-//! [`Rest::serve`] takes a request's path apart, finds the kind, and calls the handler of the
-//! verb; handlers decode, call the registry and render. What a kind is like is the kind's
-//! business: nothing here knows a kind but the subresources of pods.
+//! [`Rest::serve`] parses the path, looks up the kind and dispatches on the verb. Handlers decode
+//! the request, call the registry and render the result. Kind-specific behaviour belongs to the
+//! kind's definition; only subresources are special-cased here.
 
 mod accept;
 mod body;
@@ -93,7 +93,7 @@ impl Rest {
         let kind = request.headers().get(CONTENT_TYPE);
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
             let path = request.uri().path();
-            let text = format!("there is no service or method {path}");
+            let text = format!("unknown service or method {path}");
             return crate::error::status(Code::Unimplemented, "Unimplemented", text).into_http();
         }
         match self.route(request).await {
@@ -251,7 +251,8 @@ impl Rest {
 /// Carries out `work` in the time that a request has.
 async fn within<T>(effect: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(REQUEST_TIMEOUT, work).await.unwrap_or_else(|_| {
-        let text = format!("Timeout: not done within {REQUEST_TIMEOUT:?}; {effect}");
+        let text =
+            format!("Timeout: request did not complete within {REQUEST_TIMEOUT:?}; {effect}");
         Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text))
     })
 }

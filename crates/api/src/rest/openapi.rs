@@ -1,4 +1,5 @@
-//! `/openapi/v3`: an index, and one document per group version.
+//! OpenAPI endpoints: `/openapi/v3` with one document per group version, and an empty `/openapi/v2`
+//! for old clients.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -186,9 +187,9 @@ fn operation(action: &str, gvk: &Value, schema: &Value, writes: bool) -> Value {
             })
         };
         operation["parameters"] = json!([
-            parameter("dryRun", "All: check everything, write nothing."),
-            parameter("fieldManager", "Who makes this change."),
-            parameter("fieldValidation", "What unknown fields cause: Ignore, Warn or Strict."),
+            parameter("dryRun", "All: validate the request without persisting it."),
+            parameter("fieldManager", "Name of the actor making this change."),
+            parameter("fieldValidation", "How to handle unknown fields: Ignore, Warn or Strict."),
         ]);
         if action != "patch" {
             operation["requestBody"] = json!({"required": true, "content": content});

@@ -1,4 +1,4 @@
-//! What a request asks for: its path and method taken apart.
+//! Request parser: maps method and URL path to verb, group, resource, namespace and name.
 
 use axum::http::{Method, Uri};
 use percent_encoding::percent_decode_str;

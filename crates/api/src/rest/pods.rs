@@ -1,4 +1,5 @@
-//! Subresources of pods (and of namespaces) that are no parts of the object.
+//! Pod subresources: handles `binding` and `eviction`, and dispatches `log`, `exec`, `attach`,
+//! `portforward` and `ephemeralcontainers`.
 
 use axum::http::StatusCode;
 use axum::http::request::Parts;

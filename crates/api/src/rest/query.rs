@@ -1,4 +1,4 @@
-//! Parameters of a request.
+//! Query parameters: parsing and validation.
 
 use std::str::FromStr;
 
@@ -59,7 +59,9 @@ impl Query {
     pub fn parse<T: FromStr>(&self, name: &str, what: &str) -> Result<Option<T>> {
         let parse = |text: &str| {
             text.parse().map_err(|_| {
-                Failure::bad_request(format!("the parameter {name} is no {what}: {text:?}"))
+                Failure::bad_request(format!(
+                    "the parameter {name} is not a valid {what}: {text:?}"
+                ))
             })
         };
         self.get(name).map(parse).transpose()

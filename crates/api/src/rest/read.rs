@@ -1,4 +1,4 @@
-//! Reading: get and list.
+//! Handlers for `get` and `list`, including `resourceVersion` semantics.
 
 use axum::http::StatusCode;
 use axum::response::Response;

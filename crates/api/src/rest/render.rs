@@ -1,5 +1,5 @@
-//! Objects, lists and events as clients want to see them. Stored JSON is copied, not parsed
-//! again.
+//! Response rendering: objects, lists and watch events as full objects, Tables or metadata only.
+//! Stored JSON is copied without being parsed again.
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -33,7 +33,7 @@ impl IncludeObject {
             Some("None") => Ok(Self::None),
             Some("Object") => Ok(Self::Object),
             Some(other) => Err(Failure::bad_request(format!(
-                "includeObject {other:?} is none of None, Metadata, Object"
+                "invalid includeObject {other:?}: must be None, Metadata or Object"
             ))),
         }
     }

@@ -1,4 +1,5 @@
-//! What is created only to be answered: reviews, and tokens of service accounts.
+//! Handlers for resources that are created but never stored: access and token reviews, and
+//! TokenRequest.
 
 use std::sync::Arc;
 
@@ -49,7 +50,7 @@ impl Call {
         }
         let mut value = decode(media_type(&self.headers), body, Validation::Ignore)?;
         if !matches!(value["spec"], Value::Object(_) | Value::Null) {
-            return Err(Failure::bad_request("spec is no object"));
+            return Err(Failure::bad_request("spec is not an object"));
         }
         let spec = &value["spec"];
         let audiences = spec["audiences"].as_array().into_iter().flatten();

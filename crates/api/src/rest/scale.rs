@@ -1,4 +1,4 @@
-//! The subresource `scale`: the number of replicas, alike for all kinds that have one.
+//! Handler for the `scale` subresource, shared by all scalable kinds.
 
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -28,7 +28,7 @@ impl Call {
             }
             "patch" => {
                 let patch: Value = serde_json::from_slice(body).map_err(|error| {
-                    Failure::bad_request(format!("the patch is no JSON: {error}"))
+                    Failure::bad_request(format!("the patch is not valid JSON: {error}"))
                 })?;
                 let how = match self.patch_kind(body)? {
                     // A Scale has no lists to be merged.

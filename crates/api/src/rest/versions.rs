@@ -1,5 +1,5 @@
-//! Other versions of kinds, for clients that speak them: converted on their way in and out.
-//! A kind is stored in one version only. Versions of custom kinds differ in their name alone.
+//! API version conversion. Each kind is stored in one version; requests and responses in other
+//! served versions are converted. Versions of a custom resource differ only in `apiVersion`.
 
 use k8s_openapi::api::autoscaling::v1;
 use k8s_openapi::api::events::v1::Event;

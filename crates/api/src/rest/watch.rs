@@ -1,4 +1,4 @@
-//! Watching.
+//! Handler for `watch`, including bookmarks and `sendInitialEvents`.
 
 use std::time::Duration;
 

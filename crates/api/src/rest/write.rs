@@ -1,4 +1,4 @@
-//! Writing: create, update, patch.
+//! Handlers for `create`, `update`, `patch` and server-side apply.
 
 use std::sync::Arc;
 
@@ -73,8 +73,9 @@ impl Call {
         part: Subresource,
         options: &WriteOptions,
     ) -> Result<Arc<Object>> {
-        let patch: Value = serde_json::from_slice(body)
-            .map_err(|error| Failure::bad_request(format!("the patch is no JSON: {error}")))?;
+        let patch: Value = serde_json::from_slice(body).map_err(|error| {
+            Failure::bad_request(format!("the patch is not valid JSON: {error}"))
+        })?;
         let registry = &self.rest.registry;
         let mut old = self.load().await?;
         let mut left = ATTEMPTS;
@@ -100,7 +101,7 @@ impl Call {
         let applied = manifest::parse_yaml(body)
             .map_err(|error| Failure::bad_request(format!("error decoding YAML: {error}")))?;
         if !applied.is_object() {
-            return Err(Failure::bad_request("the applied configuration is no object"));
+            return Err(Failure::bad_request("the applied configuration is not an object"));
         }
         let applied = self.stored(applied)?;
         let warnings = self.warnings(&applied)?;

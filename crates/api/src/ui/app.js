@@ -40,7 +40,7 @@ function fail(error) {
     if (!login.open) login.showModal();
     return;
   }
-  const lost = "The connection was lost: nobody knows whether that was done. Look before you try again.";
+  const lost = "Connection lost: the change may or may not have been applied. Check before retrying.";
   trouble(error instanceof Refusal ? error.message : lost);
 }
 
@@ -50,13 +50,13 @@ function showMasters({ members, leader, term, nodesReady, nodesTotal, alarms }) 
   find("#masters").replaceChildren(
     ...members.map(({ name, answers, learner }) => {
       const classes = [answers ? "" : "dead", name === leader ? "leader" : ""].join(" ");
-      const role = name === leader ? "leader" : answers ? (learner ? "learner" : "follower") : "does not answer";
-      return make("li", { className: classes, title: `${name}: ${role}` }, name === leader ? `${name} leads` : name);
+      const role = name === leader ? "leader" : answers ? (learner ? "learner" : "follower") : "unreachable";
+      return make("li", { className: classes, title: `${name}: ${role}` }, name === leader ? `${name} (leader)` : name);
     }),
   );
   const voters = members.filter((member) => !member.learner);
   const spare = voters.filter((member) => member.answers).length - Math.floor(voters.length / 2) - 1;
-  const may = spare > 0 ? `${spare} more may die` : spare === 0 ? "no other may die" : "no majority: nothing can be changed";
+  const may = spare > 0 ? `can lose ${spare} more` : spare === 0 ? "cannot lose another master" : "no quorum: writes are unavailable";
   const wrong = alarms.length ? ` · ALARM ${alarms.join(", ")}` : "";
   find("#tolerance").textContent = `${may} · term ${term} · ${nodesReady} of ${nodesTotal} nodes ready${wrong}`;
 }
@@ -67,7 +67,7 @@ async function watchMasters() {
       showMasters(await (await ask("ui/status", { signal: AbortSignal.timeout(3000) })).json());
     } catch (error) {
       const refused = error instanceof Refusal && error.code < 500;
-      find("#tolerance").textContent = refused ? "" : "no master answers; trying again";
+      find("#tolerance").textContent = refused ? "" : "no master is reachable; retrying";
     }
     await pause(LOOK);
   }
@@ -107,7 +107,7 @@ function count() {
   const shown = [...rows.values()].filter((row) => !row.line.hidden).length;
   find("#title").textContent = `${kind.title} (${shown})`;
   find("#empty").hidden = shown > 0;
-  find("#empty").textContent = rows.size ? "Nothing passes the filter." : "There are none.";
+  find("#empty").textContent = rows.size ? "No objects match the filter." : "No objects found.";
 }
 
 function show(table) {
@@ -157,7 +157,7 @@ function list() {
   }
   find("#title").textContent = kind.title;
   find("#namespace").disabled = !kind.namespaced;
-  const onTrouble = () => trouble("No master answers at the moment; this is how it was. Trying again …");
+  const onTrouble = () => trouble("No master is reachable; showing the last known state. Retrying…");
   const path = collection(kind, find("#namespace").value);
   follow(path, { signal: listing.signal, show, change, onTrouble }).catch(fail);
 }
@@ -232,7 +232,7 @@ async function events(_, meta, signal) {
   const place = meta.namespace ?? "default";
   const { items } = await read(`api/v1/namespaces/${place}/events?fieldSelector=${about}`, { signal });
   const text = items.map((event) => `${age(event.lastTimestamp ?? event.eventTime)}\t${event.type}\t${event.reason}\t${event.message}`);
-  find("#text").textContent = text.join("\n") || "Nothing has been told of it lately.";
+  find("#text").textContent = text.join("\n") || "No recent events.";
 }
 
 async function log(path, _, signal) {

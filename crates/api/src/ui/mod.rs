@@ -1,8 +1,8 @@
-//! The web page: the files of this folder, and the one question that the Kubernetes API has no answer
-//! to.
+//! Web dashboard: serves the static files in this directory, and `/ui/status` for the control plane
+//! status that the Kubernetes API does not provide.
 //!
-//! The page is for everybody, as there is nothing in it; what it shows, it asks for as whoever looks
-//! at it. Everything in it comes from here, and nothing else may frame it or run in it.
+//! The static files are public because they contain no data; the page fetches data with the
+//! viewer's credentials. Its content security policy forbids external resources and framing.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Admission of agents: protocol versions, and one machine for each node name.
+//! Tests of node agent admission: protocol versions, and one machine per node name.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A fake agent's session with one master.
+//! Test helper: a fake node agent with a session to one master.
 
 use quorate_client::v1::agent_message::Message as ToMaster;
 use quorate_client::v1::master_message::Message as FromMaster;

@@ -1,4 +1,4 @@
-//! Custom kinds over the Kubernetes API, on the master that was told of them and on another.
+//! Tests of custom resources over REST, on the master that received the CRD and on another one.
 
 use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};

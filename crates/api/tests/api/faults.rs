@@ -1,4 +1,4 @@
-//! Masters that are not there, requests that are too large, and what tools ask a server.
+//! Tests of unreachable masters, oversized requests, and the endpoints that generic tools query.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Large lists and expensive requests.
+//! Tests of large lists and expensive requests.
 
 use axum::http::{Method, StatusCode};
 use quorate_client::ListOptions;

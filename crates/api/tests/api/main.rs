@@ -1,4 +1,5 @@
-//! The API over real sockets: server, client and registry on the store in memory.
+//! Integration tests of the API over real sockets, with server, client and registry on an in-memory
+//! store.
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used)]
 
 mod admission;

@@ -1,4 +1,4 @@
-//! A master without Raft, and helpers of all tests.
+//! Test fixture: a master without Raft, and helpers shared by all tests.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Sessions of a fake agent.
+//! Tests of node sessions, using a fake agent.
 
 use quorate_client::v1::agent_frame::Frame;
 use quorate_client::v1::agent_message::Message as ToMaster;

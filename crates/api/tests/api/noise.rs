@@ -1,5 +1,5 @@
-//! Bodies that nobody means: random bytes, and JSON of the right words in the wrong places. Each is
-//! answered with a Status, or done; none ends a connection.
+//! Robustness tests with malformed request bodies: random bytes, and JSON with valid field names in
+//! the wrong places. Each request must succeed or return a `Status`; none may close the connection.
 
 use axum::body::Body;
 use axum::http::{Method, Request, StatusCode};

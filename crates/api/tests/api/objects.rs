@@ -1,4 +1,4 @@
-//! Objects through the client: writes, reads, watches, errors.
+//! Tests of the gRPC `Objects` service through the client: writes, reads, watches, errors.
 
 use quorate_client::{
     Difference, Event, ListOptions, PatchOptions, PatchType, WatchOptions, WriteOptions,

@@ -1,4 +1,4 @@
-//! The Kubernetes API, as its clients speak it.
+//! Tests of the Kubernetes REST API over HTTP.
 
 use std::time::Duration;
 

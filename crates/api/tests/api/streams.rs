@@ -1,4 +1,4 @@
-//! Connections with pods as Kubernetes' clients open them, byte by byte.
+//! Wire-level tests of pod streaming connections, opened as Kubernetes clients open them.
 
 use axum::http::{Method, StatusCode};
 use flate2::{Compress, Compression, FlushCompress};
@@ -201,7 +201,7 @@ async fn requests_that_cannot_be_passed_on_are_told_why() {
     for (path, code, words) in [
         ("services/lonely/proxy/", 503, "no endpoints available for service \"lonely\""),
         ("services/web:81/proxy/", 503, "no service port \"81\" found"),
-        ("services/https:web:/proxy/", 400, "other schemes are not passed on"),
+        ("services/https:web:/proxy/", 400, "other schemes are not supported"),
         ("pods/none/proxy/", 404, "pods \"none\" not found"),
         ("configmaps/a/proxy/", 404, "could not find the requested resource"),
     ] {

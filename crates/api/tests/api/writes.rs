@@ -1,4 +1,4 @@
-//! Writes over the Kubernetes API that change nothing, meet other writers, or say too much.
+//! Tests of REST write edge cases: no-op writes, concurrent writers and superfluous fields.
 
 use axum::http::{Method, StatusCode};
 use quorate_registry::WriteOptions;

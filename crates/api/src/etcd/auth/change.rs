@@ -1,4 +1,5 @@
-//! How the state of users is read, changed and followed.
+//! Persistence of etcd users and roles: load, compare-and-swap update and watch. Also password
+//! login and token lookup.
 
 use std::time::Duration;
 
@@ -41,7 +42,8 @@ impl Etcd {
         let Some(kv) = found.map_err(store_status)?.kvs.into_iter().next() else {
             return Ok(AuthView::default());
         };
-        let state = State::decode(kv.value).map_err(|e| internal(format!("etcd users: {e}")))?;
+        let state = State::decode(kv.value)
+            .map_err(|e| internal(format!("failed to decode etcd API users: {e}")))?;
         Ok(AuthView::new(kv.mod_revision, state))
     }
 
@@ -88,7 +90,7 @@ impl Etcd {
                 () = self.cancel.cancelled() => return,
                 result = self.follow_once() => {
                     if let Err(status) = result {
-                        tracing::warn!(%status, "the users of the etcd API cannot be followed");
+                        tracing::warn!(%status, "failed to watch etcd API users; retrying");
                     }
                 }
             }

@@ -1,8 +1,7 @@
-//! `etcdserverpb.Auth`: users and roles of the etcd API.
+//! gRPC service `etcdserverpb.Auth`: users and roles of the etcd API.
 //!
-//! All of it is one value under one reserved key, changed by transactions that compare its
-//! revision, and cached by every master. That bounds users and roles to some ten thousand, and
-//! makes every change atomic.
+//! They are stored as one value under a reserved key, updated by compare-and-swap and cached on
+//! every master. That makes every change atomic, and limits users and roles to about ten thousand.
 
 mod change;
 mod password;

@@ -1,4 +1,4 @@
-//! Hashes of passwords, and tokens.
+//! Password hashing (PBKDF2) and signed auth tokens (HMAC) for etcd API users.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -104,7 +104,9 @@ impl Hasher {
 
 fn random(bytes: usize) -> Result<Bytes, Status> {
     let mut filled = vec![0; bytes];
-    rand::SystemRandom::new().fill(&mut filled).map_err(|_| internal("no random numbers"))?;
+    rand::SystemRandom::new()
+        .fill(&mut filled)
+        .map_err(|_| internal("failed to generate random bytes"))?;
     Ok(filled.into())
 }
 

@@ -1,4 +1,4 @@
-//! [`State`]: users and roles, and the rules by which they change. Pure.
+//! Data model of etcd users and roles, with the validation of each change. No I/O.
 
 use bytes::Bytes;
 use quorate_proto::etcd::authpb::{Permission, Role};

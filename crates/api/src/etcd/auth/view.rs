@@ -1,4 +1,4 @@
-//! [`AuthCache`]: what this master knows of users, kept up to date, and the rights that follow.
+//! Cache of etcd users and roles on this master, with each user's key permissions precomputed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! port-forward: TCP connections to ports of a pod, over SPDY's streams or a WebSocket's
+//! Port forwarding: relays TCP connections to a pod's ports over SPDY streams or WebSocket
 //! channels.
 
 use std::collections::HashMap;
@@ -73,7 +73,7 @@ async fn connect(target: Arc<Target>, error: SpdyStream, data: SpdyStream) {
         // Of a connection that the client has reset nobody reads the rest.
         Ok(port) => over.run_until_cancelled(pass(&target, port, data)).await.unwrap_or(Ok(())),
         Err(_) => {
-            let text = format!("{:?} is no port", data.header("port"));
+            let text = format!("{:?} is not a valid port", data.header("port"));
             data.writer.reset().await;
             Err(text)
         }

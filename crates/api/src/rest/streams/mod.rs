@@ -1,5 +1,5 @@
-//! Streams with pods: logs, exec, attach, port-forward, proxied requests. Bridges what Kubernetes'
-//! clients speak to the streams of [`crate::nodes`].
+//! Streaming subresources of pods: logs, exec, attach, port-forward and proxy. Bridges the
+//! protocols of Kubernetes clients to the agent streams in [`crate::nodes`].
 
 mod forward;
 mod proxy;
@@ -116,7 +116,9 @@ impl Call {
             return Err(Failure::invalid("PodLogOptions", &self.request.name, error));
         }
         if !since_time.is_empty() && quorate_objects::time::parse(&since_time).is_err() {
-            return Err(Failure::bad_request(format!("sinceTime {since_time:?} is no time")));
+            return Err(Failure::bad_request(format!(
+                "sinceTime {since_time:?} is not a valid timestamp"
+            )));
         }
         let unsigned = |number: Option<i64>| u64::try_from(number.unwrap_or(0)).unwrap_or(0);
         Ok(v1::LogOptions {
@@ -203,7 +205,7 @@ impl Call {
         let texts = self.query.all("ports").flat_map(|value| value.split(','));
         let parse = |text: &str| match text.trim().parse::<u16>() {
             Ok(port) if port > 0 => Ok(port),
-            _ => Err(Failure::bad_request(format!("ports: {text:?} is no port"))),
+            _ => Err(Failure::bad_request(format!("ports: {text:?} is not a valid port"))),
         };
         let ports: Vec<u16> = texts.map(parse).collect::<Result<_>>()?;
         if ports.is_empty() || ports.len() > MAX_PORTS {

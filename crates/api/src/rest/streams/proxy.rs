@@ -1,5 +1,5 @@
-//! `/proxy` of pods and Services: HTTP requests that a port of a pod answers. They take the same way
-//! as forwarded ports.
+//! HTTP reverse proxy for the `proxy` subresource of pods and Services. Requests reach the pod
+//! through the port-forward relay.
 
 use std::sync::Arc;
 
@@ -96,7 +96,8 @@ impl Call {
     /// The port that is named, or the first that the pod names.
     async fn port_of_pod(&self, name: &str, port: &str) -> Result<u16> {
         if !port.is_empty() {
-            let wrong = |_| Failure::bad_request(format!("pod {name:?}: {port:?} is no port"));
+            let wrong =
+                |_| Failure::bad_request(format!("pod {name:?}: {port:?} is not a valid port"));
             return port.parse().map_err(wrong);
         }
         let (namespace, fresh) = (&self.request.namespace, Consistency::Linearizable);
@@ -177,7 +178,8 @@ fn name_and_port(text: &str) -> Result<(&str, &str)> {
         [name] => Ok((*name, "")),
         [name, port] | ["" | "http", name, port] => Ok((*name, *port)),
         _ => Err(Failure::bad_request(format!(
-            "{text:?} is none of NAME, NAME:PORT, http:NAME:PORT; other schemes are not passed on"
+            "invalid proxy target {text:?}: must be NAME, NAME:PORT or http:NAME:PORT; other \
+             schemes are not supported"
         ))),
     }
 }

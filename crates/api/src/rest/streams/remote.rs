@@ -1,4 +1,5 @@
-//! exec and attach: a process' standard streams over a WebSocket's channels or SPDY's streams.
+//! Remote command protocol for exec and attach: stdin, stdout, stderr and terminal size over
+//! WebSocket channels or SPDY streams.
 
 use std::time::Duration;
 
@@ -172,7 +173,7 @@ fn size(data: &[u8]) -> Option<v1::TerminalSize> {
 /// Serves a process over a SPDY session.
 pub(super) async fn over_spdy(mut session: Session, pod: PodStream, wanted: Wanted) {
     let Ok(Some(streams)) = tokio::time::timeout(STREAMS, open(&mut session, wanted)).await else {
-        tracing::debug!("the client did not open its streams");
+        tracing::debug!("client did not open its SPDY streams");
         return;
     };
     let Streams { stdin, stdout, stderr, status, resize } = streams;

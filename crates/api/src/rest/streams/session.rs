@@ -1,4 +1,4 @@
-//! A SPDY session with a client: the streams it opens, over any connection of bytes.
+//! SPDY server session: multiplexes the streams that a client opens over any byte transport.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -107,7 +107,7 @@ impl Session {
         // the peer's matter, and whoever reads streams sees them end.
         let reader = tokio::spawn(async move {
             if let Err(error) = read(input, &replies, &sender).await {
-                tracing::debug!("a SPDY session was ended: {error}");
+                tracing::debug!(%error, "closed SPDY session after a protocol error");
             }
         });
         let writer = tokio::spawn(write(queue, output));
@@ -173,7 +173,7 @@ where
             match frame {
                 Frame::Open { stream, headers, fin } => {
                     let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-                        return Err(spdy::SpdyError::Malformed("it opens one stream too many"));
+                        return Err(spdy::SpdyError::Malformed("too many open streams"));
                     };
                     streams.retain(|_, open| !open.over.is_cancelled());
                     let (sender, data) = mpsc::channel(PIECES);

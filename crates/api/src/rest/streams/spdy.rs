@@ -1,7 +1,7 @@
-//! SPDY/3.1 frames, as far as kubectl speaks them: streams with headers, data, pings.
+//! SPDY/3.1 frame codec, limited to what kubectl uses: streams with headers, data and pings.
 //!
-//! Pure: bytes in, bytes out. Described by draft-mbelshe-httpbis-spdy-00. Its windows are left
-//! out: kubectl's implementation neither grants nor observes any, so TCP's is the only one.
+//! No I/O. Follows draft-mbelshe-httpbis-spdy-00, without flow-control windows: kubectl neither
+//! grants nor observes them, so only TCP's flow control applies.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use flate2::{Compress, Compression, Decompress, FlushCompress, FlushDecompress, Status};
@@ -27,9 +27,9 @@ const HEADERS: u16 = 8;
 pub(super) enum SpdyError {
     #[error("a frame of {0} bytes is too large")]
     TooLarge(usize),
-    #[error("a frame is malformed: {0}")]
+    #[error("malformed frame: {0}")]
     Malformed(&'static str),
-    #[error("headers cannot be decompressed")]
+    #[error("failed to decompress headers")]
     Headers,
 }
 
@@ -101,7 +101,7 @@ impl Decoder {
                 return Ok(Some(Frame::Data { stream: first, data: body, fin }));
             }
             if (first >> 16) as u16 != VERSION {
-                return Err(SpdyError::Malformed("it is not of SPDY version 3"));
+                return Err(SpdyError::Malformed("not SPDY version 3"));
             }
             if let Some(frame) = self.control((first & 0xffff) as u16, fin, body)? {
                 return Ok(Some(frame));
@@ -116,14 +116,13 @@ impl Decoder {
         fin: bool,
         mut body: Bytes,
     ) -> Result<Option<Frame>, SpdyError> {
-        let number = |body: &mut Bytes| {
-            body.try_get_u32().map_err(|_| SpdyError::Malformed("it is too short"))
-        };
+        let number =
+            |body: &mut Bytes| body.try_get_u32().map_err(|_| SpdyError::Malformed("truncated"));
         Ok(Some(match kind {
             SYN_STREAM => {
                 let stream = number(&mut body)? & 0x7fff_ffff;
                 number(&mut body)?;
-                body.try_get_u16().map_err(|_| SpdyError::Malformed("it is too short"))?;
+                body.try_get_u16().map_err(|_| SpdyError::Malformed("truncated"))?;
                 Frame::Open { stream, headers: self.headers(&body)?, fin }
             }
             HEADERS | SYN_REPLY => {
@@ -142,10 +141,10 @@ impl Decoder {
     fn headers(&mut self, block: &[u8]) -> Result<Headers, SpdyError> {
         let plain = self.inflate(block)?;
         let mut plain = plain.as_slice();
-        let short = |_| SpdyError::Malformed("its headers are too short");
+        let short = |_| SpdyError::Malformed("truncated headers");
         let count = plain.try_get_u32().map_err(short)?;
         if count > MAX_HEADER_COUNT {
-            return Err(SpdyError::Malformed("it has too many headers"));
+            return Err(SpdyError::Malformed("too many headers"));
         }
         let mut headers = Vec::new();
         for _ in 0..count {
@@ -153,7 +152,7 @@ impl Decoder {
                 let length = plain.try_get_u32().map_err(short)? as usize;
                 let (text, rest) = plain
                     .split_at_checked(length)
-                    .ok_or(SpdyError::Malformed("its headers are too short"))?;
+                    .ok_or(SpdyError::Malformed("truncated headers"))?;
                 plain = rest;
                 Ok(String::from_utf8_lossy(text).into_owned())
             };

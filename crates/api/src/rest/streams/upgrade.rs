@@ -1,4 +1,4 @@
-//! Turning a request into a connection: WebSocket or SPDY.
+//! HTTP upgrade to WebSocket or SPDY, with subprotocol negotiation.
 
 use std::future::Future;
 
@@ -40,8 +40,8 @@ impl Upgrade {
         let wanted = header(&parts.headers, &UPGRADE).to_ascii_lowercase();
         let refuse = |offered: &[&str], wanted: &str| {
             let text = format!(
-                "unable to upgrade: none of the protocols {wanted:?} is spoken \
-                                here; these are: {}",
+                "unable to upgrade: none of the protocols {wanted:?} is supported; supported \
+                 protocols: {}",
                 offered.join(", ")
             );
             Failure::new(StatusCode::FORBIDDEN, "Forbidden", text)
@@ -114,7 +114,7 @@ where
                 let input = input.map(|item| item.map(BytesMut::freeze));
                 serve(Session::start(input, output)).await;
             }
-            Err(error) => tracing::debug!("a connection was not upgraded: {error}"),
+            Err(error) => tracing::debug!(%error, "failed to upgrade connection"),
         }
     });
     let mut response = StatusCode::SWITCHING_PROTOCOLS.into_response();
