@@ -1,4 +1,4 @@
-//! From protobuf to JSON.
+//! Decoder that converts a request body in Kubernetes' protobuf encoding to JSON.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -19,7 +19,7 @@ const MAX_DEPTH: usize = 32;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The four bytes are missing.
-    #[error("the body is no Kubernetes protobuf: it does not begin with \"k8s\\0\"")]
+    #[error("invalid Kubernetes protobuf: the body does not begin with \"k8s\\0\"")]
     Magic,
     /// Not described in `proto/kubernetes`.
     #[error(
@@ -32,7 +32,7 @@ pub enum DecodeError {
         kind: String,
     },
     /// Something inside is no such message.
-    #[error("the protobuf body is broken at byte {offset}{}: {problem}", place(.path))]
+    #[error("the protobuf body is broken at byte {offset}{}: {problem}", field_suffix(.path))]
     Broken {
         /// The field, for instance `spec.containers[0].name`; may be empty.
         path: String,
@@ -43,7 +43,7 @@ pub enum DecodeError {
     },
 }
 
-fn place(path: &str) -> String {
+fn field_suffix(path: &str) -> String {
     if path.is_empty() { String::new() } else { format!(" (field {path})") }
 }
 
@@ -232,8 +232,9 @@ impl Decoder {
     ) -> Result<Option<Value>, DecodeError> {
         Ok(Some(match (kind, raw) {
             (Type::Text, Raw::Bytes(bytes)) => {
-                let text = std::str::from_utf8(bytes)
-                    .map_err(|_| self.broken(offset - bytes.len(), "a text is not valid UTF-8"))?;
+                let text = std::str::from_utf8(bytes).map_err(|_| {
+                    self.broken(offset - bytes.len(), "a string is not valid UTF-8")
+                })?;
                 text.into()
             }
             (Type::Bytes, Raw::Bytes(bytes)) => STANDARD.encode(bytes).into(),
@@ -270,7 +271,7 @@ impl Decoder {
                 let nanos = i32::try_from(number("nanos"))
                     .map_err(|_| broken("a time's nanoseconds are out of range".into()))?;
                 let time = Timestamp::new(number("seconds"), nanos)
-                    .map_err(|error| broken(format!("no such time: {error}")))?;
+                    .map_err(|error| broken(format!("invalid timestamp: {error}")))?;
                 let format = match special {
                     Special::Time => "%Y-%m-%dT%H:%M:%SZ",
                     _ => "%Y-%m-%dT%H:%M:%S.%6fZ",
@@ -285,7 +286,7 @@ impl Decoder {
             Special::Json => {
                 let Some((raw, base)) = only_bytes(bytes, offset) else { return Ok(None) };
                 serde_json::from_slice(raw).map(Some).map_err(|error| {
-                    self.broken(base, format!("the raw value is no JSON: {error}"))
+                    self.broken(base, format!("the raw value is not valid JSON: {error}"))
                 })
             }
             Special::Items => {

@@ -1,9 +1,8 @@
-//! Kubernetes' own protobuf encoding of objects, which its clients use for request bodies.
+//! Decoding of Kubernetes' protobuf encoding, which kubectl and Helm use for request bodies.
 //!
 //! A body is the four bytes `k8s\0`, then a `runtime.Unknown` with apiVersion, kind and the
-//! object's message. [`decode`] makes the JSON of it that the client would have sent had it sent
-//! JSON; answers are JSON always, which every client accepts. `proto/kubernetes/*.proto` hold the
-//! field numbers.
+//! object's message. [`decode`] converts it to the equivalent JSON. Responses are always JSON, which
+//! every client accepts. `proto/kubernetes/*.proto` hold the field numbers.
 
 mod decode;
 mod schema;

@@ -159,3 +159,7 @@ fn special(name: &str) -> Option<Special> {
         _ => return None,
     })
 }
+
+#[cfg(test)]
+#[path = "schema_test.rs"]
+mod tests;

@@ -1,4 +1,4 @@
-//! The wire format of protobuf: tags, varints, lengths.
+//! Reader of the protobuf wire format: tags, varints and length-delimited values.
 
 /// Why bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
