@@ -1,5 +1,5 @@
-//! One application of many documents, applied as it is, and every verb of kubectl that its life
-//! takes. Prints a line for each.
+//! End-to-end test of a multi-resource application, applied unmodified and managed with every kubectl verb
+//! that its lifecycle needs.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ fn main() -> ExitCode {
 
 const MANIFEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/application.yaml");
 /// For what takes a moment.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// What the application is labelled with.
 const PART: &str = "app.kubernetes.io/part-of=blog";
 
@@ -158,11 +158,11 @@ async fn it_is_looked_into(cluster: Arc<TestCluster>) -> Result<()> {
 async fn forwarded(k: &Verbs, what: &str, port: &str) -> Result<()> {
     let mut forward = k.0.spawn(&["port-forward", what, port])?;
     let mut lines = BufReader::new(forward.stdout.take().context("no output")?).lines();
-    let line = tokio::time::timeout(SOON, lines.next_line()).await.context("no port")??;
+    let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no port")??;
     let line = line.context("port-forward has ended")?;
     let port = line.split_whitespace().find_map(|word| word.strip_prefix("127.0.0.1:"));
     let address = format!("127.0.0.1:{}", port.with_context(|| line.clone())?);
-    wait_for("the page", SOON, async || {
+    wait_for("the page", WAIT_TIMEOUT, async || {
         let limit = Duration::from_secs(5);
         let page = quorate_testkit::http::get(address.parse()?, "/", limit).await?;
         ensure!(format!("{page:?}").contains("it works"), "{page:?}");

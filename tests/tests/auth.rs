@@ -1,5 +1,5 @@
-//! Who may do what, over TLS: certificates, tokens of service accounts, roles, nodes, the etcd API;
-//! and who owns what (server-side apply). Judged by what real clients are told.
+//! End-to-end tests of authentication and authorization (mTLS, service account tokens, RBAC, node
+//! restrictions, the etcd API) and of server-side apply, with real clients.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -31,7 +31,7 @@ fn main() -> ExitCode {
 }
 
 /// For what takes a moment: other masters follow.
-const SOON: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What a user of kubectl shows.
 enum Credentials<'a> {
@@ -92,7 +92,8 @@ async fn everywhere(
 ) -> Result<()> {
     for number in 0..cluster.file()?.masters.len() {
         let kubectl = kubectl_as(cluster, admin, credentials, Server::Master(number))?;
-        wait_for("every master knows it", SOON, async || kubectl.run(args).await?.ok()).await?;
+        wait_for("every master knows it", WAIT_TIMEOUT, async || kubectl.run(args).await?.ok())
+            .await?;
     }
     Ok(())
 }
@@ -126,7 +127,7 @@ async fn tokens_may_do_what_roles_say(cluster: Arc<TestCluster>) -> Result<()> {
     admin.ok(&[&role, &ns[..]].concat()).await?;
     let bind = ["create", "rolebinding", "reads", "--role=reader", "--serviceaccount=tokens:robot"];
     admin.ok(&[&bind, &ns[..]].concat()).await?;
-    wait_for("the role", SOON, async || get("configmaps").await?.ok()).await?;
+    wait_for("the role", WAIT_TIMEOUT, async || get("configmaps").await?.ok()).await?;
     // That and nothing else.
     for (what, verb) in [("secrets", "list"), ("pods", "list")] {
         let words = format!("cannot {verb} resource \"{what}\" in API group \"\"");
@@ -154,7 +155,7 @@ async fn tokens_may_do_what_roles_say(cluster: Arc<TestCluster>) -> Result<()> {
     let wrong = kubectl_as(&cluster, &admin, &Credentials::Token("a.b.c"), Server::Endpoint)?;
     wrong.run(&["get", "cm"]).await?.fails_with(&["You must be logged in"])?;
     admin.ok(&[&["delete", "serviceaccount", "robot"], &ns[..]].concat()).await?;
-    wait_for("the token's end", SOON, async || {
+    wait_for("the token's end", WAIT_TIMEOUT, async || {
         get("configmaps").await?.fails_with(&["You must be logged in"])
     })
     .await?;
@@ -173,13 +174,13 @@ metadata:
 ";
     admin.apply(secret).await?;
     let token = ["get", "secret", "lasting", "-o", "go-template={{.data.token | base64decode}}"];
-    let (token, _) = wait_for("the token", SOON, async || admin.ok(&token).await).await?;
+    let (token, _) = wait_for("the token", WAIT_TIMEOUT, async || admin.ok(&token).await).await?;
     let (credentials, whoami) = (Credentials::Token(token.trim()), ["auth", "whoami"]);
     everywhere(&cluster, &admin, &credentials, &whoami).await?;
     let robot = kubectl_as(&cluster, &admin, &credentials, Server::Endpoint)?;
     has(&robot.ok(&whoami).await?, &["system:serviceaccount:default:default"])?;
     admin.ok(&["delete", "secret", "lasting"]).await?;
-    wait_for("the token's end", SOON, async || {
+    wait_for("the token's end", WAIT_TIMEOUT, async || {
         robot.run(&whoami).await?.fails_with(&["You must be logged in"])
     })
     .await
@@ -195,7 +196,8 @@ async fn every_master_knows_tokens_and_roles(cluster: Arc<TestCluster>) -> Resul
     for number in 0..cluster.file()?.masters.len() {
         let credentials = Credentials::Token(token.trim());
         let viewer = kubectl_as(&cluster, &admin, &credentials, Server::Master(number))?;
-        wait_for("the role", SOON, async || viewer.run(&["get", "pods"]).await?.ok()).await?;
+        wait_for("the role", WAIT_TIMEOUT, async || viewer.run(&["get", "pods"]).await?.ok())
+            .await?;
         viewer.run(&["get", "secrets"]).await?.fails_with(&["(Forbidden)"])?;
         let watch = ["get", "--raw", "/api/v1/namespaces/default/secrets?watch=1"];
         viewer.run(&watch).await?.fails_with(&["(Forbidden)"])?;
@@ -311,7 +313,7 @@ spec:
     let who = inside.ok(&["auth", "whoami"]).await?;
     has(&who, &["system:serviceaccount:default:default", "pod-name", "user"])?;
     admin.ok(&["delete", "pod/user", "secret/used", "secret/other", "--now"]).await?;
-    wait_for("the token's end", SOON, async || {
+    wait_for("the token's end", WAIT_TIMEOUT, async || {
         inside.run(&["auth", "whoami"]).await?.fails_with(&["You must be logged in"])
     })
     .await
@@ -385,7 +387,7 @@ async fn pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
     let ca = std::fs::read_to_string(cluster.dir().join("pki/ca.crt"))?;
     admin.ok(&["create", "namespace", "inside"]).await?;
     let map = ["get", "cm", "kube-root-ca.crt", "-n", "inside", "-o", "jsonpath={.data.ca\\.crt}"];
-    wait_for("the authority", SOON, async || {
+    wait_for("the authority", WAIT_TIMEOUT, async || {
         ensure!(admin.ok(&map).await?.trim() == ca.trim());
         Ok(())
     })
@@ -396,7 +398,8 @@ async fn pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
     let credentials = Credentials::Token(token.trim());
     let inside = kubectl_as(&cluster, &admin, &credentials, Server::Service(address.trim()))?;
     let (who, _) =
-        wait_for("the service", SOON, async || inside.ok(&["auth", "whoami"]).await).await?;
+        wait_for("the service", WAIT_TIMEOUT, async || inside.ok(&["auth", "whoami"]).await)
+            .await?;
     has(&who, &["system:serviceaccount:inside:default"])?;
     build_web_image(WEB_IMAGE).await?;
     // It waits for its input: what is printed before kubectl has attached, kubectl does not see.

@@ -1,4 +1,5 @@
-//! Mistakes and faults: each gets a prompt, clear message and a non-zero exit code.
+//! End-to-end tests of operator mistakes and faults: each gets a prompt, clear message and a non-zero
+//! exit code.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::ExitCode;
@@ -32,11 +33,11 @@ fn main() -> ExitCode {
 }
 
 /// A command that cannot succeed says so within this time.
-const PROMPT: Duration = Duration::from_secs(20);
+const ERROR_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn apply_fails(cluster: &TestCluster, text: &str, parts: &[&str]) -> Result<()> {
     let output = cluster.quorate_with(&["apply", "-f", "-"], Some(text)).await?;
-    output.within(PROMPT)?.fails_with(parts).map(drop)
+    output.within(ERROR_TIMEOUT)?.fails_with(parts).map(drop)
 }
 
 async fn malformed_yaml(cluster: Arc<TestCluster>) -> Result<()> {
@@ -134,9 +135,9 @@ async fn one_of_three_masters(cluster: Arc<TestCluster>) -> Result<()> {
     }
     let map = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: alone}\n";
     let refused = cluster.quorate_with(&["create", "-f", "-"], Some(map)).await?;
-    refused.within(PROMPT)?.fails_with(&["1 of 3 masters"])?;
-    cluster.quorate(&["get", "pods"]).await?.within(PROMPT)?.fails_with(&[])?;
-    let status = cluster.quorate(&["status"]).await?.within(PROMPT)?;
+    refused.within(ERROR_TIMEOUT)?.fails_with(&["1 of 3 masters"])?;
+    cluster.quorate(&["get", "pods"]).await?.within(ERROR_TIMEOUT)?.fails_with(&[])?;
+    let status = cluster.quorate(&["status"]).await?.within(ERROR_TIMEOUT)?;
     for name in others.iter().chain([&leader, &stays]) {
         let row = status.stdout.lines().find(|line| line.starts_with(&format!("{name} ")));
         let role = row.and_then(|row| row.split_whitespace().nth(1)).context("no row")?;
@@ -149,8 +150,8 @@ async fn no_master_at_all(cluster: Arc<TestCluster>) -> Result<()> {
     for master in ["m1", "m2", "m3"] {
         cluster.kill(master).await?;
     }
-    cluster.quorate(&["get", "pods"]).await?.within(PROMPT)?.fails_with(&["quorate up"])?;
-    cluster.quorate(&["status"]).await?.within(PROMPT)?.fails_with(&[])?;
+    cluster.quorate(&["get", "pods"]).await?.within(ERROR_TIMEOUT)?.fails_with(&["quorate up"])?;
+    cluster.quorate(&["status"]).await?.within(ERROR_TIMEOUT)?.fails_with(&[])?;
     cluster.heal().await
 }
 
@@ -164,7 +165,7 @@ async fn up_fails(more: &[&str], base: u16, parts: &[&str]) -> Result<()> {
     let up = process::run(process::binary()?, &args, &state, None).await?;
     // Whatever was started must go before the folder does.
     process::run(process::binary()?, &["down", "--dir", &dir], &state, None).await?;
-    up.within(PROMPT)?.fails_with(parts).map(drop)
+    up.within(ERROR_TIMEOUT)?.fails_with(parts).map(drop)
 }
 
 async fn docker_is_not_running(_: Arc<TestCluster>) -> Result<()> {
@@ -200,7 +201,7 @@ async fn data_of_another_cluster(cluster: Arc<TestCluster>) -> Result<()> {
     .concat();
     let args = [&["master", "--insecure"], &args[..]].concat();
     let refused = process::run(cluster.binary(), &args, &[], None).await?;
-    refused.within(PROMPT)?.fails_with(&["another-cluster", &file.cluster_id])?;
+    refused.within(ERROR_TIMEOUT)?.fails_with(&["another-cluster", &file.cluster_id])?;
     cluster.heal().await
 }
 
@@ -208,5 +209,5 @@ async fn no_cluster_known(_: Arc<TestCluster>) -> Result<()> {
     let temp = tempfile::tempdir()?;
     let env = [("XDG_STATE_HOME", temp.path().as_os_str())];
     let output = process::run(process::binary()?, &["get", "pods"], &env, None).await?;
-    output.within(PROMPT)?.fails_with(&["quorate up"]).map(drop)
+    output.within(ERROR_TIMEOUT)?.fails_with(&["quorate up"]).map(drop)
 }

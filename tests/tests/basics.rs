@@ -1,4 +1,4 @@
-//! A cluster comes up, shows itself, and serves objects over the command line.
+//! Smoke tests: a cluster starts, reports its status, and serves objects through the CLI.
 
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! The chaos harness: a short run keeps every promise, and each deliberately broken build is
-//! caught. A harness that cannot fail proves nothing.
+//! Tests of the chaos harness: short runs violate no invariant, and each injected defect is caught.
 
 use std::ffi::OsStr;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Clients that programs are written with: kube-rs and its Controller, and Helm.
+//! End-to-end tests with kube-rs (including its Controller) and Helm.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -32,7 +32,7 @@ fn main() -> ExitCode {
 }
 
 /// For what takes a moment.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 async fn connect(cluster: &TestCluster) -> Result<Client> {
     let file = Kubeconfig::read_from(cluster.dir().join("kubeconfig"))?;
@@ -134,7 +134,7 @@ async fn logs(client: &Client) -> Result<()> {
         },
     });
     pods.create(&PostParams::default(), &serde_json::from_str(&pod.to_string())?).await?;
-    wait_for("the pod has begun", SOON, async || {
+    wait_for("the pod has begun", WAIT_TIMEOUT, async || {
         let phase = pods.get("speaker").await?.status.and_then(|status| status.phase);
         ensure!(matches!(phase.as_deref(), Some("Running" | "Succeeded")), "{phase:?}");
         Ok(())
@@ -142,8 +142,9 @@ async fn logs(client: &Client) -> Result<()> {
     .await?;
     let follow = LogParams { follow: true, ..LogParams::default() };
     let lines = pods.log_stream("speaker", &follow).await?.lines();
-    let lines: Vec<String> =
-        tokio::time::timeout(SOON, lines.try_collect()).await.context("no end of the log")??;
+    let lines: Vec<String> = tokio::time::timeout(WAIT_TIMEOUT, lines.try_collect())
+        .await
+        .context("no end of the log")??;
     ensure!(lines == ["line 1", "line 2", "line 3"], "{lines:?}");
     let tail = LogParams { tail_lines: Some(1), ..LogParams::default() };
     ensure!(pods.logs("speaker", &tail).await? == "line 3\n");
@@ -162,7 +163,7 @@ async fn kill_leader(cluster: &TestCluster) -> Result<()> {
 /// Writes until it is done: what became of an attempt may be unknown, and once is enough.
 async fn set(maps: &Api<ConfigMap>, name: &str, number: u32) -> Result<()> {
     let patch = json!({"data": {"n": number.to_string()}});
-    wait_for("a write", SOON, async || {
+    wait_for("a write", WAIT_TIMEOUT, async || {
         maps.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
         Ok(())
     })
@@ -208,7 +209,7 @@ async fn a_reflector_misses_nothing_while_leaders_die(cluster: Arc<TestCluster>)
             }
         }
     });
-    tokio::time::timeout(SOON, reader.wait_until_ready()).await.context("no list")??;
+    tokio::time::timeout(WAIT_TIMEOUT, reader.wait_until_ready()).await.context("no list")??;
     let writes = async {
         for round in 1..=ROUNDS {
             for object in 0..OBJECTS {
@@ -227,7 +228,7 @@ async fn a_reflector_misses_nothing_while_leaders_die(cluster: Arc<TestCluster>)
         set(&maps, &format!("seen-{object}"), ROUNDS + 1).await?;
     }
     // Asked of what is noted, not of its store, which is ahead of that.
-    wait_for("the reflector has seen the last write", SOON, async || {
+    wait_for("the reflector has seen the last write", WAIT_TIMEOUT, async || {
         let seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
         ensure!(seen.numbers.len() == OBJECTS as usize, "{:?}", seen.numbers.keys());
         for (name, numbers) in &seen.numbers {
@@ -307,7 +308,7 @@ async fn a_controller_goes_on_while_leaders_die(cluster: Arc<TestCluster>) -> Re
     task.abort();
     let all = ListParams::default().labels("by=controller");
     maps.delete_collection(&DeleteParams::default(), &all).await?;
-    wait_for("the secrets go with their owners", SOON, async || {
+    wait_for("the secrets go with their owners", WAIT_TIMEOUT, async || {
         let left = secrets.list(&ListParams::default()).await?.items;
         let left = left.iter().filter(|secret| secret.name_any().starts_with("work-")).count();
         ensure!(left == 0, "{left} are left");
@@ -318,7 +319,7 @@ async fn a_controller_goes_on_while_leaders_die(cluster: Arc<TestCluster>) -> Re
 }
 
 async fn doubled(secrets: &Api<Secret>, want: u32) -> Result<()> {
-    wait_for("every secret is up to date", SOON, async || {
+    wait_for("every secret is up to date", WAIT_TIMEOUT, async || {
         for object in 0..OBJECTS {
             let secret = secrets.get(&format!("work-{object}")).await?;
             let number = secret.data.iter().flatten().find(|(key, _)| *key == "n");

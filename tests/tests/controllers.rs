@@ -1,4 +1,4 @@
-//! StatefulSets, DaemonSets, Jobs and CronJobs on real containers.
+//! End-to-end tests of StatefulSets, DaemonSets, Jobs and CronJobs on real containers.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

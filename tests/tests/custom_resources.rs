@@ -1,5 +1,4 @@
-//! Custom kinds with real clients: kubectl, and operators that reconcile them, through the death
-//! of leaders.
+//! End-to-end tests of CRDs with kubectl and real operators, across leader failures.
 
 use std::path::Path;
 use std::process::{ExitCode, Stdio};
@@ -32,7 +31,7 @@ fn main() -> ExitCode {
 }
 
 /// For what takes a moment.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const DEFINITION: &str = include_str!("../manifests/crontab.yaml");
 const CRD: &str = "crontabs.stable.example.com";
 
@@ -212,7 +211,7 @@ async fn change_all(
         for replicas in 2..=8 {
             for name in names {
                 let patch = json!({"spec": {"replicas": replicas}});
-                wait_for("a write", SOON, async || {
+                wait_for("a write", WAIT_TIMEOUT, async || {
                     tabs.patch(name, &PatchParams::default(), &Patch::Merge(&patch)).await?;
                     Ok(())
                 })
@@ -226,7 +225,7 @@ async fn change_all(
 
 /// Waits until the status of all says what their spec wants.
 async fn reconciled(tabs: &Api<DynamicObject>, names: &[String]) -> Result<()> {
-    wait_for("every status is up to date", SOON, async || {
+    wait_for("every status is up to date", WAIT_TIMEOUT, async || {
         for name in names {
             let found = tabs.get(name).await?;
             let (status, spec) = (&found.data["status"], &found.data["spec"]);
@@ -282,11 +281,12 @@ async fn a_controller_of_kube_reconciles_them_while_leaders_die(
     change_all(&cluster, &tabs, &names).await?;
     reconciled(&tabs, &names).await?;
     k.ok(&["delete", "cm", "kube-0"]).await?;
-    wait_for("what it owns comes back", SOON, async || Ok(maps.get("kube-0").await?)).await?;
+    wait_for("what it owns comes back", WAIT_TIMEOUT, async || Ok(maps.get("kube-0").await?))
+        .await?;
     task.abort();
     // With a custom object goes what it owns.
     k.ok(&["delete", "ct", "--all"]).await?;
-    wait_for("the config maps are gone", SOON, async || {
+    wait_for("the config maps are gone", WAIT_TIMEOUT, async || {
         let left = maps.get_opt("kube-1").await?;
         ensure!(left.is_none(), "{left:?}");
         Ok(())
@@ -339,13 +339,14 @@ async fn with_the_definition_go_its_objects(cluster: Arc<TestCluster>) -> Result
     k.apply(&tab("last", 1)).await?;
     has(&k.ok(&["delete", "crd", CRD, "--timeout=60s"]).await?, &["deleted"])?;
     // kubectl still remembers the name; the servers do not, each as soon as it has heard of it.
-    wait_for("the end of the kind", SOON, async || {
+    wait_for("the end of the kind", WAIT_TIMEOUT, async || {
         k.run(&["get", "ct"]).await?.fails_with(&["could not find the requested resource"])
     })
     .await?;
     // It begins anew, empty.
     define(&k).await?;
-    let (again, _) = wait_for("the new kind", SOON, async || k.ok(&["get", "ct"]).await).await?;
+    let (again, _) =
+        wait_for("the new kind", WAIT_TIMEOUT, async || k.ok(&["get", "ct"]).await).await?;
     ensure!(again.is_empty(), "{again}");
     k.ok(&["delete", "crd", CRD]).await.map(drop)
 }

@@ -1,8 +1,8 @@
-//! Clients of etcd against three masters: Debian's etcdctl, the crate `etcd-client`, and Kubernetes' API
-//! server. And etcd itself, for what the answers should be.
+//! End-to-end tests of the etcd API with etcdctl, the `etcd-client` crate and kube-apiserver, and
+//! differential tests against etcd itself.
 
-#[path = "etcd/beside_etcd/mod.rs"]
-mod beside_etcd;
+#[path = "etcd/differential/mod.rs"]
+mod differential;
 #[path = "etcd/rust_client.rs"]
 mod rust_client;
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use beside_etcd::answers_are_those_of_etcd;
+use differential::answers_are_those_of_etcd;
 use nix::sys::signal::Signal;
 use quorate_testkit::process::{self, Output};
 use quorate_testkit::{KubeApiserver, Options, TestCluster, etcdctl, wait_for};
@@ -23,7 +23,7 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 /// For waits on a healthy cluster.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn main() -> ExitCode {
     let cases = cases![
@@ -108,14 +108,14 @@ impl Running {
     }
 
     async fn line(&mut self) -> Result<String> {
-        match tokio::time::timeout(PATIENCE, self.stdout.next_line()).await {
+        match tokio::time::timeout(WAIT_TIMEOUT, self.stdout.next_line()).await {
             Ok(Ok(Some(line))) => Ok(line),
             Ok(Ok(None)) => {
                 let error = self.stderr.next_line().await?.unwrap_or_default();
                 bail!("etcdctl ended: {error}")
             }
             Ok(Err(error)) => Err(error.into()),
-            Err(_) => bail!("etcdctl printed nothing within {PATIENCE:?}"),
+            Err(_) => bail!("etcdctl printed nothing within {WAIT_TIMEOUT:?}"),
         }
     }
 
@@ -137,7 +137,9 @@ impl Running {
         let pid = nix::unistd::Pid::from_raw(i32::try_from(pid)?);
         nix::sys::signal::kill(pid, Signal::SIGINT)?;
         drop(self.stdin);
-        tokio::time::timeout(PATIENCE, self.child.wait()).await.context("the end of etcdctl")??;
+        tokio::time::timeout(WAIT_TIMEOUT, self.child.wait())
+            .await
+            .context("the end of etcdctl")??;
         Ok(())
     }
 }
@@ -374,7 +376,7 @@ async fn every_master(
 ) -> Result<()> {
     for master in cluster.file()?.masters {
         let get = async || fits(etcdctl::etcdctl(&master.url, &["get", "app/a"], None).await?);
-        wait_for(&format!("{what} at {}", master.name), PATIENCE, get).await?;
+        wait_for(&format!("{what} at {}", master.name), WAIT_TIMEOUT, get).await?;
     }
     Ok(())
 }
@@ -399,7 +401,7 @@ async fn a_master_dies_and_clients_go_on(cluster: Arc<TestCluster>) -> Result<()
     ok(&cluster, &["put", "f/lease", "kept", "--lease", lease]).await?;
     let mut watch = Running::start(&cluster, &["watch", "--prefix", "f/"])?;
     // The watch is there when it shows something.
-    wait_for("the first event", PATIENCE, async || {
+    wait_for("the first event", WAIT_TIMEOUT, async || {
         ok(&cluster, &["put", "f/first", "x"]).await?;
         let shown = tokio::time::timeout(Duration::from_millis(500), watch.line()).await;
         shown.context("nothing yet")?.map(drop)
@@ -409,7 +411,7 @@ async fn a_master_dies_and_clients_go_on(cluster: Arc<TestCluster>) -> Result<()
     cluster.kill(&leader).await?;
     // etcdctl does not repeat what the dead one took along.
     let soon = async |what: &str, args: &[&str]| {
-        let (text, _) = wait_for(what, PATIENCE, async || ok(&cluster, args).await).await?;
+        let (text, _) = wait_for(what, WAIT_TIMEOUT, async || ok(&cluster, args).await).await?;
         anyhow::Ok(text)
     };
     soon("a write", &["put", "f/after", "y"]).await?;
@@ -445,7 +447,7 @@ async fn kubernetes_keeps_its_state_here_while_masters_die(
         let object = format!(
             "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: object-{number}}}\ndata: {{a: b}}\n"
         );
-        wait_for("a write", PATIENCE, async || kubectl.apply(&object).await).await?;
+        wait_for("a write", WAIT_TIMEOUT, async || kubectl.apply(&object).await).await?;
     }
     let mut missing: BTreeSet<String> =
         (0..OBJECTS).map(|number| format!("configmap/object-{number}")).collect();
@@ -454,7 +456,7 @@ async fn kubernetes_keeps_its_state_here_while_masters_die(
         missing.iter().filter(|name| !lines(&stored).contains(&name.as_str())).collect();
     ensure!(lost.is_empty(), "{lost:?} of {stored}");
     while !missing.is_empty() {
-        let line = tokio::time::timeout(PATIENCE, seen.next_line()).await;
+        let line = tokio::time::timeout(WAIT_TIMEOUT, seen.next_line()).await;
         let line = line.with_context(|| format!("the watch has not shown {missing:?}"))??;
         missing.remove(line.context("the watch has ended")?.as_str());
     }

@@ -1,4 +1,4 @@
-//! Masters die; nothing that was acknowledged is lost, and no container notices.
+//! End-to-end tests of master failures: no acknowledged write is lost, and no container restarts.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -1,5 +1,5 @@
-//! Machines that form a cluster by `quorate init` and `quorate join`: each has a network and a Docker
-//! daemon of its own.
+//! End-to-end tests of `quorate init` and `quorate join`; each machine has its own network namespace and
+//! Docker daemon.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -14,7 +14,7 @@ use quorate_testkit::wait_for;
 use serde_json::Value;
 use tokio::process::Child;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One machine, with what runs there by what it was told to start.
 struct Machine<'h> {
@@ -99,7 +99,7 @@ impl Machine<'_> {
 
     async fn wait_seen(&self, masters: &[&str], nodes: &[&str]) -> Result<()> {
         let what = format!("{} sees the masters {masters:?} and the nodes {nodes:?}", self.name);
-        let seen = wait_for(&what, PATIENCE, async || {
+        let seen = wait_for(&what, WAIT_TIMEOUT, async || {
             let seen = self.seen().await?;
             ensure!(seen.0 == masters && seen.1 == nodes, "{seen:?}");
             Ok(())
@@ -188,7 +188,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     // The first machine's agent was told of one master only, and that one is dead. What it has heard
     // since leads it, and whoever works on that machine, to the others.
     for early in ["a", "b"] {
-        wait_for("an early agent has heard of all masters", PATIENCE, async || {
+        wait_for("an early agent has heard of all masters", WAIT_TIMEOUT, async || {
             let known =
                 std::fs::read_to_string(folder.path().join(early).join("data/agent/masters"))?;
             ensure!(known.lines().count() == 3, "{early}: {known}");
@@ -210,7 +210,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     a.quorate(&[&join[..], &["--config-dir", &elsewhere]].concat(), None).await?.ok()?;
     a.run("agent")?;
     a.wait_seen(&["a", "b", "c"], &["a", "b", "c"]).await?;
-    wait_for("a status with the masters' own addresses", PATIENCE, async || {
+    wait_for("a status with the masters' own addresses", WAIT_TIMEOUT, async || {
         let status = a.quorate(&["status", "-o", "json"], None).await?.ok()?;
         ensure!(status.contains("degraded") && !status.contains(":7000"), "{status}");
         Ok(())

@@ -1,7 +1,7 @@
-//! Unmodified kubectl: one case per group of its verbs, judged by what a user sees.
+//! End-to-end tests with unmodified kubectl, one case per group of verbs.
 //!
-//! The newest kubectl goes through all of it; every other version through what differs between
-//! versions (schemas, discovery, bodies, streams).
+//! The newest kubectl runs all of them; other versions run those that differ between versions
+//! (schemas, discovery, bodies, streams).
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -38,7 +38,7 @@ fn main() -> ExitCode {
 }
 
 /// For what takes a moment.
-const SOON: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn web(name: &str, replicas: u32) -> String {
     format!(
@@ -224,7 +224,7 @@ async fn watches_and_waits_end_when_they_should(cluster: Arc<TestCluster>) -> Re
         }
         anyhow::bail!("the watch has ended")
     };
-    tokio::time::timeout(SOON, line).await.context("the watch showed nothing")??;
+    tokio::time::timeout(WAIT_TIMEOUT, line).await.context("the watch showed nothing")??;
     watch.kill().await?;
     k.ok(&["delete", "cm", "seen"]).await?;
     let late = k.run(&["wait", "node/n1", "--for=condition=Nothing", "--timeout=1s"]).await?;
@@ -304,11 +304,11 @@ async fn streams(k: &Kubectl, pod: &str) -> Result<()> {
 async fn forwarded(k: &Kubectl, pod: &str) -> Result<()> {
     let mut forward = k.spawn(&["port-forward", pod, ":8080"])?;
     let mut lines = BufReader::new(forward.stdout.take().context("no output")?).lines();
-    let line = tokio::time::timeout(SOON, lines.next_line()).await.context("no port")??;
+    let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no port")??;
     let line = line.context("port-forward has ended")?;
     let port = line.split_whitespace().find_map(|word| word.strip_prefix("127.0.0.1:"));
     let address = format!("127.0.0.1:{}", port.with_context(|| line.clone())?);
-    let (page, _) = wait_for("the page", SOON, async || {
+    let (page, _) = wait_for("the page", WAIT_TIMEOUT, async || {
         let body =
             quorate_testkit::http::get(address.parse()?, "/", Duration::from_secs(5)).await?;
         Ok(body)
@@ -378,7 +378,7 @@ async fn containers_are_attached_debugged_and_measured(cluster: Arc<TestCluster>
     let mut stdin = attached.stdin.take().context("no input")?;
     let mut lines = BufReader::new(attached.stdout.take().context("no output")?).lines();
     stdin.write_all(b"through and back\n").await?;
-    let line = tokio::time::timeout(SOON, lines.next_line()).await.context("no line")??;
+    let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no line")??;
     ensure!(line.as_deref() == Some("through and back"), "{line:?}");
     attached.kill().await?;
 
@@ -387,7 +387,7 @@ async fn containers_are_attached_debugged_and_measured(cluster: Arc<TestCluster>
     let image = ["get", "pod", "heard", "-o", "jsonpath={.spec.ephemeralContainers[0].image}"];
     ensure!(k.ok(&image).await? == WEB_IMAGE);
 
-    wait_for("figures", SOON, async || {
+    wait_for("figures", WAIT_TIMEOUT, async || {
         has(&k.ok(&["top", "pod", "heard"]).await?, &["CPU(cores)", "MEMORY(bytes)", "heard"])?;
         has(&k.ok(&["top", "nodes"]).await?, &["n1", "n2"])
     })
@@ -425,7 +425,7 @@ async fn namespaces_are_finalized(cluster: Arc<TestCluster>) -> Result<()> {
     k.run_with(&["create", "-f", "-"], Some(&kept)).await?.ok()?;
     k.ok(&["delete", "ns", "stuck", "--wait=false"]).await?;
     let finalizers = ["get", "ns", "stuck", "-o", "jsonpath={.spec.finalizers}"];
-    wait_for("the content's end", SOON, async || {
+    wait_for("the content's end", WAIT_TIMEOUT, async || {
         let left = k.ok(&finalizers).await?;
         ensure!(left == "[\"example.com/keep\"]", "{left}");
         Ok(())
@@ -467,7 +467,8 @@ async fn the_python_client_works(cluster: Arc<TestCluster>) -> Result<()> {
     ensure!(python.exists(), "no {}: run deploy/install-python-client.sh", python.display());
     let mut command = tokio::process::Command::new(python);
     command.arg(script).arg(cluster.dir().join("kubeconfig")).arg(WEB_IMAGE).kill_on_drop(true);
-    let output = tokio::time::timeout(2 * SOON, command.output()).await.context("too slow")??;
+    let output =
+        tokio::time::timeout(2 * WAIT_TIMEOUT, command.output()).await.context("too slow")??;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (out, err) = (text(&output.stdout), text(&output.stderr));
     ensure!(output.status.success(), "{out}{err}");

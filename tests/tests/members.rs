@@ -1,5 +1,4 @@
-//! Masters come and go: replaced, rebuilt, and a whole cluster made from a snapshot. Real
-//! processes, as an operator starts them.
+//! End-to-end tests of membership changes, rebuilding a master, and restoring a cluster from a snapshot.
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -16,7 +15,7 @@ use quorate_testkit::{Options, TestCluster, wait_for};
 use quorate_tests::{cases, suite};
 use tokio::process::{Child, Command};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() -> ExitCode {
     let cases = cases![
@@ -40,13 +39,13 @@ struct Master {
 }
 
 /// Where a master is to be reached; no other cluster takes its ports.
-struct Place {
+struct MasterSpec {
     client: String,
     peer: String,
     _ports: PortBase,
 }
 
-impl Place {
+impl MasterSpec {
     fn find() -> Result<Self> {
         let ports = PortBase::reserve(1)?;
         let at = |offset| format!("127.0.0.1:{}", ports.number() + offset);
@@ -70,7 +69,7 @@ impl Place {
 impl Master {
     fn start(
         cluster: &TestCluster,
-        (name, place): (&str, &Place),
+        (name, place): (&str, &MasterSpec),
         (cluster_id, masters): (&str, &str),
         data_dir: &Path,
         more: &[&str],
@@ -96,7 +95,7 @@ impl Master {
     /// Waits until it answers a linearizable read, and returns the value of `key`.
     async fn get(&mut self, key: &str) -> Result<String> {
         let url = self.url.clone();
-        let value = wait_for(&format!("an answer of {url}"), PATIENCE, async || {
+        let value = wait_for(&format!("an answer of {url}"), WAIT_TIMEOUT, async || {
             ensure!(self.child.try_wait()?.is_none(), "it has ended");
             etcdctl(&url, &["get", key, "--print-value-only"], None).await?.ok()
         })
@@ -108,7 +107,7 @@ impl Master {
 
 async fn put(cluster: &TestCluster, key: &str, value: &str) -> Result<()> {
     let urls: Vec<_> = cluster.file()?.masters.into_iter().map(|master| master.url).collect();
-    wait_for("a write", PATIENCE, async || {
+    wait_for("a write", WAIT_TIMEOUT, async || {
         etcdctl(&urls.join(","), &["put", key, value], None).await?.ok()
     })
     .await
@@ -148,7 +147,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     cluster.kill(dead).await?;
     put(&cluster, "replaced/meanwhile", "2").await?;
 
-    let place = Place::find()?;
+    let place = MasterSpec::find()?;
     let (client, peer) = (place.client_url(), place.peer_url());
     let urls = ["--client-url", client.as_str(), "--peer-url", peer.as_str()];
     let replace = [&["members", "replace", dead, dead], urls.as_slice()].concat();
@@ -162,7 +161,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     let data = cluster.dir().join("m4-data");
     let mut m4 = Master::start(&cluster, ("m4", &place), (&id, &known), &data, &["--join"])?;
     ensure!(m4.get("replaced/meanwhile").await? == "2");
-    wait_for("a vote for m4", PATIENCE, async || {
+    wait_for("a vote for m4", WAIT_TIMEOUT, async || {
         let members = members(&cluster).await?;
         let names: Vec<_> = members.iter().map(|(name, ..)| name.as_str()).collect();
         ensure!(names.contains(&"m4") && !names.contains(&dead), "{members:?}");
@@ -175,7 +174,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     let masters = cluster.file()?.masters.into_iter().map(|master| master.name);
     let masters: Vec<_> = masters.collect();
     ensure!(masters.iter().any(|name| name == "m4") && !masters.iter().any(|name| name == dead));
-    wait_for("a healthy cluster", PATIENCE, async || {
+    wait_for("a healthy cluster", WAIT_TIMEOUT, async || {
         let status = cluster.quorate(&["status", "-o", "json"]).await?.json()?;
         ensure!(status["health"] == "healthy" && status["tolerance"] == 1, "{status}");
         // It was started without the cluster's CIDRs.
@@ -197,7 +196,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     cluster.start_again(dead)?;
     let pid = std::fs::read_to_string(cluster.dir().join(dead).join("pid"))?;
     let arguments = PathBuf::from(format!("/proc/{}/cmdline", pid.trim()));
-    wait_for("the end of the removed master", PATIENCE, async || {
+    wait_for("the end of the removed master", WAIT_TIMEOUT, async || {
         let gone = std::fs::read(&arguments).unwrap_or_default().is_empty();
         ensure!(gone, "process {pid} still runs");
         Ok(())
@@ -205,7 +204,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     .await?;
 
     cluster.quorate(&["members", "remove", "m4"]).await?.ok()?;
-    wait_for("the end of m4", PATIENCE, async || {
+    wait_for("the end of m4", WAIT_TIMEOUT, async || {
         ensure!(m4.child.try_wait()?.is_some(), "it still runs");
         Ok(())
     })
@@ -243,7 +242,7 @@ async fn a_state_is_rebuilt_from_the_others(cluster: Arc<TestCluster>) -> Result
         .spawn()?;
     let url = cluster.file()?.masters.into_iter().find(|master| master.name == *name);
     let url = url.context("its address")?.url;
-    wait_for("the rebuilt master", PATIENCE, async || {
+    wait_for("the rebuilt master", WAIT_TIMEOUT, async || {
         ensure!(rebuilt.try_wait()?.is_none(), "{}", std::fs::read_to_string(&log)?);
         let value = etcdctl(&url, &["get", "rebuilt", "--print-value-only"], None).await?.ok()?;
         ensure!(value.trim_end() == "yes", "{value:?}");
@@ -260,14 +259,14 @@ async fn a_state_is_rebuilt_from_the_others(cluster: Arc<TestCluster>) -> Result
 
 async fn a_master_that_is_not_admitted_names_no_members(cluster: Arc<TestCluster>) -> Result<()> {
     // Its disk is empty, and nobody says that it may take part.
-    let (first, own, third) = (Place::find()?, Place::find()?, Place::find()?);
+    let (first, own, third) = (MasterSpec::find()?, MasterSpec::find()?, MasterSpec::find()?);
     let masters = [first.entry("alone-1"), own.entry("alone-2"), third.entry("alone-3")].join(";");
     let data = cluster.dir().join("alone-2");
     let identity = ("alone", masters.as_str());
     let mut master = Master::start(&cluster, ("alone-2", &own), identity, &data, &[])?;
     let options = ClientOptions { timeout: Duration::from_secs(2), ..ClientOptions::default() };
     let client = Client::new(vec![own.client_url()], options)?;
-    wait_for("its status", PATIENCE, async || {
+    wait_for("its status", WAIT_TIMEOUT, async || {
         ensure!(master.child.try_wait()?.is_none(), "{}", std::fs::read_to_string(&master.log)?);
         let status = client.status().await?;
         ensure!(status.name == "alone-2", "{status:?}");
@@ -283,7 +282,7 @@ async fn a_master_that_is_not_admitted_names_no_members(cluster: Arc<TestCluster
 
 /// As docs/production.md has it: certificates, a master, and a file that only names it.
 async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<()> {
-    let (place, admin) = (Place::find()?, cluster.dir().join("admin"));
+    let (place, admin) = (MasterSpec::find()?, cluster.dir().join("admin"));
     let (dir, pki) = (admin.display().to_string(), admin.join("pki").display().to_string());
     let certificates = ["certificates", "--dir", &pki, "--master", "p1=127.0.0.1"];
     let made = cluster.quorate(&certificates).await?.ok()?;
@@ -295,7 +294,7 @@ async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<(
     let url = place.client_url().replace("http:", "https:");
     let file = serde_json::json!({"masters": [{"name": "p1", "url": url}]});
     std::fs::write(admin.join("cluster.json"), file.to_string())?;
-    wait_for("its status", PATIENCE, async || {
+    wait_for("its status", WAIT_TIMEOUT, async || {
         let status = cluster.quorate(&["--cluster", &dir, "status"]).await?.ok()?;
         ensure!(status.contains("healthy"), "{status}");
         Ok(())
@@ -306,7 +305,7 @@ async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<(
     p1.child.kill().await?;
     std::fs::remove_dir_all(&data)?;
     let mut p1 = Master::start(&cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
-    ensure!(!tokio::time::timeout(PATIENCE, p1.child.wait()).await??.success());
+    ensure!(!tokio::time::timeout(WAIT_TIMEOUT, p1.child.wait()).await??.success());
     let said = std::fs::read_to_string(&p1.log)?;
     ensure!(said.contains("will not found a second one") && !data.exists(), "{said}");
     Ok(())
@@ -337,7 +336,7 @@ async fn the_data_of_every_version_opens_and_can_be_finalized(
             unpacked.await?.success(),
             "version {version} needs a fixture: see docs/upgrades.md"
         );
-        let place = Place::find()?;
+        let place = MasterSpec::find()?;
         let (masters, restored) = (place.entry("m1"), dir.join("restored").display().to_string());
         let snapshot = format!("{fixture}/cluster.snapshot");
         let of = ["--name", "m1", "--cluster-id", "fixture", "--initial-masters", &masters];
@@ -369,14 +368,14 @@ async fn the_data_of_every_version_opens_and_can_be_finalized(
 }
 
 async fn a_full_store_is_emptied_and_compacted(cluster: Arc<TestCluster>) -> Result<()> {
-    let (place, data) = (Place::find()?, cluster.dir().join("full-data"));
+    let (place, data) = (MasterSpec::find()?, cluster.dir().join("full-data"));
     let (masters, quota) = (place.entry("full"), ["--size-budget-mb", "16"]);
     let mut master = Master::start(&cluster, ("full", &place), ("full", &masters), &data, &quota)?;
     master.get("up").await?;
     at(&cluster, &master, &["create", "namespace", "large"]).await?.ok()?;
     let file = cluster.dir().join("large.json");
     let mut number = 0;
-    wait_for("the quota", PATIENCE, async || {
+    wait_for("the quota", WAIT_TIMEOUT, async || {
         number += 1;
         // Random, or it would be compressed to nothing.
         let mut noise = vec![0; 450_000];
@@ -418,7 +417,7 @@ async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()>
     let damaged = damaged.to_str().context("a path in UTF-8")?;
     cluster.quorate(&["snapshot", "verify", damaged]).await?.fails_with(&[])?;
 
-    let place = Place::find()?;
+    let place = MasterSpec::find()?;
     let data = cluster.dir().join("n1-data");
     let masters = place.entry("n1");
     let to = ["--data-dir", data.to_str().context("a path in UTF-8")?];

@@ -1,4 +1,4 @@
-//! Nodes and agents die; pods come back elsewhere, and what should not move does not.
+//! End-to-end tests of node and agent failures: pods are rescheduled, and unaffected ones stay.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ fn main() -> ExitCode {
 const PORT: u16 = 30040;
 
 /// For a pod that outlives the silence of an agent which is started again, on a busy machine too.
-const PATIENT: &str = "      tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, \
+const TOLERATION: &str = "      tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, \
                        effect: NoExecute, tolerationSeconds: 120}]\n";
 
 /// Waits for `replicas` ready pods; `more` of their spec.
@@ -79,7 +79,7 @@ async fn no_containers(cluster: &TestCluster, pod: &str) -> Result<()> {
 }
 
 async fn a_restarted_agent_keeps_its_containers(cluster: Arc<TestCluster>) -> Result<()> {
-    deploy(&cluster, "kept", 4, PATIENT).await?;
+    deploy(&cluster, "kept", 4, TOLERATION).await?;
     let before = cluster.containers().await?;
     ensure!(!cluster.containers_of("n1").await?.is_empty(), "nothing runs on n1");
     cluster.kill("n1").await?;

@@ -1,4 +1,4 @@
-//! Nodes on different machines: each has a network and a Docker daemon of its own.
+//! End-to-end tests of pod traffic between machines; each has its own network namespace and Docker daemon.
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The node: streams into pods, probes, hooks, sidecars, names, measurements, hollow nodes.
+//! End-to-end tests of pod features: exec and logs, probes, hooks, sidecars, DNS, metrics, hollow nodes.
 
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Where pods go, and what `quorate why` says about it.
+//! End-to-end tests of pod placement and of `quorate why`.
 
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Claims and their volumes on real Docker: data that outlives pods, and goes only when it may.
+//! End-to-end tests of PVCs on Docker volumes: data outlives pods, and follows the reclaim policy.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

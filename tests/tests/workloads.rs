@@ -1,4 +1,4 @@
-//! What users run: rollouts, services, configuration, logs.
+//! End-to-end tests of rollouts, Services, configuration and logs.
 
 use std::process::ExitCode;
 use std::sync::Arc;

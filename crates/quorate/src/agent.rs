@@ -1,4 +1,4 @@
-//! `quorate agent`: a node.
+//! `quorate agent`: flags and startup of the node agent.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,28 +13,28 @@ use quorate_pki::Tls;
 
 use crate::{endpoint, shutdown};
 
-/// Runs a node's agent in the foreground. When it ends, its containers run on.
+/// Runs a node's agent in the foreground. Its containers keep running when it exits.
 #[derive(Args, Debug)]
 pub struct AgentArgs {
     /// Name of the node, unique in the cluster
     #[arg(long)]
     name: String,
-    /// URLs of the masters; those that they name themselves are added
+    /// URLs of the masters; the agent discovers the others from them
     #[arg(long, value_delimiter = ',', required = true)]
     masters: Vec<String>,
-    /// Where the agent keeps its assignments and the pods' volumes
+    /// Directory for the agent's assignments and the pods' volumes
     #[arg(long)]
     data_dir: Option<PathBuf>,
-    /// Address at which others reach this node
+    /// IP address at which other machines reach this node
     #[arg(long)]
     address: Option<IpAddr>,
-    /// What runs the pods
+    /// Container runtime
     #[arg(long, default_value = "docker")]
     runtime: RuntimeName,
-    /// Hollow nodes of this process, named NAME-0, NAME-1, …; nothing really runs on them
+    /// Number of hollow (simulated) nodes in this process, named NAME-0, NAME-1, …
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=20_000), default_value_t = 1)]
     count: u32,
-    /// Identity of the cluster [default: what the data directory or the first master says]
+    /// Cluster ID [default: from the data directory, or from the first master that answers]
     #[arg(long)]
     cluster_id: Option<String>,
     /// Docker Engine: unix:///PATH or tcp://HOST:PORT
@@ -46,23 +46,23 @@ pub struct AgentArgs {
     /// Taint of the node, KEY[=VALUE]:EFFECT; may be given several times
     #[arg(long = "taint", value_name = "TAINT", value_parser = parse_taint)]
     taints: Vec<Taint>,
-    /// Processors that pods may request, for instance 2 or 1500m [default: all]
+    /// CPU that pods may request, for instance 2 or 1500m [default: all]
     #[arg(long)]
     cpu: Option<String>,
     /// Memory that pods may request, for instance 4Gi [default: all]
     #[arg(long)]
     memory: Option<String>,
-    /// Pods that may run at the same time [default: 110]
+    /// Maximum number of pods [default: 110]
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     pods: Option<i64>,
-    /// Address, on loopback usually, that passes connections to a master that lives, for kubectl
+    /// Also serve a local API load balancer for kubectl at this address, usually on loopback
     #[arg(long, value_name = "ADDRESS")]
     endpoint: Option<SocketAddr>,
-    /// Folder with ca.crt, and node-NAME.crt and node-NAME.key (or node.crt and node.key). The
+    /// Directory with ca.crt, and node-NAME.crt and node-NAME.key (or node.crt and node.key). The
     /// certificate's common name is system:node:NAME, its organisation system:nodes
     #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
     tls_dir: Option<PathBuf>,
-    /// Speak plain HTTP to masters on loopback addresses
+    /// Use plain HTTP; the masters must be on loopback addresses
     #[arg(long)]
     insecure: bool,
 }
@@ -72,7 +72,7 @@ pub struct AgentArgs {
 enum RuntimeName {
     /// Docker Engine
     Docker,
-    /// Nothing: pods only pretend to run, for tests of large clusters
+    /// Simulated pods, for tests of large clusters
     Hollow,
 }
 
@@ -116,7 +116,8 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
     let memory_bytes = quantity(args.memory).context("--memory")?.map(Quantity::units);
     let hollow = args.runtime == RuntimeName::Hollow;
     let address = args.address.or(hollow.then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
-    let address = address.context("--address: say at which address others reach this node")?;
+    let address = address
+        .context("--address is required: the IP address at which other machines reach this node")?;
     let data_dir = args.data_dir.clone().unwrap_or_default();
     let options = AgentOptions {
         docker: args.docker,
@@ -140,10 +141,12 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         return Ok(quorate_agent::run_hollow(options, args.data_dir, count, cancel).await?);
     }
     if args.data_dir.is_none() {
-        bail!("--data-dir: say where the agent keeps its assignments and the pods' volumes");
+        bail!(
+            "--data-dir is required: the directory for the agent's assignments and the pods' volumes"
+        );
     }
     if args.count != 1 {
-        bail!("--count is for --runtime hollow: an agent with Docker is one node");
+        bail!("--count requires --runtime hollow: an agent with Docker is one node");
     }
     Ok(quorate_agent::run(options, cancel).await?)
 }

@@ -1,4 +1,4 @@
-//! `quorate endpoint`: one address that fails over between the masters.
+//! `quorate endpoint`: a local TCP load balancer that fails over between the masters.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,26 +13,26 @@ use tokio::net::TcpListener;
 use crate::listen::{bind, check_insecure};
 use crate::shutdown;
 
-/// A master that is silent for this long counts as dead.
-const SILENCE: Duration = Duration::from_secs(1);
+/// A master that does not answer for this long counts as down.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Passes connections to a master that lives, in the foreground: for kubectl and other clients
-/// that know one server only. TLS is between the client and the master.
+/// Forwards TCP connections to a healthy master, for kubectl and other clients that take only one
+/// server address. TLS ends at the master.
 #[derive(Args, Debug)]
 pub struct EndpointArgs {
-    /// Where clients connect
+    /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7000")]
     listen: SocketAddr,
     /// URLs of the masters
     #[arg(long, value_delimiter = ',', required = true)]
     masters: Vec<String>,
-    /// Folder with ca.crt, node.crt and node.key
+    /// Directory with ca.crt, node.crt and node.key
     #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
     tls_dir: Option<PathBuf>,
-    /// The masters speak plain HTTP
+    /// The masters use plain HTTP
     #[arg(long)]
     insecure: bool,
-    /// Where the current masters are stored for the next start [default: nowhere]
+    /// Directory in which the current list of masters is kept for the next start [default: none]
     #[arg(long)]
     data_dir: Option<PathBuf>,
 }
@@ -55,7 +55,7 @@ pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
         }
     };
     let serve = prepare(args.listen, "--listen", args.masters, tls, store)?;
-    tracing::info!(listen = %args.listen, "connections are passed to the masters");
+    tracing::info!(listen = %args.listen, "API load balancer started");
     cancel.run_until_cancelled(serve).await;
     Ok(())
 }
@@ -81,7 +81,8 @@ pub fn prepare(
     changed: impl FnMut(&[String]) + Send,
 ) -> anyhow::Result<impl Future<Output = ()> + Send> {
     check_insecure(flag, listen, tls.is_none())?;
-    let options = ClientOptions { attempt_timeout: SILENCE, tls, ..ClientOptions::default() };
+    let options =
+        ClientOptions { attempt_timeout: ATTEMPT_TIMEOUT, tls, ..ClientOptions::default() };
     let client = Client::new(masters, options).context("--masters")?;
     let listener = TcpListener::from_std(bind(flag, listen)?)?;
     Ok(forward(listener, client, changed))

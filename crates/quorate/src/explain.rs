@@ -1,4 +1,4 @@
-//! `Scheduler.Explain`: the scheduler's explanations as messages of the API.
+//! Adapter for the `Scheduler.Explain` RPC: converts the scheduler's explanations to protobuf messages.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Addresses that a daemon listens on, checked before anything else starts.
+//! Listen addresses of the daemons: validated and bound before anything else starts.
 
 use std::net::{SocketAddr, TcpListener};
 

@@ -1,4 +1,4 @@
-//! Logs of the daemons: structured lines on standard error, filtered by `QUORATE_LOG`.
+//! Logging of the daemons: text or JSON lines on standard error, filtered by `QUORATE_LOG`.
 
 use std::io::IsTerminal as _;
 

@@ -1,17 +1,17 @@
-//! The `quorate` binary: configuration and composition, nothing else.
+//! Entry point of the `quorate` binary: parses the command line and wires the crates together.
 
 mod agent;
 mod endpoint;
 mod explain;
 #[cfg(feature = "fault-injection")]
 mod fault_injection;
-mod files;
 mod founding;
 mod listen;
 mod logging;
 mod master;
 mod members;
 mod recover;
+mod rlimit;
 mod shutdown;
 mod snapshot;
 mod stall;
@@ -43,16 +43,16 @@ enum Command {
     Master(Box<master::MasterArgs>),
     /// Run a node's agent in the foreground
     Agent(Box<agent::AgentArgs>),
-    /// Pass connections to a master that lives, in the foreground
+    /// Run a local API load balancer in the foreground
     Endpoint(Box<endpoint::EndpointArgs>),
-    /// When most masters are lost for good: make one that is left the only one, keeping the cluster
+    /// Recover from a permanent loss of quorum by making this master the cluster's only one
     Recover(recover::RecoverArgs),
     #[command(flatten)]
     User(Box<quorate_cli::Command>),
 }
 
 fn main() -> ExitCode {
-    if let Err(lacking) = processor() {
+    if let Err(lacking) = check_cpu() {
         eprintln!("error: {lacking}");
         return ExitCode::FAILURE;
     }
@@ -63,7 +63,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("cannot start the asynchronous runtime: {error}");
+            eprintln!("failed to start the async runtime: {error}");
             return ExitCode::FAILURE;
         }
     };
@@ -91,15 +91,13 @@ fn main() -> ExitCode {
     code
 }
 
-/// Has the processor what RocksDB is compiled for (`.cargo/config.toml`)? Else it would be killed
-/// at its first checksum.
-fn processor() -> Result<(), &'static str> {
+/// Checks for the instructions that RocksDB is compiled with (`.cargo/config.toml`); without them the
+/// process would crash at its first checksum.
+fn check_cpu() -> Result<(), &'static str> {
     #[cfg(target_arch = "x86_64")]
     if !std::arch::is_x86_feature_detected!("sse4.2") {
-        return Err(
-            "this processor lacks SSE4.2 (x86-64-v2); in a virtual machine, choose a newer \
-                    processor type, or build quorate without the flag in .cargo/config.toml",
-        );
+        return Err("this CPU lacks SSE4.2 (x86-64-v2); in a virtual machine, choose a newer \
+                    CPU type, or build quorate without the flag in .cargo/config.toml");
     }
     Ok(())
 }
@@ -110,8 +108,8 @@ async fn daemon(run: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
         eprintln!("error: {error:#}");
         return ExitCode::FAILURE;
     }
-    if let Err(error) = files::raise_limit() {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+    if let Err(error) = rlimit::raise_limit() {
+        tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
     }
     match run.await {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,4 +1,4 @@
-//! `quorate master`: one of the masters. Composition only: store, registry, leader work, API.
+//! `quorate master`: flags, startup and shutdown of a master (store, registry, controllers and API server).
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
@@ -37,10 +37,10 @@ use crate::systemd;
 // `quorate join` writes options into `machine.env`, and operators append theirs.
 #[command(args_override_self = true)]
 pub struct MasterArgs {
-    /// Name of this master, as --initial-masters has it
+    /// Name of this master, as listed in --initial-masters
     #[arg(long)]
     name: String,
-    /// Where this master keeps its log and its state
+    /// Directory for the Raft log and the state
     #[arg(long)]
     data_dir: PathBuf,
     /// Address for clients and agents
@@ -49,19 +49,18 @@ pub struct MasterArgs {
     /// Address for the other masters
     #[arg(long, default_value = "127.0.0.1:7101")]
     peer_listen: SocketAddr,
-    /// Identity of the cluster, the same on all masters and nodes
+    /// Cluster ID, the same on all masters and nodes
     #[arg(long)]
     cluster_id: String,
     /// All masters of a new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on each; quote
     /// it: it contains `;`)
     #[arg(long, value_delimiter = ';', required = true)]
     initial_masters: Vec<InitialMaster>,
-    /// The cluster exists already, so never found it. With an empty --data-dir this master is a new
-    /// member (`quorate members add`); --initial-masters lists masters that are there, and this one
+    /// Never bootstrap a cluster. With an empty --data-dir this master joins as a new member
+    /// (`quorate members add`); --initial-masters lists the existing masters and this one
     #[arg(long)]
     join: bool,
-    /// Replace this master's state by that of another one before it starts, when its own is known
-    /// to be wrong (CORRUPT alarm)
+    /// Replace this master's state with a copy from a peer before starting (after a CORRUPT alarm)
     #[arg(long)]
     rebuild: bool,
     /// Storage quota in MiB. At this size only writes that free space or keep workloads running are
@@ -71,48 +70,48 @@ pub struct MasterArgs {
     /// Minutes of history that are kept for watches and old reads; 0: everything
     #[arg(long, default_value_t = 10)]
     history_minutes: u64,
-    /// Addresses of pods, cut into one /24 per node
+    /// Pod CIDR; each node gets a /24 of it
     #[arg(long, default_value = "10.144.0.0/16")]
     pod_cidr: Ipv4Net,
-    /// Addresses of services
+    /// CIDR of ClusterIPs
     #[arg(long, default_value = "10.208.0.0/16")]
     service_cidr: Ipv4Net,
     /// How much each score counts when the scheduler chooses a node: NAME=NUMBER,… with the names
     /// that `quorate why` shows; the same on all masters
     #[arg(long, default_value = "", value_name = "WEIGHTS")]
     score_weights: Weights,
-    /// Folder with ca.crt, master.crt and master.key
+    /// Directory with ca.crt, master.crt and master.key
     #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
     tls_dir: Option<PathBuf>,
-    /// Speak plain HTTP; loopback addresses only
+    /// Use plain HTTP; loopback addresses only
     #[arg(long)]
     insecure: bool,
-    /// Take every client of the etcd API for a cluster admin, who may change the cluster's objects
+    /// Treat every client of the etcd API as a cluster admin, who may change the cluster's objects
     #[arg(long, requires = "insecure")]
     etcd_admin: bool,
-    /// Pods that may be on their way at the same time to even out the nodes after some have
-    /// returned or joined; 0: none is ever moved
+    /// Maximum number of pods that are moved at once to rebalance after nodes return or join;
+    /// 0 disables rebalancing
     #[arg(long, default_value_t = 0)]
     rebalance_max_moves: usize,
     /// Interval of the leader's heartbeats, in milliseconds; at least the round trip between masters
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=5_000))]
     heartbeat_ms: u64,
-    /// Silence of the leader after which an election begins, in milliseconds (up to a fifth more, at random;
-    /// half as long when its machine does not answer either)
+    /// Election timeout in milliseconds (plus up to 20% jitter; halved when the leader's machine
+    /// is unreachable)
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
     election_ms: u64,
 }
 
-/// How long a part may take to end once it is told to.
-const END: Duration = Duration::from_secs(5);
+/// How long a task may take to stop.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long the store and the registry try. Each is shorter than its caller's patience (10 s for
-/// a client), so that "there is no majority" reaches the user as a definite answer, and not as a
+/// Request timeouts of the store and the registry. Each is shorter than its caller's (10 s for
+/// a client), so that "no quorum" reaches the user as a definite answer, and not as a
 /// timeout that leaves the outcome open.
-const STORE_REQUEST: Duration = Duration::from_secs(3);
-const REGISTRY_REQUEST: Duration = Duration::from_secs(4);
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
 
-type Part = JoinHandle<anyhow::Result<()>>;
+type Task = JoinHandle<anyhow::Result<()>>;
 
 /// Runs until a signal, or until a part that the master cannot live without has failed. Then
 /// the process exits and its supervisor starts it again: nothing limps on half dead.
@@ -123,8 +122,8 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     let signal = shutdown::on_signal()?;
     #[cfg(feature = "fault-injection")]
     crate::fault_injection::from_environment(&args.data_dir)?;
-    let raft = RaftThread::start().context("cannot start Raft's thread")?;
-    let stall = Stall::start().context("cannot start a thread")?;
+    let raft = RaftThread::start().context("failed to start the Raft thread")?;
+    let stall = Stall::start().context("failed to start the stall detector")?;
     stall.watch(&Handle::current(), "main");
     stall.watch(&raft.handle, "raft");
     check_insecure("--listen", args.listen, args.insecure)?;
@@ -137,7 +136,7 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     systemd::status("waiting for free disk space");
     // With its ports closed, so that nobody counts on a master that waits.
     match signal.run_until_cancelled(quorate_raftstore::wait_for_disk_space(&options)).await {
-        Some(waited) => waited.context("cannot start the store")?,
+        Some(waited) => waited.context("failed to start the store")?,
         None => return Ok(()),
     }
     systemd::status("opening the store; a new master waits for the other masters");
@@ -149,13 +148,13 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     let base = CancellationToken::new();
     if args.rebuild {
         let rebuilt = quorate_raftstore::rebuild(&options).await;
-        let rebuilt = rebuilt.context("cannot rebuild the state")?;
+        let rebuilt = rebuilt.context("failed to rebuild the state")?;
         tracing::info!(rebuilt.revision, "rebuilt local state from a peer");
     }
     let mut start = raft.handle.spawn(RaftStore::start(options, base.clone()));
     let store = tokio::select! {
         started = &mut start => {
-            started.context("starting the store")?.context("cannot start the store")?
+            started.context("starting the store")?.context("failed to start the store")?
         }
         // It may wait for a cluster that it is to join.
         () = signal.cancelled() => {
@@ -211,23 +210,23 @@ async fn serve(
 
     // Task "api" and task "lead": the end of either ends the process.
     let cancel = serving.clone();
-    let mut api: Part = tokio::spawn(async move { Ok(server.run(cancel).await?) });
+    let mut api: Task = tokio::spawn(async move { Ok(server.run(cancel).await?) });
     let (leadership, options) = (shared.leadership(), leader_options(args, explainer, access));
     let cancel = serving.clone();
-    let mut lead: Part =
+    let mut lead: Task =
         tokio::spawn(async move { Ok(lead(leadership, registry, options, cancel).await?) });
     let end = tokio::select! {
         () = signal.cancelled() => Ok(End::Signal),
         () = store.should_step_aside() => Ok(End::StepAside),
         reason = store.fatal() => Err(anyhow::anyhow!("the store stopped: {reason}")),
         ended = &mut api => Err(ended_early("the API server", ended)),
-        ended = &mut lead => Err(ended_early("the leader's work", ended)),
+        ended = &mut lead => Err(ended_early("the controller manager", ended)),
     };
     if end.is_ok() {
         hand_over(store).await;
     }
     serving.cancel();
-    wait_ended([("API server", api), ("leader's work", lead)]).await;
+    wait_ended([("API server", api), ("controller manager", lead)]).await;
     base.cancel();
     store.shutdown().await;
     end.map(|end| if signal.is_cancelled() { End::Signal } else { end })
@@ -249,14 +248,14 @@ async fn settle(store: SharedStore, registry: Registry, founding: Founding, pod_
 async fn hand_over(store: &RaftStore) {
     store.announce_end();
     if let Err(error) = store.hand_over().await {
-        tracing::warn!("leadership was not handed over: {error}");
+        tracing::warn!(%error, "failed to transfer leadership before shutdown");
     }
 }
 
-async fn wait_ended(parts: [(&str, Part); 2]) {
+async fn wait_ended(parts: [(&str, Task); 2]) {
     for (name, part) in parts {
-        if !part.is_finished() && tokio::time::timeout(END, part).await.is_err() {
-            tracing::warn!("the {name} did not end within {END:?}");
+        if !part.is_finished() && tokio::time::timeout(SHUTDOWN_TIMEOUT, part).await.is_err() {
+            tracing::warn!(task = name, timeout = ?SHUTDOWN_TIMEOUT, "task did not stop in time");
         }
     }
 }
@@ -283,7 +282,7 @@ impl RaftThread {
             // Nothing should use RocksDB any more when the process ends. What reads the whole state
             // is waited for no longer than that: a check of a big state takes minutes, and writes
             // nothing.
-            runtime.shutdown_timeout(END);
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         })?;
         Ok(Self { handle, running: Some((sender, thread)) })
     }
@@ -294,7 +293,7 @@ impl Drop for RaftThread {
         if let Some((sender, thread)) = self.running.take() {
             drop(sender);
             if tokio::task::block_in_place(|| thread.join()).is_err() {
-                tracing::error!("the thread of Raft panicked");
+                tracing::error!("the Raft thread panicked");
             }
         }
     }
@@ -302,7 +301,7 @@ impl Drop for RaftThread {
 
 fn ended_early(name: &str, ended: Result<anyhow::Result<()>, JoinError>) -> anyhow::Error {
     match ended {
-        Ok(Ok(())) => anyhow::anyhow!("{name} ended without being told to"),
+        Ok(Ok(())) => anyhow::anyhow!("{name} exited unexpectedly"),
         Ok(Err(error)) => error.context(format!("{name} failed")),
         Err(panic) => anyhow::Error::new(panic).context(format!("{name} panicked")),
     }
@@ -315,7 +314,7 @@ fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Tls>) -> Op
         client_url: master.client_url.clone(),
     });
     Options {
-        request_timeout: STORE_REQUEST,
+        request_timeout: STORE_TIMEOUT,
         heartbeat: Duration::from_millis(args.heartbeat_ms),
         election_timeout: Duration::from_millis(args.election_ms),
         join: args.join && !founding.permitted,
@@ -339,7 +338,7 @@ fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Tls>) -> Op
 fn registry_options(args: &MasterArgs) -> RegistryOptions {
     RegistryOptions {
         service_cidr: args.service_cidr,
-        request_timeout: REGISTRY_REQUEST,
+        request_timeout: REGISTRY_TIMEOUT,
         ..RegistryOptions::default()
     }
 }
@@ -369,7 +368,7 @@ fn joining(args: &MasterArgs) -> Option<Arc<Joining>> {
     let authority = match Authority::load(args.tls_dir.as_deref()?) {
         Ok(authority) => authority?,
         Err(error) => {
-            tracing::warn!("no machine can join by way of this master: {error}");
+            tracing::warn!(%error, "failed to load the CA; machines cannot join through this master");
             return None;
         }
     };

@@ -1,4 +1,4 @@
-//! `--initial-masters`: who forms a new cluster.
+//! Parser for `--initial-masters`, the initial membership of a cluster.
 
 use std::str::FromStr;
 

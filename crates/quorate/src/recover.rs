@@ -1,4 +1,4 @@
-//! `quorate recover`: the cluster goes on from the one master that is left.
+//! `quorate recover`: disaster recovery from one surviving master after a loss of quorum.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -7,13 +7,13 @@ use anyhow::Context as _;
 use nix::unistd::{Uid, setgid, setuid};
 use quorate_raftstore::Survivor;
 
-/// Which master is left.
+/// Makes a surviving master the only member of its cluster.
 #[derive(clap::Args, Debug)]
 pub struct RecoverArgs {
-    /// Data directory of the master; it must not run, nor may any other master of its cluster
+    /// Data directory of the master; all masters of its cluster must be stopped
     #[arg(long, value_name = "DIR", default_value = "/var/lib/quorate/master")]
     data_dir: PathBuf,
-    /// Only check, and say how much this master has
+    /// Change nothing; print how far this master's log goes
     #[arg(long)]
     dry_run: bool,
 }
@@ -30,11 +30,13 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<()> {
     let lost = if lost.is_empty() { "none".to_owned() } else { lost.join(", ") };
     println!("{name} has the log up to term {term}, index {index}");
     if dry_run {
-        println!("masters that would be given up, with whatever only they have: {lost}");
-        println!("of several that are left, recover that with the highest term, and then index");
+        println!("masters that would be removed, with any writes that only they have: {lost}");
+        println!(
+            "if several masters survive, recover the one with the highest term, then the highest index"
+        );
     } else {
-        println!("masters that are given up: {lost}");
-        println!("start {name}, then let new ones join: quorate token create --role master");
+        println!("removed masters: {lost}");
+        println!("start {name}, then add new masters: quorate token create --role master");
     }
     Ok(())
 }
@@ -42,7 +44,7 @@ pub async fn run(args: RecoverArgs) -> anyhow::Result<()> {
 /// The master could not open files that root has made in its directory.
 fn become_owner(directory: &Path) -> anyhow::Result<()> {
     let owner = std::fs::metadata(directory.join("identity.json"))
-        .context("no master's identity.json can be read there")?;
+        .context("cannot read identity.json; is this a master's data directory?")?;
     if Uid::effective().is_root() {
         setgid(owner.gid().into())?;
         setuid(owner.uid().into())?;

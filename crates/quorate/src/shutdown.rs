@@ -1,4 +1,4 @@
-//! Turns SIGTERM and SIGINT into a cancellation.
+//! Signal handling: turns SIGTERM and SIGINT into a graceful shutdown.
 
 use anyhow::Context as _;
 use tokio::signal::unix::{SignalKind, signal};
@@ -22,10 +22,12 @@ pub fn on_signal() -> anyhow::Result<CancellationToken> {
                 _ = interrupt.recv() => "SIGINT",
             }
         };
-        tracing::info!("{}: shutting down", next().await);
+        let signal = next().await;
+        tracing::info!(signal, "shutting down");
         crate::systemd::stopping();
         cancel.cancel();
-        tracing::warn!("{} again: leaving at once", next().await);
+        let signal = next().await;
+        tracing::warn!(signal, "received a second signal; exiting immediately");
         std::process::exit(130);
     });
     Ok(token)

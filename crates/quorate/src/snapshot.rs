@@ -1,4 +1,4 @@
-//! `quorate snapshot verify` and `restore`: what needs the store and no running master.
+//! `quorate snapshot verify` and `restore`: offline operations on snapshot files.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
-//! Says when this process stood still. A master that does not run for a second loses its office
-//! though neither network nor disk is at fault, and then its log must say why.
+//! Stall detector: logs when the process, or one of its async runtimes, did not run. A leader that stalls
+//! for a second loses leadership with neither network nor disk at fault, and its log must say why.
 
 use std::io;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
-/// How often it is looked.
-const LOOK: Duration = Duration::from_millis(100);
-/// What is not worth a word: half of what a follower waits for a heartbeat at most.
-const TOLERATED: Duration = Duration::from_millis(400);
+/// How often the detector wakes up.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Shorter stalls are not logged: less than half of the election timeout.
+const THRESHOLD: Duration = Duration::from_millis(400);
 
 /// A thread that does nothing but sleep, for as long as the process lives. What it has missed the
 /// machine did not give us.
@@ -28,15 +28,12 @@ impl Stall {
         thread::Builder::new().name("stall".into()).spawn(move || {
             loop {
                 let begin = Instant::now();
-                thread::sleep(LOOK);
-                let late = begin.elapsed().saturating_sub(LOOK);
+                thread::sleep(POLL_INTERVAL);
+                let late = begin.elapsed().saturating_sub(POLL_INTERVAL);
                 count.fetch_add(millis(late), Relaxed);
-                if late > TOLERATED {
+                if late > THRESHOLD {
                     let ms = millis(late);
-                    tracing::warn!(
-                        ms,
-                        "did not run: the machine is overloaded, or stopped the process"
-                    );
+                    tracing::warn!(ms, "process stalled (CPU starvation or suspension)");
                 }
             }
         })?;
@@ -51,16 +48,16 @@ impl Stall {
         runtime.spawn(async move {
             loop {
                 let (begin, before) = (Instant::now(), missed.load(Relaxed));
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 // The thread may not have counted yet what both have missed.
-                let late = millis(begin.elapsed().saturating_sub(LOOK));
-                if late <= millis(TOLERATED) {
+                let late = millis(begin.elapsed().saturating_sub(POLL_INTERVAL));
+                if late <= millis(THRESHOLD) {
                     continue;
                 }
-                tokio::time::sleep(LOOK * 2).await;
+                tokio::time::sleep(POLL_INTERVAL * 2).await;
                 let ms = late.saturating_sub(missed.load(Relaxed) - before);
-                if ms > millis(TOLERATED) {
-                    tracing::warn!(ms, name, "the runtime was blocked: what it does had to wait");
+                if ms > millis(THRESHOLD) {
+                    tracing::warn!(ms, name, "async runtime was blocked; its tasks were delayed");
                 }
             }
         });

@@ -32,18 +32,18 @@ impl Log {
     }
 }
 
-const BLOCKED: &str = "the runtime was blocked";
+const BLOCKED: &str = "async runtime was blocked";
 
 /// Blocks the runtime; `stood_still`: the thread of `stall` did not run either. Returns when the
-/// task has judged that, which takes it twice [`LOOK`].
+/// task has judged that, which takes it twice [`POLL_INTERVAL`].
 async fn block(stall: &Stall, stood_still: bool) {
-    tokio::time::sleep(LOOK / 2).await;
+    tokio::time::sleep(POLL_INTERVAL / 2).await;
     thread::sleep(Duration::from_millis(1_500));
     if stood_still {
         // More than that: this machine may have been busy, too.
         stall.missed.fetch_add(60_000, Relaxed);
     }
-    tokio::time::sleep(LOOK * 4).await;
+    tokio::time::sleep(POLL_INTERVAL * 4).await;
 }
 
 /// In a runtime of one thread, which is the one that writes into the log.

@@ -1,4 +1,4 @@
-//! The crate `etcd-client`: somebody else's reading of etcd's protocol, on all masters at once.
+//! Tests with the `etcd-client` crate, an independent implementation of the protocol, against all masters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use etcd_client::{
 };
 use quorate_testkit::TestCluster;
 
-use super::PATIENCE;
+use super::WAIT_TIMEOUT;
 
 async fn connect(cluster: &TestCluster) -> Result<Client> {
     let masters = cluster.file()?.masters;
@@ -73,7 +73,7 @@ async fn events(
 ) -> Result<Vec<(EventType, String, String)>> {
     let mut seen = Vec::new();
     while seen.len() < number {
-        let next = tokio::time::timeout(PATIENCE, watch.message()).await;
+        let next = tokio::time::timeout(WAIT_TIMEOUT, watch.message()).await;
         let next = next.with_context(|| format!("only {seen:?}"))??.context("the watch ended")?;
         for event in next.events() {
             let key = event.kv().context("an event without a key")?.key_str()?.to_owned();
@@ -99,7 +99,7 @@ pub async fn a_rust_client_has_leases_and_locks(cluster: Arc<TestCluster>) -> Re
     let early = tokio::time::timeout(Duration::from_millis(200), &mut waiting).await;
     ensure!(early.is_err(), "two hold the lock: {early:?}");
     client.unlock(lock.key()).await?;
-    let next = tokio::time::timeout(PATIENCE, waiting).await.context("still locked")???;
+    let next = tokio::time::timeout(WAIT_TIMEOUT, waiting).await.context("still locked")???;
     ensure!(next.key() != lock.key(), "{next:?}");
     client.unlock(next.key()).await?;
 

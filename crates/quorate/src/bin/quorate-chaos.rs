@@ -18,7 +18,7 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("cannot start the asynchronous runtime: {error}");
+            eprintln!("failed to start the async runtime: {error}");
             return ExitCode::FAILURE;
         }
     };

@@ -1,9 +1,9 @@
-//! How many files this process may open.
+//! The file descriptor limit (`RLIMIT_NOFILE`) of this process.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Lets this process open as many files as the system allows. What is usual, 1024, is meant for
-/// programs that use `select`; here each connection is a file, and a store that gets none ends.
+/// Raises the soft limit to the hard limit. The usual 1024 is meant for programs that use `select`; here
+/// each connection takes a descriptor, and the store exits when it cannot open a file.
 ///
 /// # Errors
 /// When the system refuses; the limit is as it was then.

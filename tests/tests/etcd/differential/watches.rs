@@ -1,4 +1,4 @@
-//! The same watches at both, on one stream each.
+//! Differential tests of watches, on one stream to each system.
 
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ use quorate_proto::etcd::mvccpb;
 use tonic::Streaming;
 
 use super::both::{Both, Server, same};
-use super::dice::{END, PREFIX, put_all};
-use crate::PATIENCE;
+use super::generator::{END, PREFIX, put_all};
+use crate::WAIT_TIMEOUT;
 
 pub struct Watches {
     ours: Stream,
@@ -97,7 +97,7 @@ impl Stream {
     }
 
     async fn read(&mut self) -> Result<pb::WatchResponse> {
-        let next = tokio::time::timeout(PATIENCE, self.responses.message()).await;
+        let next = tokio::time::timeout(WAIT_TIMEOUT, self.responses.message()).await;
         let response = next.context("nothing comes")??.context("the stream has ended")?;
         let seen = self.seen.entry(response.watch_id).or_default();
         seen.events.extend(response.decode_events()?);

@@ -1,4 +1,4 @@
-//! Requests by chance: few keys, values and leases, so that they meet; also those that make no sense.
+//! Random request generator: few keys, values and leases so that they collide, and some invalid requests.
 
 use bytes::Bytes;
 use quorate_proto::etcd::etcdserverpb as pb;
@@ -16,7 +16,7 @@ pub const LEASES: i64 = 3;
 /// Some begin with others, and zero bytes are escaped in the index.
 const KEYS: [&[u8]; 8] = [b"a", b"a\0", b"a\0b", b"a/b", b"ab", b"b", b"c", b"c\xff"];
 
-pub struct Dice {
+pub struct Generator {
     random: StdRng,
     /// The present revision, near which others are chosen.
     pub revision: i64,
@@ -38,7 +38,7 @@ fn prefixed(key: &[u8]) -> Bytes {
     [PREFIX.as_bytes(), key].concat().into()
 }
 
-impl Dice {
+impl Generator {
     pub fn new(seed: u64) -> Self {
         Self { random: StdRng::seed_from_u64(seed), revision: 0, oldest: 0, for_users: false }
     }
@@ -101,9 +101,11 @@ impl Dice {
 
     pub fn range(&mut self) -> pb::RangeRequest {
         let (key, range_end) = self.keys();
-        let limit = self.seldom(3, |dice| i64::from(dice.below(5)) - 1);
-        let (order, sort_target) =
-            (self.seldom(3, |dice| dice.below(3)), self.seldom(3, |dice| dice.below(5)));
+        let limit = self.seldom(3, |generator| i64::from(generator.below(5)) - 1);
+        let (order, sort_target) = (
+            self.seldom(3, |generator| generator.below(3)),
+            self.seldom(3, |generator| generator.below(5)),
+        );
         // With a target and no order, etcd sorts only what is left within the limit.
         let sort_order = if limit > 0 && sort_target != 0 { order.max(1) } else { order };
         pb::RangeRequest {
@@ -204,7 +206,7 @@ impl Dice {
             key,
             range_end,
             start_revision,
-            filters: self.seldom(3, |dice| vec![dice.below(2)]),
+            filters: self.seldom(3, |generator| vec![generator.below(2)]),
             prev_kv: self.one_in(2),
             watch_id: if named { 100 + i64::from(self.below(3)) } else { 0 },
             ..Default::default()

@@ -1,8 +1,7 @@
-//! The same requests to the masters and to Debian's etcd must get the same answers. The models in the
-//! crates say what we think that etcd does; this asks it.
+//! Differential tests: the same requests to the masters and to Debian's etcd must get the same responses.
 
 mod both;
-mod dice;
+mod generator;
 mod users;
 mod watches;
 
@@ -18,7 +17,7 @@ use quorate_testkit::process::Output;
 use tonic::Response;
 
 use both::Both;
-use dice::Dice;
+use generator::Generator;
 use watches::Watches;
 
 /// Seeds from 0 on, unless `QUORATE_ETCD_ROUNDS` asks for more.
@@ -31,73 +30,74 @@ const TTL: i64 = 3_600;
 pub async fn answers_are_those_of_etcd(cluster: Arc<TestCluster>) -> Result<()> {
     let etcd = EtcdCluster::single()?;
     let both = Both::connect(&cluster.file()?.urls()[0], &etcd.urls()[0]).await?;
-    rounds(async |dice| round(&both, dice).await).await?;
-    rounds(async |dice| users::manage(&both, dice).await).await?;
+    rounds(async |generator| round(&both, generator).await).await?;
+    rounds(async |generator| users::manage(&both, generator).await).await?;
     let with_rights =
-        async |callers: &_| rounds(async |dice| users::round(callers, dice).await).await;
+        async |callers: &_| rounds(async |generator| users::round(callers, generator).await).await;
     let result = users::with_passwords(&both, with_rights).await;
     crate::every_master(&cluster, "no password is needed", Output::ok).await?;
     result?;
     both.clear().await.map(drop)
 }
 
-async fn rounds(round: impl AsyncFn(&mut Dice) -> Result<()>) -> Result<()> {
+async fn rounds(round: impl AsyncFn(&mut Generator) -> Result<()>) -> Result<()> {
     let rounds = std::env::var("QUORATE_ETCD_ROUNDS").map_or(Ok(ROUNDS), |text| text.parse())?;
     for seed in 0..rounds {
         // The leader writes objects of its own now and then, which moves the revision: only what differs
         // twice counts.
-        if round(&mut Dice::new(seed)).await.is_err() {
-            round(&mut Dice::new(seed)).await.with_context(|| format!("seed {seed}"))?;
+        if round(&mut Generator::new(seed)).await.is_err() {
+            round(&mut Generator::new(seed)).await.with_context(|| format!("seed {seed}"))?;
         }
     }
     Ok(())
 }
 
 /// Compactions come first and watches afterwards: which of the two is faster is left to chance.
-async fn round(both: &Both, dice: &mut Dice) -> Result<()> {
-    dice.begin(both.clear().await?);
+async fn round(both: &Both, generator: &mut Generator) -> Result<()> {
+    generator.begin(both.clear().await?);
     for _ in 0..REQUESTS {
-        if dice.one_in(20) {
-            compact(both, dice).await?;
+        if generator.one_in(20) {
+            compact(both, generator).await?;
         }
-        request(both, dice).await?;
-        dice.revision = both.revision().await?;
+        request(both, generator).await?;
+        generator.revision = both.revision().await?;
     }
     let mut watches = Watches::open(both).await?;
     for _ in 0..REQUESTS {
-        if dice.one_in(8) {
-            watches.create(dice.watch()).await?;
+        if generator.one_in(8) {
+            watches.create(generator.watch()).await?;
         }
-        request(both, dice).await?;
-        dice.revision = both.revision().await?;
+        request(both, generator).await?;
+        generator.revision = both.revision().await?;
     }
     watches.compare(both).await
 }
 
-async fn compact(both: &Both, dice: &mut Dice) -> Result<()> {
-    both.ask(dice.compaction(), async |to, r| KvClient::new(to).compact(r).await).await
+async fn compact(both: &Both, generator: &mut Generator) -> Result<()> {
+    both.ask(generator.compaction(), async |to, r| KvClient::new(to).compact(r).await).await
 }
 
 /// Of keys or leases.
-async fn request(both: &Both, dice: &mut Dice) -> Result<()> {
+async fn request(both: &Both, generator: &mut Generator) -> Result<()> {
     let (kv, leases) = (KvClient::new, LeaseClient::new);
-    match dice.below(39) {
-        0..11 => both.ask(dice.put(), async |to, r| kv(to).put(r).await).await,
-        11..13 => both.ask(dice.delete(), async |to, r| kv(to).delete_range(r).await).await,
-        13..23 => both.ask(dice.range(), async |to, r| kv(to).range(r).await).await,
+    match generator.below(39) {
+        0..11 => both.ask(generator.put(), async |to, r| kv(to).put(r).await).await,
+        11..13 => both.ask(generator.delete(), async |to, r| kv(to).delete_range(r).await).await,
+        13..23 => both.ask(generator.range(), async |to, r| kv(to).range(r).await).await,
         23..34 => {
-            both.ask(dice.txn(3), async |to, r| Ok(kv(to).txn(r).await?.map(outermost))).await
+            both.ask(generator.txn(3), async |to, r| Ok(kv(to).txn(r).await?.map(outermost))).await
         }
         34..37 => {
-            let grant = pb::LeaseGrantRequest { id: dice.lease(), ttl: TTL };
+            let grant = pb::LeaseGrantRequest { id: generator.lease(), ttl: TTL };
             both.ask(grant, async |to, r| leases(to).lease_grant(r).await).await
         }
         37 => {
-            let revoke = pb::LeaseRevokeRequest { id: dice.lease() };
+            let revoke = pb::LeaseRevokeRequest { id: generator.lease() };
             both.ask(revoke, async |to, r| leases(to).lease_revoke(r).await).await
         }
         _ => {
-            let look = pb::LeaseTimeToLiveRequest { id: dice.lease(), keys: dice.one_in(2) };
+            let look =
+                pb::LeaseTimeToLiveRequest { id: generator.lease(), keys: generator.one_in(2) };
             both.ask(look, async |to, r| leases(to).lease_time_to_live(r).await.map(timeless)).await
         }
     }

@@ -1,4 +1,4 @@
-//! [`Both`]: a master and a member of etcd, asked side by side.
+//! Client pair that sends each request to a master and to an etcd member, and compares the responses.
 
 use std::fmt::Debug;
 
@@ -14,8 +14,8 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
-use super::dice::{END, LEASES, PREFIX};
-use crate::PATIENCE;
+use super::generator::{END, LEASES, PREFIX};
+use crate::WAIT_TIMEOUT;
 
 /// The key by which a store is brought to the revision of the other one.
 const FILLER: &str = "filler";
@@ -42,11 +42,12 @@ pub struct Both([(Channel, Token); 2]);
 impl Both {
     pub async fn connect(master: &str, etcd: &str) -> Result<Self> {
         let connect = |url: &str| {
-            let channel = Endpoint::from_shared(url.to_owned())?.timeout(PATIENCE).connect_lazy();
+            let channel =
+                Endpoint::from_shared(url.to_owned())?.timeout(WAIT_TIMEOUT).connect_lazy();
             anyhow::Ok((channel, Token::default()))
         };
         let both = Self([connect(master)?, connect(etcd)?]);
-        wait_for("etcd serves", PATIENCE, async || both.revision().await).await?;
+        wait_for("etcd serves", WAIT_TIMEOUT, async || both.revision().await).await?;
         Ok(both)
     }
 

@@ -1,4 +1,4 @@
-//! Users and roles, and what they allow.
+//! Differential tests of etcd's users, roles and permissions.
 
 use anyhow::Result;
 use quorate_proto::etcd::authpb;
@@ -7,7 +7,7 @@ use quorate_proto::etcd::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcd::etcdserverpb::kv_client::KvClient;
 
 use super::both::Both;
-use super::dice::Dice;
+use super::generator::Generator;
 use super::watches::Watches;
 use super::{REQUESTS, request};
 
@@ -31,11 +31,11 @@ macro_rules! ask {
 }
 
 /// A round while nobody needs a password.
-pub async fn manage(both: &Both, dice: &mut Dice) -> Result<()> {
+pub async fn manage(both: &Both, generator: &mut Generator) -> Result<()> {
     forget(both).await?;
-    dice.for_users = true;
+    generator.for_users = true;
     for _ in 0..REQUESTS {
-        change(both, dice).await?;
+        change(both, generator).await?;
     }
     Ok(())
 }
@@ -48,9 +48,9 @@ async fn forget(both: &Both) -> Result<()> {
     Ok(())
 }
 
-async fn change(both: &Both, dice: &mut Dice) -> Result<()> {
-    let (name, role) = (dice.of(&NAMES).to_owned(), dice.of(&NAMES).to_owned());
-    match dice.below(20) {
+async fn change(both: &Both, generator: &mut Generator) -> Result<()> {
+    let (name, role) = (generator.of(&NAMES).to_owned(), generator.of(&NAMES).to_owned());
+    match generator.below(20) {
         0..2 => {
             let options = Some(authpb::UserAddOptions { no_password: true });
             ask!(both, user_add, pb::AuthUserAddRequest { name, options, ..Default::default() })
@@ -65,11 +65,11 @@ async fn change(both: &Both, dice: &mut Dice) -> Result<()> {
         12..14 => ask!(both, role_get, pb::AuthRoleGetRequest { role }, |role| sorted(role.perm)),
         14 => ask!(both, role_list, pb::AuthRoleListRequest {}, |list| list.roles),
         15 => {
-            let (key, range_end) = dice.keys();
+            let (key, range_end) = generator.keys();
             let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
             ask!(both, role_revoke_permission, revoke)
         }
-        _ => grant(both, name, dice).await,
+        _ => grant(both, name, generator).await,
     }
 }
 
@@ -79,9 +79,9 @@ fn sorted(mut permissions: Vec<authpb::Permission>) -> Vec<authpb::Permission> {
     permissions
 }
 
-async fn grant(both: &Both, name: String, dice: &mut Dice) -> Result<()> {
-    let (key, range_end) = dice.keys();
-    let perm = Some(authpb::Permission { perm_type: dice.below(3), key, range_end });
+async fn grant(both: &Both, name: String, generator: &mut Generator) -> Result<()> {
+    let (key, range_end) = generator.keys();
+    let perm = Some(authpb::Permission { perm_type: generator.below(3), key, range_end });
     ask!(both, role_grant_permission, pb::AuthRoleGrantPermissionRequest { name, perm })
 }
 
@@ -117,9 +117,9 @@ pub async fn with_passwords(both: &Both, work: impl AsyncFn(&Callers) -> Result<
 }
 
 /// A round of callers with different rights.
-pub async fn round(callers: &Callers, dice: &mut Dice) -> Result<()> {
+pub async fn round(callers: &Callers, generator: &mut Generator) -> Result<()> {
     let Callers { root, user, nobody } = callers;
-    dice.for_users = true;
+    generator.for_users = true;
     ask!(root, role_delete, pb::AuthRoleDeleteRequest { role: USER.into() })?;
     ask!(root, role_add, pb::AuthRoleAddRequest { name: USER.into() })?;
     ask!(
@@ -128,19 +128,19 @@ pub async fn round(callers: &Callers, dice: &mut Dice) -> Result<()> {
         pb::AuthUserGrantRoleRequest { user: USER.into(), role: USER.into() }
     )?;
     for _ in 0..5 {
-        grant(root, USER.into(), dice).await?;
+        grant(root, USER.into(), generator).await?;
     }
-    dice.begin(root.clear().await?);
+    generator.begin(root.clear().await?);
     let mut watches = Watches::open(user).await?;
     for _ in 0..REQUESTS {
-        match dice.below(10) {
-            0 => watches.create(dice.watch()).await?,
-            1 => change(dice.of(&[user, nobody]), dice).await?,
+        match generator.below(10) {
+            0 => watches.create(generator.watch()).await?,
+            1 => change(generator.of(&[user, nobody]), generator).await?,
             // No leases: etcd 3.4 asks no name for those, and masters do.
-            2 => nobody.ask(dice.txn(1), async |to, r| KvClient::new(to).txn(r).await).await?,
-            _ => request(dice.of(&[root, user, user]), dice).await?,
+            2 => nobody.ask(generator.txn(1), async |to, r| KvClient::new(to).txn(r).await).await?,
+            _ => request(generator.of(&[root, user, user]), generator).await?,
         }
-        dice.revision = root.revision().await?;
+        generator.revision = root.revision().await?;
     }
     watches.compare(root).await
 }
