@@ -65,6 +65,8 @@ pub struct AgentArgs {
     /// Use plain HTTP; the masters must be on loopback addresses
     #[arg(long)]
     insecure: bool,
+    #[command(flatten)]
+    pub log: crate::logging::LogArgs,
 }
 
 /// What runs the pods of a node.

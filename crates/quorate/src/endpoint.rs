@@ -35,6 +35,8 @@ pub struct EndpointArgs {
     /// Directory in which the current list of masters is kept for the next start [default: none]
     #[arg(long)]
     data_dir: Option<PathBuf>,
+    #[command(flatten)]
+    pub log: crate::logging::LogArgs,
 }
 
 /// Runs until a signal.

@@ -1,5 +1,6 @@
-//! Bootstrap guard: decides whether this start of a master may create a new cluster. An empty data directory looks
-//! the same at the first start and after a lost or unmounted disk, so the answer comes from outside it.
+//! Bootstrap guard: decides whether this start of a master may create a new cluster. An empty data
+//! directory looks the same at the first start and after a lost or unmounted disk, so the answer has to
+//! come from outside it.
 
 use std::path::{Path, PathBuf};
 

@@ -2,7 +2,24 @@
 
 use std::io::IsTerminal as _;
 
+use clap::{Args, ValueEnum};
 use tracing_subscriber::EnvFilter;
+
+/// Logging flags of a daemon.
+#[derive(Args, Clone, Copy, Debug)]
+pub struct LogArgs {
+    /// Format of the log on standard error
+    #[arg(long, value_name = "FORMAT", env = "QUORATE_LOG_FORMAT", default_value = "text")]
+    log_format: LogFormat,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum LogFormat {
+    /// One line per event, for people
+    Text,
+    /// One object per line: timestamp, level, target, and fields with the message
+    Json,
+}
 
 /// What is logged unless `QUORATE_LOG` says otherwise. openraft reports every ordinary
 /// election step at `info`, and every failed heartbeat at `warn`: more than an operator wants
@@ -13,17 +30,17 @@ const DEFAULT_FILTER: &str = "info,openraft=error,h2=warn,hyper=warn,tower=warn"
 ///
 /// # Errors
 /// When `QUORATE_LOG` is not a valid filter.
-pub fn init() -> anyhow::Result<()> {
+pub fn init(args: LogArgs) -> anyhow::Result<()> {
     let filter = match std::env::var("QUORATE_LOG") {
         Ok(text) => EnvFilter::try_new(&text).map_err(|e| {
             anyhow::anyhow!("QUORATE_LOG={text}: {e}; an example: info,openraft=debug")
         })?,
         Err(_) => EnvFilter::new(DEFAULT_FILTER),
     };
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .init();
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    match args.log_format {
+        LogFormat::Text => builder.with_ansi(std::io::stderr().is_terminal()).init(),
+        LogFormat::Json => builder.json().init(),
+    }
     Ok(())
 }

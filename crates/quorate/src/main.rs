@@ -70,9 +70,9 @@ fn main() -> ExitCode {
     let is_agent = matches!(cli.command, Command::Agent(_));
     let code = runtime.block_on(async {
         match cli.command {
-            Command::Master(args) => daemon(master::run(*args)).await,
-            Command::Agent(args) => daemon(agent::run(*args)).await,
-            Command::Endpoint(args) => daemon(endpoint::run(*args)).await,
+            Command::Master(args) => daemon(args.log, master::run(*args)).await,
+            Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
+            Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,
             Command::Recover(args) => match recover::run(args).await {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(error) => {
@@ -103,8 +103,8 @@ fn check_cpu() -> Result<(), &'static str> {
 }
 
 /// Runs a daemon; the one place where its failure is reported.
-async fn daemon(run: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
-    if let Err(error) = logging::init() {
+async fn daemon(log: logging::LogArgs, run: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
+    if let Err(error) = logging::init(log) {
         eprintln!("error: {error:#}");
         return ExitCode::FAILURE;
     }

@@ -100,6 +100,17 @@ pub struct MasterArgs {
     /// is unreachable)
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
     election_ms: u64,
+    /// Seconds without a heartbeat after which a node is NotReady; agents send one every 0.5 s
+    #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().node_grace.as_secs(),
+          value_parser = clap::value_parser!(u64).range(2..=3_600))]
+    node_grace_seconds: u64,
+    /// Seconds that a pod without a toleration of its own stays on an unreachable node before it is
+    /// evicted; at least 300 for pods of StatefulSets
+    #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().default_unreachable_seconds,
+          value_parser = clap::value_parser!(u64).range(..=86_400))]
+    default_unreachable_toleration_seconds: u64,
+    #[command(flatten)]
+    pub log: crate::logging::LogArgs,
 }
 
 /// How long a task may take to stop.
@@ -211,7 +222,8 @@ async fn serve(
     // Task "api" and task "lead": the end of either ends the process.
     let cancel = serving.clone();
     let mut api: Task = tokio::spawn(async move { Ok(server.run(cancel).await?) });
-    let (leadership, options) = (shared.leadership(), leader_options(args, explainer, access));
+    let (leadership, options) =
+        (shared.leadership(), leader_options(args, explainer, Some(access)));
     let cancel = serving.clone();
     let mut lead: Task =
         tokio::spawn(async move { Ok(lead(leadership, registry, options, cancel).await?) });
@@ -354,13 +366,24 @@ fn api_access(tls: Option<&Tls>, store: SharedStore, registry: Registry) -> ApiA
     ApiAccess { authority, urls: Arc::new(urls), token }
 }
 
-fn leader_options(args: &MasterArgs, explainer: Explainer, access: ApiAccess) -> LeaderOptions {
+fn leader_options(
+    args: &MasterArgs,
+    explainer: Explainer,
+    api: Option<ApiAccess>,
+) -> LeaderOptions {
     let policy = Policy { weights: args.score_weights, ..Policy::default() };
     let scheduler = SchedulerOptions { explainer, policy, ..SchedulerOptions::default() };
     let max_moves = args.rebalance_max_moves;
     let rebalance = RebalanceOptions { max_moves, ..RebalanceOptions::default() };
-    let api = Some(access);
-    LeaderOptions { pod_cidr: args.pod_cidr, scheduler, rebalance, api, ..LeaderOptions::default() }
+    LeaderOptions {
+        node_grace: Duration::from_secs(args.node_grace_seconds),
+        default_unreachable_seconds: args.default_unreachable_toleration_seconds,
+        pod_cidr: args.pod_cidr,
+        scheduler,
+        rebalance,
+        api,
+        ..LeaderOptions::default()
+    }
 }
 
 /// How machines join by way of this master; not at all when the authority's key is elsewhere.
@@ -376,9 +399,9 @@ fn joining(args: &MasterArgs) -> Option<Arc<Joining>> {
     Some(Arc::new(Joining { authority, service }))
 }
 
-/// What must be the same on all masters.
+/// The flags that should be equal on all masters. A master that joins receives them.
 fn common_options(args: &MasterArgs) -> Vec<String> {
-    vec![
+    let mut options = vec![
         format!("--pod-cidr={}", args.pod_cidr),
         format!("--service-cidr={}", args.service_cidr),
         format!("--size-budget-mb={}", args.size_budget_mb),
@@ -387,7 +410,17 @@ fn common_options(args: &MasterArgs) -> Vec<String> {
         format!("--heartbeat-ms={}", args.heartbeat_ms),
         format!("--election-ms={}", args.election_ms),
         format!("--score-weights={}", args.score_weights),
-    ]
+    ];
+    // Left out at their defaults, so that a master of release 0.1, which lacks them, can still join.
+    let defaults = LeaderOptions::default();
+    if args.node_grace_seconds != defaults.node_grace.as_secs() {
+        options.push(format!("--node-grace-seconds={}", args.node_grace_seconds));
+    }
+    let seconds = args.default_unreachable_toleration_seconds;
+    if seconds != defaults.default_unreachable_seconds {
+        options.push(format!("--default-unreachable-toleration-seconds={seconds}"));
+    }
+    options
 }
 
 fn api_options(
@@ -404,5 +437,31 @@ fn api_options(
         joining: joining(args),
         master_options: common_options(args),
         ..ApiOptions::new(listener, &args.cluster_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    fn parse(flags: &str) -> MasterArgs {
+        let line = format!(
+            "master --name m --data-dir d --cluster-id c --insecure \
+             --initial-masters m=http://a:1,http://a:2 {flags}"
+        );
+        let command = MasterArgs::augment_args(clap::Command::new("master"));
+        let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
+        MasterArgs::from_arg_matches(&matches).unwrap()
+    }
+
+    #[test]
+    fn eviction_flags_reach_the_controllers_and_joining_masters() {
+        let first = parse("--node-grace-seconds 40 --default-unreachable-toleration-seconds 300");
+        let joined = parse(&common_options(&first).join(" "));
+        let options = leader_options(&joined, Explainer::default(), None);
+        assert_eq!((options.node_grace.as_secs(), options.default_unreachable_seconds), (40, 300));
+        assert!(!common_options(&parse("")).join(" ").contains("seconds"));
     }
 }
