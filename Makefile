@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -66,6 +66,10 @@ test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls b
 	old=$${QUORATE_OLD_BIN:-$$(deploy/build-old-release.sh $(RELEASED))}; \
 	$(CARGO_BUILD); \
 	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test upgrade -- --ignored --nocapture
+
+reference: deps ## Regenerates docs/reference from the binary
+	$(CARGO_BUILD)
+	QUORATE_UPDATE_REFERENCE=1 $(CARGO) test --workspace --test reference
 
 fuzz: ## Fuzzes the request parsers for ten minutes
 	fuzz/run
