@@ -4,23 +4,14 @@
 
 mod agent;
 mod assignments;
-mod background;
-mod connections;
-mod dns;
+mod data_dir;
 mod error;
-mod fence;
-mod identity;
 mod machine;
 mod network;
 mod node;
-mod overlay;
 mod pods;
-mod proxy;
 pub mod runtime;
 mod session;
-mod streams;
-mod tls;
-mod usage;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -34,19 +25,19 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+pub use data_dir::{keep_masters, known_masters};
 pub use error::AgentError;
-pub use identity::{keep_masters, known_masters};
 pub use node::parse_taint;
-pub use pods::inside::remove as remove_tree;
+pub use pods::volumes::safe_path::remove as remove_tree;
 pub use runtime::docker::{Purged, Subnet, purge, subnets};
 
 use agent::{Agent, Machine};
-use connections::Connections;
-use identity::DataDir;
+use data_dir::DataDir;
 use machine::MachineId;
 use runtime::docker::Docker;
 use runtime::hollow::Hollow;
 use runtime::{Runtime, RuntimeInfo};
+use session::connections::Connections;
 use session::{Event, Introduction, Sessions};
 
 /// Where Docker listens unless said otherwise.

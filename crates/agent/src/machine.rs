@@ -10,8 +10,8 @@ use quorate_proto::v1;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use crate::data_dir::{DataDir, PRIVATE_FILE};
 use crate::error::AgentError;
-use crate::identity::{DataDir, PRIVATE_FILE};
 
 const FILE: &str = "machine.json";
 

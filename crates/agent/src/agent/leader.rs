@@ -7,7 +7,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use super::Agent;
-use crate::fence::Rejection;
+use crate::assignments::fence::Rejection;
 use crate::session::LOG_INTERVAL;
 
 const REMEDY: &str = "stop that master if it was started on an empty or old disk; if its state is \

@@ -2,26 +2,10 @@
 //! `$(NAME)` expansion in values, command and arguments. No I/O.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{
-    ConfigMap, Container, EnvVarSource, PersistentVolume, PersistentVolumeClaim, Pod, Secret,
-    Service,
-};
+use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
 
-/// What references lead to.
-pub trait Lookup {
-    /// A ConfigMap of the pod's namespace.
-    fn config_map(&self, namespace: &str, name: &str) -> Option<ConfigMap>;
-    /// A Secret of the pod's namespace.
-    fn secret(&self, namespace: &str, name: &str) -> Option<Secret>;
-    /// A PersistentVolumeClaim of the pod's namespace.
-    fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>>;
-    /// The PersistentVolume that a claim is bound to.
-    fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>>;
-    /// All services of a namespace.
-    fn services(&self, namespace: &str) -> Vec<Service>;
-}
+use crate::assignments::lookup::Lookup;
 
 /// Values that are known only on the node.
 #[derive(Debug, Clone, Default)]

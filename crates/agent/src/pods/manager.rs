@@ -9,9 +9,10 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{Id, JoinSet};
 use tracing::{Instrument as _, error, info, info_span};
 
+use super::context::Context;
 use super::resolve::pod_ref;
-use super::worker::{Context, Desired, Worker};
-use crate::identity;
+use super::worker::{Desired, Worker};
+use crate::data_dir;
 use crate::runtime::{PodRef, Record};
 
 struct Handle {
@@ -61,7 +62,7 @@ impl Manager {
             }
         }
         // An agent may have ended between the containers of a pod and its files.
-        let folder = self.context.data_dir.as_ref().map(|folder| folder.join(identity::PODS));
+        let folder = self.context.data_dir.as_ref().map(|folder| folder.join(data_dir::PODS));
         let left = folder.and_then(|folder| std::fs::read_dir(folder).ok());
         let uids =
             left.into_iter().flatten().flatten().map(|entry| entry.file_name().into_string());

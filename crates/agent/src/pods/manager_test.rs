@@ -9,11 +9,11 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::assignments::{Assignments, Shared};
-use crate::pods::access::Tokens;
-use crate::pods::addresses::Addresses;
+use crate::network::bridge::Network;
+use crate::network::ipam::Addresses;
 use crate::pods::fake::{Fake, pod, record};
 use crate::pods::outbox::Outbox;
-use crate::pods::worker::Network;
+use crate::pods::volumes::service_account::Tokens;
 use crate::runtime::{Role, RunState};
 
 struct Bench {

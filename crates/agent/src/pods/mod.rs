@@ -1,24 +1,20 @@
 //! Pod lifecycle. One worker per pod lists its containers, reports the pod's status (`status`),
 //! chooses the next step (`plan`), executes it (`steps`), and repeats.
 
-pub mod access;
-pub mod addresses;
 pub mod backoff;
-pub mod claims;
-pub mod disk;
+pub mod context;
 pub mod env;
 pub mod events;
-pub mod inside;
 pub mod manager;
 pub mod outbox;
 pub mod plan;
 pub mod probe;
-pub mod prober;
 pub mod pull_secrets;
 pub mod resolve;
 pub mod status;
 pub mod steps;
 pub mod termination;
+mod throttle;
 pub mod volumes;
 pub mod worker;
 

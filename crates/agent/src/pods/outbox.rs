@@ -10,7 +10,7 @@ use quorate_objects::pod::AGENT_CONDITIONS;
 use quorate_proto::v1;
 use tokio::sync::Notify;
 
-use super::events::Throttle;
+use super::throttle::Throttle;
 use crate::runtime::PodRef;
 
 /// Pods in one batch, and as many volumes; the rest follows in the next.

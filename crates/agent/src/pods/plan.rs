@@ -8,7 +8,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::backoff;
-use super::prober::Results;
+use super::probe::results::Results;
 use crate::runtime::{Record, Role, RunState};
 
 /// Why something could not be made, and when to try again.

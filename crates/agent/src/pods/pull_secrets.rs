@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::env::Lookup;
+use crate::assignments::lookup::Lookup;
 use crate::runtime::Credentials;
 use crate::runtime::docker::spec::{HUB, split_reference};
 

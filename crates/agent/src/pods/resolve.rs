@@ -10,9 +10,11 @@ use k8s_openapi::api::core::v1::{
 };
 use quorate_objects::quantity;
 
-use super::env::{Lookup, NodeValues, expand, variables};
-use super::{access, inside, plan, termination, volumes};
-use crate::dns::zone;
+use super::env::{NodeValues, expand, variables};
+use super::volumes::{self, safe_path, service_account};
+use super::{plan, termination};
+use crate::assignments::lookup::Lookup;
+use crate::network::dns::zone;
 use crate::runtime::{
     Bind, ContainerSpec, Cpu, Dns, HostPort, PidNamespace, Place, PodRef, PullPolicy, Role,
     SandboxSpec, Security,
@@ -146,7 +148,7 @@ pub struct Volumes<'a> {
     /// Where those of claims are.
     pub claimed: BTreeMap<String, Place>,
     /// Tokens of the pod's service account.
-    pub tokens: access::Files,
+    pub tokens: service_account::Files,
 }
 
 /// A container of the pod. Makes or refreshes the pod's volumes on the way; a node that keeps
@@ -249,7 +251,7 @@ fn binds(
         };
         let source = match path {
             Some(path) => {
-                let made = inside::make(place.path(), Path::new(&path));
+                let made = safe_path::make(place.path(), Path::new(&path));
                 Place::Path(made.map_err(|e| format!("subPath \"{path}\": {e}"))?)
             }
             None => place.clone(),

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 use crate::pods::fake::{pod, record};
-use crate::pods::prober::Probed;
+use crate::pods::probe::results::Probed;
 
 fn now() -> Timestamp {
     "2026-01-01T00:00:00Z".parse().unwrap()

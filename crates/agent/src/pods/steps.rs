@@ -11,31 +11,20 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use quorate_objects::pod::controller_of;
 use tracing::warn;
 
-use super::env::{Lookup as _, NodeValues};
+use super::context::{CONFIG_ERROR, Context, NO_NETWORK, StepError, WAITING};
+use super::env::NodeValues;
 use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
 use super::resolve::{self, Making, Volumes};
-use super::worker::{CONFIG_ERROR, Context, NO_NETWORK, Network, WAITING};
-use super::{access, claims, probe, pull_secrets};
+use super::volumes::{claims, service_account};
+use super::{probe, pull_secrets};
 use crate::assignments::SharedLookup;
-use crate::dns;
+use crate::assignments::lookup::Lookup as _;
+use crate::network::bridge::Network;
+use crate::network::dns;
 use crate::runtime::{
     ContainerSpec, ImageError, PidNamespace, PullPolicy, Record, Role, RunState, RuntimeError,
 };
-
-/// Why a step failed.
-pub enum StepError {
-    /// A fault of the runtime, not of the pod.
-    Runtime(RuntimeError),
-    /// The pod's status tells it.
-    Failed { reason: &'static str, message: String },
-}
-
-impl From<RuntimeError> for StepError {
-    fn from(error: RuntimeError) -> Self {
-        Self::Runtime(error)
-    }
-}
 
 /// What is left of the grace, after a preStop hook or the stop of others, is at least this long.
 pub const LEAST_GRACE: Duration = Duration::from_secs(2);
@@ -190,13 +179,15 @@ async fn start_sandbox(
 ///
 /// # Errors
 /// When there are none yet: they, and what goes with them, come by themselves.
-async fn tokens(context: &Context, pod: &Pod) -> Result<access::Files, StepError> {
-    let Some(folder) = &context.data_dir else { return Ok(access::Files::default()) };
+async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::Files, StepError> {
+    let Some(folder) = &context.data_dir else { return Ok(service_account::Files::default()) };
     let waiting = |message| StepError::Failed { reason: WAITING, message };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let lookup = SharedLookup(context.objects.clone());
-    if access::is_completed(pod) && lookup.config_map(namespace, access::ROOT_CA).is_none() {
-        return Err(waiting(format!("configmap \"{}\" not found", access::ROOT_CA)));
+    if service_account::is_completed(pod)
+        && lookup.config_map(namespace, service_account::ROOT_CA).is_none()
+    {
+        return Err(waiting(format!("configmap \"{}\" not found", service_account::ROOT_CA)));
     }
     let tokens = context.tokens.of_pod(folder, pod).await;
     match tokens.values().find_map(|token| token.as_ref().err()) {
@@ -260,7 +251,8 @@ async fn start_container(
     making: Making<'_>,
 ) -> Result<(), StepError> {
     // A node that keeps nothing has no volumes.
-    let pod = &if context.data_dir.is_some() { access::complete(pod) } else { Arc::clone(pod) };
+    let pod =
+        &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
     let Some(container) = find_container(pod, making.role, name) else { return Ok(()) };
     let events = Recorder::new(context, resolve::pod_ref(pod));
     ensure_image(context, pod, &container, making.role, &events).await?;

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Container;
 
-use super::volumes::pod_dir;
-use super::worker::Context;
+use super::context::Context;
+use super::volumes::paths::pod_dir;
 use crate::runtime::{LogQuery, Record};
 
 /// Kubernetes' default path in the container.

@@ -3,8 +3,6 @@
 //! never race.
 
 use std::io;
-use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,18 +12,18 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::access::{self, Tokens};
-use super::addresses::Addresses;
+use super::context::{CONFIG_ERROR, Context, NO_NETWORK, StepError, WAITING};
 use super::events::Recorder;
-use super::outbox::Outbox;
 use super::plan::{Failure, Memory, Plan, Step, plan, plan_end};
-use super::prober::Prober;
+use super::probe::prober::Prober;
 use super::steps::{
-    Condemned, LEAST_GRACE, StepError, find_container, is_doubtful, node_values, stop_all, take,
+    Condemned, LEAST_GRACE, find_container, is_doubtful, node_values, stop_all, take,
 };
-use super::{disk, resolve, status, termination, volumes};
-use crate::assignments::{Shared, SharedLookup};
-use crate::runtime::{PodRef, Record, Role, RunState, Runtime, RuntimeError};
+use super::volumes::{self, disk, service_account};
+use super::{resolve, status, termination};
+use crate::assignments::SharedLookup;
+use crate::network::bridge::Network;
+use crate::runtime::{PodRef, Record, Role, RunState, RuntimeError};
 
 /// Looks again even when nothing was heard: an event may have been lost.
 const RESYNC: Duration = Duration::from_secs(30);
@@ -37,43 +35,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const ORPHAN_GRACE: u32 = 10;
 /// A claim's volume usually is there after this many looks.
 const MOUNTS_SOON: u32 = 2;
-/// A reference of the container leads nowhere.
-pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
-/// Something that comes by itself, such as the volume of a claim: Kubernetes shows no other reason.
-pub const WAITING: &str = "ContainerCreating";
-/// The node has no pod network (yet).
-pub const NO_NETWORK: &str = "NetworkNotReady";
-
-/// Can sandboxes get addresses?
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Network {
-    /// Not yet, or not any more; why.
-    Waiting(String),
-    /// Yes.
-    Ready,
-}
-
-/// What all workers of a node share.
-pub struct Context {
-    /// The engine.
-    pub runtime: Arc<dyn Runtime>,
-    /// Objects that pods refer to.
-    pub objects: Shared,
-    /// Where statuses go.
-    pub outbox: Arc<Outbox>,
-    /// Name of the node.
-    pub node_name: String,
-    /// Its address.
-    pub node_address: IpAddr,
-    /// Tokens of the pods' service accounts.
-    pub tokens: Tokens,
-    /// Of the node's range, for its pods.
-    pub addresses: Addresses,
-    /// Where volumes are; none: the node has none.
-    pub data_dir: Option<PathBuf>,
-    /// Is there a pod network?
-    pub network: watch::Receiver<Network>,
-}
 
 /// What shall become of a pod.
 #[derive(Debug, Clone)]
@@ -456,7 +417,7 @@ impl Worker {
     /// lacks keeps no other from that.
     async fn refresh_volumes(&mut self, pod: &Arc<Pod>) {
         let Some(folder) = self.context.data_dir.clone() else { return };
-        let pod = access::complete(pod);
+        let pod = service_account::complete(pod);
         if !pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()).any(volumes::has_files) {
             return;
         }

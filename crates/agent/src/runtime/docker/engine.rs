@@ -54,7 +54,7 @@ pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged,
         adapter.remove_network(&network).await?;
         purged.networks += 1;
     }
-    crate::overlay::remove_unused().await;
+    crate::network::overlay::remove_unused().await;
     let volumes = if volumes { adapter.volumes(filter).await? } else { Vec::new() };
     for volume in volumes {
         adapter.remove_volume(&volume).await?;

@@ -27,7 +27,7 @@ use super::{
     Attached, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io, LogQuery, Process,
     Record, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
 };
-use crate::network;
+use crate::network::{iptables, netns};
 
 /// Starts under way at the same time; more would only make each slower.
 const CONCURRENT_STARTS: usize = 4;
@@ -129,7 +129,7 @@ impl Runtime for Docker {
         if let Some(present) = self.adapter.network(&name).await? {
             let subnets = present.ipam.and_then(|i| i.config).unwrap_or_default();
             if subnets.iter().any(|c| c.subnet.as_deref() == Some(cidr)) {
-                network::allow_between_nodes().await;
+                iptables::allow_between_nodes().await;
                 return Ok(());
             }
             // The node got another range. Docker refuses while pods still use the old one.
@@ -159,7 +159,7 @@ impl Runtime for Docker {
             )));
         }
         info!(network = name, cidr, "created pod network");
-        network::allow_between_nodes().await;
+        iptables::allow_between_nodes().await;
         Ok(())
     }
 
@@ -304,7 +304,7 @@ impl Runtime for Docker {
         let inspected = self.adapter.inspect(sandbox).await?;
         let pid = inspected.and_then(|i| i.state).and_then(|s| s.pid).filter(|pid| *pid > 0);
         let gone = || RuntimeError::NotFound("the pod sandbox is not running".into());
-        let stream = network::connect_inside(pid.ok_or_else(gone)?, port).await;
+        let stream = netns::connect_inside(pid.ok_or_else(gone)?, port).await;
         let stream = stream.map_err(|e| {
             RuntimeError::Failed(format!("failed to connect to port {port} of the pod: {e}"))
         })?;

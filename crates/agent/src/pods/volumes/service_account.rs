@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tracing::warn;
 
-use super::{inside, volumes};
+use super::{paths, safe_path};
 
 /// Where client libraries look.
 pub const FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
@@ -232,11 +232,11 @@ fn wanted(pod: &Pod) -> impl Iterator<Item = (&str, &ServiceAccountTokenProjecti
 
 fn on_disk(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> Option<String> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    let place = volumes::pod_dir(data_dir, uid).join("volumes").join(volume);
+    let place = paths::pod_dir(data_dir, uid).join("volumes").join(volume);
     // What is read here is given to the pod: no link in its volume may name a file of the node.
-    fs::read_to_string(inside::find(&place, Path::new(path)).ok()?).ok()
+    fs::read_to_string(safe_path::find(&place, Path::new(path)).ok()?).ok()
 }
 
 #[cfg(test)]
-#[path = "access_test.rs"]
+#[path = "service_account_test.rs"]
 mod tests;

@@ -56,5 +56,5 @@ impl Addresses {
 }
 
 #[cfg(test)]
-#[path = "addresses_test.rs"]
+#[path = "ipam_test.rs"]
 mod tests;

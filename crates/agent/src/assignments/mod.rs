@@ -2,6 +2,9 @@
 //! It is persisted, so that the node keeps working without a control plane and across agent
 //! restarts.
 
+pub mod fence;
+pub mod lookup;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
@@ -18,10 +21,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tracing::warn;
 
-use crate::fence::{Fence, Rejection};
-use crate::identity::PRIVATE_FILE;
-use crate::overlay::{NodeRoute, NodeRoutes};
-use crate::pods::env::Lookup;
+use self::fence::{Fence, Rejection};
+use self::lookup::Lookup;
+use crate::data_dir::PRIVATE_FILE;
 
 /// Bytes of what a master is told that the node holds. It takes messages of twice that.
 const HOLDING: usize = 1 << 20;
@@ -33,6 +35,18 @@ pub const FILE: &str = "assignments.json";
 
 /// Namespace and name.
 pub type Key = (String, String);
+
+/// The route to the pods of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRoute {
+    /// The node's address.
+    pub address: String,
+    /// Where its pods have theirs.
+    pub range: String,
+}
+
+/// The routes to other nodes, by name.
+pub type NodeRoutes = BTreeMap<String, NodeRoute>;
 
 /// What a message changed.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
 use super::*;
+use crate::assignments::NodeRoute;
 
 fn nodes(all: &[(&str, &str, &str)]) -> NodeRoutes {
     let route =

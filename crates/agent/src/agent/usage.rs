@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use crate::agent::Internal;
+use super::event::Internal;
 use crate::runtime::{Record, Role, RunState, Runtime};
 
 /// Between two measurements.

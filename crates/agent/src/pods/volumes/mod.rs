@@ -4,6 +4,12 @@
 //! Files are updated atomically, as in Kubernetes: each version is written to its own directory,
 //! and the `..data` symlink is then swapped, so a reader never sees a mix of versions.
 
+pub mod claims;
+pub mod disk;
+pub mod paths;
+pub mod safe_path;
+pub mod service_account;
+
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
@@ -13,29 +19,16 @@ use std::os::unix::fs::{
 };
 use std::path::{Component, Path, PathBuf};
 
-use k8s_openapi::api::core::v1::{
-    DownwardAPIVolumeFile, EmptyDirVolumeSource, KeyToPath, Pod, Volume,
-};
+use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
 
-use super::env::{Lookup, NodeValues, field};
-use super::{access, disk, inside};
-use crate::identity::{self, PRIVATE_DIRECTORY};
+use self::paths::{in_memory, memory_dir, pod_dir};
+use super::env::{NodeValues, field};
+use crate::assignments::lookup::Lookup;
+use crate::data_dir::PRIVATE_DIRECTORY;
 use crate::runtime::Place;
 
 /// Mode of files from ConfigMaps when the pod names none.
 const DEFAULT_MODE: i32 = 0o644;
-/// Where volumes in memory are, when the node has it.
-const MEMORY: &str = "/dev/shm";
-
-/// Where a pod's own files are.
-#[must_use]
-pub fn pod_dir(data_dir: &Path, uid: &str) -> PathBuf {
-    data_dir.join(identity::PODS).join(uid)
-}
-
-fn memory_dir(uid: &str) -> PathBuf {
-    Path::new(MEMORY).join(format!("quorate-{uid}"))
-}
 
 /// Is it made of files that the node writes, and writes again when they change?
 #[must_use]
@@ -55,7 +48,7 @@ pub fn prepare(
     pod: &Pod,
     lookup: &dyn Lookup,
     node: &NodeValues,
-    tokens: &access::Files,
+    tokens: &service_account::Files,
 ) -> Result<BTreeMap<String, Place>, String> {
     each(data_dir, Sources { pod, lookup, node, tokens }).collect()
 }
@@ -67,7 +60,7 @@ pub fn refresh(
     pod: &Pod,
     lookup: &dyn Lookup,
     node: &NodeValues,
-    tokens: &access::Files,
+    tokens: &service_account::Files,
 ) -> Vec<String> {
     each(data_dir, Sources { pod, lookup, node, tokens }).filter_map(Result::err).collect()
 }
@@ -108,10 +101,6 @@ fn one(base: &Path, uid: &str, volume: &Volume, sources: &Sources<'_>) -> Result
     Ok(place)
 }
 
-fn in_memory(empty: &EmptyDirVolumeSource) -> bool {
-    empty.medium.as_deref() == Some("Memory") && Path::new(MEMORY).is_dir()
-}
-
 /// Makes a directory, where everybody may make some, that nobody else gets into.
 fn make_private(folder: &Path) -> io::Result<()> {
     match fs::DirBuilder::new().mode(PRIVATE_DIRECTORY).create(folder) {
@@ -135,18 +124,6 @@ fn make_empty_dir(pod: &Pod, place: &Path) -> io::Result<()> {
     // Any user of any container may write, as Kubernetes has it.
     fs::set_permissions(place, fs::Permissions::from_mode(0o777))?;
     disk::give(pod, place)
-}
-
-/// Where the pod's emptyDir volume of that name is.
-#[must_use]
-pub fn empty_dir(data_dir: &Path, pod: &Pod, name: &str) -> PathBuf {
-    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let empty = volumes.find(|volume| volume.name == name).and_then(|v| v.empty_dir.as_ref());
-    if empty.is_some_and(in_memory) {
-        return memory_dir(uid).join(name);
-    }
-    pod_dir(data_dir, uid).join("volumes").join(name)
 }
 
 /// Checks or makes what a volume of the node's own files leads to.
@@ -216,7 +193,7 @@ struct Sources<'a> {
     pod: &'a Pod,
     lookup: &'a dyn Lookup,
     node: &'a NodeValues,
-    tokens: &'a access::Files,
+    tokens: &'a service_account::Files,
 }
 
 impl Sources<'_> {
@@ -307,7 +284,7 @@ fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()
         return Ok(());
     }
     let folder = place.join(&version);
-    inside::remove(&folder)?;
+    safe_path::remove(&folder)?;
     fs::create_dir(&folder)?;
     for (name, (content, mode)) in files {
         let path = folder.join(name);
@@ -326,7 +303,7 @@ fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()
     fs::rename(&fresh, place.join("..data"))?;
     link_names(place, files)?;
     if let Some(old) = current.as_deref().and_then(version_name) {
-        let _ = inside::remove(&place.join(old));
+        let _ = safe_path::remove(&place.join(old));
     }
     Ok(())
 }
@@ -376,8 +353,8 @@ fn encode(files: &Files) -> Vec<u8> {
 /// # Errors
 /// When the disk refuses.
 pub fn remove(data_dir: &Path, uid: &str) -> io::Result<()> {
-    let on_disk = inside::remove(&pod_dir(data_dir, uid));
-    on_disk.and(inside::remove(&memory_dir(uid)))
+    let on_disk = safe_path::remove(&pod_dir(data_dir, uid));
+    on_disk.and(safe_path::remove(&memory_dir(uid)))
 }
 
 #[cfg(test)]

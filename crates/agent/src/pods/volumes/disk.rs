@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::quantity;
 
-use super::volumes;
+use super::paths;
 
 /// A block of `st_blocks`, whatever the file system's own size is.
 const BLOCK: u64 = 512;
@@ -95,7 +95,7 @@ fn limits(pod: &Pod) -> impl Iterator<Item = (&str, i64, &str)> {
 #[must_use]
 pub fn excess(data_dir: &Path, pod: &Pod) -> Option<String> {
     for (name, bytes, limit) in limits(pod) {
-        let place = volumes::empty_dir(data_dir, pod, name);
+        let place = paths::empty_dir(data_dir, pod, name);
         if i64::try_from(size(&place)).unwrap_or(i64::MAX) > bytes {
             return Some(format!(
                 "Usage of EmptyDir volume \"{name}\" exceeds the limit \"{limit}\". "
@@ -122,7 +122,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::pods::inside;
+    use crate::pods::volumes::safe_path;
 
     fn pod(security: &serde_json::Value, limit: &str) -> Pod {
         serde_json::from_value(json!({
@@ -140,11 +140,11 @@ mod tests {
         let pod = pod(&json!({}), "64Ki");
         assert!(has_limits(&pod));
         for name in ["free", "bounded"] {
-            let place = volumes::empty_dir(folder.path(), &pod, name);
+            let place = paths::empty_dir(folder.path(), &pod, name);
             fs::create_dir_all(place.join("sub")).unwrap();
         }
         let write = |name: &str, size: usize| {
-            let file = volumes::empty_dir(folder.path(), &pod, name).join("sub/file");
+            let file = paths::empty_dir(folder.path(), &pod, name).join("sub/file");
             fs::write(file, vec![1; size]).unwrap();
         };
         write("free", 1 << 20);
@@ -167,7 +167,7 @@ mod tests {
         let measure = move || size(&place);
         let thread = std::thread::Builder::new().stack_size(128 << 10).spawn(measure).unwrap();
         assert!(thread.join().unwrap() >= 1 << 20);
-        inside::remove(&folder.path().join("v")).unwrap();
+        safe_path::remove(&folder.path().join("v")).unwrap();
     }
 
     #[test]

@@ -14,7 +14,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::balancer::Balancer;
-use super::places::Places;
+use super::limit::Places;
 use super::table::Frontend;
 
 /// An endpoint that has not answered by then counts as dead.

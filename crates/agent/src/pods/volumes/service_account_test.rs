@@ -39,7 +39,7 @@ async fn without_a_master_the_token_on_the_disk_is_used() {
     let file = (VOLUME.to_owned(), "token".to_owned());
     let error = tokens.of_pod(folder.path(), &pod).await[&file].clone().unwrap_err();
     assert!(error.contains("no master"), "{error}");
-    let place = volumes::pod_dir(folder.path(), "u").join("volumes").join(VOLUME);
+    let place = paths::pod_dir(folder.path(), "u").join("volumes").join(VOLUME);
     fs::create_dir_all(&place).unwrap();
     fs::write(place.join("token"), "t1").unwrap();
     assert_eq!(tokens.of_pod(folder.path(), &pod).await[&file], Ok("t1".to_owned()));

@@ -1,5 +1,5 @@
-//! Network handle for the main loop: starts the pod bridge, DNS server, VXLAN overlay and service
-//! proxy, sends them updates, and exposes their errors.
+//! Network manager: starts the pod bridge, DNS server, VXLAN overlay and service proxy, sends them
+//! updated assignments, and exposes their errors to the agent's main loop.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,17 +8,16 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::assignments::{Change, Shared};
-use crate::background;
-use crate::dns::{self, zone, zone::Zone};
-use crate::overlay::{NodeRoutes, Overlay};
-use crate::pods::worker::Network;
-use crate::proxy::Proxy;
-use crate::proxy::table::{self, Table};
+use super::bridge::{self, Network};
+use super::dns::{self, zone, zone::Zone};
+use super::overlay::Overlay;
+use super::proxy::Proxy;
+use super::proxy::table::{self, Table};
+use crate::assignments::{Change, NodeRoutes, Shared};
 use crate::runtime::Runtime;
 
 /// The network of a node; of a hollow one nothing listens, and there is never anything to hear.
-pub(super) struct Net {
+pub struct Net {
     address: IpAddr,
     cidr: watch::Sender<Option<String>>,
     table: watch::Sender<Table>,
@@ -63,7 +62,7 @@ impl Net {
             };
             // Leads packets to other machines; what fails is tried again.
             tokio::spawn(overlay.run(cancel.clone()));
-            background::network(Arc::clone(runtime), range, ready, cancel.clone());
+            bridge::maintain(Arc::clone(runtime), range, ready, cancel.clone());
             let proxy = Proxy::new(cluster, frontends, unserved);
             // Serves services; its last act is to remove routes, so its end is awaited.
             tokio::spawn(proxy.run(serving))

@@ -11,24 +11,11 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use super::events::Recorder;
-use super::plan::{is_sidecar, sandbox_ip};
-use super::probe::{Target, watch};
+use super::results::{Probed, Results};
+use super::{Target, watch};
+use crate::pods::events::Recorder;
+use crate::pods::plan::{is_sidecar, sandbox_ip};
 use crate::runtime::{Record, Role, RunState, Runtime};
-
-/// What the probes of a container say.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Probed {
-    /// Its startup probe has succeeded.
-    pub started: bool,
-    /// Its readiness probe succeeds.
-    pub ready: bool,
-    /// Its startup or liveness probe has failed for good: it has to end.
-    pub failed: Option<String>,
-}
-
-/// Results by container id.
-pub type Results = HashMap<String, Probed>;
 
 /// The probes of one pod.
 pub struct Prober {

@@ -12,16 +12,16 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_objects::net::Ipv4Net;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use crate::dns;
-use crate::network::{run, run_with};
-use crate::pods::worker::Network;
+use super::bridge::Network;
+use super::command::{run, run_with};
+use super::dns;
+use crate::assignments::NodeRoutes;
 
-/// The tunnel's device; the firewall knows it by its first letters ([`crate::network`]).
+/// The tunnel's device; the firewall knows it by its first letters ([`super::iptables`]).
 const DEVICE: &str = "qr-pods";
 /// The UDP port on which machines take each other's packets.
 pub const PORT: u16 = 7201;
@@ -33,18 +33,6 @@ const USUAL_MTU: u32 = 1500;
 const RECHECK: Duration = Duration::from_secs(10);
 /// Before trying again what failed.
 const RETRY: Duration = Duration::from_secs(2);
-
-/// The route to the pods of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeRoute {
-    /// The node's address.
-    pub address: String,
-    /// Where its pods have theirs.
-    pub range: String,
-}
-
-/// The routes to other nodes, by name.
-pub type NodeRoutes = BTreeMap<String, NodeRoute>;
 
 /// What the tunnel depends on, and whom it tells.
 pub(crate) struct Overlay {

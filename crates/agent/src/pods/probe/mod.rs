@@ -1,6 +1,10 @@
 //! Probe and lifecycle hook execution: the exec, HTTP, TCP and gRPC handlers behind startup,
 //! readiness and liveness probes, and the postStart and preStop hooks.
 
+pub mod prober;
+pub mod results;
+mod tls;
+
 use std::error::Error;
 use std::io;
 use std::net::IpAddr;
@@ -24,7 +28,6 @@ use tonic_health::pb::health_client::HealthClient;
 use tracing::debug;
 
 use crate::runtime::{Attached, ExecSpec, Pieces, Process, Runtime, RuntimeError};
-use crate::tls;
 
 /// Kubernetes' defaults.
 const PERIOD: i32 = 10;

@@ -9,7 +9,7 @@ use std::path::Path;
 use nix::fcntl::{Flock, FlockArg};
 use tracing::warn;
 
-use crate::network::run;
+use crate::network::command::run;
 
 /// The routes of one agent, and its share in a lock of all agents of the cluster on this
 /// host: whoever goes last removes the routes.

@@ -2,9 +2,11 @@
 //! ticks, and from them drives pod workers, Services and status reports. It never blocks on any of
 //! them.
 
+mod background;
+mod event;
 mod leader;
-mod net;
 mod report;
+mod usage;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,21 +24,22 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tracing::{debug, error, info};
 
-use self::net::Net;
+use self::event::Internal;
 use self::report::InFlight;
 use crate::AgentOptions;
 use crate::assignments::{Assignments, Shared};
 use crate::error::AgentError;
 use crate::machine::MachineId;
+use crate::network::bridge::Network;
+use crate::network::ipam::Addresses;
+use crate::network::manager::Net;
 use crate::node::Troubles;
-use crate::pods::access::Tokens;
-use crate::pods::addresses::Addresses;
+use crate::pods::context::Context;
 use crate::pods::manager::Manager;
 use crate::pods::outbox::Outbox;
-use crate::pods::worker::{Context, Network};
-use crate::runtime::{Record, Runtime};
-use crate::session::{Event, Sessions};
-use crate::{background, streams, usage};
+use crate::pods::volumes::service_account::Tokens;
+use crate::runtime::Runtime;
+use crate::session::{Event, Sessions, streams};
 
 /// Looks for orphans and for what was missed.
 const ROUND: Duration = Duration::from_secs(30);
@@ -51,20 +54,6 @@ struct Session {
     reconnect: oneshot::Sender<()>,
     /// Its master knows which objects the agent holds, so that its changes apply to them.
     in_sync: bool,
-}
-
-/// What happens inside of the agent.
-pub(crate) enum Internal {
-    /// A container of the pod with this uid changed.
-    Pod(String),
-    /// The runtime's events may have gaps: look at everything.
-    Resync,
-    /// The runtime answers, or why not.
-    Runtime(Option<String>),
-    /// All containers of the node, to find orphans.
-    Records(Vec<Record>),
-    /// What the node and its containers use.
-    Usage(v1::UsageReport),
 }
 
 /// All state of the loop.

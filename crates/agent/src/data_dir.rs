@@ -190,5 +190,5 @@ fn read_format(path: &Path) -> Result<u32, String> {
 }
 
 #[cfg(test)]
-#[path = "identity_test.rs"]
+#[path = "data_dir_test.rs"]
 mod tests;

@@ -154,5 +154,5 @@ impl Held {
 }
 
 #[cfg(test)]
-#[path = "inside_test.rs"]
+#[path = "safe_path_test.rs"]
 mod tests;

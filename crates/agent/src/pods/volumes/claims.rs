@@ -8,12 +8,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_objects::storage;
 
-use super::disk;
-use super::env::Lookup;
-use super::steps::StepError;
-use super::volumes::host_path;
-use super::worker::{CONFIG_ERROR, Context, WAITING};
+use super::{disk, host_path};
 use crate::assignments::SharedLookup;
+use crate::assignments::lookup::Lookup;
+use crate::pods::context::{CONFIG_ERROR, Context, StepError, WAITING};
 use crate::runtime::{Place, RuntimeError, VolumeSpec};
 
 /// What a claim's volume is.

@@ -2,6 +2,9 @@
 //! elected leader is already receiving this node's heartbeats. Each session reconnects on its own,
 //! and losing one never stops a pod.
 
+pub mod connections;
+pub mod streams;
+
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
@@ -20,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tracing::{debug, error, info, warn};
 
-use crate::connections::{Connection, Connections};
+use self::connections::{Connection, Connections};
 use crate::machine::MachineId;
 
 /// Versions of the node protocol that this agent speaks.

@@ -3,7 +3,7 @@
 
 pub mod balancer;
 pub mod frontend;
-pub mod places;
+pub mod limit;
 pub mod routes;
 pub mod table;
 
@@ -18,7 +18,7 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use self::frontend::{Listening, bind, serve};
-use self::places::Places;
+use self::limit::Places;
 use self::routes::Routes;
 use self::table::{Frontend, Table};
 

@@ -1,6 +1,5 @@
-//! Background tasks that run for the life of the agent: they maintain the pod network, forward
-//! container runtime events, delete volume data, and persist assignments and master URLs. A failure
-//! never stops a task.
+//! Background tasks that run for the life of the agent: they forward container runtime events,
+//! delete volume data, and persist assignments and master URLs. A failure never stops a task.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,57 +13,16 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use crate::agent::Internal;
+use super::event::Internal;
 use crate::assignments::Shared;
-use crate::pods::worker::{Context, Network};
+use crate::pods::context::Context;
 use crate::runtime::{Runtime, RuntimeError};
 
 const RETRY: Duration = Duration::from_secs(2);
-/// A network or firewall rule that somebody removed comes back.
-const RECHECK: Duration = Duration::from_secs(60);
 /// Between two questions whether the runtime still answers.
 const PING: Duration = Duration::from_secs(5);
 /// A runtime that does not answer within this time hangs: its events may just be missing.
 const SILENCE: Duration = Duration::from_secs(10);
-
-/// Keeps the pod network in the range that the cluster gave.
-pub(crate) fn network(
-    runtime: Arc<dyn Runtime>,
-    mut cidr: watch::Receiver<Option<String>>,
-    state: watch::Sender<Network>,
-    cancel: CancellationToken,
-) {
-    let work = async move {
-        loop {
-            let wanted = cidr.borrow_and_update().clone();
-            let mut wait = RECHECK;
-            if let Some(range) = wanted {
-                let next = match runtime.ensure_network(&range).await {
-                    Ok(()) => Network::Ready,
-                    Err(error) => {
-                        wait = RETRY;
-                        Network::Waiting(error.to_string())
-                    }
-                };
-                state.send_if_modified(|present| {
-                    if *present == next {
-                        return false;
-                    }
-                    if let Network::Waiting(why) = &next {
-                        warn!(error = %why, "failed to set up the pod network; retrying");
-                    }
-                    *present = next;
-                    true
-                });
-            }
-            tokio::select! {
-                () = tokio::time::sleep(wait) => {}
-                changed = cidr.changed() => if changed.is_err() { return },
-            }
-        }
-    };
-    tokio::spawn(cancel.run_until_cancelled_owned(work));
-}
 
 /// Writes the masters' URLs down whenever they change, for the next start.
 pub(crate) fn keep_masters(
@@ -75,7 +33,7 @@ pub(crate) fn keep_masters(
     let work = async move {
         while named.changed().await.is_ok() {
             let (urls, folder) = (named.borrow_and_update().clone(), data_dir.clone());
-            let write = move || crate::identity::keep_masters(&folder, &urls);
+            let write = move || crate::data_dir::keep_masters(&folder, &urls);
             let written = tokio::task::spawn_blocking(write).await;
             if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
                 // The next start knows those of its command line.

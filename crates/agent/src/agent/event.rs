@@ -1,0 +1,19 @@
+//! Internal events, which background tasks send to the agent's main loop.
+
+use quorate_proto::v1;
+
+use crate::runtime::Record;
+
+/// What happens inside of the agent.
+pub(crate) enum Internal {
+    /// A container of the pod with this uid changed.
+    Pod(String),
+    /// The runtime's events may have gaps: look at everything.
+    Resync,
+    /// The runtime answers, or why not.
+    Runtime(Option<String>),
+    /// All containers of the node, to find orphans.
+    Records(Vec<Record>),
+    /// What the node and its containers use.
+    Usage(v1::UsageReport),
+}

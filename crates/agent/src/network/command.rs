@@ -1,0 +1,48 @@
+//! Runner for system commands such as `ip` and `iptables`, with a timeout.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::io::AsyncWriteExt as _;
+use tokio::process::Command;
+
+const LIMIT: Duration = Duration::from_secs(10);
+
+/// Runs a tool of the system, and answers what it wrote.
+///
+/// # Errors
+/// What it said, when it failed, is missing or did not end in time.
+pub async fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
+    run_with(program, arguments, "").await
+}
+
+/// The same with something to read.
+///
+/// # Errors
+/// As [`run`].
+pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+    let talk = async {
+        let mut child = Command::new(program)
+            .args(arguments)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()?;
+        let stdin = child.stdin.take();
+        let write = async move {
+            if let Some(mut stdin) = stdin {
+                // Whoever ends without reading says why by itself.
+                let _ = stdin.write_all(input.as_bytes()).await;
+            }
+        };
+        tokio::join!(write, child.wait_with_output()).1
+    };
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    match tokio::time::timeout(LIMIT, talk).await {
+        Err(_) => Err(format!("{program} timed out")),
+        Ok(Err(e)) => Err(format!("failed to run {program}: {e}")),
+        Ok(Ok(output)) if output.status.success() => Ok(text(&output.stdout)),
+        Ok(Ok(output)) => Err(text(&output.stderr)),
+    }
+}

@@ -1,0 +1,39 @@
+//! iptables rules that allow traffic between pods of different nodes, without NAT. Docker would
+//! otherwise isolate its bridges and masquerade the pods' source IPs.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use tracing::{debug, warn};
+
+use super::command::run;
+
+/// Docker keeps its bridges apart, and containers from whoever comes from elsewhere; pods must reach
+/// those of other nodes, on this host (by their bridge) and on others (by the tunnel, whose name
+/// begins like theirs), and see who calls. The rules, each with its table and chain, are the same for
+/// every agent of the host and stay when they go.
+const RULES: [(&str, &str, &[&str]); 3] = [
+    ("filter", "DOCKER-USER", &["-i", "qr+", "-o", "qr+", "-j", "ACCEPT"]),
+    ("nat", "POSTROUTING", &["-o", "qr+", "-j", "ACCEPT"]),
+    // Since Docker 28.
+    ("raw", "PREROUTING", &["-i", "qr+", "-j", "ACCEPT"]),
+];
+
+/// Lets packets pass between pods of different nodes. Idempotent; warns once when it cannot.
+pub async fn allow_between_nodes() {
+    static WARNED: AtomicBool = AtomicBool::new(false);
+    for (table, chain, rule) in RULES {
+        let with = |verb: &'static str| [&["-w", "5", "-t", table, verb, chain], rule].concat();
+        if run("iptables", &with("-C")).await.is_ok() {
+            continue;
+        }
+        match run("iptables", &with("-I")).await {
+            Ok(_) => debug!(table, "installed iptables rule for cross-node pod traffic"),
+            Err(error) if !WARNED.swap(true, Ordering::Relaxed) => warn!(
+                error,
+                remedy = %format!("as root: iptables -t {table} -I {chain} {}", rule.join(" ")),
+                "failed to install iptables rule; cross-node pod traffic may be dropped"
+            ),
+            Err(_) => {}
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Shared context of a node's pod workers, and the error type and waiting reasons of their sync
+//! steps.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::outbox::Outbox;
+use super::volumes::service_account::Tokens;
+use crate::assignments::Shared;
+use crate::network::bridge::Network;
+use crate::network::ipam::Addresses;
+use crate::runtime::{Runtime, RuntimeError};
+
+/// A reference of the container leads nowhere.
+pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
+/// Something that comes by itself, such as the volume of a claim: Kubernetes shows no other reason.
+pub const WAITING: &str = "ContainerCreating";
+/// The node has no pod network (yet).
+pub const NO_NETWORK: &str = "NetworkNotReady";
+
+/// What all workers of a node share.
+pub struct Context {
+    /// The engine.
+    pub runtime: Arc<dyn Runtime>,
+    /// Objects that pods refer to.
+    pub objects: Shared,
+    /// Where statuses go.
+    pub outbox: Arc<Outbox>,
+    /// Name of the node.
+    pub node_name: String,
+    /// Its address.
+    pub node_address: IpAddr,
+    /// Tokens of the pods' service accounts.
+    pub tokens: Tokens,
+    /// Of the node's range, for its pods.
+    pub addresses: Addresses,
+    /// Where volumes are; none: the node has none.
+    pub data_dir: Option<PathBuf>,
+    /// Is there a pod network?
+    pub network: watch::Receiver<Network>,
+}
+
+/// Why a step failed.
+pub enum StepError {
+    /// A fault of the runtime, not of the pod.
+    Runtime(RuntimeError),
+    /// The pod's status tells it.
+    Failed { reason: &'static str, message: String },
+}
+
+impl From<RuntimeError> for StepError {
+    fn from(error: RuntimeError) -> Self {
+        Self::Runtime(error)
+    }
+}
