@@ -50,8 +50,8 @@ impl AccountTokens {
         };
         put("namespace", object.namespace());
         // Without TLS there is none.
-        if !self.access.authority.is_empty() {
-            put("ca.crt", &self.access.authority);
+        if !self.access.ca_certificate.is_empty() {
+            put("ca.crt", &self.access.ca_certificate);
         }
         if data.get("token").is_none_or(|token| token.0.is_empty()) {
             let made = (self.access.token)(Arc::clone(&object), account.name().to_owned());
@@ -70,7 +70,7 @@ impl Controller for AccountTokens {
         "accounttokens"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         match &event.object {
             Some(object) if is_ours(object) => vec![key_of(object)],
             Some(object) if *object.kind == kinds::SERVICE_ACCOUNT => {
@@ -80,7 +80,7 @@ impl Controller for AccountTokens {
         }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.keys(None)
     }
 

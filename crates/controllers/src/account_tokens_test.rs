@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{ACCOUNT, TYPE};
 use crate::fake::{Cluster, options, secret_token};
-use crate::{ApiAccess, Leader, LeaderOptions};
+use crate::{ApiAccess, ControllerManager, LeaderOptions};
 
 fn secret(name: &str, account: &str) -> Value {
     json!({
@@ -23,9 +23,9 @@ fn secret(name: &str, account: &str) -> Value {
 async fn secrets_hold_tokens_for_as_long_as_their_account_is_there() {
     let cluster = Cluster::new(0).await;
     let urls = Arc::new(Vec::<String>::new);
-    let api = ApiAccess { authority: "PEM".into(), urls, token: secret_token() };
+    let api = ApiAccess { ca_certificate: "PEM".into(), urls, token: secret_token() };
     let options = LeaderOptions { api: Some(api), ..options() };
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), options);
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
     // The first comes before its account.
     cluster.create(secret("early", "robot")).await;
     let account = json!({"apiVersion": "v1", "kind": "ServiceAccount",

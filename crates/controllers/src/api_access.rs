@@ -31,8 +31,8 @@ const SERVICE: &str = "kubernetes";
 const NAMESPACE: &str = "default";
 /// Port of the Service, and its name.
 const PORT: (&str, i32) = ("https", 443);
-/// Members of the cluster change seldom, and no event tells of it.
-const LOOK: Duration = Duration::from_secs(10);
+/// How often the list of masters is polled: it rarely changes, and no watch event reports it.
+const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Makes the token that a Secret is to hold, of the service account of this name; it ends with both.
 pub type SecretToken = Arc<
@@ -42,8 +42,8 @@ pub type SecretToken = Arc<
 /// How programs in pods, and others that are given a token, reach the masters.
 #[derive(Clone)]
 pub struct ApiAccess {
-    /// The certificate of the cluster's authority as PEM; empty without TLS.
-    pub authority: String,
+    /// The cluster's CA certificate as PEM; empty without TLS.
+    pub ca_certificate: String,
     /// The masters' URLs as they are now.
     pub urls: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// For Secrets of type `kubernetes.io/service-account-token`.
@@ -59,14 +59,14 @@ impl fmt::Debug for ApiAccess {
 /// Publishes the authority's certificate in every namespace; keys are namespaces.
 pub struct RootCa {
     context: Arc<Context>,
-    authority: String,
+    ca_certificate: String,
 }
 
 impl RootCa {
     /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
-        Self { context, authority: access.authority.clone() }
+        Self { context, ca_certificate: access.ca_certificate.clone() }
     }
 }
 
@@ -76,7 +76,7 @@ impl Controller for RootCa {
         "rootca"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::NAMESPACE {
             return vec![key_of(object)];
@@ -87,7 +87,7 @@ impl Controller for RootCa {
         ours.then_some(key).into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::NAMESPACE)
     }
 
@@ -96,7 +96,7 @@ impl Controller for RootCa {
         if namespace.is_none_or(|namespace| namespace.is_deleting()) {
             return Ok(Requeue::Done);
         }
-        let data = BTreeMap::from([(ROOT_CA_FIELD.to_owned(), self.authority.clone())]);
+        let data = BTreeMap::from([(ROOT_CA_FIELD.to_owned(), self.ca_certificate.clone())]);
         match self.context.get::<ConfigMap>(&key.name, ROOT_CA) {
             None => {
                 let metadata = meta(&key.name, ROOT_CA);
@@ -173,14 +173,14 @@ impl Controller for ApiService {
         "apiservice"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         let kind = [&kinds::SERVICE, &kinds::ENDPOINTS].contains(&object.kind);
         let ours = kind && object.namespace() == NAMESPACE && object.name() == SERVICE;
-        if ours { self.all() } else { Vec::new() }
+        if ours { self.all_keys() } else { Vec::new() }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let (namespace, name) = (NAMESPACE.to_owned(), SERVICE.to_owned());
         vec![Key { kind: &kinds::SERVICE, namespace, name }]
     }
@@ -188,7 +188,7 @@ impl Controller for ApiService {
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
         self.service().await?;
         self.endpoints().await?;
-        Ok(Requeue::After(LOOK))
+        Ok(Requeue::After(MASTER_POLL_INTERVAL))
     }
 }
 

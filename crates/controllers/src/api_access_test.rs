@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::{ApiAccess, subsets};
 use crate::fake::{Cluster, options, secret_token};
-use crate::{Leader, LeaderOptions};
+use crate::{ControllerManager, LeaderOptions};
 
 fn urls() -> Vec<String> {
     ["https://10.0.0.1:7001", "https://10.0.0.2:7001", "https://10.0.0.2:7002/", "https://host:1"]
@@ -32,9 +32,9 @@ fn masters_are_grouped_by_port() {
 async fn pods_find_the_masters_and_their_authority() {
     let cluster = Cluster::new(0).await;
     let urls = Arc::new(urls);
-    let api = ApiAccess { authority: "PEM".into(), urls, token: secret_token() };
+    let api = ApiAccess { ca_certificate: "PEM".into(), urls, token: secret_token() };
     let options = LeaderOptions { api: Some(api), ..options() };
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), options);
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
     let cache = cluster.registry.cache();
     let until = async |what: &str, is: &dyn Fn() -> bool| {
         for _ in 0..1000 {

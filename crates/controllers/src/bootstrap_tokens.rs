@@ -33,11 +33,11 @@ impl Controller for BootstrapTokens {
         "bootstraptokens"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         event.object.iter().filter(|object| is_ours(object)).map(|object| key_of(object)).collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let cache = self.context.registry().cache();
         let secrets = cache.list(&kinds::SECRET, Some(bootstrap_token::NAMESPACE));
         secrets.iter().filter(|secret| is_ours(secret)).map(|secret| key_of(secret)).collect()

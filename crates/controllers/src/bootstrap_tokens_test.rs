@@ -5,13 +5,13 @@ use std::time::Duration;
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::{kinds, time};
 
-use crate::Leader;
+use crate::ControllerManager;
 use crate::fake::{Cluster, options};
 
 #[tokio::test]
 async fn tokens_go_when_their_time_is_over_and_no_others() {
     let cluster = Cluster::new(0).await;
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
     let create = async |id: &str, left: Option<u64>| {
         let expires = left.map(|seconds| time::timestamp() + Duration::from_secs(seconds));
         let token = BootstrapToken { id: id.into(), expires, ..BootstrapToken::default() };

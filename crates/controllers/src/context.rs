@@ -21,10 +21,10 @@ use crate::queue::Key;
 
 /// How long a reconciliation waits for the cache to show what was written before.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between attempts to learn what came of a write.
-const RETRY: Duration = Duration::from_millis(200);
-/// Letters that make no words.
-const SUFFIX: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+/// Delay before retrying a write whose outcome is unknown.
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Characters of generated name suffixes; without vowels, so that they spell no words.
+const NAME_SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 /// A name is to fit into a label together with the suffix.
 const PREFIX_MAX: usize = 58;
 
@@ -132,7 +132,7 @@ impl Context {
                 }
                 settled => return settled,
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(WRITE_RETRY_DELAY).await;
         }
     }
 
@@ -189,7 +189,9 @@ impl Context {
             let result = self.registry.delete(kind, namespace, name, &options).await;
             match self.noted(result.map(|deleted| deleted.object)) {
                 // Another one might be deleted in its place if this one's fate were left open.
-                Err(ControllerError::OutcomeUnknown(_)) => tokio::time::sleep(RETRY).await,
+                Err(ControllerError::OutcomeUnknown(_)) => {
+                    tokio::time::sleep(WRITE_RETRY_DELAY).await
+                }
                 Err(ControllerError::NotFound(_)) | Ok(_) => return Ok(()),
                 Err(error) => return Err(error),
             }
@@ -276,6 +278,8 @@ fn value_of<T: Typed>(object: &T) -> Result<Value, ControllerError> {
 }
 
 fn generated_name(prefix: &str) -> String {
-    let suffix = (0..5).map(|_| char::from(SUFFIX[rand::random_range(0..SUFFIX.len())]));
+    let suffix = (0..5).map(|_| {
+        char::from(NAME_SUFFIX_ALPHABET[rand::random_range(0..NAME_SUFFIX_ALPHABET.len())])
+    });
     prefix.chars().take(PREFIX_MAX).chain(suffix).collect()
 }

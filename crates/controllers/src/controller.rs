@@ -33,13 +33,13 @@ pub trait Controller: Send + Sync + 'static {
     /// For logs.
     fn name(&self) -> &'static str;
 
-    /// Which keys an event concerns.
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key>;
+    /// The keys to reconcile because of a watch event.
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key>;
 
-    /// All keys, for a full pass.
-    fn all(&self) -> Vec<Key>;
+    /// All keys, for a resync.
+    fn all_keys(&self) -> Vec<Key>;
 
-    /// How often a full pass is made; `None`: the common interval.
+    /// The resync interval; `None`: the default.
     fn interval(&self) -> Option<Duration> {
         None
     }
@@ -106,10 +106,10 @@ pub(crate) async fn work(
     }
 }
 
-/// Makes a full pass at once and then again and again, until cancelled. `turns`: of all
-/// controllers, those that do so at the same time. `missed` changes when events were missed, which
-/// only a full pass makes up for.
-pub(crate) async fn full_passes(
+/// Enqueues all keys immediately and then periodically, until cancelled. `turns` limits how many
+/// controllers resync at the same time. `missed` signals lost watch events, which only a resync
+/// recovers from.
+pub(crate) async fn resync_loop(
     controller: Arc<dyn Controller>,
     queue: Arc<WorkQueue>,
     interval: Duration,
@@ -132,7 +132,7 @@ pub(crate) async fn full_passes(
         };
         // To look at every object takes longer than the tasks of this runtime may wait.
         let controller = Arc::clone(&controller);
-        let keys = tokio::task::spawn_blocking(move || controller.all()).await;
+        let keys = tokio::task::spawn_blocking(move || controller.all_keys()).await;
         drop(turn);
         match keys {
             Ok(keys) => keys.into_iter().for_each(|key| queue.add(key)),

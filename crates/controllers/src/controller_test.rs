@@ -4,7 +4,7 @@ use quorate_objects::kinds;
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::fake::{Cluster, PATIENCE};
+use crate::fake::{Cluster, WAIT_TIMEOUT};
 
 /// Cannot get over the object `bad`.
 struct Fragile {
@@ -17,11 +17,11 @@ impl Controller for Fragile {
         "fragile"
     }
 
-    fn wants(&self, _event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, _event: &ObjectEvent) -> Vec<Key> {
         Vec::new()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         Vec::new()
     }
 
@@ -43,7 +43,7 @@ async fn a_panic_over_one_object_keeps_no_other_waiting() {
     }
     let worker = tokio::spawn(work(Arc::new(Fragile { looks }), queue, context, cancel.clone()));
     for expected in ["bad", "good", "bad"] {
-        let name = tokio::time::timeout(PATIENCE, seen.recv()).await.unwrap();
+        let name = tokio::time::timeout(WAIT_TIMEOUT, seen.recv()).await.unwrap();
         assert_eq!(name.as_deref(), Some(expected));
     }
     cancel.cancel();

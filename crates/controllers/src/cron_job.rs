@@ -23,10 +23,10 @@ use crate::queue::Key;
 
 /// The annotation of a Job with the time it stands for.
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
-/// When the last run lies this far in the future, the clock was wrong then, not now.
-const FUTURE_MAX: SignedDuration = SignedDuration::from_secs(60);
-/// Timers may fire a little early; a schedule is exact to the second.
-const LATE: Duration = Duration::from_millis(20);
+/// A last schedule time further in the future than this was written with a wrong clock.
+const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
+/// Added to every wait, because timers may fire slightly early.
+const TIMER_SLACK: Duration = Duration::from_millis(20);
 
 /// The controller of CronJobs.
 pub struct CronJobs {
@@ -64,7 +64,7 @@ pub(crate) fn due(
 ) -> Due {
     let next = schedule.next_after(now);
     let since = last.unwrap_or(created);
-    if since.duration_since(now) > FUTURE_MAX {
+    if since.duration_since(now) > MAX_CLOCK_SKEW {
         return Due { reset: true, next, ..Due::default() };
     }
     let Some(latest) = schedule.last_before(now).filter(|latest| *latest > since) else {
@@ -236,7 +236,7 @@ impl CronJobs {
         {
             status.last_schedule_time = Some(Time(at));
         }
-        let wait = due.next.map(|next| next.duration_since(now).unsigned_abs() + LATE);
+        let wait = due.next.map(|next| next.duration_since(now).unsigned_abs() + TIMER_SLACK);
         Ok(wait)
     }
 }
@@ -247,7 +247,7 @@ impl Controller for CronJobs {
         "cronjob"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::CRON_JOB {
             return vec![key_of(object)];
@@ -257,7 +257,7 @@ impl Controller for CronJobs {
         owner.into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::CRON_JOB)
     }
 

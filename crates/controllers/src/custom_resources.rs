@@ -17,8 +17,8 @@ use crate::controller::{Controller, Requeue};
 use crate::error::ControllerError;
 use crate::queue::Key;
 
-/// While objects wait for their finalizers, the definition is looked at this often.
-const POLL: Duration = Duration::from_millis(500);
+/// How often a terminating CRD is checked while its custom resources wait for finalizers.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The controller of CustomResourceDefinitions.
 pub struct CustomResources {
@@ -35,7 +35,7 @@ impl CustomResources {
     /// Accepts the definition's names unless another kind of its group has one of them.
     async fn name(&self, definition: &CustomResourceDefinition) -> Result<(), ControllerError> {
         let others = self.context.list::<CustomResourceDefinition>(None);
-        let taken = taken_name(definition, others.iter().map(|other| &**other));
+        let taken = find_conflict(definition, others.iter().map(|other| &**other));
         let mut named = definition.clone();
         accept(&mut named, taken.as_ref());
         if named.status != definition.status {
@@ -68,7 +68,7 @@ impl CustomResources {
     /// made compares the definition's revision, and the cache has that of the deletion.
     async fn end(&self, name: &str) -> Result<Requeue, ControllerError> {
         if self.empty(name).await? {
-            return Ok(Requeue::After(POLL));
+            return Ok(Requeue::After(POLL_INTERVAL));
         }
         let options = WriteOptions::fenced(self.context.term());
         let forget = |definition: &mut CustomResourceDefinition| {
@@ -93,18 +93,18 @@ impl Controller for CustomResources {
         "custom-resources"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref() else { return Vec::new() };
         if *object.kind != CUSTOM_RESOURCE_DEFINITION {
             return Vec::new();
         }
         // What one does not have, or has no longer, another may wait for.
-        let mut keys = self.all();
+        let mut keys = self.all_keys();
         keys.push(key_of(object));
         keys
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&CUSTOM_RESOURCE_DEFINITION)
     }
 
@@ -129,19 +129,19 @@ impl Controller for CustomResources {
     }
 }
 
-/// A name that another kind has.
+/// A name of a CRD that another kind already uses.
 #[derive(Debug, PartialEq, Eq)]
-struct Taken {
+struct NameConflict {
     /// Kubernetes' reason: `KindConflict`, …
     reason: &'static str,
     name: String,
 }
 
 /// The first name of the definition that another kind of its group has.
-fn taken_name<'a>(
+fn find_conflict<'a>(
     definition: &CustomResourceDefinition,
     others: impl Iterator<Item = &'a CustomResourceDefinition>,
-) -> Option<Taken> {
+) -> Option<NameConflict> {
     let (group, own) = (&definition.spec.group, &definition.spec.names);
     // Names of resources, and names of kinds: two things that may look alike.
     let (mut resources, mut kinds_taken) = (Vec::new(), Vec::new());
@@ -166,7 +166,7 @@ fn taken_name<'a>(
     let kind = [("KindConflict", &own.kind)].into_iter();
     let wanted_kinds = kind.chain(own.list_kind.as_ref().map(|name| ("ListKindConflict", name)));
     let hit = |taken: &[String], (reason, name): (&'static str, &String)| {
-        taken.contains(name).then(|| Taken { reason, name: name.clone() })
+        taken.contains(name).then(|| NameConflict { reason, name: name.clone() })
     };
     // The kind first: whoever has the same will have other names alike as well.
     let mut found = wanted_kinds.filter_map(|one| hit(&kinds_taken, one));
@@ -174,7 +174,7 @@ fn taken_name<'a>(
 }
 
 /// Says in the definition's status what comes of its names.
-fn accept(definition: &mut CustomResourceDefinition, taken: Option<&Taken>) {
+fn accept(definition: &mut CustomResourceDefinition, taken: Option<&NameConflict>) {
     let names = definition.spec.names.clone();
     let status = definition.status.get_or_insert_default();
     let conditions = status.conditions.get_or_insert_default();

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::fake::{Cluster, options};
-use crate::leader::Leader;
+use crate::leader::ControllerManager;
 
 fn definition(group: &str, plural: &str, kind: &str) -> Value {
     json!({
@@ -38,7 +38,7 @@ fn is(cluster: &Cluster, name: &str, type_: &str, status: &str) -> bool {
 #[tokio::test]
 async fn names_are_given_once_and_again_when_they_are_free() {
     let cluster = Cluster::new(0).await;
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
     let group = "names.example.com";
     cluster.create(definition(group, "boxes", "Box")).await;
     let (first, second) = ("boxes.names.example.com", "crates.names.example.com");

@@ -13,7 +13,7 @@ use super::*;
 use crate::context::key_of;
 use crate::controller::Requeue;
 use crate::error::ControllerError;
-use crate::fake::{Cluster, PATIENCE, options};
+use crate::fake::{Cluster, WAIT_TIMEOUT, options};
 use crate::queue::Key;
 
 /// Changes of a kind that are kept for watchers.
@@ -34,7 +34,7 @@ impl Gate {
 
     fn pass(&self) {
         // Not for ever: a test that fails must end.
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut closed = self.closed.lock();
         while *closed && Instant::now() < deadline {
             self.opened.wait_until(&mut closed, deadline);
@@ -57,14 +57,14 @@ impl Controller for Slow {
         "slow"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         tokio::task::block_in_place(|| self.dispatching.pass());
         let object = event.object.iter().filter(|_| event.kind != EventKind::Deleted);
         let object = object.filter(|object| *object.kind == kinds::CONFIG_MAP);
         object.map(|object| key_of(object)).collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let keys = self.context.keys(&kinds::CONFIG_MAP);
         self.passes.fetch_add(1, Ordering::SeqCst);
         self.passing.pass();
@@ -95,7 +95,7 @@ async fn nothing_is_lost_between_a_full_pass_and_the_next_watch() {
         passes: AtomicUsize::new(0),
         seen: Mutex::default(),
     });
-    let options = LeaderOptions { full_pass: Duration::from_secs(3600), ..options() };
+    let options = LeaderOptions { resync_interval: Duration::from_secs(3600), ..options() };
     let (mut tasks, cancel) = (Tasks::default(), CancellationToken::new());
     let controller: Arc<dyn Controller> = Arc::clone(&slow) as _;
     let controllers = vec![(controller, Arc::clone(&slow.context))];

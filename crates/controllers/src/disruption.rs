@@ -24,10 +24,10 @@ use crate::error::ControllerError;
 use crate::queue::Key;
 use crate::workload::{self, count, share};
 
-/// An eviction that was allowed and did not take place counts no longer after this time.
-const EVICTION_PATIENCE: Duration = Duration::from_secs(120);
-/// Why a budget allows nothing.
-const NOBODY_SAYS: &str = "spec.maxUnavailable and percentages require pods of a scalable \
+/// An approved eviction stops counting against the budget if the pod is not deleted in this time.
+const EVICTION_TIMEOUT: Duration = Duration::from_secs(120);
+/// The condition message of a budget whose expected pod count cannot be determined.
+const UNKNOWN_SCALE_MESSAGE: &str = "spec.maxUnavailable and percentages require pods of a scalable \
     controller, such as a Deployment; otherwise specify spec.minAvailable as a number";
 
 /// The controller of PodDisruptionBudgets.
@@ -104,7 +104,7 @@ pub(crate) fn status(
     });
     let (healthy, present) = (count(healthy.count()), count(pods.len()));
     let wanted = wanted(&spec, present, expected);
-    let trouble = if wanted.is_none() { NOBODY_SAYS } else { "" };
+    let trouble = if wanted.is_none() { UNKNOWN_SCALE_MESSAGE } else { "" };
     // As in Kubernetes none may go when nobody knows of how many.
     let (expected, desired) = wanted.unwrap_or((present, present));
     let allowed = if expected > 0 { (healthy - desired).max(0) } else { 0 };
@@ -152,7 +152,7 @@ fn still_disrupted(
     for (name, since) in old.disrupted_pods.iter().flatten() {
         let present = pods.iter().find(|object| object.metadata.name.as_ref() == Some(name));
         let passed = u64::try_from(now.as_second() - since.0.as_second()).unwrap_or_default();
-        let left = EVICTION_PATIENCE.saturating_sub(Duration::from_secs(passed));
+        let left = EVICTION_TIMEOUT.saturating_sub(Duration::from_secs(passed));
         if present.is_none_or(|object| pod::is_deleting(object)) || left.is_zero() {
             continue;
         }
@@ -194,7 +194,7 @@ impl Controller for DisruptionBudgets {
         "disruption"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::POD_DISRUPTION_BUDGET {
             return vec![key_of(object)];
@@ -218,7 +218,7 @@ impl Controller for DisruptionBudgets {
         Vec::new()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::POD_DISRUPTION_BUDGET)
     }
 

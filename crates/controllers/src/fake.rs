@@ -19,7 +19,7 @@ use crate::LeaderOptions;
 use crate::api_access::SecretToken;
 
 /// How long a test waits for something that has to come.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A cluster in memory.
 pub struct Cluster {
@@ -43,7 +43,7 @@ impl Drop for Cluster {
 /// Options with short times.
 pub fn options() -> LeaderOptions {
     LeaderOptions {
-        full_pass: Duration::from_secs(2),
+        resync_interval: Duration::from_secs(2),
         job_back_off: Duration::from_millis(50),
         ..LeaderOptions::default()
     }
@@ -65,7 +65,7 @@ impl Cluster {
         let cancel = CancellationToken::new();
         let shared: quorate_store::SharedStore = Arc::clone(&store) as _;
         let registry = Registry::start(shared, options, cancel.clone());
-        registry.wait_synced(PATIENCE).await.unwrap();
+        registry.wait_synced(WAIT_TIMEOUT).await.unwrap();
         registry.ensure_system_objects(None).await.unwrap();
         let (dead, broken, removed_data) = (Arc::default(), Arc::default(), Arc::default());
         let cluster = Self { store, registry, cancel, dead, broken, removed_data };
@@ -123,7 +123,7 @@ impl Cluster {
     /// later is gone.
     pub async fn create(&self, value: Value) -> Arc<Object> {
         let object = self.registry.create(value, &WriteOptions::default()).await.unwrap();
-        self.registry.cache().wait(object.revision, PATIENCE).await.unwrap();
+        self.registry.cache().wait(object.revision, WAIT_TIMEOUT).await.unwrap();
         object
     }
 
@@ -193,7 +193,7 @@ impl Cluster {
                 let _ = tokio::time::timeout(Duration::from_millis(50), revision.changed()).await;
             }
         };
-        if tokio::time::timeout(PATIENCE, wait).await.is_err() {
+        if tokio::time::timeout(WAIT_TIMEOUT, wait).await.is_err() {
             panic!("not reached: {what}; pods:\n{}", self.dump());
         }
     }

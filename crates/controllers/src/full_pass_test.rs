@@ -24,7 +24,7 @@ fn pod(name: &str, node: &str) -> Value {
 }
 
 fn all(controller: &impl Controller) -> Vec<String> {
-    let mut names: Vec<_> = controller.all().into_iter().map(|key| key.name).collect();
+    let mut names: Vec<_> = controller.all_keys().into_iter().map(|key| key.name).collect();
     names.sort();
     names
 }
@@ -73,7 +73,7 @@ async fn a_node_that_was_missing_for_a_while_has_its_whole_grace_the_next_time()
     let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
     let grace = Duration::from_millis(200);
     let collector = PodCollector::new(context, Duration::from_secs(60), grace);
-    let key = collector.all().remove(0);
+    let key = collector.all_keys().remove(0);
     collector.reconcile(&key).await.unwrap();
     cluster.create(fake::node("late")).await;
     cluster.settle().await;

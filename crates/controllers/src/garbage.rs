@@ -26,7 +26,7 @@ pub struct GarbageCollector {
 /// What an owner reference points at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owner {
-    /// It exists, or nobody can tell: see [`place_of`].
+    /// It exists, or nobody can tell: see [`owner_key`].
     Alive,
     /// It exists and waits for its dependents to go.
     Waiting,
@@ -43,7 +43,7 @@ impl GarbageCollector {
 
     /// Looks the owner up, by uid: a later object of the same name is another one.
     fn owner(&self, object: &Object, reference: &OwnerReference) -> Owner {
-        let Some(Key { kind, namespace, name }) = place_of(object, reference) else {
+        let Some(Key { kind, namespace, name }) = owner_key(object, reference) else {
             return Owner::Alive;
         };
         let found = self.context.registry().cache().get(kind, &namespace, &name);
@@ -67,7 +67,7 @@ impl GarbageCollector {
         if references.is_empty() || is_deleting(object) {
             return Ok(false);
         }
-        self.tell_misplaced(object, references);
+        self.warn_invalid_owners(object, references);
         let states: Vec<Owner> = references.iter().map(|r| self.owner(object, r)).collect();
         if states.contains(&Owner::Alive) {
             let lost = |uid: &str| {
@@ -92,7 +92,7 @@ impl GarbageCollector {
     }
 
     /// Kubernetes says so in the same words.
-    fn tell_misplaced(&self, object: &Object, references: &[OwnerReference]) {
+    fn warn_invalid_owners(&self, object: &Object, references: &[OwnerReference]) {
         for one in references.iter().filter(|one| is_misplaced(object, one)) {
             let OwnerReference { api_version, kind, name, uid, .. } = one;
             let message = format!(
@@ -124,7 +124,7 @@ impl GarbageCollector {
             let references = dependent.meta.owner_references.iter().flatten();
             // A reference that leads elsewhere, or nowhere, would keep it waiting for ever.
             let mut ours =
-                references.filter(|r| r.uid == object.uid() && place_of(dependent, r) == place);
+                references.filter(|r| r.uid == object.uid() && owner_key(dependent, r) == place);
             ours.any(|r| r.block_owner_deletion == Some(true))
         };
         let dependents = self.dependents(object);
@@ -185,7 +185,7 @@ fn is_misplaced(object: &Object, reference: &OwnerReference) -> bool {
 
 /// Where an owner is to be found; `None`: nobody can tell, because its kind is not served here or
 /// the object is misplaced.
-fn place_of(object: &Object, reference: &OwnerReference) -> Option<Key> {
+fn owner_key(object: &Object, reference: &OwnerReference) -> Option<Key> {
     let kind = kind_of(reference).filter(|_| !is_misplaced(object, reference))?;
     let namespace = if kind.namespaced { object.namespace() } else { "" };
     Some(Key { kind, namespace: namespace.to_owned(), name: reference.name.clone() })
@@ -205,7 +205,7 @@ impl Controller for GarbageCollector {
         "garbage-collector"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         // Events are many and own nothing.
         if *object.kind == kinds::EVENT {
@@ -216,14 +216,14 @@ impl Controller for GarbageCollector {
             keys.extend(self.dependents(object).iter().map(|dependent| key_of(dependent)));
             // Owners that wait for this one.
             let references = object.meta.owner_references.iter().flatten();
-            keys.extend(references.filter_map(|reference| place_of(object, reference)));
+            keys.extend(references.filter_map(|reference| owner_key(object, reference)));
         } else if concerns(object) {
             keys.push(key_of(object));
         }
         keys
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let cache = self.context.registry().cache();
         let kinds = all_kinds().into_iter().filter(|kind| **kind != kinds::EVENT);
         let objects = kinds.flat_map(|kind| cache.list(kind, None));

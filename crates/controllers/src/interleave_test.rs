@@ -111,7 +111,7 @@ impl Simulation {
         let all = all.into_iter().filter(|(c, _)| !clocked.contains(&c.name()));
         self.working = all
             .map(|(controller, context)| {
-                let keys = controller.all().into_iter().collect();
+                let keys = controller.all_keys().into_iter().collect();
                 Working { controller, context, keys }
             })
             .collect();
@@ -135,7 +135,7 @@ impl Simulation {
                 always(&self.pods);
             }
             for one in &mut self.working {
-                one.keys.extend(one.controller.wants(&event));
+                one.keys.extend(one.controller.keys_for_event(&event));
             }
         }
     }
@@ -233,7 +233,7 @@ impl Simulation {
             84..98 => self.bind().await,
             98 => {
                 for one in &mut self.working {
-                    one.keys.extend(one.controller.all());
+                    one.keys.extend(one.controller.all_keys());
                 }
             }
             _ => {

@@ -30,7 +30,7 @@ use crate::error::LeaderError;
 use crate::garbage::GarbageCollector;
 use crate::job::Jobs;
 use crate::namespaces::Namespaces;
-use crate::nodes::{NodeAddresses, NodeLifecycle, PodCollector, TaintEviction};
+use crate::nodes::{NodeCidrAllocator, NodeLifecycle, PodCollector, TaintEviction};
 use crate::options::LeaderOptions;
 use crate::queue::WorkQueue;
 use crate::quotas::Quotas;
@@ -38,20 +38,20 @@ use crate::rebalance::Rebalance;
 use crate::replica_set::ReplicaSets;
 use crate::service_accounts::ServiceAccounts;
 use crate::stateful_set::StatefulSets;
-use crate::storage::{Claims, EphemeralClaims, Volumes};
+use crate::storage::{EphemeralClaims, PvcBinder, Volumes};
 
-/// Between attempts to begin when the store does not answer.
-const RETRY: Duration = Duration::from_millis(100);
-/// How long a stop may take before it is logged as too long.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
-/// Old Events are removed this often.
-const EXPIRE_EVENTS: Duration = Duration::from_secs(60);
+/// Delay before retrying a failed startup or an interrupted watch.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// An error is logged each time that stopping has taken this much longer.
+const SLOW_STOP_THRESHOLD: Duration = Duration::from_secs(5);
+/// How often expired Events are deleted.
+const EVENT_EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The leader's work: scheduler, controllers, node monitor.
+/// The running controllers and scheduler of one leadership term.
 ///
-/// Invariant: every write carries the term as its fence, so that it has no effect once the
-/// store is in a newer term, whether or not this value has been stopped by then.
-pub struct Leader {
+/// Invariant: every write is fenced with the term, so it has no effect once the store is in a
+/// newer term, whether or not the manager has been stopped by then.
+pub struct ControllerManager {
     term: Term,
     cancel: CancellationToken,
     supervisor: JoinHandle<Result<(), LeaderError>>,
@@ -93,7 +93,7 @@ impl Tasks {
     }
 }
 
-impl Leader {
+impl ControllerManager {
     /// Starts the leader's work in `term`. Returns at once; work begins as soon as the cache
     /// shows everything that was written before.
     #[must_use]
@@ -102,7 +102,7 @@ impl Leader {
         Self::start_with(standby, registry, term, options)
     }
 
-    /// [`Leader::start`] with a scheduler that knows the cluster already.
+    /// [`ControllerManager::start`] with a scheduler that knows the cluster already.
     fn start_with(
         standby: Standby,
         registry: Registry,
@@ -112,7 +112,7 @@ impl Leader {
         let cancel = CancellationToken::new();
         let begin = Instant::now();
         let inner = cancel.clone();
-        // Task "leader supervisor": its result is the leader's; see `Leader::ended`.
+        // Task "leader supervisor": its result is the leader's; see `ControllerManager::ended`.
         let supervisor = tokio::spawn(async move {
             if !prepare(&registry, term, &inner).await {
                 return Ok(());
@@ -157,7 +157,7 @@ impl Leader {
         let begin = Instant::now();
         self.cancel.cancel();
         let result = loop {
-            match tokio::time::timeout(STOP_PATIENCE, self.ended()).await {
+            match tokio::time::timeout(SLOW_STOP_THRESHOLD, self.ended()).await {
                 Ok(result) => break result,
                 Err(_) => tracing::error!(term = self.term, "controllers are slow to stop"),
             }
@@ -171,7 +171,7 @@ impl Leader {
     }
 }
 
-impl Drop for Leader {
+impl Drop for ControllerManager {
     fn drop(&mut self) {
         self.cancel.cancel();
     }
@@ -200,7 +200,7 @@ async fn prepare(registry: &Registry, term: Term, cancel: &CancellationToken) ->
             }
             Err(error) => tracing::warn!(term, %error, "failed to start controllers; retrying"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -227,7 +227,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("resourcequota-controller", &|c| Arc::new(Quotas::new(c)));
     add("serviceaccount-controller", &|c| Arc::new(ServiceAccounts::new(c)));
     add("token-cleaner", &|c| Arc::new(BootstrapTokens::new(c)));
-    add("persistentvolume-controller", &|c| Arc::new(Claims::new(c)));
+    add("persistentvolume-controller", &|c| Arc::new(PvcBinder::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));
     add("ephemeral-volume-controller", &|c| Arc::new(EphemeralClaims::new(c)));
     if let Some(access) = &options.api {
@@ -246,7 +246,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         let (force, missing) = (options.force_delete_after, options.missing_node_grace);
         Arc::new(PodCollector::new(c, force, missing))
     });
-    add("node-address-controller", &|c| Arc::new(NodeAddresses::new(c, options.pod_cidr)));
+    add("node-address-controller", &|c| Arc::new(NodeCidrAllocator::new(c, options.pod_cidr)));
     add("endpoints-controller", &|c| Arc::new(Endpoints::new(c)));
     add("namespace-controller", &|c| Arc::new(Namespaces::new(c)));
     add("custom-resource-controller", &|c| Arc::new(CustomResources::new(c)));
@@ -275,10 +275,10 @@ fn start_controllers(
             let name = format!("controller {} worker {number}", c.name());
             tasks.spawn(name, controller::work(c, q, x, cancel.clone()));
         }
-        let interval = controller.interval().unwrap_or(options.full_pass);
+        let interval = controller.interval().unwrap_or(options.resync_interval);
         let name = format!("controller {} resync", controller.name());
         let (turns, missed, cancel) = (Arc::clone(&turns), missed.subscribe(), cancel.clone());
-        let passes = controller::full_passes(controller, queue, interval, turns, missed, cancel);
+        let passes = controller::resync_loop(controller, queue, interval, turns, missed, cancel);
         tasks.spawn(name, passes);
     }
     let events = dispatch(registry.clone(), from, routes, missed, cancel.clone());
@@ -304,7 +304,7 @@ fn start_rest(
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
-                () = tokio::time::sleep(EXPIRE_EVENTS) => {}
+                () = tokio::time::sleep(EVENT_EXPIRY_INTERVAL) => {}
             }
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -333,7 +333,7 @@ async fn dispatch(
         tracing::warn!(%error, "controller watch was interrupted; resyncing all controllers");
         tokio::select! {
             () = cancel.cancelled() => return,
-            () = tokio::time::sleep(RETRY) => {}
+            () = tokio::time::sleep(RETRY_DELAY) => {}
         }
         // First from where to go on, then the passes: they cover what was before.
         from = registry.cache().revision();
@@ -352,7 +352,7 @@ async fn follow(registry: &Registry, routes: &Routes, from: u64) -> RegistryErro
             Err(error) => return error,
         };
         for (controller, queue) in routes {
-            for key in controller.wants(&event) {
+            for key in controller.keys_for_event(&event) {
                 queue.add(key);
             }
         }
@@ -388,7 +388,8 @@ pub async fn lead(
             continue;
         };
         let known = std::mem::replace(&mut waiting, standby());
-        let mut leader = Leader::start_with(known, registry.clone(), term, options.clone());
+        let mut leader =
+            ControllerManager::start_with(known, registry.clone(), term, options.clone());
         let ended = tokio::select! {
             () = cancel.cancelled() => None,
             result = leader.ended() => Some(result),

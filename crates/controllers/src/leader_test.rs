@@ -10,15 +10,15 @@ use quorate_store::Store as _;
 use serde_json::json;
 
 use super::*;
-use crate::fake::{Cluster, PATIENCE, deployment, options};
+use crate::fake::{Cluster, WAIT_TIMEOUT, deployment, options};
 
-fn start(cluster: &Cluster) -> Leader {
-    Leader::start(cluster.registry.clone(), cluster.term(), options())
+fn start(cluster: &Cluster) -> ControllerManager {
+    ControllerManager::start(cluster.registry.clone(), cluster.term(), options())
 }
 
 /// Starts the work and waits until it has found all nodes ready: a pod that comes earlier may
 /// find only one of them.
-async fn start_ready(cluster: &Cluster) -> Leader {
+async fn start_ready(cluster: &Cluster) -> ControllerManager {
     let leader = start(cluster);
     let ready = |n: &Arc<Object>| n.value()["status"]["conditions"][0]["status"] == json!("True");
     let all = |c: &Cluster| c.registry.cache().list(&kinds::NODE, None).iter().all(ready);
@@ -92,7 +92,7 @@ async fn a_rollout_keeps_its_bounds_at_every_step() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, observe).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, observe).await.unwrap();
     let revision = |c: &Cluster| {
         c.get(&kinds::DEPLOYMENT, "web").unwrap()["metadata"]["annotations"]
             [crate::deployment::TEST_REVISION]
@@ -397,7 +397,7 @@ async fn endpoints_follow_ready_pods_and_nodes_have_their_own_addresses() {
 async fn a_node_that_found_no_addresses_gets_those_of_one_that_goes() {
     let cluster = Cluster::new(3).await;
     let two = LeaderOptions { pod_cidr: Ipv4Net::new([10, 9, 0, 0].into(), 23), ..options() };
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), two);
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), two);
     let parts = |c: &Cluster| -> HashMap<String, String> {
         let nodes = c.list(&kinds::NODE).into_iter().filter_map(|node| {
             let part = node["spec"]["podCIDR"].as_str()?.to_owned();
@@ -432,7 +432,7 @@ async fn a_deposed_leader_changes_nothing_and_ends() {
     cluster.store.set_term(term + 1);
     // Nobody told the old one. What it tries now is refused, and it notices.
     cluster.scale("web", 3).await;
-    tokio::time::timeout(PATIENCE, old.ended()).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, old.ended()).await.unwrap().unwrap();
     cluster.settle().await;
     assert_eq!(cluster.active().len(), 1);
     let new = start(&cluster);
@@ -457,7 +457,7 @@ async fn lead_follows_leadership() {
     cluster.scale("web", 2).await;
     cluster.until("it is scaled in term 7", |c| c.ready() == 2).await;
     cancel.cancel();
-    tokio::time::timeout(PATIENCE, task).await.unwrap().unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, task).await.unwrap().unwrap().unwrap();
 }
 
 proptest! {

@@ -43,7 +43,7 @@ mod workload;
 pub use api_access::ApiAccess;
 pub use endpoints::SERVICE_NAME;
 pub use error::LeaderError;
-pub use leader::{Leader, lead};
+pub use leader::{ControllerManager, lead};
 pub use options::LeaderOptions;
 pub use rebalance::RebalanceOptions;
 

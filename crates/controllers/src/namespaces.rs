@@ -13,8 +13,8 @@ use crate::controller::{Controller, Requeue};
 use crate::error::ControllerError;
 use crate::queue::Key;
 
-/// While pods of the namespace still stop, it is looked at this often.
-const POLL: Duration = Duration::from_millis(500);
+/// How often a terminating namespace is checked while its pods shut down.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The controller that ends namespaces.
 pub struct Namespaces {
@@ -35,14 +35,14 @@ impl Controller for Namespaces {
         "namespaces"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let object = event.object.as_ref().filter(|object| *object.kind == kinds::NAMESPACE);
         let ending = |meta: &quorate_registry::Object| meta.meta.deletion_timestamp.is_some();
         let object = object.filter(|object| event.kind != EventKind::Deleted && ending(object));
         object.map(|object| key_of(object)).into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::NAMESPACE)
     }
 
@@ -53,6 +53,6 @@ impl Controller for Namespaces {
             return Ok(Requeue::Done);
         }
         let gone = registry.purge_namespace(&key.name, Some(self.context.term())).await?;
-        Ok(if gone { Requeue::Done } else { Requeue::After(POLL) })
+        Ok(if gone { Requeue::Done } else { Requeue::After(POLL_INTERVAL) })
     }
 }

@@ -23,8 +23,8 @@ pub struct LeaderOptions {
     pub missing_node_grace: Duration,
     /// Addresses of pods; each node gets a /24.
     pub pod_cidr: Ipv4Net,
-    /// Every controller looks at everything this often, whatever events say.
-    pub full_pass: Duration,
+    /// Every controller reconciles all its keys this often, regardless of events.
+    pub resync_interval: Duration,
     /// Keys of one controller that are worked on at the same time.
     pub workers: usize,
     /// The pause of a Job after the first failure of a pod; it doubles with each further one.
@@ -47,7 +47,7 @@ impl Default for LeaderOptions {
             force_delete_after: Duration::from_secs(300),
             missing_node_grace: Duration::from_secs(10),
             pod_cidr: Ipv4Net::new(std::net::Ipv4Addr::new(10, 144, 0, 0), 16),
-            full_pass: Duration::from_secs(30),
+            resync_interval: Duration::from_secs(30),
             workers: 4,
             job_back_off: Duration::from_secs(10),
             autoscale_interval: Duration::from_secs(15),

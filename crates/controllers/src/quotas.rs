@@ -14,9 +14,9 @@ use crate::controller::{Controller, Requeue};
 use crate::error::ControllerError;
 use crate::queue::Key;
 
-/// A master that does not know of a new quota yet admits without counting. So much later all do,
-/// and it is counted once more.
-const KNOWN_EVERYWHERE: Duration = Duration::from_secs(5);
+/// Delay before a new quota is recounted. Masters whose cache does not show it yet admit objects
+/// without charging them.
+const QUOTA_PROPAGATION_DELAY: Duration = Duration::from_secs(5);
 
 /// The controller of ResourceQuotas.
 pub struct Quotas {
@@ -51,7 +51,7 @@ impl Controller for Quotas {
         "resourcequota"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::RESOURCE_QUOTA {
             return vec![key_of(object)];
@@ -64,7 +64,7 @@ impl Controller for Quotas {
         quotas.iter().map(|quota| key_of(quota)).collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::RESOURCE_QUOTA)
     }
 
@@ -87,7 +87,7 @@ impl Controller for Quotas {
             updated.status = Some(status);
             self.context.update_status(&updated).await?;
         }
-        Ok(if new { Requeue::After(KNOWN_EVERYWHERE) } else { Requeue::Done })
+        Ok(if new { Requeue::After(QUOTA_PROPAGATION_DELAY) } else { Requeue::Done })
     }
 }
 

@@ -25,7 +25,7 @@ async fn only_what_may_use_less_is_looked_at() {
     cluster.settle().await;
     let wanted = |kind: EventKind, object: &Arc<Object>| {
         let (object, revision) = (Some(Arc::clone(object)), object.revision);
-        let keys = quotas.wants(&ObjectEvent { kind, object, revision });
+        let keys = quotas.keys_for_event(&ObjectEvent { kind, object, revision });
         keys.into_iter().map(|key| key.name).collect::<Vec<_>>()
     };
     let pod = || cluster.registry.cache().get(&kinds::POD, "default", "a").unwrap();
@@ -54,7 +54,7 @@ async fn a_new_quota_is_counted_twice() {
     let few = cluster.create(few).await;
     cluster.settle().await;
     let again = quotas.reconcile(&key_of(&few)).await.unwrap();
-    assert_eq!(again, Requeue::After(KNOWN_EVERYWHERE));
+    assert_eq!(again, Requeue::After(QUOTA_PROPAGATION_DELAY));
     cluster.settle().await;
     assert_eq!(quotas.reconcile(&key_of(&few)).await.unwrap(), Requeue::Done);
 }

@@ -172,11 +172,11 @@ impl Controller for ReplicaSets {
         "replicaset"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
-        workload::wants::<ReplicaSet>(&self.context, event, selector_of)
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        workload::keys_for_event::<ReplicaSet>(&self.context, event, selector_of)
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::REPLICA_SET)
     }
 

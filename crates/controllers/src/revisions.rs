@@ -20,8 +20,8 @@ use crate::template::{is_same, template_hash};
 
 /// The label of pods and revisions that names the revision.
 pub(crate) const HASH_LABEL: &str = "controller-revision-hash";
-/// Names that are tried for one template before giving up.
-const COLLISIONS: i32 = 100;
+/// Maximum number of names that are tried for one revision.
+const MAX_HASH_COLLISIONS: i32 = 100;
 
 /// The revisions of one owner.
 pub(crate) struct History {
@@ -113,7 +113,7 @@ async fn create<T: Typed>(
     labels: &BTreeMap<String, String>,
 ) -> Result<Arc<ControllerRevision>, ControllerError> {
     let meta = owner.metadata();
-    for collisions in 0..COLLISIONS {
+    for collisions in 0..MAX_HASH_COLLISIONS {
         let hash = template_hash(template, collisions);
         let mut labels = labels.clone();
         labels.insert(HASH_LABEL.to_owned(), hash.clone());

@@ -32,7 +32,7 @@ impl Controller for ServiceAccounts {
         "serviceaccount"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::NAMESPACE {
             return vec![key_of(object)];
@@ -46,7 +46,7 @@ impl Controller for ServiceAccounts {
             .collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::NAMESPACE)
     }
 

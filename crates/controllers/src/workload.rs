@@ -17,9 +17,9 @@ use crate::queue::Key;
 
 /// Creations or deletions in one reconciliation; the rest follows at once in the next.
 pub(crate) const BURST: usize = 256;
-/// Creations in one plan: one more than can be made says that there is more to do. A plan is never
-/// as long as the number that a user has written.
-pub(crate) const ENOUGH: usize = BURST + 1;
+/// Maximum number of creations in one plan, whatever count the user asks for. It is one more than
+/// [`BURST`], so that a full plan signals that work remains.
+pub(crate) const MAX_PLANNED_CREATES: usize = BURST + 1;
 /// Creations of the first round; each round that succeeds doubles it. A template that the
 /// registry refuses is so refused once, not a thousand times.
 const SLOW_START: usize = 4;
@@ -31,9 +31,9 @@ pub(crate) struct Workload<'a, T> {
     pub selector: Selector,
 }
 
-/// Whose pods are whose.
+/// Pods classified by their relation to one owner.
 #[derive(Debug, Default)]
-pub(crate) struct Claim {
+pub(crate) struct PodOwnership {
     /// Ours and matching, in whatever state; those to be adopted included.
     pub owned: Vec<Arc<Pod>>,
     /// Without a controller, and matching: to be made ours.
@@ -49,8 +49,8 @@ pub(crate) fn claim<T: Typed>(
     selector: &Selector,
     pods: Vec<Arc<Pod>>,
     fits: impl Fn(&Pod) -> bool,
-) -> Claim {
-    let mut claim = Claim::default();
+) -> PodOwnership {
+    let mut claim = PodOwnership::default();
     let uid = owner.metadata().uid.as_deref().unwrap_or_default();
     let deleting = owner.metadata().deletion_timestamp.is_some();
     for object in pods {
@@ -189,7 +189,7 @@ impl<T: Typed> Workload<'_, T> {
 /// The keys of a kind of owners that an event concerns: the owner itself, the controller of a
 /// pod, every owner that may adopt an orphan, or the controllers of a node's pods, which are
 /// available only while it answers.
-pub(crate) fn wants<T: Typed>(
+pub(crate) fn keys_for_event<T: Typed>(
     context: &Context,
     event: &ObjectEvent,
     selector_of: impl Fn(&T) -> Option<Selector>,

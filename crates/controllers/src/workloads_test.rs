@@ -9,10 +9,10 @@ use quorate_registry::{DeleteOptions, Object};
 use serde_json::{Value, json};
 
 use crate::fake::{Cluster, daemon_set, job, options, stateful_set};
-use crate::leader::Leader;
+use crate::leader::ControllerManager;
 
-async fn start(cluster: &Cluster) -> Leader {
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), options());
+async fn start(cluster: &Cluster) -> ControllerManager {
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
     let ready = |node: &Value| node["status"]["conditions"][0]["status"] == json!("True");
     let nodes = |c: &Cluster| {
         let nodes = c.registry.cache().list(&kinds::NODE, None);
@@ -155,7 +155,7 @@ async fn never_two_pods_of_one_identity() {
     let cluster = Cluster::new(2).await;
     let mut quick = options();
     quick.force_delete_after = std::time::Duration::ZERO;
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), quick);
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), quick);
     // Without claims: those would keep its pods on their nodes.
     let mut db = stateful_set("db", 2, "a");
     db["spec"]["volumeClaimTemplates"].take();
@@ -284,7 +284,7 @@ async fn the_death_of_a_node_is_no_failure_of_the_job() {
     let cluster = Cluster::new(2).await;
     let mut quick = options();
     quick.force_delete_after = std::time::Duration::ZERO;
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), quick);
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), quick);
     let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
     let spec = json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}});
     cluster.create(job("sum", "runs", &spec)).await;
@@ -422,7 +422,7 @@ async fn stored_workloads_above_the_replica_limit_get_no_pods_until_scaled_down(
         value["metadata"].as_object_mut().unwrap().remove("resourceVersion");
         let put = TxnRequest::put(object.key().store_key(), value.to_string());
         let revision = cluster.store.txn(put).await.unwrap().revision;
-        cluster.registry.cache().wait(revision, crate::fake::PATIENCE).await.unwrap();
+        cluster.registry.cache().wait(revision, crate::fake::WAIT_TIMEOUT).await.unwrap();
         stored.push((object, field));
     }
     let leader = start(&cluster).await;

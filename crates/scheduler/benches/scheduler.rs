@@ -161,7 +161,7 @@ fn cluster(workload: Workload, nodes: usize) -> ClusterSnapshot {
     snapshot
 }
 
-struct Figure {
+struct Measurement {
     nodes: usize,
     pods: usize,
     placed: usize,
@@ -169,7 +169,7 @@ struct Figure {
     took: Duration,
 }
 
-impl Figure {
+impl Measurement {
     fn per_second(&self) -> f64 {
         self.pods as f64 / self.took.as_secs_f64()
     }
@@ -179,20 +179,20 @@ impl Figure {
     }
 }
 
-fn median(workload: Workload, nodes: usize) -> Figure {
-    let mut figures: Vec<Figure> = (0..RUNS).map(|_| measure(workload, nodes)).collect();
+fn median(workload: Workload, nodes: usize) -> Measurement {
+    let mut figures: Vec<Measurement> = (0..RUNS).map(|_| measure(workload, nodes)).collect();
     figures.sort_by_key(|figure| figure.took);
     figures.swap_remove(RUNS / 2)
 }
 
-fn measure(workload: Workload, nodes: usize) -> Figure {
+fn measure(workload: Workload, nodes: usize) -> Measurement {
     let mut snapshot = cluster(workload, nodes);
     let pods: Vec<Arc<Pod>> =
         (0..workload.pods(nodes)).map(|number| Arc::new(workload.pod(number))).collect();
     let policy = Policy::default();
     let mut queue = Queue::new(Duration::from_secs(1), Duration::from_secs(10));
     let mut figure =
-        Figure { nodes, pods: pods.len(), placed: 0, preempting: 0, took: Duration::ZERO };
+        Measurement { nodes, pods: pods.len(), placed: 0, preempting: 0, took: Duration::ZERO };
     let start = Instant::now();
     for pod in &pods {
         let class = snapshot.class_of(pod);
@@ -226,7 +226,8 @@ fn main() {
     let mut rows = Vec::new();
     let mut missed = Vec::new();
     for workload in WORKLOADS {
-        let figures: Vec<Figure> = sizes.iter().map(|nodes| median(workload, *nodes)).collect();
+        let figures: Vec<Measurement> =
+            sizes.iter().map(|nodes| median(workload, *nodes)).collect();
         for figure in &figures {
             println!(
                 "{:<32}{:>7}{:>8}{:>11.0}{:>9.1}{:>9.0}",

@@ -14,7 +14,7 @@ use crate::claims;
 use crate::decide::Outcome;
 use crate::filter::FilterSet;
 use crate::preempt::Preemption;
-use crate::snapshot::{Choice, PodKey};
+use crate::snapshot::{ClaimBinding, PodKey};
 
 const COMPONENT: &str = "default-scheduler";
 /// Why a pod is marked as disrupted when another one gets its place.
@@ -29,16 +29,16 @@ pub(crate) struct Attempt {
     pub refused_by: FilterSet,
     pub preemption: Option<Preemption>,
     /// Claims that are to be told the node first.
-    pub claims: Vec<Choice>,
+    pub claims: Vec<ClaimBinding>,
 }
 
-/// What came of it.
+/// The result of committing one decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum CommitResult {
     /// It is bound.
     Bound,
-    /// It fits nowhere, because of these filters, and says so.
-    Nowhere(FilterSet),
+    /// The pod was rejected by these filters, and its status says so.
+    Unschedulable(FilterSet),
     /// Somebody changed it meanwhile, or the store refused for a while.
     Conflict,
     /// It does not exist any more.
@@ -49,17 +49,17 @@ pub(crate) enum Verdict {
     Fenced,
 }
 
-/// What came of a batch.
+/// The results of committing a batch.
 #[derive(Default)]
-pub(crate) struct Settled {
-    pub verdicts: Vec<(PodKey, Verdict)>,
+pub(crate) struct BatchResult {
+    pub verdicts: Vec<(PodKey, CommitResult)>,
     /// Pods that could not be asked to leave.
     pub staying: Vec<PodKey>,
 }
 
 /// Commits a batch. One verdict per attempt, in no particular order.
-pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt>) -> Settled {
-    let mut settled = Settled::default();
+pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt>) -> BatchResult {
+    let mut settled = BatchResult::default();
     let mut writes = Vec::new();
     let mut written = Vec::new();
     for attempt in attempts {
@@ -76,8 +76,8 @@ pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt
                 written.push(attempt);
             }
             None => {
-                let verdict = Verdict::Nowhere(attempt.refused_by);
-                settled.staying.extend(make_room(&registry, term, &attempt, verdict).await);
+                let verdict = CommitResult::Unschedulable(attempt.refused_by);
+                settled.staying.extend(evict_victims(&registry, term, &attempt, verdict).await);
                 settled.verdicts.push((attempt.key, verdict));
             }
         }
@@ -88,7 +88,7 @@ pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt
         if let Some(event) = event(&attempt, verdict, term) {
             registry.events().record(event);
         }
-        settled.staying.extend(make_room(&registry, term, &attempt, verdict).await);
+        settled.staying.extend(evict_victims(&registry, term, &attempt, verdict).await);
         settled.verdicts.push((attempt.key, verdict));
     }
     settled
@@ -122,35 +122,35 @@ fn write(attempt: &Attempt) -> Option<Write> {
     }
 }
 
-fn verdict(attempt: &Attempt, error: Option<&RegistryError>) -> Verdict {
+fn verdict(attempt: &Attempt, error: Option<&RegistryError>) -> CommitResult {
     let Some(error) = error else {
         return match attempt.outcome {
-            Outcome::Node(_) => Verdict::Bound,
-            Outcome::Unschedulable(_) => Verdict::Nowhere(attempt.refused_by),
+            Outcome::Node(_) => CommitResult::Bound,
+            Outcome::Unschedulable(_) => CommitResult::Unschedulable(attempt.refused_by),
         };
     };
     match error.code() {
-        _ if matches!(error, RegistryError::Fenced(_)) => Verdict::Fenced,
-        Code::NotFound => Verdict::Gone,
-        Code::OutcomeUnknown => Verdict::Unknown,
-        Code::Conflict => Verdict::Conflict,
+        _ if matches!(error, RegistryError::Fenced(_)) => CommitResult::Fenced,
+        Code::NotFound => CommitResult::Gone,
+        Code::OutcomeUnknown => CommitResult::Unknown,
+        Code::Conflict => CommitResult::Conflict,
         _ => {
             tracing::warn!(%error, "failed to write scheduling decision");
-            Verdict::Conflict
+            CommitResult::Conflict
         }
     }
 }
 
 /// Asks the victims of a preemption to leave, once it is written where their room will go.
 /// Returns those that stay.
-async fn make_room(
+async fn evict_victims(
     registry: &Registry,
     term: Term,
     attempt: &Attempt,
-    verdict: Verdict,
+    verdict: CommitResult,
 ) -> Vec<PodKey> {
     let Some(preemption) = &attempt.preemption else { return Vec::new() };
-    if !matches!(verdict, Verdict::Nowhere(_)) {
+    if !matches!(verdict, CommitResult::Unschedulable(_)) {
         return preemption.victims.clone();
     }
     let PodKey { namespace, name, .. } = &attempt.key;
@@ -191,10 +191,10 @@ async fn make_room(
     staying
 }
 
-fn event(attempt: &Attempt, verdict: Verdict, term: Term) -> Option<EventRecord> {
+fn event(attempt: &Attempt, verdict: CommitResult, term: Term) -> Option<EventRecord> {
     match (&attempt.outcome, verdict) {
-        (Outcome::Node(node), Verdict::Bound) => Some(assigned(&attempt.key, node, term)),
-        (Outcome::Unschedulable(why), Verdict::Nowhere(_)) => {
+        (Outcome::Node(node), CommitResult::Bound) => Some(assigned(&attempt.key, node, term)),
+        (Outcome::Unschedulable(why), CommitResult::Unschedulable(_)) => {
             Some(record(&attempt.key, "FailedScheduling", why.to_string(), true, term))
         }
         _ => None,

@@ -9,8 +9,8 @@ use quorate_store::Term;
 
 use crate::bind::Attempt;
 
-/// Attempts to write one claim that others change as well.
-const TRIES: usize = 4;
+/// Maximum number of attempts to update a PVC that is modified concurrently.
+const MAX_UPDATE_ATTEMPTS: usize = 4;
 
 /// Writes what was chosen for the claims of the pod.
 pub(crate) async fn select(
@@ -77,7 +77,7 @@ async fn select_one(
 ) -> Result<(), RegistryError> {
     let kind = &kinds::PERSISTENT_VOLUME_CLAIM;
     let mut last = None;
-    for _ in 0..TRIES {
+    for _ in 0..MAX_UPDATE_ATTEMPTS {
         let found = registry.cache().get(kind, namespace, name);
         let claim = found.ok_or_else(|| gone(name))?;
         let mut value = claim.value();
@@ -86,7 +86,7 @@ async fn select_one(
         match registry.update(value, &options).await {
             Ok(_) => return Ok(()),
             Err(error) if error.code() == Code::Conflict => {
-                let _ = registry.cache().wait(claim.revision + 1, RETRY).await;
+                let _ = registry.cache().wait(claim.revision + 1, CACHE_SYNC_TIMEOUT).await;
                 last = Some(error);
             }
             Err(error) => return Err(error),
@@ -95,8 +95,8 @@ async fn select_one(
     Err(last.unwrap_or_else(|| RegistryError::Timeout("failed to update the PVC".into())))
 }
 
-/// Time for the cache to see a change that made a write fail.
-const RETRY: std::time::Duration = std::time::Duration::from_millis(200);
+/// How long to wait for the watch cache to show the change that caused a conflict.
+const CACHE_SYNC_TIMEOUT: std::time::Duration = std::time::Duration::from_millis(200);
 
 /// The kinds besides pods that the scheduler follows; nodes last.
 pub(crate) fn followed() -> [&'static Kind; 7] {

@@ -8,15 +8,15 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 
 use crate::filter::{self, Filter, FilterSet, NodeView, PodRules, Reason};
-use crate::needs::Needs;
+use crate::needs::PodRequirements;
 use crate::preempt::{self, Preemption};
 use crate::score::{self, NodeScore, Weights};
-use crate::snapshot::{Class, ClusterSnapshot, Memory, PodKey, Rule};
+use crate::snapshot::{Class, ClusterSnapshot, FilterCache, PodKey, VolumeRule};
 
-/// Names of nodes that a trace keeps per filter.
-const EXAMPLES: usize = 5;
-/// Scores that a trace keeps, best first.
-const SCORES: usize = 10;
+/// Maximum number of node names that a trace keeps per filter.
+const MAX_EXAMPLE_NODES: usize = 5;
+/// Maximum number of node scores that a trace keeps, best first.
+const MAX_TRACED_SCORES: usize = 10;
 
 /// By what is decided; the same on all masters.
 #[derive(Clone, Debug)]
@@ -25,12 +25,12 @@ pub struct Policy {
     pub seed: u64,
     /// How much each part of a score counts.
     pub weights: Weights,
-    /// Nodes that would do among which the best is chosen. In a larger cluster the search starts
-    /// at another node for each pod and stops here, so that a decision does not cost O(nodes).
-    pub enough_nodes: usize,
-    /// It also stops when the number of those, times that of the nodes looked at, reaches this:
-    /// where most nodes are full, the best of fewer will do.
-    pub enough_looks: usize,
+    /// The search stops at this many feasible nodes. It starts at a different node for each pod, so
+    /// that a decision does not cost O(nodes).
+    pub max_feasible_nodes: usize,
+    /// The search also stops when feasible nodes times examined nodes reaches this, so that it
+    /// settles for fewer candidates when most nodes are full.
+    pub search_budget: usize,
     /// Nodes that are thought through for a preemption.
     pub preemption_candidates: usize,
 }
@@ -40,16 +40,16 @@ impl Default for Policy {
         Self {
             seed: 0,
             weights: Weights::default(),
-            enough_nodes: 100,
-            enough_looks: 25_000,
+            max_feasible_nodes: 100,
+            search_budget: 25_000,
             preemption_candidates: 100,
         }
     }
 }
 
-/// What one filter has removed.
+/// The nodes that one filter rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Removed {
+pub struct RejectedNodes {
     /// How many nodes.
     pub nodes: usize,
     /// Names of a few of them.
@@ -66,14 +66,14 @@ pub struct Trace {
     /// Nodes that would do.
     pub feasible: usize,
     /// What each filter removed.
-    pub removed: BTreeMap<Filter, Removed>,
+    pub removed: BTreeMap<Filter, RejectedNodes>,
     /// Number of removed nodes by reason, in words.
     pub reasons: BTreeMap<String, usize>,
     /// Points of the best nodes, best first.
     pub scores: Vec<NodeScore>,
 }
 
-/// Why no node would do: how many nodes gave each reason.
+/// The pod was rejected by these filters, and its status says so.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unschedulable {
     /// Nodes in the cluster.
@@ -146,16 +146,16 @@ pub fn decide_class(
     key: &PodKey,
     class: &Class,
 ) -> Decision {
-    let mut memory = snapshot.topology_mut().take_memory(class);
+    let mut memory = snapshot.topology_mut().take_filter_cache(class);
     let decision = Search::new(snapshot, policy, key, class, &mut memory).run();
-    snapshot.topology_mut().put_memory(class, memory);
+    snapshot.topology_mut().put_filter_cache(class, memory);
     decision
 }
 
-/// Why a node will not do.
-enum Refused {
-    /// By the number of the remembered reason.
-    Known(usize),
+/// Why a node was rejected.
+enum Rejection {
+    /// The index of a reason in the [`FilterCache`].
+    Cached(usize),
     Other(Reason),
 }
 
@@ -165,14 +165,14 @@ struct Search<'a> {
     policy: &'a Policy,
     key: &'a PodKey,
     class: &'a Class,
-    memory: &'a mut Memory,
+    memory: &'a mut FilterCache,
     rules: PodRules<'a>,
-    volumes: Result<Vec<Rule>, Reason>,
+    volumes: Result<Vec<VolumeRule>, Reason>,
     ticket: u64,
     /// Nodes by the number of the reason that is remembered.
-    known: Vec<Removed>,
+    known: Vec<RejectedNodes>,
     /// Nodes by reasons that are not: those that depend on other nodes.
-    refused: Vec<(Reason, Removed)>,
+    refused: Vec<(Reason, RejectedNodes)>,
     /// By slot: the nodes that could do if pods left them.
     preemptible: Option<Vec<bool>>,
     trace: Trace,
@@ -184,7 +184,7 @@ impl<'a> Search<'a> {
         policy: &'a Policy,
         key: &'a PodKey,
         class: &'a Class,
-        memory: &'a mut Memory,
+        memory: &'a mut FilterCache,
     ) -> Self {
         let needs = class.needs();
         memory.make_room();
@@ -209,7 +209,7 @@ impl<'a> Search<'a> {
     fn run(mut self) -> Decision {
         let feasible = match self.snapshot.nomination(self.key) {
             // Others have left this node for the pod.
-            Some(slot) if self.judge(slot).is_ok() => vec![slot],
+            Some(slot) if self.check_node(slot).is_ok() => vec![slot],
             _ => self.search(),
         };
         self.trace.feasible = feasible.len();
@@ -221,12 +221,12 @@ impl<'a> Search<'a> {
             }),
         );
         for (reason, removed) in refused {
-            for words in reason.words() {
-                *self.trace.reasons.entry(words).or_default() += removed.nodes;
+            for message in reason.messages() {
+                *self.trace.reasons.entry(message).or_default() += removed.nodes;
             }
             let of_filter = self.trace.removed.entry(reason.filter()).or_default();
             of_filter.nodes += removed.nodes;
-            let room = EXAMPLES.saturating_sub(of_filter.examples.len());
+            let room = MAX_EXAMPLE_NODES.saturating_sub(of_filter.examples.len());
             of_filter.examples.extend(removed.examples.into_iter().take(room));
         }
         let best = self.best(&feasible);
@@ -248,20 +248,20 @@ impl<'a> Search<'a> {
         for slot in candidates(snapshot, self.class.needs(), self.ticket) {
             if let Some(number) = self.memory.refusal(slot, snapshot.changed(slot)) {
                 self.trace.examined += 1;
-                self.refuse(slot, Refused::Known(number));
+                self.refuse(slot, Rejection::Cached(number));
                 continue;
             }
             if !snapshot.nodes()[slot].exists {
                 continue;
             }
             self.trace.examined += 1;
-            match self.judge(slot) {
+            match self.check_node(slot) {
                 Ok(()) => feasible.push(slot),
                 Err(refused) => self.refuse(slot, refused),
             }
             let found = feasible.len();
-            if found >= self.policy.enough_nodes.max(1)
-                || found.saturating_mul(self.trace.examined) >= self.policy.enough_looks.max(1)
+            if found >= self.policy.max_feasible_nodes.max(1)
+                || found.saturating_mul(self.trace.examined) >= self.policy.search_budget.max(1)
             {
                 break;
             }
@@ -269,44 +269,44 @@ impl<'a> Search<'a> {
         feasible
     }
 
-    fn judge(&mut self, slot: usize) -> Result<(), Refused> {
+    fn check_node(&mut self, slot: usize) -> Result<(), Rejection> {
         let view = NodeView::of(self.snapshot, slot);
         if let Err(reason) = filter::check(self.class.needs(), view, Some(self.key)) {
             // What holds for this pod holds for all of its class: only its own nomination is
             // left out, and that node is tried without regard to what is remembered.
             let remembered = self.memory.refuse(slot, self.snapshot.changed(slot), reason);
-            return Err(remembered.map_or_else(Refused::Other, Refused::Known));
+            return Err(remembered.map_or_else(Rejection::Other, Rejection::Cached));
         }
         match &self.volumes {
-            Ok(rules) => filter::check_volumes(rules, view.node()).map_err(Refused::Other)?,
-            Err(reason) => return Err(Refused::Other(reason.clone())),
+            Ok(rules) => filter::check_volumes(rules, view.node()).map_err(Rejection::Other)?,
+            Err(reason) => return Err(Rejection::Other(reason.clone())),
         }
-        self.rules.check(view).map_err(Refused::Other)
+        self.rules.check(view).map_err(Rejection::Other)
     }
 
     /// Counts a refusal.
-    fn refuse(&mut self, slot: usize, refused: Refused) {
+    fn refuse(&mut self, slot: usize, refused: Rejection) {
         let asked = self.preemptible.is_some();
         let (removed, preemptible) = match refused {
-            Refused::Known(number) => {
+            Rejection::Cached(number) => {
                 if self.known.len() <= number {
-                    self.known.resize_with(number + 1, Removed::default);
+                    self.known.resize_with(number + 1, RejectedNodes::default);
                 }
                 let may = || self.memory.reason(number).is_some_and(Reason::may_be_preempted);
                 (&mut self.known[number], asked && may())
             }
-            Refused::Other(reason) => {
+            Rejection::Other(reason) => {
                 let preemptible = asked && reason.may_be_preempted();
                 let at = self.refused.iter().position(|(known, _)| *known == reason);
                 let at = at.unwrap_or_else(|| {
-                    self.refused.push((reason, Removed::default()));
+                    self.refused.push((reason, RejectedNodes::default()));
                     self.refused.len() - 1
                 });
                 (&mut self.refused[at].1, preemptible)
             }
         };
         removed.nodes += 1;
-        if removed.examples.len() < EXAMPLES {
+        if removed.examples.len() < MAX_EXAMPLE_NODES {
             removed.examples.push(Arc::clone(&self.snapshot.nodes()[slot].name));
         }
         if preemptible && let Some(slots) = &mut self.preemptible {
@@ -329,9 +329,9 @@ impl<'a> Search<'a> {
             let name = |at: usize| &nodes[feasible[at]].name;
             (b.0, b.1).cmp(&(a.0, a.1)).then_with(|| name(a.2).cmp(name(b.2)))
         };
-        if ranked.len() > SCORES {
-            ranked.select_nth_unstable_by(SCORES, order);
-            ranked.truncate(SCORES);
+        if ranked.len() > MAX_TRACED_SCORES {
+            ranked.select_nth_unstable_by(MAX_TRACED_SCORES, order);
+            ranked.truncate(MAX_TRACED_SCORES);
         }
         ranked.sort_by(order);
         let named = |(_, _, at): &(i64, u64, usize)| NodeScore {
@@ -349,7 +349,7 @@ impl<'a> Search<'a> {
         let preemptible = self.preemptible.as_ref()?;
         let needs = self.class.needs();
         let start = score::tie_break(self.policy.seed, needs.group.unwrap_or_default());
-        let attempt = preempt::Attempt {
+        let attempt = preempt::PreemptionSearch {
             snapshot: self.snapshot,
             key: self.key,
             class: self.class,
@@ -368,7 +368,7 @@ impl<'a> Search<'a> {
 /// not fit).
 fn candidates(
     snapshot: &ClusterSnapshot,
-    needs: &Needs,
+    needs: &PodRequirements,
     ticket: u64,
 ) -> impl Iterator<Item = usize> {
     let named = match &needs.node_name {

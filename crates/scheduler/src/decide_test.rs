@@ -60,10 +60,10 @@ fn a_large_cluster_is_not_searched_to_the_end() {
         snapshot.set_node(&as_node(&node(&format!("n{n}"), "4", "8Gi")));
     }
     let decision = decide(&mut snapshot, &policy, &as_pod(&pod("p", "100m", "64Mi")));
-    assert_eq!(decision.trace.examined, policy.enough_nodes);
-    assert_eq!(decision.trace.scores.len(), SCORES);
+    assert_eq!(decision.trace.examined, policy.max_feasible_nodes);
+    assert_eq!(decision.trace.scores.len(), MAX_TRACED_SCORES);
     // Traces are kept: without the room that all nodes took.
-    assert_eq!(decision.trace.scores.capacity(), SCORES);
+    assert_eq!(decision.trace.scores.capacity(), MAX_TRACED_SCORES);
     // But a pod that only one node can take finds it.
     snapshot.set_node(&as_node(&node("big", "64", "8Gi")));
     assert_eq!(
@@ -79,8 +79,8 @@ fn where_most_nodes_are_full_the_best_of_fewer_will_do() {
         let cpu = if n % 10 == 0 { "4" } else { "0" };
         snapshot.set_node(&as_node(&node(&format!("n{n}"), cpu, "8Gi")));
     }
-    let decided = |snapshot: &mut ClusterSnapshot, enough_looks| {
-        let policy = Policy { enough_looks, ..Policy::default() };
+    let decided = |snapshot: &mut ClusterSnapshot, search_budget| {
+        let policy = Policy { search_budget, ..Policy::default() };
         decide(snapshot, &policy, &as_pod(&pod("p", "1", "64Mi"))).trace
     };
     let few = decided(&mut snapshot, 1_000);

@@ -8,9 +8,9 @@ use crate::snapshot::ClusterSnapshot;
 fn reasons(on: &Value, of: &Value) -> Vec<String> {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(on));
-    match check(&Needs::of(&as_pod(of)), NodeView::of(&snapshot, 0), None) {
+    match check(&PodRequirements::of(&as_pod(of)), NodeView::of(&snapshot, 0), None) {
         Ok(()) => Vec::new(),
-        Err(reason) => reason.words(),
+        Err(reason) => reason.messages(),
     }
 }
 
@@ -163,7 +163,7 @@ fn host_ports() {
         ("TCP", "127.0.0.2", true),
         ("UDP", "", true),
     ] {
-        let needs = Needs::of(&as_pod(&with_port("second", protocol, ip)));
+        let needs = PodRequirements::of(&as_pod(&with_port("second", protocol, ip)));
         let view = NodeView::of(&snapshot, 0);
         assert_eq!(check(&needs, view, None).is_ok(), free, "{protocol} {ip}");
     }

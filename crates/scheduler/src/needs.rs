@@ -86,9 +86,9 @@ pub struct Spread {
     pub honor_taints: bool,
 }
 
-/// What a pod asks of the cluster. Pods of one owner have the same needs.
+/// The scheduling requirements of a pod. Pods of one owner have equal requirements.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Needs {
+pub struct PodRequirements {
     /// The pod's namespace, for the terms of others.
     pub namespace: String,
     /// The pod's labels, for the terms of others.
@@ -130,9 +130,9 @@ pub struct Needs {
 }
 
 // No field is a floating-point number, so equality is reflexive.
-impl Eq for Needs {}
+impl Eq for PodRequirements {}
 
-impl Hash for Needs {
+impl Hash for PodRequirements {
     fn hash<H: Hasher>(&self, state: &mut H) {
         // Not all fields: Kubernetes' types cannot be hashed, and these tell nearly all apart.
         self.namespace.hash(state);
@@ -164,7 +164,7 @@ fn requests(object: &Pod) -> Resources {
     }
 }
 
-impl Needs {
+impl PodRequirements {
     /// Reads them from a pod.
     #[must_use]
     pub fn of(object: &Pod) -> Self {

@@ -23,7 +23,7 @@ fn a_term_means_its_own_namespace_unless_it_says_others() {
         }
         p["spec"]["affinity"]["podAntiAffinity"] =
             json!({"requiredDuringSchedulingIgnoredDuringExecution": [term]});
-        Needs::of(&as_pod(&p))
+        PodRequirements::of(&as_pod(&p))
     };
     let web = labels(&[("app", "web"), ("version", "1")]);
     let team = labels(&[("team", "a")]);
@@ -51,7 +51,7 @@ fn pods_of_one_owner_have_the_same_needs_and_others_do_not() {
             "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": owner,
             "controller": true,
         }]);
-        Needs::of(&as_pod(&p))
+        PodRequirements::of(&as_pod(&p))
     };
     assert_eq!(owned("a", "r1"), owned("b", "r1"));
     assert_ne!(owned("a", "r1"), owned("b", "r2"));
@@ -66,7 +66,7 @@ fn claims_and_images() {
         {"name": "none", "emptyDir": {}},
     ]);
     p["spec"]["containers"][0]["image"] = json!("localhost:5000/db");
-    let needs = Needs::of(&as_pod(&p));
+    let needs = PodRequirements::of(&as_pod(&p));
     assert_eq!(needs.claims, ["data-db-0", "db-0-scratch"]);
     assert_eq!(needs.images, ["localhost:5000/db:latest"]);
     assert_eq!(tagged("db:1"), "db:1");
@@ -80,7 +80,7 @@ fn nodes_named_by_every_term() {
         p["spec"]["affinity"]["nodeAffinity"] = json!({
             "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms},
         });
-        let needs = Needs::of(&as_pod(&p));
+        let needs = PodRequirements::of(&as_pod(&p));
         needs.named_nodes().map(|names| names.into_iter().map(str::to_owned).collect::<Vec<_>>())
     };
     let name = |name: &str| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]});

@@ -7,7 +7,7 @@ use quorate_objects::pod::Resources;
 
 use crate::filter::{self, NodeView, PodRules};
 use crate::score;
-use crate::snapshot::{Class, ClusterSnapshot, Placed, PodId, PodKey, Rule};
+use crate::snapshot::{AssignedPod, Class, ClusterSnapshot, PodId, PodKey, VolumeRule};
 
 /// Who is to leave where.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,13 +24,13 @@ pub struct Preemption {
 /// victim, the sum of priorities, the number of victims, then who started last.
 type Cost = (usize, i64, i64, usize, Reverse<i64>, Reverse<u64>);
 
-/// An attempt to make room for a pod.
-pub(crate) struct Attempt<'a> {
+/// A search for victims whose eviction lets a pod fit.
+pub(crate) struct PreemptionSearch<'a> {
     pub snapshot: &'a ClusterSnapshot,
     pub key: &'a PodKey,
     pub class: &'a Class,
     pub rules: &'a PodRules<'a>,
-    pub volumes: &'a [Rule],
+    pub volumes: &'a [VolumeRule],
     pub ticket: u64,
 }
 
@@ -40,7 +40,7 @@ struct Candidate {
     violations: usize,
 }
 
-impl Attempt<'_> {
+impl PreemptionSearch<'_> {
     /// The node where it costs least, among the first `most` of `slots` where it is possible.
     pub fn run(&self, slots: impl Iterator<Item = usize>, most: usize) -> Option<Preemption> {
         let priority = self.class.needs().priority;
@@ -62,7 +62,7 @@ impl Attempt<'_> {
     fn on(&self, slot: usize) -> Option<Candidate> {
         let priority = self.class.needs().priority;
         let pods = self.snapshot.nodes()[slot].pods.iter();
-        let lower: Vec<(PodId, &Placed)> = pods
+        let lower: Vec<(PodId, &AssignedPod)> = pods
             .filter_map(|id| Some((*id, self.snapshot.pod(*id)?)))
             .filter(|(_, pod)| pod.class.needs().priority < priority)
             .collect();
@@ -74,9 +74,9 @@ impl Attempt<'_> {
         }
         // Who leaves already costs nothing. Of the others the most important may stay first, and
         // before them those whose budget is used up.
-        let mut may_stay: Vec<(bool, PodId, &Placed)> =
+        let mut may_stay: Vec<(bool, PodId, &AssignedPod)> =
             lower.into_iter().filter(|(_, p)| !p.deleting).map(|(id, p)| (true, id, p)).collect();
-        let order = |pod: &Placed| (Reverse(pod.class.needs().priority), pod.since, pod.hash);
+        let order = |pod: &AssignedPod| (Reverse(pod.class.needs().priority), pod.since, pod.hash);
         may_stay.sort_by(|(_, _, a), (_, _, b)| {
             order(a).cmp(&order(b)).then_with(|| a.key.cmp(&b.key))
         });
@@ -111,7 +111,7 @@ impl Attempt<'_> {
 
     fn cost(&self, candidate: &Candidate) -> Cost {
         let pods = || candidate.victims.iter().filter_map(|id| self.snapshot.pod(*id));
-        let priority = |pod: &Placed| i64::from(pod.class.needs().priority);
+        let priority = |pod: &AssignedPod| i64::from(pod.class.needs().priority);
         let highest = pods().map(priority).max().unwrap_or(i64::MIN);
         let oldest = pods().filter(|pod| priority(pod) == highest).map(|pod| pod.since).min();
         let hash = self.snapshot.nodes()[candidate.slot].hash;

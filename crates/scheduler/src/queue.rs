@@ -11,9 +11,9 @@ use k8s_openapi::api::core::v1::Pod;
 use crate::filter::FilterSet;
 use crate::snapshot::{Class, PodKey};
 
-/// A pod that waits, with what the scheduler knows of it.
+/// A pending pod and its scheduling state.
 #[derive(Clone, Debug)]
-pub struct Waiting {
+pub struct QueuedPod {
     /// As the cache showed it last.
     pub pod: Arc<Pod>,
     /// The store's revision of that.
@@ -26,21 +26,20 @@ pub struct Waiting {
     pub refused_by: FilterSet,
 }
 
-/// Where a waiting pod is.
+/// The part of the queue that a pending pod is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum QueueState {
     /// To be tried now; with its rank in the order.
     Active(Rank),
     /// To be tried at this time.
     BackOff(Instant, u64),
-    /// Fitted nowhere; tried again when the cluster changes in a way that may help, but not before
-    /// this time.
+    /// The pod was rejected by these filters, and its status says so.
     Unschedulable(Instant),
     /// Being decided about and committed, since this many calls of [`Queue::wake`].
     InFlight(u64),
 }
 
-impl Place {
+impl QueueState {
     /// Has the pod been tried in vain?
     fn is_refused(self) -> bool {
         matches!(self, Self::BackOff(..) | Self::Unschedulable(_))
@@ -53,7 +52,7 @@ type Rank = (Reverse<i32>, u64);
 /// in flight.
 #[derive(Debug)]
 pub struct Queue {
-    entries: HashMap<PodKey, (Waiting, Place)>,
+    entries: HashMap<PodKey, (QueuedPod, QueueState)>,
     active: BTreeMap<Rank, PodKey>,
     back_off: BTreeMap<(Instant, u64), PodKey>,
     /// By the filters that refused nodes.
@@ -123,8 +122,8 @@ impl Queue {
         let key = PodKey::of(&pod);
         let Some((waiting, place)) = self.entries.get_mut(&key) else {
             let refused_by = FilterSet::default();
-            let waiting = Waiting { pod, revision, class, attempts: 0, refused_by };
-            self.entries.insert(key.clone(), (waiting, Place::InFlight(self.wakes)));
+            let waiting = QueuedPod { pod, revision, class, attempts: 0, refused_by };
+            self.entries.insert(key.clone(), (waiting, QueueState::InFlight(self.wakes)));
             self.activate(&key);
             return;
         };
@@ -133,9 +132,9 @@ impl Queue {
         if waiting.class == class {
             return;
         }
-        let in_flight = matches!(place, Place::InFlight(_));
+        let in_flight = matches!(place, QueueState::InFlight(_));
         // While it is still of the class that it is counted in.
-        self.leave_place(&key);
+        self.leave_state(&key);
         if let Some((waiting, _)) = self.entries.get_mut(&key) {
             waiting.class = class;
             waiting.attempts = 0;
@@ -151,23 +150,23 @@ impl Queue {
     #[must_use]
     pub fn was_tried(&self, key: &PodKey) -> bool {
         self.entries.get(key).is_some_and(|(waiting, place)| {
-            waiting.attempts > 0 || matches!(place, Place::InFlight(_))
+            waiting.attempts > 0 || matches!(place, QueueState::InFlight(_))
         })
     }
 
     /// A pod is gone or has its node.
     pub fn remove(&mut self, key: &PodKey) {
-        self.leave_place(key);
+        self.leave_state(key);
         self.entries.remove(key);
         self.stirred.remove(key);
     }
 
     /// Takes the next pod to be tried: the highest priority first, then the longest waiting.
     /// It is in flight until [`Queue::failed`], [`Queue::unschedulable`] or [`Queue::remove`].
-    pub fn pop(&mut self) -> Option<(PodKey, Waiting)> {
+    pub fn pop(&mut self) -> Option<(PodKey, QueuedPod)> {
         let (_, key) = self.active.pop_first()?;
         let (waiting, place) = self.entries.get_mut(&key)?;
-        *place = Place::InFlight(self.wakes);
+        *place = QueueState::InFlight(self.wakes);
         Some((key, waiting.clone()))
     }
 
@@ -176,14 +175,14 @@ impl Queue {
     pub fn failed(&mut self, key: &PodKey, now: Instant) {
         let sequence = self.next_sequence();
         let stirred = self.stirred.remove(key);
-        let Some((waiting, Place::InFlight(_))) = self.entries.get_mut(key) else { return };
+        let Some((waiting, QueueState::InFlight(_))) = self.entries.get_mut(key) else { return };
         waiting.attempts = waiting.attempts.saturating_add(1);
         if stirred {
             self.activate(key);
             return;
         }
         let until = now + back_off(self.first, self.longest, waiting.attempts);
-        self.enter(key, Place::BackOff(until, sequence));
+        self.enter(key, QueueState::BackOff(until, sequence));
     }
 
     /// No node would do, because of these filters: wait until the cluster changes in a way that
@@ -196,7 +195,7 @@ impl Queue {
         // Without nodes nothing was refused, and every node helps.
         let refused_by = if refused_by.is_empty() { FilterSet::all() } else { refused_by };
         let Some((waiting, place)) = self.entries.get_mut(key) else { return };
-        let Place::InFlight(since) = *place else { return };
+        let QueueState::InFlight(since) = *place else { return };
         let mut helps = self.last_help.iter();
         if helps.any(|(helped, wake)| *wake > since && helped.meets(refused_by)) {
             // The cluster has changed since the decision: nobody would wake the pod for that.
@@ -206,7 +205,7 @@ impl Queue {
         waiting.attempts = waiting.attempts.saturating_add(1);
         waiting.refused_by = refused_by;
         let until = now + back_off(self.first, self.longest, waiting.attempts);
-        self.enter(key, Place::Unschedulable(until));
+        self.enter(key, QueueState::Unschedulable(until));
     }
 
     /// The cluster has changed in a way that may help against these filters. Pods that they
@@ -215,7 +214,7 @@ impl Queue {
     pub fn wake(
         &mut self,
         helped: FilterSet,
-        mut worth: impl FnMut(&PodKey, &Waiting) -> bool,
+        mut worth: impl FnMut(&PodKey, &QueuedPod) -> bool,
         now: Instant,
     ) {
         if helped.is_empty() {
@@ -232,10 +231,10 @@ impl Queue {
         let woken: BTreeSet<PodKey> = keys.filter(worth).cloned().collect();
         for key in woken {
             match self.entries.get(&key).map(|(_, place)| *place) {
-                Some(Place::Unschedulable(until)) if until > now => {
-                    self.leave_place(&key);
+                Some(QueueState::Unschedulable(until)) if until > now => {
+                    self.leave_state(&key);
                     let sequence = self.next_sequence();
-                    self.enter(&key, Place::BackOff(until, sequence));
+                    self.enter(&key, QueueState::BackOff(until, sequence));
                 }
                 _ => self.activate(&key),
             }
@@ -265,28 +264,28 @@ impl Queue {
     }
 
     fn activate(&mut self, key: &PodKey) {
-        self.leave_place(key);
+        self.leave_state(key);
         let sequence = self.next_sequence();
         let Some((waiting, _)) = self.entries.get(key) else { return };
         let rank = (Reverse(waiting.class.needs().priority), sequence);
-        self.enter(key, Place::Active(rank));
+        self.enter(key, QueueState::Active(rank));
     }
 
-    /// Puts a pod in flight into another place: the reverse of [`Self::leave_place`].
-    fn enter(&mut self, key: &PodKey, to: Place) {
+    /// Puts a pod in flight into another place: the reverse of [`Self::leave_state`].
+    fn enter(&mut self, key: &PodKey, to: QueueState) {
         let Some((waiting, place)) = self.entries.get_mut(key) else { return };
         *place = to;
         match to {
-            Place::Active(rank) => {
+            QueueState::Active(rank) => {
                 self.active.insert(rank, key.clone());
             }
-            Place::BackOff(until, sequence) => {
+            QueueState::BackOff(until, sequence) => {
                 self.back_off.insert((until, sequence), key.clone());
             }
-            Place::Unschedulable(_) => {
+            QueueState::Unschedulable(_) => {
                 self.unschedulable.entry(waiting.refused_by).or_default().insert(key.clone());
             }
-            Place::InFlight(_) => {}
+            QueueState::InFlight(_) => {}
         }
         if to.is_refused() {
             *self.refused.entry(waiting.class.id()).or_default() += 1;
@@ -294,11 +293,11 @@ impl Queue {
     }
 
     /// The pod is in flight afterwards, if it was anywhere else.
-    fn leave_place(&mut self, key: &PodKey) {
+    fn leave_state(&mut self, key: &PodKey) {
         let Some((waiting, place)) = self.entries.get_mut(key) else { return };
         let left = *place;
-        if !matches!(left, Place::InFlight(_)) {
-            *place = Place::InFlight(self.wakes);
+        if !matches!(left, QueueState::InFlight(_)) {
+            *place = QueueState::InFlight(self.wakes);
         }
         if left.is_refused()
             && let Some(count) = self.refused.get_mut(&waiting.class.id())
@@ -309,13 +308,13 @@ impl Queue {
             }
         }
         match left {
-            Place::Active(rank) => {
+            QueueState::Active(rank) => {
                 self.active.remove(&rank);
             }
-            Place::BackOff(until, sequence) => {
+            QueueState::BackOff(until, sequence) => {
                 self.back_off.remove(&(until, sequence));
             }
-            Place::Unschedulable(_) => {
+            QueueState::Unschedulable(_) => {
                 let set = waiting.refused_by;
                 if let Some(keys) = self.unschedulable.get_mut(&set) {
                     keys.remove(key);
@@ -324,7 +323,7 @@ impl Queue {
                     }
                 }
             }
-            Place::InFlight(_) => {}
+            QueueState::InFlight(_) => {}
         }
     }
 

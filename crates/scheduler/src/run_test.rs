@@ -11,12 +11,12 @@ use serde_json::json;
 use super::*;
 use crate::fixtures::{node, pod};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn registry(store: &Arc<MemoryStore>, cancel: &CancellationToken) -> Registry {
     let shared: quorate_store::SharedStore = Arc::clone(store) as _;
     let registry = Registry::start(shared, RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(WAIT_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
     // A claim gets its class from the cache, when it is created.
     let classes = || registry.cache().list(&kinds::STORAGE_CLASS, None);
@@ -30,7 +30,7 @@ async fn create_node(registry: &Registry, name: &str, cpu: &str) {
     value["kind"] = json!("Node");
     registry.create(value.clone(), &WriteOptions::default()).await.unwrap();
     let written = registry.update_status(value, &WriteOptions::default()).await.unwrap();
-    registry.cache().wait(written.revision, PATIENCE).await.unwrap();
+    registry.cache().wait(written.revision, WAIT_TIMEOUT).await.unwrap();
 }
 
 async fn create_pod(registry: &Registry, name: &str, cpu: &str) {
@@ -47,7 +47,7 @@ async fn until(registry: &Registry, what: &str, condition: impl Fn() -> bool) {
             let _ = tokio::time::timeout(Duration::from_millis(50), revision.changed()).await;
         }
     };
-    if tokio::time::timeout(PATIENCE, wait).await.is_err() {
+    if tokio::time::timeout(WAIT_TIMEOUT, wait).await.is_err() {
         let kinds = [&kinds::POD, &kinds::PERSISTENT_VOLUME_CLAIM, &kinds::NODE];
         let objects = kinds.into_iter().flat_map(|kind| registry.cache().list(kind, None));
         let texts: Vec<_> = objects.map(|object| object.value().to_string()).collect();
@@ -99,7 +99,7 @@ async fn binds_what_fits_says_why_the_rest_does_not_and_tries_again_when_room_co
         registry.delete(&kinds::POD, "default", &name, &now).await.unwrap();
     }
     create_pod(&registry, "late", "1").await;
-    tokio::time::timeout(PATIENCE, task).await.unwrap().unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, task).await.unwrap().unwrap();
     assert_eq!(waiting().len(), 1);
     cancel.cancel();
 }
@@ -205,7 +205,7 @@ async fn why_a_pod_was_evicted_is_known_when_it_has_gone() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, told).await.expect("it is told");
+    tokio::time::timeout(WAIT_TIMEOUT, told).await.expect("it is told");
     cancel.cancel();
     task.await.unwrap();
 }
@@ -289,7 +289,7 @@ async fn a_volume_that_exists_says_whose_it_is_before_the_pod_is_bound() {
 
 /// What a standby knows of the cluster, in words.
 fn known(standby: &Standby) -> (usize, usize, Vec<(String, i64)>) {
-    let cluster = standby.follower.as_ref().expect("it has read everything");
+    let cluster = standby.cluster_cache.as_ref().expect("it has read everything");
     let nodes = cluster.snapshot.nodes().iter().filter(|node| node.exists);
     let mut nodes: Vec<_> =
         nodes.map(|node| (node.name.to_string(), node.allocated.cpu_millis)).collect();
@@ -352,13 +352,13 @@ async fn room_that_was_kept_for_a_pod_and_is_given_free_is_free_for_the_next_lea
     (value["apiVersion"], value["kind"]) = (json!("v1"), json!("Pod"));
     value["metadata"]["uid"].take();
     let pod = registry.create(value.clone(), &WriteOptions::default()).await.unwrap();
-    registry.cache().wait(pod.revision, PATIENCE).await.unwrap();
-    let mut cluster = Follower::start(&registry, &SchedulerOptions::default()).await.unwrap();
-    let kept = async |cluster: &mut Follower, node: Option<&str>| {
+    registry.cache().wait(pod.revision, WAIT_TIMEOUT).await.unwrap();
+    let mut cluster = ClusterCache::start(&registry, &SchedulerOptions::default()).await.unwrap();
+    let kept = async |cluster: &mut ClusterCache, node: Option<&str>| {
         let mut value = value.clone();
         value["status"] = json!({"nominatedNodeName": node, "phase": "Pending"});
         let written = registry.update_status(value, &WriteOptions::default()).await.unwrap();
-        registry.cache().wait(written.revision, PATIENCE).await.unwrap();
+        registry.cache().wait(written.revision, WAIT_TIMEOUT).await.unwrap();
         cluster.catch_up().await.unwrap();
         cluster.snapshot.node("n1").unwrap().nominated.len()
     };

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Taint;
 use quorate_objects::pod::tolerates;
 
 use crate::filter::matches_term;
-use crate::needs::Needs;
+use crate::needs::PodRequirements;
 use crate::snapshot::{Class, ClassState, ClusterSnapshot, NO_DOMAIN, NodeInfo, Term};
 
 /// How much each part of the score counts. The defaults put wishes of users (taints, then
@@ -62,12 +62,12 @@ pub enum WeightsError {
     #[error("{0:?} is not a valid weight; use NAME=NUMBER, from 0 to 1000")]
     Pair(String),
     /// No such part.
-    #[error("unknown score {0:?}; valid scores are {known}", known = PARTS.join(", "))]
+    #[error("unknown score {0:?}; valid scores are {known}", known = SCORE_NAMES.join(", "))]
     Name(String),
 }
 
-/// The parts of a score, by the names that `quorate why` shows.
-const PARTS: [&str; 9] = [
+/// The score components, by the names that `quorate why` shows.
+const SCORE_NAMES: [&str; 9] = [
     "TaintToleration",
     "NodeAffinity",
     "InterPodAffinity",
@@ -84,16 +84,16 @@ impl FromStr for Weights {
 
     /// `LeastAllocated=0,MostAllocated=5`; what is not named keeps its default.
     fn from_str(text: &str) -> Result<Self, WeightsError> {
-        const MOST: i64 = 1_000;
+        const MAX_WEIGHT: i64 = 1_000;
         let mut weights = Self::default();
         for pair in text.split(',').map(str::trim).filter(|pair| !pair.is_empty()) {
             let wrong = || WeightsError::Pair(pair.to_owned());
             let (name, weight) = pair.split_once('=').ok_or_else(wrong)?;
             let weight: i64 = weight.trim().parse().map_err(|_| wrong())?;
-            if !(0..=MOST).contains(&weight) {
+            if !(0..=MAX_WEIGHT).contains(&weight) {
                 return Err(wrong());
             }
-            let part = PARTS.iter().position(|part| part.eq_ignore_ascii_case(name.trim()));
+            let part = SCORE_NAMES.iter().position(|part| part.eq_ignore_ascii_case(name.trim()));
             let part = part.ok_or_else(|| WeightsError::Name(name.trim().to_owned()))?;
             *weights.parts_mut()[part] = weight;
         }
@@ -105,7 +105,7 @@ impl fmt::Display for Weights {
     /// What differs from the defaults, as [`Weights::from_str`] reads it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut own, mut usual) = (*self, Self::default());
-        let parts = PARTS.iter().zip(own.parts_mut()).zip(usual.parts_mut());
+        let parts = SCORE_NAMES.iter().zip(own.parts_mut()).zip(usual.parts_mut());
         let differ = parts.filter(|((_, own), usual)| own != usual);
         let differ: Vec<_> = differ.map(|((name, own), _)| format!("{name}={own}")).collect();
         f.write_str(&differ.join(","))
@@ -113,8 +113,8 @@ impl fmt::Display for Weights {
 }
 
 impl Weights {
-    /// In the order of [`PARTS`].
-    fn parts_mut(&mut self) -> [&mut i64; PARTS.len()] {
+    /// In the order of [`SCORE_NAMES`].
+    fn parts_mut(&mut self) -> [&mut i64; SCORE_NAMES.len()] {
         [
             &mut self.taints,
             &mut self.node_affinity,
@@ -164,7 +164,7 @@ pub struct Points {
 impl Points {
     /// The parts, by their names.
     #[must_use]
-    pub fn parts(&self) -> [(&'static str, i64); PARTS.len()] {
+    pub fn parts(&self) -> [(&'static str, i64); SCORE_NAMES.len()] {
         let points = [
             self.taints,
             self.node_affinity,
@@ -176,7 +176,7 @@ impl Points {
             self.balance,
             self.image_locality,
         ];
-        std::array::from_fn(|part| (PARTS[part], points[part]))
+        std::array::from_fn(|part| (SCORE_NAMES[part], points[part]))
     }
 
     /// The sum.
@@ -195,7 +195,7 @@ pub(crate) fn score(
 ) -> Vec<Points> {
     let needs = class.needs();
     let state = snapshot.topology().class(class);
-    let wishes = Wishes::new(snapshot, state);
+    let wishes = PreferredAffinity::new(snapshot, state);
     let nodes = || slots.iter().map(|slot| &snapshot.nodes()[*slot]);
     let mut scores: Vec<Points> = nodes()
         .map(|node| {
@@ -255,7 +255,7 @@ fn normalised(raw: &[i64]) -> Vec<i64> {
     raw.iter().map(|points| (points - low).saturating_mul(100) / (high - low)).collect()
 }
 
-fn repelled(needs: &Needs, taints: &[Taint]) -> i64 {
+fn repelled(needs: &PodRequirements, taints: &[Taint]) -> i64 {
     let repelling = taints.iter().filter(|taint| {
         taint.effect == "PreferNoSchedule"
             && !needs.tolerations.iter().any(|toleration| tolerates(toleration, taint))
@@ -263,7 +263,7 @@ fn repelled(needs: &Needs, taints: &[Taint]) -> i64 {
     i64::try_from(repelling.count()).unwrap_or(i64::MAX / 100)
 }
 
-fn attracted(needs: &Needs, node: &NodeInfo) -> i64 {
+fn attracted(needs: &PodRequirements, node: &NodeInfo) -> i64 {
     let terms = needs.preferred.iter().filter(|term| matches_term(&term.preference, node));
     terms.map(|term| i64::from(term.weight)).sum()
 }
@@ -271,7 +271,7 @@ fn attracted(needs: &Needs, node: &NodeInfo) -> i64 {
 /// Shares in hundredths of what would be used with the pod: what is left, and how even. Pods
 /// without requests count a little (as in Kubernetes: 100m and 200 MiB), or they would all go to
 /// one node.
-fn resources(needs: &Needs, node: &NodeInfo) -> (i64, i64) {
+fn resources(needs: &PodRequirements, node: &NodeInfo) -> (i64, i64) {
     const CPU_DEFAULT: i64 = 100;
     const MEMORY_DEFAULT: i64 = 200 * 1024 * 1024;
     let share = |used: i64, more: i64, default: i64, all: i64, pods: i64| {
@@ -291,9 +291,9 @@ fn resources(needs: &Needs, node: &NodeInfo) -> (i64, i64) {
 
 /// Kubernetes' rule: bytes that are there already, less when few nodes have them (so that not
 /// all pods of an image go to one node), between 23 MB and 1 GB for each container.
-fn images(snapshot: &ClusterSnapshot, needs: &Needs, node: &NodeInfo) -> i64 {
-    const LEAST: i64 = 23 * 1024 * 1024;
-    const MOST_EACH: i64 = 1000 * 1024 * 1024;
+fn images(snapshot: &ClusterSnapshot, needs: &PodRequirements, node: &NodeInfo) -> i64 {
+    const MIN_IMAGE_BYTES: i64 = 23 * 1024 * 1024;
+    const MAX_IMAGE_BYTES: i64 = 1000 * 1024 * 1024;
     if node.images.is_empty() {
         return 0;
     }
@@ -304,12 +304,14 @@ fn images(snapshot: &ClusterSnapshot, needs: &Needs, node: &NodeInfo) -> i64 {
             size.saturating_mul(i64::from(snapshot.nodes_with_image(image))) / nodes
         })
         .fold(0, i64::saturating_add);
-    let most = MOST_EACH.saturating_mul(i64::try_from(needs.images.len()).unwrap_or(i64::MAX));
-    (bytes.clamp(LEAST, most) - LEAST).saturating_mul(100) / (most - LEAST).max(1)
+    let most =
+        MAX_IMAGE_BYTES.saturating_mul(i64::try_from(needs.images.len()).unwrap_or(i64::MAX));
+    (bytes.clamp(MIN_IMAGE_BYTES, most) - MIN_IMAGE_BYTES).saturating_mul(100)
+        / (most - MIN_IMAGE_BYTES).max(1)
 }
 
-/// What is wished of the places of other pods.
-struct Wishes<'a> {
+/// The preferred pod affinity and topology spread terms that apply to a pod.
+struct PreferredAffinity<'a> {
     own: Vec<(i64, &'a Term)>,
     /// Terms of others that mean the pod.
     others: Vec<&'a Term>,
@@ -318,7 +320,7 @@ struct Wishes<'a> {
     spread: Vec<(i64, i64, &'a Term)>,
 }
 
-impl<'a> Wishes<'a> {
+impl<'a> PreferredAffinity<'a> {
     fn new(snapshot: &'a ClusterSnapshot, state: &'a ClassState) -> Self {
         let topology = snapshot.topology();
         let own = state.preferred.iter();

@@ -12,16 +12,16 @@ use tokio::sync::{mpsc, oneshot};
 use crate::decide::{Decision, Outcome};
 use crate::snapshot::PodKey;
 
-/// Pods of which the last decision is kept.
-const KEPT: usize = 4_096;
-/// What has happened to a pod: the last so many things.
-const HISTORY: usize = 16;
-/// Requests that may wait for the scheduler.
-const WAITING: usize = 64;
+/// Maximum number of pods whose last decision is kept.
+const MAX_RECORDS: usize = 4_096;
+/// Maximum length of a pod's scheduling history.
+const MAX_EVENTS_PER_POD: usize = 16;
+/// Maximum number of requests that wait for the scheduler.
+const REQUEST_QUEUE_SIZE: usize = 64;
 
-/// One thing that happened to a pod.
+/// One entry in a pod's scheduling history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Happening {
+pub struct TraceEvent {
     /// When, for the first time …
     pub first: Timestamp,
     /// … and for the last time.
@@ -44,7 +44,7 @@ pub struct Explanation {
     /// The term of the leader that explains.
     pub term: Term,
     /// What has happened to the pod, the oldest first.
-    pub history: Vec<Happening>,
+    pub history: Vec<TraceEvent>,
 }
 
 /// Why there is no explanation.
@@ -66,8 +66,8 @@ pub enum ExplainError {
     },
 }
 
-/// A question to the running scheduler.
-pub(crate) struct Question {
+/// A request to the running scheduler to re-evaluate a pod.
+pub(crate) struct ExplainRequest {
     pub namespace: String,
     pub name: String,
     pub answer: oneshot::Sender<Result<(PodKey, Decision), ExplainError>>,
@@ -77,14 +77,14 @@ pub(crate) struct Question {
 struct Record {
     key: PodKey,
     decision: Option<(Timestamp, Decision)>,
-    history: VecDeque<Happening>,
+    history: VecDeque<TraceEvent>,
     /// Where it is in `Inner::order`.
     order: u64,
 }
 
 #[derive(Default)]
 struct Inner {
-    running: Option<(Term, mpsc::Sender<Question>)>,
+    running: Option<(Term, mpsc::Sender<ExplainRequest>)>,
     records: HashMap<(String, String), Record>,
     /// The pods that were written about, the longest ago first.
     order: BTreeMap<u64, (String, String)>,
@@ -128,15 +128,15 @@ impl Explainer {
             (term, ask, history)
         };
         let (answer, answered) = oneshot::channel();
-        let question = Question { namespace: namespace.into(), name: name.into(), answer };
+        let question = ExplainRequest { namespace: namespace.into(), name: name.into(), answer };
         ask.send(question).await.map_err(|_| ExplainError::NotRunning)?;
         let (key, decision) = answered.await.map_err(|_| ExplainError::NotRunning)??;
         Ok(Explanation { key, decision, decided_at: None, term, history })
     }
 
     /// A scheduler begins in `term`: what an earlier one has decided is forgotten.
-    pub(crate) fn begin(&self, term: Term) -> mpsc::Receiver<Question> {
-        let (ask, questions) = mpsc::channel(WAITING);
+    pub(crate) fn begin(&self, term: Term) -> mpsc::Receiver<ExplainRequest> {
+        let (ask, questions) = mpsc::channel(REQUEST_QUEUE_SIZE);
         *self.inner.lock() = Inner { running: Some((term, ask)), ..Inner::default() };
         questions
     }
@@ -154,7 +154,7 @@ impl Explainer {
         let now = quorate_objects::time::timestamp();
         let mut inner = self.inner.lock();
         for (key, decision) in decisions {
-            let what = in_words(&decision);
+            let what = describe(&decision);
             let record = inner.record(&key);
             record.decision = Some((now, decision));
             note(&mut record.history, now, what);
@@ -174,7 +174,7 @@ impl Inner {
         self.sequence += 1;
         let order = self.sequence;
         self.order.insert(order, at.clone());
-        if self.records.len() >= KEPT
+        if self.records.len() >= MAX_RECORDS
             && !self.records.contains_key(&at)
             && let Some((_, oldest)) = self.order.pop_first()
         {
@@ -191,19 +191,19 @@ impl Inner {
     }
 }
 
-fn note(history: &mut VecDeque<Happening>, now: Timestamp, what: String) {
+fn note(history: &mut VecDeque<TraceEvent>, now: Timestamp, what: String) {
     if let Some(last) = history.back_mut().filter(|last| last.what == what) {
         last.last = now;
         last.count = last.count.saturating_add(1);
         return;
     }
-    if history.len() >= HISTORY {
+    if history.len() >= MAX_EVENTS_PER_POD {
         history.pop_front();
     }
-    history.push_back(Happening { first: now, last: now, count: 1, what });
+    history.push_back(TraceEvent { first: now, last: now, count: 1, what });
 }
 
-fn in_words(decision: &Decision) -> String {
+fn describe(decision: &Decision) -> String {
     match (&decision.outcome, &decision.preemption) {
         (Outcome::Node(node), _) => format!("assigned to {node}"),
         (Outcome::Unschedulable(why), None) => format!("unschedulable: {why}"),

@@ -67,15 +67,15 @@ async fn what_is_not_recorded_is_asked() {
 fn memory_is_bounded() {
     let explainer = Explainer::default();
     let _questions = explainer.begin(1);
-    for n in 0..KEPT + 10 {
+    for n in 0..MAX_RECORDS + 10 {
         explainer.decided(vec![(key(&format!("p{n}"), "1"), bound("n1"))]);
         explainer.happened(&key("p0", "1"), format!("{n}"));
     }
     let inner = explainer.inner.lock();
-    assert_eq!((inner.records.len(), inner.order.len()), (KEPT, KEPT));
+    assert_eq!((inner.records.len(), inner.order.len()), (MAX_RECORDS, MAX_RECORDS));
     let kept = |name: &str| inner.records.contains_key(&("default".to_owned(), name.to_owned()));
     assert!(kept("p0"), "it was written about last");
     assert!(!kept("p1"));
     let first = &inner.records[&("default".to_owned(), "p0".to_owned())];
-    assert_eq!(first.history.len(), HISTORY);
+    assert_eq!(first.history.len(), MAX_EVENTS_PER_POD);
 }

@@ -3,7 +3,7 @@
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscalerSpec;
 use serde_json::json;
 
-use super::behavior::Limited;
+use super::behavior::LimitedScale;
 use super::*;
 
 fn samples(usages: &[i64]) -> Vec<Sample> {
@@ -55,7 +55,7 @@ fn the_largest_requests_can_be_counted_with() {
 #[test]
 fn the_largest_changes_use_up_their_period() {
     let most = spec(json!(null));
-    let mut memory = Memory::default();
+    let mut memory = ScalingHistory::default();
     memory.changed(1000, i32::MAX);
     memory.changed(1001, i32::MAX);
     assert_eq!(replicas(memory.limit(&most, 1, 9, 1002)), 1);
@@ -79,14 +79,14 @@ fn spec(behavior: Value) -> HorizontalPodAutoscalerSpec {
     .unwrap()
 }
 
-fn replicas(limited: Limited) -> i32 {
+fn replicas(limited: LimitedScale) -> i32 {
     limited.replicas
 }
 
 #[test]
 fn down_waits_for_its_window() {
     let spec = spec(json!(null));
-    let mut memory = Memory::default();
+    let mut memory = ScalingHistory::default();
     assert_eq!(replicas(memory.limit(&spec, 5, 5, 1000)), 5);
     let held = memory.limit(&spec, 5, 2, 1100);
     assert_eq!((held.replicas, held.why.unwrap().0), (5, "ScaleDownStabilized"));
@@ -97,7 +97,7 @@ fn down_waits_for_its_window() {
 
 #[test]
 fn policies_bound_each_period() {
-    let mut memory = Memory::default();
+    let mut memory = ScalingHistory::default();
     let default = spec(json!(null));
     let first = memory.limit(&default, 2, 20, 1000);
     assert_eq!((first.replicas, first.why.unwrap().0), (6, "ScaleUpLimit"), "2 + 4 in 15 s");
@@ -107,7 +107,7 @@ fn policies_bound_each_period() {
     let slow = spec(json!({"scaleDown": {"stabilizationWindowSeconds": 0,
         "policies": [{"type": "Pods", "value": 1, "periodSeconds": 60}]},
         "scaleUp": {"selectPolicy": "Disabled"}}));
-    let mut memory = Memory::default();
+    let mut memory = ScalingHistory::default();
     assert_eq!(replicas(memory.limit(&slow, 8, 2, 1000)), 7);
     memory.changed(1000, -1);
     assert_eq!(replicas(memory.limit(&slow, 7, 2, 1030)), 7);
@@ -115,7 +115,11 @@ fn policies_bound_each_period() {
     assert_eq!(replicas(memory.limit(&slow, 6, 12, 1062)), 6, "never up");
     let tenth = spec(json!({"scaleDown": {"stabilizationWindowSeconds": 0,
         "policies": [{"type": "Percent", "value": 10, "periodSeconds": 60}]}}));
-    assert_eq!(replicas(Memory::default().limit(&tenth, 5, 1, 1000)), 4, "half a pod is one");
+    assert_eq!(
+        replicas(ScalingHistory::default().limit(&tenth, 5, 1, 1000)),
+        4,
+        "half a pod is one"
+    );
     let many = memory.limit(&default, 30, 30, 2000);
     assert_eq!((many.replicas, many.why.unwrap().0), (20, "TooManyReplicas"));
 }
@@ -123,7 +127,7 @@ fn policies_bound_each_period() {
 #[test]
 fn no_target_is_scaled_beyond_the_replica_limit() {
     let unbounded = HorizontalPodAutoscalerSpec { max_replicas: i32::MAX, ..spec(json!(null)) };
-    let limited = Memory::default().limit(&unbounded, 90_000, i32::MAX, 1000);
+    let limited = ScalingHistory::default().limit(&unbounded, 90_000, i32::MAX, 1000);
     assert_eq!(limited.replicas, quorate_objects::MAX_REPLICAS);
     assert_eq!(limited.why.unwrap().0, "TooManyReplicas");
 }

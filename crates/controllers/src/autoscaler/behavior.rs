@@ -6,24 +6,24 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 use quorate_objects::MAX_REPLICAS;
 
-/// Kubernetes' default window in which the highest proposal counts when scaling down, in seconds.
-const DOWN_WINDOW: i32 = 300;
-/// The longest window or period there is, in seconds.
-const LONGEST: i64 = 3600;
+/// Kubernetes' default scale-down stabilization window, in seconds.
+const DEFAULT_SCALE_DOWN_WINDOW: i32 = 300;
+/// The longest stabilization window or policy period allowed.
+const MAX_HISTORY_SECONDS: i64 = 3600;
 
-/// What an autoscaler remembers. It begins anew with a new leader: the first proposal then is
-/// what is there.
+/// An HPA's recent proposals and scale changes. A new leader starts with an empty history, and uses
+/// the current replica count as the first proposal.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Memory {
+pub(super) struct ScalingHistory {
     /// Second and replicas of each proposal.
     proposals: Vec<(i64, i32)>,
     /// Second and difference of each change.
     changes: Vec<(i64, i32)>,
 }
 
-/// The replicas that there shall be, and why they are not those of the proposal.
+/// The replica count after limits, and why it differs from the proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Limited {
+pub(super) struct LimitedScale {
     pub replicas: i32,
     /// Reason and message, when the proposal was limited.
     pub why: Option<(&'static str, String)>,
@@ -48,11 +48,11 @@ fn rules(spec: &HorizontalPodAutoscalerSpec) -> (HPAScalingRules, HPAScalingRule
     (up, down)
 }
 
-impl Memory {
+impl ScalingHistory {
     /// Notes a change of the replicas.
     pub fn changed(&mut self, now: i64, by: i32) {
         self.changes.push((now, by));
-        self.changes.retain(|(at, _)| now - at <= LONGEST);
+        self.changes.retain(|(at, _)| now - at <= MAX_HISTORY_SECONDS);
     }
 
     /// Notes a proposal, and says what may follow from it.
@@ -62,12 +62,12 @@ impl Memory {
         current: i32,
         proposed: i32,
         now: i64,
-    ) -> Limited {
+    ) -> LimitedScale {
         if self.proposals.is_empty() {
             self.proposals.push((now, current));
         }
         self.proposals.push((now, proposed));
-        self.proposals.retain(|(at, _)| now - at <= LONGEST);
+        self.proposals.retain(|(at, _)| now - at <= MAX_HISTORY_SECONDS);
         let (up, down) = rules(spec);
         let stable = self.stabilised(&up, &down, current, now);
         let mut why = None;
@@ -101,7 +101,7 @@ impl Memory {
             let text = "the desired replica count is less than the minimum replica count";
             why = Some(("TooFewReplicas", text.to_owned()));
         }
-        Limited { replicas, why }
+        LimitedScale { replicas, why }
     }
 
     /// Within its window, up follows the lowest proposal and down the highest.
@@ -120,7 +120,7 @@ impl Memory {
             self.proposals.iter().filter(move |(at, _)| *at > start).map(|(_, proposed)| *proposed)
         };
         let low = within(since(up, 0)).fold(last, i32::min);
-        let high = within(since(down, DOWN_WINDOW)).fold(last, i32::max);
+        let high = within(since(down, DEFAULT_SCALE_DOWN_WINDOW)).fold(last, i32::max);
         current.max(low).min(high)
     }
 

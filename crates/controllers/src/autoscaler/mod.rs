@@ -27,7 +27,7 @@ use crate::context::{Context, key_of};
 use crate::controller::{Controller, Requeue};
 use crate::error::ControllerError;
 use crate::queue::Key;
-use behavior::Memory;
+use behavior::ScalingHistory;
 use proposal::{Proposal, Sample, Target};
 
 /// Differences below this share are left alone (Kubernetes' default).
@@ -38,19 +38,19 @@ const NANOS_PER_MILLI: u64 = 1_000_000;
 pub struct Autoscalers {
     context: Arc<Context>,
     interval: Duration,
-    memory: Mutex<HashMap<Key, Memory>>,
+    memory: Mutex<HashMap<Key, ScalingHistory>>,
 }
 
-/// What is scaled.
-struct Scaled {
+/// The object that an HPA scales.
+struct ScaleTarget {
     object: Arc<Object>,
     value: Value,
     replicas: i32,
     selector: Selector,
 }
 
-/// What the figures say.
-struct Reading {
+/// The result of evaluating all metrics of an HPA.
+struct MetricsReading {
     proposal: Option<i32>,
     statuses: Vec<MetricStatus>,
     failure: Option<String>,
@@ -63,7 +63,7 @@ impl Autoscalers {
         Self { context, interval, memory: Mutex::default() }
     }
 
-    fn target(&self, autoscaler: &HorizontalPodAutoscaler) -> Result<Scaled, String> {
+    fn target(&self, autoscaler: &HorizontalPodAutoscaler) -> Result<ScaleTarget, String> {
         let reference = &autoscaler.spec.scale_target_ref;
         let namespace = autoscaler.metadata.namespace.as_deref().unwrap_or_default();
         let api_version = reference.api_version.as_deref().unwrap_or_default();
@@ -81,11 +81,11 @@ impl Autoscalers {
         let selector = Selector::from_label_selector(&selector).map_err(|e| e.to_string())?;
         let replicas = value["spec"]["replicas"].as_i64().unwrap_or(1);
         let replicas = i32::try_from(replicas).unwrap_or(i32::MAX);
-        Ok(Scaled { object, value, replicas, selector })
+        Ok(ScaleTarget { object, value, replicas, selector })
     }
 
     /// The pods of the target that count, with what they use.
-    fn pods(&self, scaled: &Scaled) -> Vec<(Arc<Pod>, Option<PodUsage>)> {
+    fn pods(&self, scaled: &ScaleTarget) -> Vec<(Arc<Pod>, Option<PodUsage>)> {
         let registry = self.context.registry();
         let namespace = scaled.object.namespace();
         let all = registry.cache().list(&kinds::POD, Some(namespace));
@@ -103,9 +103,9 @@ impl Autoscalers {
         with_usage.collect()
     }
 
-    fn read(&self, autoscaler: &HorizontalPodAutoscaler, scaled: &Scaled) -> Reading {
+    fn read(&self, autoscaler: &HorizontalPodAutoscaler, scaled: &ScaleTarget) -> MetricsReading {
         let pods = self.pods(scaled);
-        let mut reading = Reading { proposal: None, statuses: Vec::new(), failure: None };
+        let mut reading = MetricsReading { proposal: None, statuses: Vec::new(), failure: None };
         for metric in autoscaler.spec.metrics.iter().flatten() {
             match one(metric, scaled.replicas, &pods) {
                 Ok(proposal) => {
@@ -128,7 +128,7 @@ impl Autoscalers {
     async fn scale(
         &self,
         autoscaler: &HorizontalPodAutoscaler,
-        scaled: &Scaled,
+        scaled: &ScaleTarget,
         replicas: i32,
     ) -> Result<(), ControllerError> {
         let mut value = scaled.value.clone();
@@ -338,7 +338,7 @@ impl Controller for Autoscalers {
     }
 
     /// Only what users change: figures are looked at in intervals.
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref() else { return Vec::new() };
         if *object.kind != kinds::HORIZONTAL_POD_AUTOSCALER {
             return Vec::new();
@@ -350,7 +350,7 @@ impl Controller for Autoscalers {
         if seen { Vec::new() } else { vec![key_of(object)] }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let keys = self.context.keys(&kinds::HORIZONTAL_POD_AUTOSCALER);
         self.memory.lock().retain(|key, _| keys.contains(key));
         keys

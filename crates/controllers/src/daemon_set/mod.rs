@@ -43,14 +43,14 @@ impl Controller for DaemonSets {
         "daemonset"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         match &event.object {
-            Some(object) if *object.kind == kinds::NODE => self.all(),
-            _ => workload::wants::<DaemonSet>(&self.context, event, selector_of),
+            Some(object) if *object.kind == kinds::NODE => self.all_keys(),
+            _ => workload::keys_for_event::<DaemonSet>(&self.context, event, selector_of),
         }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::DAEMON_SET)
     }
 

@@ -15,9 +15,8 @@ use quorate_objects::{affinity, pod};
 use crate::revisions::{HASH_LABEL, hash_of};
 use crate::workload::{count, share, until_available};
 
-/// A pod that has failed is replaced after this time, so that a node that refuses it is not
-/// asked again and again without a pause.
-const FAILED_KEPT: Duration = Duration::from_secs(5);
+/// Delay before a failed pod is replaced, so that a node that rejects it causes no hot loop.
+const FAILED_POD_BACKOFF: Duration = Duration::from_secs(5);
 /// The field by which a pod says which node it belongs to.
 const NAME_FIELD: &str = "metadata.name";
 
@@ -42,9 +41,9 @@ pub(super) struct Plan {
     pub wait: Option<Duration>,
 }
 
-/// What a node is to a DaemonSet.
+/// Whether a node should run a pod of the DaemonSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Eligibility {
     /// It gets a pod.
     Wanted,
     /// It gets none, but a pod that is there stays (a taint NoSchedule came later).
@@ -90,10 +89,10 @@ fn effective(set: &DaemonSet) -> PodSpec {
     spec
 }
 
-fn place(spec: &PodSpec, node: &Node) -> Place {
+fn eligibility(spec: &PodSpec, node: &Node) -> Eligibility {
     let named = spec.node_name.as_deref().filter(|name| !name.is_empty());
     if named.is_some() && named != node.metadata.name.as_deref() || !affinity::allows(spec, node) {
-        return Place::Forbidden;
+        return Eligibility::Forbidden;
     }
     let mut taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
     if node.spec.as_ref().and_then(|s| s.unschedulable) == Some(true) {
@@ -105,11 +104,11 @@ fn place(spec: &PodSpec, node: &Node) -> Place {
     }
     let probe = Pod { spec: Some(spec.clone()), ..Pod::default() };
     if pod::untolerated(&probe, &taints, &["NoExecute"]).is_some() {
-        Place::Forbidden
+        Eligibility::Forbidden
     } else if pod::untolerated(&probe, &taints, &["NoSchedule"]).is_some() {
-        Place::Tolerated
+        Eligibility::Tolerated
     } else {
-        Place::Wanted
+        Eligibility::Wanted
     }
 }
 
@@ -152,14 +151,14 @@ pub(super) fn node_of(object: &Pod) -> Option<&str> {
     field.values.as_ref()?.first().map(String::as_str)
 }
 
-/// A node with the pods that are on it, oldest first.
-struct Spot<'a> {
+/// A node and the DaemonSet's pods on it, oldest first.
+struct NodePods<'a> {
     name: &'a str,
-    place: Place,
+    eligibility: Eligibility,
     pods: Vec<&'a Arc<Pod>>,
 }
 
-impl Spot<'_> {
+impl NodePods<'_> {
     fn active(&self) -> impl Iterator<Item = &&Arc<Pod>> {
         self.pods.iter().filter(|object| pod::is_active(object))
     }
@@ -171,24 +170,24 @@ impl State<'_> {
         pod::is_active(object) && wait.is_some_and(|wait| wait.is_zero())
     }
 
-    fn spots(&self) -> Vec<Spot<'_>> {
+    fn per_node(&self) -> Vec<NodePods<'_>> {
         let spec = effective(self.set);
         let mut by_node: HashMap<&str, Vec<&Arc<Pod>>> = HashMap::new();
         for object in &self.pods {
             by_node.entry(node_of(object).unwrap_or_default()).or_default().push(object);
         }
-        let mut spots = Vec::new();
+        let mut per_node = Vec::new();
         for node in self.nodes {
-            let place = place(&spec, node);
+            let eligibility = eligibility(&spec, node);
             let name = node.metadata.name.as_deref().unwrap_or_default();
             let mut pods = by_node.remove(name).unwrap_or_default();
             pods.sort_by_key(|object| {
                 let created = object.metadata.creation_timestamp.as_ref().map(|t| t.0);
                 (created, object.metadata.name.clone())
             });
-            spots.push(Spot { name, place, pods });
+            per_node.push(NodePods { name, eligibility, pods });
         }
-        spots
+        per_node
     }
 
     /// Pods that nobody will ever bind: the node that each belongs to is gone. (Those that were
@@ -221,25 +220,25 @@ impl State<'_> {
 /// Works out what has to be done.
 pub(super) fn plan(state: &State<'_>) -> Plan {
     let mut plan = Plan::default();
-    let spots = state.spots();
-    for spot in &spots {
-        settle(state, spot, &mut plan);
+    let per_node = state.per_node();
+    for node_pods in &per_node {
+        settle(state, node_pods, &mut plan);
     }
     plan.delete.extend(state.stranded().map(Arc::clone));
     if !state.is_on_delete() {
-        roll(state, &spots, &mut plan);
+        roll(state, &per_node, &mut plan);
     }
     plan
 }
 
 /// One pod where one is wanted, none where none may be.
-fn settle(state: &State<'_>, spot: &Spot<'_>, plan: &mut Plan) {
-    if spot.place == Place::Forbidden {
-        plan.delete.extend(spot.active().map(|object| Arc::clone(object)));
+fn settle(state: &State<'_>, node_pods: &NodePods<'_>, plan: &mut Plan) {
+    if node_pods.eligibility == Eligibility::Forbidden {
+        plan.delete.extend(node_pods.active().map(|object| Arc::clone(object)));
     }
-    for object in spot.pods.iter().filter(|o| pod::is_terminal(o) && !pod::is_deleting(o)) {
+    for object in node_pods.pods.iter().filter(|o| pod::is_terminal(o) && !pod::is_deleting(o)) {
         let wait = if pod::phase(object) == "Failed" {
-            FAILED_KEPT.saturating_sub(since_end(object, state.now))
+            FAILED_POD_BACKOFF.saturating_sub(since_end(object, state.now))
         } else {
             Duration::ZERO
         };
@@ -249,14 +248,15 @@ fn settle(state: &State<'_>, spot: &Spot<'_>, plan: &mut Plan) {
             plan.wait = Some(plan.wait.map_or(wait, |other| other.min(wait)));
         }
     }
-    if spot.place == Place::Wanted && spot.pods.is_empty() {
+    if node_pods.eligibility == Eligibility::Wanted && node_pods.pods.is_empty() {
         // A pod that ends or goes holds the place (its ports, its files) until it is gone.
-        plan.create.push(spot.name.to_owned());
+        plan.create.push(node_pods.name.to_owned());
     }
     // Two of one template: the elder stays.
     for revision in [true, false] {
-        let same = spot.active().filter(|object| (hash_of(object) == state.update) == revision);
-        if spot.place != Place::Forbidden {
+        let same =
+            node_pods.active().filter(|object| (hash_of(object) == state.update) == revision);
+        if node_pods.eligibility != Eligibility::Forbidden {
             plan.delete.extend(same.skip(1).map(|object| Arc::clone(object)));
         }
     }
@@ -273,16 +273,19 @@ fn since_end(object: &Pod, now: Timestamp) -> Duration {
 }
 
 /// From the old template to the new one, within maxUnavailable or maxSurge.
-fn roll(state: &State<'_>, spots: &[Spot<'_>], plan: &mut Plan) {
-    let wanted: Vec<_> = spots.iter().filter(|spot| spot.place == Place::Wanted).collect();
+fn roll(state: &State<'_>, per_node: &[NodePods<'_>], plan: &mut Plan) {
+    let wanted: Vec<_> =
+        per_node.iter().filter(|node_pods| node_pods.eligibility == Eligibility::Wanted).collect();
     let (surge, unavailable) = state.bounds(count(wanted.len()));
     let is_new = |object: &Pod| hash_of(object) == state.update;
     let missing = wanted.iter().filter(|s| !s.active().any(|o| state.is_available(o)));
     let mut missing = count(missing.count());
     let mut doubled = count(wanted.iter().filter(|s| s.active().count() > 1).count());
-    for spot in spots.iter().filter(|spot| spot.place != Place::Forbidden) {
-        let Some(old) = spot.active().find(|object| !is_new(object)) else { continue };
-        let new = spot.active().find(|object| is_new(object));
+    for node_pods in
+        per_node.iter().filter(|node_pods| node_pods.eligibility != Eligibility::Forbidden)
+    {
+        let Some(old) = node_pods.active().find(|object| !is_new(object)) else { continue };
+        let new = node_pods.active().find(|object| is_new(object));
         if pod::condition(old, "Ready").is_some_and(|ready| ready.status == "Unknown") {
             // Its node does not answer, and it may be well: its turn comes when that is back.
             continue;
@@ -290,12 +293,12 @@ fn roll(state: &State<'_>, spots: &[Spot<'_>], plan: &mut Plan) {
         if new.is_some_and(|new| state.is_available(new)) || !state.is_available(old) {
             // Nothing is lost with it.
             plan.delete.push(Arc::clone(old));
-        } else if spot.place == Place::Tolerated {
+        } else if node_pods.eligibility == Eligibility::Tolerated {
             // A pod taken away here would not come back.
         } else if surge > 0 {
             if new.is_none() && doubled < surge {
                 doubled += 1;
-                plan.create.push(spot.name.to_owned());
+                plan.create.push(node_pods.name.to_owned());
             }
         } else if missing < unavailable {
             missing += 1;
@@ -307,15 +310,19 @@ fn roll(state: &State<'_>, spots: &[Spot<'_>], plan: &mut Plan) {
 /// The status, and when to look again for pods that become available by mere passing of time.
 pub(super) fn status(state: &State<'_>) -> (DaemonSetStatus, Option<Duration>) {
     let old = state.set.status.clone().unwrap_or_default();
-    let spots = state.spots();
-    let wanted: Vec<_> = spots.iter().filter(|spot| spot.place == Place::Wanted).collect();
+    let per_node = state.per_node();
+    let wanted: Vec<_> =
+        per_node.iter().filter(|node_pods| node_pods.eligibility == Eligibility::Wanted).collect();
     let min_ready = state.set.spec.min_ready_seconds;
     let wait = |object: &Arc<Pod>| until_available(object, min_ready, state.now);
     let having = |test: &dyn Fn(&Arc<Pod>) -> bool| {
-        count(wanted.iter().filter(|spot| spot.active().any(|object| test(object))).count())
+        count(
+            wanted.iter().filter(|node_pods| node_pods.active().any(|object| test(object))).count(),
+        )
     };
-    let misplaced =
-        spots.iter().filter(|s| s.place != Place::Wanted && s.active().next().is_some());
+    let misplaced = per_node
+        .iter()
+        .filter(|s| s.eligibility != Eligibility::Wanted && s.active().next().is_some());
     let desired = count(wanted.len());
     let available = having(&|object| state.is_available(object));
     let status = DaemonSetStatus {
@@ -329,7 +336,7 @@ pub(super) fn status(state: &State<'_>) -> (DaemonSetStatus, Option<Duration>) {
         updated_number_scheduled: Some(having(&|object| hash_of(object) == state.update)),
         ..old
     };
-    let active = wanted.iter().flat_map(|spot| spot.active());
+    let active = wanted.iter().flat_map(|node_pods| node_pods.active());
     let next = active.filter_map(|object| wait(object)).filter(|wait| !wait.is_zero()).min();
     (status, next)
 }

@@ -27,15 +27,15 @@ fn nodes(count: usize) -> Vec<Arc<Node>> {
 
 /// `(node, revision, state)`: state is `ready`, `unready`, `lost`, `going` or `failed`.
 fn pods(list: &[(&str, &str, &str)]) -> Vec<Arc<Pod>> {
-    let one = |(place, (node, revision, state)): (usize, &(&str, &str, &str))| {
+    let one = |(index, (node, revision, state)): (usize, &(&str, &str, &str))| {
         let ready = match *state {
             "ready" => "True",
             "lost" => "Unknown",
             _ => "False",
         };
         let mut value = json!({
-            "metadata": {"name": format!("{node}-{revision}-{place}"),
-                "creationTimestamp": format!("2026-01-01T00:00:0{place}Z"),
+            "metadata": {"name": format!("{node}-{revision}-{index}"),
+                "creationTimestamp": format!("2026-01-01T00:00:0{index}Z"),
                 "labels": {"controller-revision-hash": revision}},
             "spec": {"nodeName": node, "containers": []},
             "status": {"phase": if *state == "failed" { "Failed" } else { "Running" },

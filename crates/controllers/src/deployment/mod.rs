@@ -70,11 +70,7 @@ impl Deployments {
         })
     }
 
-    async fn carry_out(
-        &self,
-        deployment: &Deployment,
-        plan: Plan,
-    ) -> Result<bool, ControllerError> {
+    async fn apply(&self, deployment: &Deployment, plan: Plan) -> Result<bool, ControllerError> {
         let mut acted = false;
         for change in plan.changes {
             acted = true;
@@ -117,13 +113,13 @@ impl Deployments {
                 Ok(())
             }
             Err(error) => {
-                self.tell_refusal(deployment, name, &error).await?;
+                self.report_create_error(deployment, name, &error).await?;
                 Err(error)
             }
         }
     }
 
-    async fn tell_refusal(
+    async fn report_create_error(
         &self,
         deployment: &Deployment,
         name: &str,
@@ -167,7 +163,7 @@ impl Controller for Deployments {
         "deployment"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::DEPLOYMENT {
             return vec![key_of(object)];
@@ -182,7 +178,7 @@ impl Controller for Deployments {
         set.and_then(|set| controller_key(&kinds::DEPLOYMENT, &set.metadata)).into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::DEPLOYMENT)
     }
 
@@ -201,7 +197,7 @@ impl Controller for Deployments {
             if let Some(revision) = plan.revision {
                 self.annotate(&deployment, revision).await?;
             }
-            if self.carry_out(&deployment, plan).await? {
+            if self.apply(&deployment, plan).await? {
                 // The status is worked out from what the cache shows then.
                 return Ok(Requeue::After(Duration::ZERO));
             }

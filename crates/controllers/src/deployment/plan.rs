@@ -124,7 +124,7 @@ impl<'a> Rollout<'a> {
     }
 
     /// Has spec.replicas changed while pods of several templates run?
-    fn is_scaled_on_the_way(&self) -> bool {
+    fn is_scaled_during_rollout(&self) -> bool {
         let active = self.active();
         let told = |set: &&Arc<ReplicaSet>| desired_of(set).is_none_or(|n| n == self.desired);
         active.len() > 1 && !active.iter().all(told)
@@ -209,7 +209,7 @@ pub(super) fn plan(rollout: &Rollout<'_>, old_pods_remain: bool) -> Plan {
         if !old_pods_remain && plan.changes.is_empty() {
             scale_new(rollout, &mut plan, rollout.desired, revision);
         }
-    } else if rollout.is_scaled_on_the_way() {
+    } else if rollout.is_scaled_during_rollout() {
         scale_in_proportion(rollout, &mut plan);
     } else {
         let target = new_target(rollout);
@@ -268,7 +268,7 @@ fn scale_paused(rollout: &Rollout<'_>, plan: &mut Plan) {
             }
         }
         [set] => scale(rollout, plan, set, rollout.desired, None),
-        _ if rollout.is_scaled_on_the_way() => scale_in_proportion(rollout, plan),
+        _ if rollout.is_scaled_during_rollout() => scale_in_proportion(rollout, plan),
         _ => {}
     }
 }

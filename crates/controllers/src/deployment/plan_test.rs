@@ -199,7 +199,7 @@ fn a_change_of_replicas_during_a_rollout_is_spread() {
     assert!(grown.create.is_none());
     // Both know now, and the rollout goes on as before.
     let told: Vec<_> = grown.changes.into_iter().map(|change| Arc::new(change.set)).collect();
-    assert!(!Rollout::new(&more, &told).is_scaled_on_the_way());
+    assert!(!Rollout::new(&more, &told).is_scaled_during_rollout());
     assert_eq!(targets(&plan(&Rollout::new(&more, &told), false)), Vec::<i32>::new());
     // Pods that are still being taken away hold their places.
     let late = [set(&before, 8, 11, 8, 1), set(&rolled(10), 5, 5, 0, 2)];

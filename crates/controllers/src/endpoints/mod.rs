@@ -262,7 +262,7 @@ impl Controller for Endpoints {
         "endpoints"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::SERVICE {
             return vec![key_of(object)];
@@ -290,7 +290,7 @@ impl Controller for Endpoints {
         keys.collect::<HashSet<_>>().into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::SERVICE)
     }
 

@@ -15,14 +15,14 @@ use super::plan::{Plan, State, Tally, set, sooner};
 use super::policy;
 use crate::workload::count;
 
-/// How a Job ends.
-pub(super) struct End {
+/// The outcome of a Job.
+pub(super) struct Outcome {
     condition: &'static str,
     reason: String,
     message: String,
 }
 
-impl End {
+impl Outcome {
     fn failed(reason: &str, message: String) -> Self {
         Self { condition: FAILED, reason: reason.to_owned(), message }
     }
@@ -51,8 +51,8 @@ impl End {
 }
 
 /// Has it ended, and how?
-pub(super) fn end(state: &State<'_>, tally: &Tally, plan: &mut Plan) -> Option<End> {
-    let failed = |reason, message: String| Some(End::failed(reason, message));
+pub(super) fn end(state: &State<'_>, tally: &Tally, plan: &mut Plan) -> Option<Outcome> {
+    let failed = |reason, message: String| Some(Outcome::failed(reason, message));
     let (succeeded, failures) = tally.all();
     if let Some(message) = &tally.verdict {
         return failed("PodFailurePolicy", message.clone());
@@ -80,7 +80,7 @@ pub(super) fn end(state: &State<'_>, tally: &Tally, plan: &mut Plan) -> Option<E
         return failed("MaxFailedIndexesExceeded", text.into());
     }
     if let Some(message) = policy::succeeded(state.spec, &tally.completed) {
-        return Some(End::complete("SuccessPolicy", message));
+        return Some(Outcome::complete("SuccessPolicy", message));
     }
     let complete = match state.spec.completions {
         // A queue of work: one success and nobody at work any more.
@@ -94,7 +94,7 @@ pub(super) fn end(state: &State<'_>, tally: &Tally, plan: &mut Plan) -> Option<E
         return failed("FailedIndexes", "Job has failed indexes".into());
     }
     let message = "Reached expected number of succeeded pods".to_owned();
-    Some(End::complete("CompletionsReached", message))
+    Some(Outcome::complete("CompletionsReached", message))
 }
 
 /// With restartPolicy OnFailure it is the containers that fail again and again, not the pods.
@@ -110,7 +110,7 @@ fn restarts_exceed(state: &State<'_>, limit: i32) -> bool {
 }
 
 /// Says how it ends; that it has ended only when nothing of it runs any more.
-pub(super) fn finish(state: &State<'_>, tally: &Tally, plan: &mut Plan, end: &End) {
+pub(super) fn finish(state: &State<'_>, tally: &Tally, plan: &mut Plan, end: &Outcome) {
     if !job::has_condition(state.job, end.early()) {
         set(&mut plan.status, end.early(), "True", &end.reason, &end.message, state.now);
     }

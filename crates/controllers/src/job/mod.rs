@@ -21,7 +21,7 @@ use crate::controller::{Controller, Requeue};
 use crate::error::ControllerError;
 use crate::queue::Key;
 use crate::workload::{self, BURST, Workload};
-use plan::{New, Plan, State};
+use plan::{NewPod, Plan, State};
 
 /// The variable in which containers find their index.
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
@@ -59,7 +59,7 @@ impl Jobs {
     }
 
     /// Lets a pod go that was left behind.
-    async fn let_go(&self, key: &Key) -> Result<Requeue, ControllerError> {
+    async fn release_pod(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let found = self.context.get::<Pod>(&key.namespace, &key.name);
         if let Some(object) = found.filter(|object| self.is_left_behind(&object.metadata)) {
             self.untrack(&[object]).await?;
@@ -82,7 +82,7 @@ impl Jobs {
         results.into_iter().collect()
     }
 
-    async fn carry_out(
+    async fn apply(
         &self,
         workload: &Workload<'_, Job>,
         spec: &JobSpec,
@@ -120,7 +120,7 @@ impl Jobs {
 }
 
 /// A new pod of a Job.
-fn new_pod(owner: &Job, spec: &JobSpec, new: New) -> Pod {
+fn new_pod(owner: &Job, spec: &JobSpec, new: NewPod) -> Pod {
     let mut object = pod::from_template(&spec.template);
     let name = owner.metadata.name.as_deref().unwrap_or_default();
     object.metadata.namespace.clone_from(&owner.metadata.namespace);
@@ -162,14 +162,14 @@ impl Controller for Jobs {
         "job"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         let gone = event.kind == EventKind::Deleted;
         if *object.kind == kinds::POD && !gone && self.is_left_behind(&object.meta) {
             return vec![key_of(object)];
         }
         // Orphans are never adopted: nobody could say how often they have been counted.
-        let mut keys = workload::wants::<Job>(&self.context, event, |_| None);
+        let mut keys = workload::keys_for_event::<Job>(&self.context, event, |_| None);
         if *object.kind == kinds::JOB && gone {
             let theirs = self.context.registry().cache().by_owner(object.uid());
             keys.extend(self.left_behind(&theirs));
@@ -177,7 +177,7 @@ impl Controller for Jobs {
         keys
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let mut keys = self.context.keys(&kinds::JOB);
         keys.extend(self.left_behind(&self.context.registry().cache().list(&kinds::POD, None)));
         keys
@@ -185,7 +185,7 @@ impl Controller for Jobs {
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         if *key.kind == kinds::POD {
-            return self.let_go(key).await;
+            return self.release_pod(key).await;
         }
         let Some(job) = self.context.get::<Job>(&key.namespace, &key.name) else {
             return Ok(Requeue::Done);
@@ -209,9 +209,9 @@ impl Controller for Jobs {
         let workload = Workload { context: &self.context, owner: &*job, selector };
         let state = State { job: &job, spec, pods: &pods, now, back_off: self.back_off };
         if !job::is_finished(&job) {
-            return self.carry_out(&workload, spec, &plan::plan(&state)).await;
+            return self.apply(&workload, spec, &plan::plan(&state)).await;
         }
-        let requeue = self.carry_out(&workload, spec, &plan::after_end(&state)).await?;
+        let requeue = self.apply(&workload, spec, &plan::after_end(&state)).await?;
         match plan::until_removal(&job, now) {
             Some(wait) if wait.is_zero() => {
                 let meta = &job.metadata;

@@ -16,10 +16,10 @@ use quorate_objects::job::{self, COMPLETE, COMPLETION_INDEX, FAILED, SUSPENDED};
 use quorate_objects::pod;
 use quorate_registry::EventType;
 
-use super::end::{End, end, finish};
+use super::end::{Outcome, end, finish};
 use super::indexes::Indexes;
 use super::policy::{self, Action};
-use crate::workload::{ENOUGH, count};
+use crate::workload::{MAX_PLANNED_CREATES, count};
 
 /// Keeps a pod until it is counted.
 pub(super) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
@@ -40,9 +40,9 @@ pub(super) struct State<'a> {
     pub back_off: Duration,
 }
 
-/// A pod to be made.
+/// A pod to be created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct New {
+pub(super) struct NewPod {
     pub index: Option<i32>,
     /// Failures of the index before.
     pub failures: i32,
@@ -56,8 +56,8 @@ pub(super) struct Plan {
     pub untrack: Vec<Arc<Pod>>,
     /// Pods that have to go and count as nothing.
     pub delete: Vec<Arc<Pod>>,
-    /// No more than [`ENOUGH`].
-    pub create: Vec<New>,
+    /// No more than [`MAX_PLANNED_CREATES`].
+    pub create: Vec<NewPod>,
     pub wait: Option<Duration>,
     pub events: Vec<(EventType, String, String)>,
 }
@@ -263,7 +263,7 @@ pub(super) fn plan(state: &State<'_>) -> Plan {
     let mut plan = Plan { status: state.job.status.clone().unwrap_or_default(), ..Plan::default() };
     start(state, &mut plan);
     let suspended = state.spec.suspend == Some(true);
-    let end = End::decided(state.job).or_else(|| end(state, &tally, &mut plan));
+    let end = Outcome::decided(state.job).or_else(|| end(state, &tally, &mut plan));
     if let Some(end) = &end {
         plan.delete = state.active();
         finish(state, &tally, &mut plan, end);
@@ -327,8 +327,9 @@ fn run(state: &State<'_>, tally: &Tally, plan: &mut Plan) {
     }
     let pause = state.pause(state.pods.iter());
     if pause.is_zero() {
-        let new = New { index: None, failures: 0 };
-        plan.create = vec![new; usize::try_from(missing).unwrap_or_default().min(ENOUGH)];
+        let new = NewPod { index: None, failures: 0 };
+        plan.create =
+            vec![new; usize::try_from(missing).unwrap_or_default().min(MAX_PLANNED_CREATES)];
     } else {
         sooner(plan, pause);
     }
@@ -361,7 +362,9 @@ fn run_indexed(state: &State<'_>, tally: &Tally, active: Vec<Arc<Pod>>, plan: &m
         plan.delete.extend(at_work.pop_last().map(|(_, object)| object));
     }
     let mut room = parallelism.saturating_sub(at_work.len());
-    room = room.saturating_sub(usize::try_from(going(state)).unwrap_or_default()).min(ENOUGH);
+    room = room
+        .saturating_sub(usize::try_from(going(state)).unwrap_or_default())
+        .min(MAX_PLANNED_CREATES);
     let per_index = state.spec.backoff_limit_per_index.is_some();
     let common = state.pause(state.pods.iter());
     let mut by_index: HashMap<i32, Vec<&Arc<Pod>>> = HashMap::new();
@@ -390,7 +393,7 @@ fn run_indexed(state: &State<'_>, tally: &Tally, active: Vec<Arc<Pod>>, plan: &m
         let counted = failed.filter(|pod| policy::action(state.spec, pod) != Action::Ignore);
         let failures = counted.map(|pod| failures_of(pod).saturating_add(1)).max();
         let failures = failures.unwrap_or_default();
-        plan.create.push(New { index: Some(index), failures });
+        plan.create.push(NewPod { index: Some(index), failures });
         room -= 1;
     }
 }

@@ -104,7 +104,11 @@ fn a_plan_is_not_as_long_as_the_number_of_a_user() {
         json!({"parallelism": MAX, "completions": MAX}),
         json!({"parallelism": MAX, "completions": 100_000, "completionMode": "Indexed"}),
     ] {
-        assert_eq!(planned(&job(&spec, &json!({})), &[]).create.len(), ENOUGH, "{spec}");
+        assert_eq!(
+            planned(&job(&spec, &json!({})), &[]).create.len(),
+            MAX_PLANNED_CREATES,
+            "{spec}"
+        );
     }
 }
 
@@ -123,7 +127,7 @@ fn the_largest_numbers_can_be_counted_with() {
     });
     let spec = json!({"completions": 2, "completionMode": "Indexed"});
     let again = planned(&job(&spec, &json!({})), &[failed]);
-    assert_eq!(again.create, [New { index: Some(0), failures: MAX }]);
+    assert_eq!(again.create, [NewPod { index: Some(0), failures: MAX }]);
 }
 
 #[test]
@@ -294,7 +298,7 @@ fn indexes_fail_on_their_own() {
         })
     };
     let once = planned(&job(&spec, &json!({})), &[failed("a", 0, 0)]);
-    assert_eq!(once.create[0], New { index: Some(0), failures: 1 });
+    assert_eq!(once.create[0], NewPod { index: Some(0), failures: 1 });
     let twice = planned(&job(&spec, &json!({})), &[failed("a", 0, 1)]);
     assert_eq!(twice.status.failed_indexes.as_deref(), Some("0"));
     assert_eq!(created(&twice), [Some(1), Some(2)]);

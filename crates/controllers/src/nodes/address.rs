@@ -21,12 +21,12 @@ const NODE_PREFIX: u8 = 24;
 ///
 /// Invariant: no two nodes have the same part. One worker assigns them, from a cache that shows
 /// all it has assigned before; the fence keeps an earlier leader from assigning more.
-pub struct NodeAddresses {
+pub struct NodeCidrAllocator {
     context: Arc<Context>,
     pods: Ipv4Net,
 }
 
-impl NodeAddresses {
+impl NodeCidrAllocator {
     /// The controller; `pods`: the addresses of all pods, unless the cluster has decided otherwise.
     #[must_use]
     pub fn new(context: Arc<Context>, pods: Ipv4Net) -> Self {
@@ -51,26 +51,26 @@ fn waits(node: &Node) -> bool {
 }
 
 #[async_trait]
-impl Controller for NodeAddresses {
+impl Controller for NodeCidrAllocator {
     fn name(&self) -> &'static str {
         "node-addresses"
     }
 
     /// What matters are nodes without a part, and those that give theirs back.
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref().filter(|object| *object.kind == kinds::NODE)
         else {
             return Vec::new();
         };
         let gone = event.kind == EventKind::Deleted;
         if gone || object.typed::<Node>().is_ok_and(|node| waits(&node)) {
-            return self.all();
+            return self.all_keys();
         }
         Vec::new()
     }
 
     /// All nodes at once: to see what is taken, all have to be looked at.
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
     }
 

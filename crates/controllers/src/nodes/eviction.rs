@@ -16,11 +16,11 @@ use crate::controller::{Controller, Requeue};
 use crate::error::ControllerError;
 use crate::queue::Key;
 
-/// Pods stay for at least so long, as in Kubernetes, where it gains nothing to delete them sooner.
-/// On a node that answers but whose container engine does not, containers run on. And a pod of a
-/// StatefulSet holds its name until its node answers: there is no replacement before, and a healthy
-/// pod would be stopped for a short silence.
-const PATIENT_SECONDS: u64 = 300;
+/// The minimum eviction delay (Kubernetes' default) where evicting sooner gains nothing. On a
+/// reachable node whose container runtime is down, containers keep running. A StatefulSet pod
+/// cannot be replaced until its node is reachable again, so a short outage would only stop a
+/// healthy pod.
+const MIN_TOLERATION_SECONDS: u64 = 300;
 
 /// The controller that evicts.
 pub struct TaintEviction {
@@ -54,7 +54,7 @@ pub(crate) fn stays(
         let seconds = if matching.is_empty() {
             match taint.key.as_str() {
                 UNREACHABLE if !holds_name => seconds(default),
-                UNREACHABLE | NOT_READY => seconds(default.max(PATIENT_SECONDS)),
+                UNREACHABLE | NOT_READY => seconds(default.max(MIN_TOLERATION_SECONDS)),
                 _ => 0,
             }
         } else {
@@ -76,7 +76,7 @@ impl Controller for TaintEviction {
         "taint-eviction"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if event.kind == EventKind::Deleted {
             return Vec::new();
@@ -96,7 +96,7 @@ impl Controller for TaintEviction {
         }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         // Everywhere else pods stay for ever.
         let nodes = self.context.list::<Node>(None).into_iter().filter(|node| executes(node));
         let names = nodes.filter_map(|node| node.metadata.name.clone());

@@ -22,46 +22,46 @@ use crate::controller::{Controller, Requeue};
 use crate::error::ControllerError;
 use crate::queue::Key;
 
-/// From this many nodes on, and with more than this share of them silent, the fault is more
-/// likely the master's own (its network) than theirs: no pod is evicted then.
-const GUARD_NODES: usize = 3;
-const GUARD_PERCENT: usize = 55;
-/// Nodes whose pods are taken away within [`WINDOW`]: this many, or this share of all nodes when
-/// that is more. A failure that spreads over the nodes is so slowed down, and one or a few dead
-/// nodes are never kept waiting.
-const EVICTED_AT_ONCE: usize = 3;
-const EVICTED_PERCENT: usize = 10;
-const WINDOW: SignedDuration = SignedDuration::from_secs(10);
-/// The grace period is looked at this often within its length.
-const LOOKS_PER_GRACE: u32 = 8;
-/// A node that this master has not heard for so many grace periods, though others do, gets no more
-/// pods. By then a leader that most nodes cannot reach has given way.
-const UNHEARD: u32 = 3;
-/// For so many grace periods other masters have to hear nodes that are silent here before this one
-/// gives way: when most are silent, and when any is. The second is much longer, because every
-/// change of leaders costs all nodes a little.
-const DEAF_TO_MOST: u32 = 1;
-const DEAF_TO_ANY: u32 = 14;
+/// With at least this many nodes, and more than [`MASS_OUTAGE_PERCENT`] of them unreachable, the
+/// masters' own network is the likely fault, and no pod is evicted.
+const MASS_OUTAGE_MIN_NODES: usize = 3;
+const MASS_OUTAGE_PERCENT: usize = 55;
+/// Eviction rate limit: per [`EVICTION_WINDOW`], pods are evicted from at most this many nodes, or
+/// [`EVICTION_LIMIT_PERCENT`] of all nodes if that is more. This slows a cascading failure without
+/// delaying recovery from a few dead nodes.
+const EVICTION_LIMIT_NODES: usize = 3;
+const EVICTION_LIMIT_PERCENT: usize = 10;
+const EVICTION_WINDOW: SignedDuration = SignedDuration::from_secs(10);
+/// How many times per grace period nodes are checked.
+const CHECKS_PER_GRACE: u32 = 8;
+/// A node whose heartbeats reach only other masters gets no new pods after this many grace periods.
+/// By then, a leader that most nodes cannot reach has transferred leadership.
+const UNSCHEDULABLE_AFTER_PERIODS: u32 = 3;
+/// Grace periods for which nodes must reach only other masters before leadership is transferred, if
+/// that affects most nodes, and if it affects any. The second is much longer because every leader
+/// change has a small cost for all nodes.
+const TRANSFER_PERIODS_MOST_NODES: u32 = 1;
+const TRANSFER_PERIODS_ANY_NODE: u32 = 14;
 
-/// What the node monitor makes of a node.
+/// The lifecycle controller's classification of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// Heard within the grace period.
-    Alive,
-    /// Heard, but its container engine does not answer: pods there run on unattended.
-    Broken,
-    /// Silent for longer.
-    Silent,
-    /// Silent, but so are most others, or too many have lost their pods just now.
-    NotNow,
-    /// Heard by other masters, but not by this one, which leads: nobody can tell it anything, and
-    /// its pods run on.
-    NotHere,
+pub(crate) enum NodeHealth {
+    /// A heartbeat arrived within the grace period.
+    Ready,
+    /// Heartbeats arrive, but the container runtime does not respond: pods run unsupervised.
+    RuntimeDown,
+    /// No master received a heartbeat within the grace period.
+    Unreachable,
+    /// Unreachable, but so are most other nodes, or the eviction rate limit is reached.
+    EvictionDeferred,
+    /// Only other masters receive its heartbeats. The leader cannot send it assignments, and its
+    /// pods keep running.
+    UnreachableFromLeader,
 }
 
-/// How long ago a node was heard; [`Duration::MAX`]: it never was.
+/// Time since a node's last heartbeat; [`Duration::MAX`] if there was none.
 #[derive(Clone, Copy, Debug)]
-struct Hearing {
+struct HeartbeatAge {
     /// By this master.
     here: Duration,
     /// By any master.
@@ -70,7 +70,7 @@ struct Hearing {
     known: Duration,
 }
 
-impl Hearing {
+impl HeartbeatAge {
     /// For how long the node has been silent to this leader.
     fn silent_here(self) -> Duration {
         self.here.min(self.known)
@@ -82,31 +82,31 @@ impl Hearing {
     }
 }
 
-/// What the other masters said when they were last asked.
-struct Asked {
+/// The result of the last query to the other masters.
+struct PeerReport {
     /// When they had answered.
     at: Instant,
     /// The nodes that were silent here; and since when others have heard each, if they do.
     silent: HashMap<String, Option<Instant>>,
 }
 
-/// What is true of all nodes together.
+/// Cluster-wide conditions that defer evictions.
 #[derive(Clone, Copy, Debug)]
-struct Situation {
-    most_are_silent: bool,
-    enough_for_now: bool,
+struct ClusterHealth {
+    most_unreachable: bool,
+    eviction_limit_reached: bool,
 }
 
 /// Have so many nodes lost their pods just now that the next one has to wait?
-fn enough_for_now(nodes: &[Arc<Node>], now: Timestamp) -> bool {
+fn eviction_limit_reached(nodes: &[Arc<Node>], now: Timestamp) -> bool {
     let recent = nodes.iter().filter(|node| {
         let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         let mut ours = taints.filter(|t| t.key == UNREACHABLE && t.effect == "NoExecute");
         // A time in the future was written by a clock that has been turned back since.
-        let recent = |at: Timestamp| now.duration_since(at).abs() < WINDOW;
+        let recent = |at: Timestamp| now.duration_since(at).abs() < EVICTION_WINDOW;
         ours.any(|t| t.time_added.as_ref().is_some_and(|at| recent(at.0)))
     });
-    recent.count() >= EVICTED_AT_ONCE.max(nodes.len() * EVICTED_PERCENT / 100)
+    recent.count() >= EVICTION_LIMIT_NODES.max(nodes.len() * EVICTION_LIMIT_PERCENT / 100)
 }
 
 /// The controller of the nodes' condition Ready and of the taints that follow from it.
@@ -119,7 +119,7 @@ pub struct NodeLifecycle {
     /// Nodes that were never heard, by when they were first seen: a new Node object has a full
     /// grace period too.
     first_seen: Mutex<HashMap<String, Instant>>,
-    asked: tokio::sync::Mutex<Asked>,
+    asked: tokio::sync::Mutex<PeerReport>,
 }
 
 impl NodeLifecycle {
@@ -128,20 +128,20 @@ impl NodeLifecycle {
     pub fn new(context: Arc<Context>, grace: Duration) -> Self {
         let heartbeats = context.registry().heartbeats();
         let (begun, first_seen) = (Instant::now(), Mutex::default());
-        let asked = tokio::sync::Mutex::new(Asked { at: begun, silent: HashMap::new() });
+        let asked = tokio::sync::Mutex::new(PeerReport { at: begun, silent: HashMap::new() });
         Self { context, heartbeats, grace, begun, first_seen, asked }
     }
 
-    /// How often nodes are looked at.
-    fn look(&self) -> Duration {
-        self.grace / LOOKS_PER_GRACE
+    /// How often nodes are checked.
+    fn monitor_period(&self) -> Duration {
+        self.grace / CHECKS_PER_GRACE
     }
 
     /// A node that is silent here may be heard by another master; then the fault is on the way to
     /// this one, and not the node's.
-    async fn ask_others(&self, node: &str) {
+    async fn query_peers(&self, node: &str) {
         let mut asked = self.asked.lock().await;
-        if asked.at.elapsed() < self.look() && asked.silent.contains_key(node) {
+        if asked.at.elapsed() < self.monitor_period() && asked.silent.contains_key(node) {
             return;
         }
         // About all nodes: who leads instead has to hear more of them.
@@ -151,14 +151,15 @@ impl NodeLifecycle {
         // Both sides are judged as of the question: a node that dies meanwhile would count as heard
         // there and as lost here.
         let asking = Instant::now();
-        let heard = registry.ask_who_is_heard(names.clone(), self.grace, self.look()).await;
+        let heard =
+            registry.ask_who_is_heard(names.clone(), self.grace, self.monitor_period()).await;
         let now = Instant::now();
         let mut silent = HashMap::new();
         for name in &names {
-            let hearing = self.hearing(name, asking);
-            if hearing.silent_here() >= self.grace {
+            let heartbeat_age = self.heartbeat_age(name, asking);
+            if heartbeat_age.silent_here() >= self.grace {
                 let before = asked.silent.get(name).copied().flatten();
-                let since = (hearing.silent() < self.grace).then(|| before.unwrap_or(now));
+                let since = (heartbeat_age.silent() < self.grace).then(|| before.unwrap_or(now));
                 silent.insert(name.clone(), since);
             }
         }
@@ -169,26 +170,26 @@ impl NodeLifecycle {
             // Should it not take over, the next attempt has to wait as long as the first.
             silent.values_mut().flatten().for_each(|since| *since = now);
         }
-        *asked = Asked { at: now, silent };
+        *asked = PeerReport { at: now, silent };
         // Other nodes are judged while leadership moves.
         drop(asked);
         if let Some(to) = successor {
-            self.give_way(to).await;
+            self.transfer_leadership(to).await;
         }
     }
 
-    async fn give_way(&self, to: MemberId) {
+    async fn transfer_leadership(&self, to: MemberId) {
         tracing::warn!(to, "transferring leadership to a master that can reach more nodes");
         if let Err(error) = self.context.registry().hand_over(to).await {
             tracing::warn!(%error, "failed to transfer leadership");
         }
     }
 
-    fn hearing(&self, node: &str, now: Instant) -> Hearing {
+    fn heartbeat_age(&self, node: &str, now: Instant) -> HeartbeatAge {
         let ago = |at: Instant| now.saturating_duration_since(at);
         let (here, last) = (self.heartbeats.last_here(node), self.heartbeats.last(node));
         let known = if last.is_some() { self.begun } else { self.first_seen(node, now) };
-        Hearing {
+        HeartbeatAge {
             here: here.map_or(Duration::MAX, ago),
             anywhere: last.map_or(Duration::MAX, ago),
             known: ago(known),
@@ -199,58 +200,63 @@ impl NodeLifecycle {
         *self.first_seen.lock().entry(node.to_owned()).or_insert(now)
     }
 
-    fn most_are_silent(&self, nodes: &[Arc<Node>], now: Instant) -> bool {
+    fn most_unreachable(&self, nodes: &[Arc<Node>], now: Instant) -> bool {
         let silent = nodes
             .iter()
             .filter(|node| {
                 let name = node.metadata.name.as_deref().unwrap_or_default();
-                self.hearing(name, now).silent() >= self.grace
+                self.heartbeat_age(name, now).silent() >= self.grace
             })
             .count();
-        nodes.len() >= GUARD_NODES && silent * 100 > nodes.len() * GUARD_PERCENT
+        nodes.len() >= MASS_OUTAGE_MIN_NODES && silent * 100 > nodes.len() * MASS_OUTAGE_PERCENT
     }
 
-    fn verdict(&self, node: &Node, situation: impl FnOnce() -> Situation, now: Instant) -> Verdict {
+    fn verdict(
+        &self,
+        node: &Node,
+        situation: impl FnOnce() -> ClusterHealth,
+        now: Instant,
+    ) -> NodeHealth {
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        judge(node, self.hearing(name, now), self.grace, situation)
+        classify(node, self.heartbeat_age(name, now), self.grace, situation)
     }
 
-    fn situation(&self, nodes: &[Arc<Node>], now: Instant) -> Situation {
-        Situation {
-            most_are_silent: self.most_are_silent(nodes, now),
-            enough_for_now: enough_for_now(nodes, time::timestamp()),
+    fn situation(&self, nodes: &[Arc<Node>], now: Instant) -> ClusterHealth {
+        ClusterHealth {
+            most_unreachable: self.most_unreachable(nodes, now),
+            eviction_limit_reached: eviction_limit_reached(nodes, time::timestamp()),
         }
     }
 }
 
 /// `situation` is asked for only when the node is silent: there are many nodes.
-fn judge(
+fn classify(
     node: &Node,
-    hearing: Hearing,
+    heartbeat_age: HeartbeatAge,
     grace: Duration,
-    situation: impl FnOnce() -> Situation,
-) -> Verdict {
+    situation: impl FnOnce() -> ClusterHealth,
+) -> NodeHealth {
     let works = node::condition(node, RUNTIME_READY).is_none_or(|c| c.status != "False");
-    let as_it_said = if works { Verdict::Alive } else { Verdict::Broken };
-    if hearing.here < grace {
-        return as_it_said;
+    let as_reported = if works { NodeHealth::Ready } else { NodeHealth::RuntimeDown };
+    if heartbeat_age.here < grace {
+        return as_reported;
     }
     let already = node::is_lost(node);
-    if hearing.silent() >= grace {
+    if heartbeat_age.silent() >= grace {
         let situation = situation();
-        let wait = situation.most_are_silent || (situation.enough_for_now && !already);
-        return if wait { Verdict::NotNow } else { Verdict::Silent };
+        let wait = situation.most_unreachable || (situation.eviction_limit_reached && !already);
+        return if wait { NodeHealth::EvictionDeferred } else { NodeHealth::Unreachable };
     }
     // Only others hear it, or it still has time because this master leads since just now. Neither
     // makes a node better than it was: the scheduler would send pods to it.
     let is_unknown = node::condition(node, node::READY).is_some_and(|c| c.status == "Unknown");
-    if is_unknown && already && hearing.anywhere >= grace {
-        return Verdict::Silent;
+    if is_unknown && already && heartbeat_age.anywhere >= grace {
+        return NodeHealth::Unreachable;
     }
-    if is_unknown || hearing.silent_here() >= UNHEARD * grace {
-        return Verdict::NotHere;
+    if is_unknown || heartbeat_age.silent_here() >= UNSCHEDULABLE_AFTER_PERIODS * grace {
+        return NodeHealth::UnreachableFromLeader;
     }
-    as_it_said
+    as_reported
 }
 
 /// Who had better lead: a master that hears more of the nodes than this one, which can tell the
@@ -266,20 +272,22 @@ fn successor(
     let deaf_to = |periods: u32| {
         silent.iter().filter(|long| long.is_none_or(|long| long >= periods * grace)).count()
     };
-    let most = deaf_to(DEAF_TO_MOST);
-    let deaf_to = if most * 2 > nodes { most } else { deaf_to(DEAF_TO_ANY) };
+    let most = deaf_to(TRANSFER_PERIODS_MOST_NODES);
+    let deaf_to = if most * 2 > nodes { most } else { deaf_to(TRANSFER_PERIODS_ANY_NODE) };
     let (to, hears) = heard.into_iter().max_by_key(|(_, hears)| *hears)?;
     (hears + deaf_to > nodes).then_some(to)
 }
 
 /// The condition Ready that the node shall have; `None`: it has it.
-pub(crate) fn condition(node: &Node, verdict: Verdict) -> Option<NodeCondition> {
+pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeCondition> {
     let (status, reason, message) = match verdict {
-        Verdict::Alive => ("True", "AgentReady", "the agent is posting ready status"),
-        Verdict::Broken => {
+        NodeHealth::Ready => ("True", "AgentReady", "the agent is posting ready status"),
+        NodeHealth::RuntimeDown => {
             ("False", "RuntimeNotReady", "the agent cannot reach its container runtime")
         }
-        Verdict::Silent | Verdict::NotNow | Verdict::NotHere => {
+        NodeHealth::Unreachable
+        | NodeHealth::EvictionDeferred
+        | NodeHealth::UnreachableFromLeader => {
             ("Unknown", "NodeStatusUnknown", "the agent stopped posting node status")
         }
     };
@@ -304,12 +312,14 @@ fn is_undated(taint: &Taint) -> bool {
 }
 
 /// The taints that the node shall have; `None`: it has them.
-pub(crate) fn taints(node: &Node, verdict: Verdict) -> Option<Vec<Taint>> {
+pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
     let mut wanted: Vec<(&str, &str)> = match verdict {
-        Verdict::Alive => vec![],
-        Verdict::Broken => vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")],
-        Verdict::Silent => vec![(UNREACHABLE, "NoSchedule"), (UNREACHABLE, "NoExecute")],
-        Verdict::NotNow | Verdict::NotHere => vec![(UNREACHABLE, "NoSchedule")],
+        NodeHealth::Ready => vec![],
+        NodeHealth::RuntimeDown => vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")],
+        NodeHealth::Unreachable => vec![(UNREACHABLE, "NoSchedule"), (UNREACHABLE, "NoExecute")],
+        NodeHealth::EvictionDeferred | NodeHealth::UnreachableFromLeader => {
+            vec![(UNREACHABLE, "NoSchedule")]
+        }
     };
     if node::condition(node, NETWORK_UNAVAILABLE).is_some_and(|c| c.status == "True") {
         wanted.push((NO_NETWORK, "NoSchedule"));
@@ -344,7 +354,7 @@ impl Controller for NodeLifecycle {
         "node-lifecycle"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref().filter(|o| *o.kind == kinds::NODE) else {
             return Vec::new();
         };
@@ -357,7 +367,7 @@ impl Controller for NodeLifecycle {
     /// Only nodes of which something has to be written: this runs several times a second. And, now
     /// and then, one that is silent here, so that the other masters are asked about all: what they
     /// say is true for a short time only.
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let nodes = self.context.list::<Node>(None);
         let now = Instant::now();
         let situation = OnceCell::new();
@@ -366,7 +376,7 @@ impl Controller for NodeLifecycle {
         let mut ask = self.asked.try_lock().is_ok_and(|asked| asked.at.elapsed() >= self.grace / 2);
         let due = nodes.iter().filter_map(|node| {
             let name = node.metadata.name.clone()?;
-            let asks = ask && self.hearing(&name, now).silent_here() >= self.grace;
+            let asks = ask && self.heartbeat_age(&name, now).silent_here() >= self.grace;
             ask &= !asks;
             let verdict = self.verdict(node, situation, now);
             (asks || condition(node, verdict).is_some() || taints(node, verdict).is_some())
@@ -376,15 +386,15 @@ impl Controller for NodeLifecycle {
     }
 
     fn interval(&self) -> Option<Duration> {
-        Some(self.look())
+        Some(self.monitor_period())
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let Some(node) = self.context.get::<Node>("", &key.name) else {
             return Ok(Requeue::Done);
         };
-        if self.hearing(&key.name, Instant::now()).silent_here() >= self.grace {
-            self.ask_others(&key.name).await;
+        if self.heartbeat_age(&key.name, Instant::now()).silent_here() >= self.grace {
+            self.query_peers(&key.name).await;
         }
         let now = Instant::now();
         let situation = || self.situation(&self.context.list::<Node>(None), now);
@@ -393,10 +403,14 @@ impl Controller for NodeLifecycle {
         if let Some(condition) = condition(&node, verdict) {
             let ready = condition.status == "True";
             let word = match verdict {
-                Verdict::Alive => "ready",
-                Verdict::Broken => "not ready: its container runtime is not responding",
-                Verdict::Silent | Verdict::NotNow => "unknown: its agent is unreachable",
-                Verdict::NotHere => "unknown: its agent reaches other masters, but not the leader",
+                NodeHealth::Ready => "ready",
+                NodeHealth::RuntimeDown => "not ready: its container runtime is not responding",
+                NodeHealth::Unreachable | NodeHealth::EvictionDeferred => {
+                    "unknown: its agent is unreachable"
+                }
+                NodeHealth::UnreachableFromLeader => {
+                    "unknown: its agent reaches other masters, but not the leader"
+                }
             };
             let status = node.status.get_or_insert_default();
             let conditions = status.conditions.get_or_insert_default();

@@ -17,22 +17,22 @@ fn taints_follow_the_verdict_and_leave_others_alone() {
     let own = json!({"key": "gpu", "effect": "NoSchedule"});
     let lost = |effect: &str| json!({"key": UNREACHABLE, "effect": effect, "timeAdded": "2026-01-01T00:00:00Z"});
     let alive = tainted(json!([own]));
-    assert_eq!(effects(taints(&alive, Verdict::Alive)), None);
+    assert_eq!(effects(taints(&alive, NodeHealth::Ready)), None);
     let text = |effect: &str| format!("{UNREACHABLE}:{effect}");
     assert_eq!(
-        effects(taints(&alive, Verdict::Silent)).unwrap(),
+        effects(taints(&alive, NodeHealth::Unreachable)).unwrap(),
         ["gpu:NoSchedule".to_owned(), text("NoSchedule"), text("NoExecute")]
     );
     assert_eq!(
-        effects(taints(&alive, Verdict::NotNow)).unwrap(),
+        effects(taints(&alive, NodeHealth::EvictionDeferred)).unwrap(),
         ["gpu:NoSchedule".to_owned(), text("NoSchedule")]
     );
     let silent = tainted(json!([own, lost("NoSchedule"), lost("NoExecute")]));
-    assert_eq!(effects(taints(&silent, Verdict::Silent)), None);
-    assert_eq!(effects(taints(&silent, Verdict::Alive)).unwrap(), ["gpu:NoSchedule"]);
+    assert_eq!(effects(taints(&silent, NodeHealth::Unreachable)), None);
+    assert_eq!(effects(taints(&silent, NodeHealth::Ready)).unwrap(), ["gpu:NoSchedule"]);
     // The time of a taint that stays is kept: evictions count from it.
     let half = tainted(json!([lost("NoSchedule")]));
-    let grown = taints(&half, Verdict::Silent).unwrap();
+    let grown = taints(&half, NodeHealth::Unreachable).unwrap();
     assert_eq!(grown[0].time_added, half.spec.unwrap().taints.unwrap()[0].time_added);
 }
 
@@ -42,21 +42,21 @@ fn a_taint_that_users_add_gets_its_time() {
     let by_hand = json!([{"key": "gpu", "effect": "NoSchedule"},
                          {"key": "broken", "effect": "NoExecute"}]);
     let mut node = tainted(by_hand);
-    let dated = taints(&node, Verdict::Alive).unwrap();
+    let dated = taints(&node, NodeHealth::Ready).unwrap();
     assert_eq!(dated.iter().map(|t| t.time_added.is_some()).collect::<Vec<_>>(), [false, true]);
     node.spec.get_or_insert_default().taints = Some(dated);
-    assert_eq!(taints(&node, Verdict::Alive), None, "once");
+    assert_eq!(taints(&node, NodeHealth::Ready), None, "once");
 }
 
 #[test]
 fn the_condition_changes_only_with_the_verdict() {
     let unknown = tainted(json!([]));
-    assert_eq!(condition(&unknown, Verdict::Alive).unwrap().status, "True");
-    assert_eq!(condition(&unknown, Verdict::Silent).unwrap().status, "Unknown");
+    assert_eq!(condition(&unknown, NodeHealth::Ready).unwrap().status, "True");
+    assert_eq!(condition(&unknown, NodeHealth::Unreachable).unwrap().status, "Unknown");
     let mut ready = unknown;
     ready.status.get_or_insert_default().conditions =
-        condition(&ready.clone(), Verdict::Alive).map(|c| vec![c]);
-    assert_eq!(condition(&ready, Verdict::Alive), None);
+        condition(&ready.clone(), NodeHealth::Ready).map(|c| vec![c]);
+    assert_eq!(condition(&ready, NodeHealth::Ready), None);
 }
 
 #[test]
@@ -69,18 +69,18 @@ fn a_node_without_engine_or_pod_network_gets_no_pods() {
         .unwrap()
     };
     let broken = with(RUNTIME_READY, "False");
-    assert_eq!(condition(&broken, Verdict::Broken).unwrap().status, "False");
+    assert_eq!(condition(&broken, NodeHealth::RuntimeDown).unwrap().status, "False");
     assert_eq!(
-        effects(taints(&broken, Verdict::Broken)).unwrap(),
+        effects(taints(&broken, NodeHealth::RuntimeDown)).unwrap(),
         [format!("{NOT_READY}:NoSchedule"), format!("{NOT_READY}:NoExecute")]
     );
     let mut cut = with(NETWORK_UNAVAILABLE, "True");
-    let wanted = taints(&cut, Verdict::Alive);
+    let wanted = taints(&cut, NodeHealth::Ready);
     assert_eq!(effects(wanted.clone()).unwrap(), [format!("{NO_NETWORK}:NoSchedule")]);
     cut.spec.get_or_insert_default().taints = wanted;
-    assert_eq!(effects(taints(&cut, Verdict::Alive)), None);
+    assert_eq!(effects(taints(&cut, NodeHealth::Ready)), None);
     cut.status = with(NETWORK_UNAVAILABLE, "False").status;
-    assert_eq!(effects(taints(&cut, Verdict::Alive)).unwrap(), [""; 0]);
+    assert_eq!(effects(taints(&cut, NodeHealth::Ready)).unwrap(), [""; 0]);
 }
 
 #[test]
@@ -95,11 +95,11 @@ fn a_failure_that_spreads_is_slowed_down() {
         lost.into_iter().chain((0..alive_too).map(|_| alive())).collect::<Vec<_>>()
     };
     let recent = |count: usize| (0..count).map(|_| lost("2026-01-01T00:00:55Z")).collect();
-    assert!(!enough_for_now(&nodes(recent(2), 8), now), "a few never wait");
-    assert!(enough_for_now(&nodes(recent(3), 7), now));
-    assert!(!enough_for_now(&nodes(recent(9), 91), now), "a tenth of all");
+    assert!(!eviction_limit_reached(&nodes(recent(2), 8), now), "a few never wait");
+    assert!(eviction_limit_reached(&nodes(recent(3), 7), now));
+    assert!(!eviction_limit_reached(&nodes(recent(9), 91), now), "a tenth of all");
     let before = (0..9).map(|_| lost("2026-01-01T00:00:45Z")).collect();
-    assert!(!enough_for_now(&nodes(before, 7), now), "that was before");
+    assert!(!eviction_limit_reached(&nodes(before, 7), now), "that was before");
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_clock_that_was_turned_back_keeps_no_dead_node_waiting() {
     let taint =
         json!({"key": UNREACHABLE, "effect": "NoExecute", "timeAdded": "2026-01-01T01:00:00Z"});
     let nodes: Vec<_> = (0..10).map(|_| Arc::new(tainted(json!([taint])))).collect();
-    assert!(!enough_for_now(&nodes, now), "they were not tainted within the last seconds");
+    assert!(!eviction_limit_reached(&nodes, now), "they were not tainted within the last seconds");
 }
 
 const GRACE: Duration = Duration::from_secs(2);
@@ -124,10 +124,11 @@ fn found(ready: &str, effects: &[&str]) -> Node {
 
 /// What a leader makes of a node that was heard so many grace periods ago here, and anywhere, when
 /// it has led for so many.
-fn judged(node: &Node, here: u32, anywhere: u32, led: u32) -> Verdict {
-    let hearing = Hearing { here: here * GRACE, anywhere: anywhere * GRACE, known: led * GRACE };
-    let situation = || Situation { most_are_silent: false, enough_for_now: false };
-    judge(node, hearing, GRACE, situation)
+fn judged(node: &Node, here: u32, anywhere: u32, led: u32) -> NodeHealth {
+    let heartbeat_age =
+        HeartbeatAge { here: here * GRACE, anywhere: anywhere * GRACE, known: led * GRACE };
+    let situation = || ClusterHealth { most_unreachable: false, eviction_limit_reached: false };
+    classify(node, heartbeat_age, GRACE, situation)
 }
 
 /// Else pods are bound to a dead node, and what tolerates it for a while does so anew.
@@ -138,18 +139,26 @@ fn the_time_that_a_new_leader_gives_makes_no_node_better() {
     for node in [lost, waits] {
         let verdict = judged(&node, 1800, 1800, 0);
         assert_eq!((condition(&node, verdict), taints(&node, verdict)), (None, None));
-        assert_eq!(judged(&node, 1800, 1800, 1), Verdict::Silent);
-        assert_eq!(judged(&node, 0, 0, 0), Verdict::Alive, "it has spoken");
+        assert_eq!(judged(&node, 1800, 1800, 1), NodeHealth::Unreachable);
+        assert_eq!(judged(&node, 0, 0, 0), NodeHealth::Ready, "it has spoken");
     }
-    assert_eq!(judged(&found("True", &[]), 1800, 1800, 0), Verdict::Alive, "it has time to speak");
+    assert_eq!(
+        judged(&found("True", &[]), 1800, 1800, 0),
+        NodeHealth::Ready,
+        "it has time to speak"
+    );
 }
 
 #[test]
 fn a_node_that_only_others_hear_gets_no_more_pods_and_keeps_those_it_has() {
     let mut node = found("True", &[]);
-    assert_eq!(judged(&node, UNHEARD - 1, 0, 1800), Verdict::Alive, "another may come to lead");
-    let verdict = judged(&node, UNHEARD, 0, 1800);
-    assert_eq!(verdict, Verdict::NotHere);
+    assert_eq!(
+        judged(&node, UNSCHEDULABLE_AFTER_PERIODS - 1, 0, 1800),
+        NodeHealth::Ready,
+        "another may come to lead"
+    );
+    let verdict = judged(&node, UNSCHEDULABLE_AFTER_PERIODS, 0, 1800);
+    assert_eq!(verdict, NodeHealth::UnreachableFromLeader);
     assert_eq!(condition(&node, verdict).unwrap().status, "Unknown");
     let wanted = taints(&node, verdict);
     assert_eq!(effects(wanted.clone()).unwrap(), [format!("{UNREACHABLE}:NoSchedule")]);
@@ -157,8 +166,8 @@ fn a_node_that_only_others_hear_gets_no_more_pods_and_keeps_those_it_has() {
     assert!(!node::is_lost(&node), "nothing is evicted, and Services keep its pods");
     // One that was silent to all, and comes back to others only.
     let lost = found("Unknown", &["NoSchedule", "NoExecute"]);
-    assert_eq!(judged(&lost, 2, 0, 1800), Verdict::NotHere);
-    assert_eq!(judged(&lost, 0, 0, 1800), Verdict::Alive);
+    assert_eq!(judged(&lost, 2, 0, 1800), NodeHealth::UnreachableFromLeader);
+    assert_eq!(judged(&lost, 0, 0, 1800), NodeHealth::Ready);
 }
 
 #[test]
@@ -167,7 +176,7 @@ fn a_deaf_leader_gives_way_to_a_master_that_hears_more_nodes() {
         let silent: Vec<_> = silent.iter().map(|long| long.map(|long| long * GRACE)).collect();
         successor(nodes, &silent, GRACE, heard.to_vec())
     };
-    let (short, long) = (Some(DEAF_TO_MOST), Some(DEAF_TO_ANY));
+    let (short, long) = (Some(TRANSFER_PERIODS_MOST_NODES), Some(TRANSFER_PERIODS_ANY_NODE));
     assert_eq!(successor(4, &[short; 3], &[(7, 1), (8, 4)]), Some(8));
     assert_eq!(successor(1, &[short], &[(7, 1)]), Some(7));
     assert_eq!(successor(4, &[Some(0); 4], &[(7, 4)]), None, "they may just have returned");
@@ -185,7 +194,7 @@ async fn a_node_that_is_heard_is_judged_without_a_look_at_all_others() {
     let cluster = crate::fake::Cluster::new(0).await;
     let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
     let lifecycle = NodeLifecycle::new(context, Duration::from_secs(3600));
-    let all = || -> Situation { panic!("it looks at all nodes") };
+    let all = || -> ClusterHealth { panic!("it looks at all nodes") };
     let verdict = lifecycle.verdict(&tainted(json!([])), all, Instant::now());
-    assert_eq!(verdict, Verdict::Alive);
+    assert_eq!(verdict, NodeHealth::Ready);
 }

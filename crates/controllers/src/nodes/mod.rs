@@ -6,7 +6,7 @@ mod eviction;
 mod lifecycle;
 mod pod_gc;
 
-pub use address::NodeAddresses;
+pub use address::NodeCidrAllocator;
 pub use eviction::TaintEviction;
 pub use lifecycle::NodeLifecycle;
 pub use pod_gc::PodCollector;

@@ -21,8 +21,8 @@ use crate::error::ControllerError;
 use crate::queue::Key;
 use crate::workload::BURST;
 
-/// Pods that have ended and stay, for people to look at (Kubernetes' default).
-const ENDED_KEPT: usize = 12_500;
+/// How many terminated pods are kept for inspection (Kubernetes' default).
+const MAX_TERMINATED_PODS: usize = 12_500;
 
 /// The controller that removes what no agent will.
 pub struct PodCollector {
@@ -31,17 +31,16 @@ pub struct PodCollector {
     missing_node_grace: Duration,
     /// Since when a node that pods name has been missing.
     missing: Mutex<HashMap<String, Instant>>,
-    silent: Silence,
+    silent: UnreachableSince,
     ended_kept: usize,
 }
 
-/// For how long nodes have been silent, as far as this leader knows. The times in their conditions
-/// come from some master's wall clock, and wall clocks are turned: they only tell one silence from
-/// the next.
+/// When this leader first saw each node as unreachable, on the monotonic clock. The timestamp in
+/// the Ready condition comes from a wall clock that may jump, so it only identifies the outage.
 #[derive(Default)]
-struct Silence(Mutex<HashMap<String, (Timestamp, Instant)>>);
+struct UnreachableSince(Mutex<HashMap<String, (Timestamp, Instant)>>);
 
-impl Silence {
+impl UnreachableSince {
     /// `since`: the time that the node's condition gives for the beginning of its silence.
     fn of(&self, node: &str, since: Timestamp, now: Instant) -> Duration {
         let mut nodes = self.0.lock();
@@ -66,8 +65,8 @@ impl PodCollector {
             force_delete_after,
             missing_node_grace,
             missing: Mutex::default(),
-            silent: Silence::default(),
-            ended_kept: ENDED_KEPT,
+            silent: UnreachableSince::default(),
+            ended_kept: MAX_TERMINATED_PODS,
         }
     }
 
@@ -129,7 +128,7 @@ impl Controller for PodCollector {
         "pod-collector"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::NODE {
             let pods = self.context.registry().cache().pods_on(object.name());
@@ -142,7 +141,7 @@ impl Controller for PodCollector {
         Vec::new()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let cache = self.context.registry().cache();
         let nodes = cache.list(&kinds::NODE, None);
         let nodes: HashSet<&str> = nodes.iter().map(|node| node.name()).collect();

@@ -8,7 +8,7 @@ use crate::fake::Cluster;
 
 #[test]
 fn silence_is_measured_by_a_clock_that_cannot_be_turned() {
-    let (silence, start) = (Silence::default(), Instant::now());
+    let (silence, start) = (UnreachableSince::default(), Instant::now());
     let seconds = |seconds| start + Duration::from_secs(seconds);
     let long_ago: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     assert_eq!(
@@ -31,7 +31,7 @@ async fn of_the_pods_that_have_ended_the_newest_are_kept() {
     let mut collector = PodCollector::new(context, Duration::MAX, Duration::MAX);
     collector.ended_kept = 2;
     for (name, phase) in [("a", "Running"), ("b", "Failed"), ("c", "Succeeded"), ("d", "Failed")] {
-        assert!(collector.all().is_empty(), "no more than may stay");
+        assert!(collector.all_keys().is_empty(), "no more than may stay");
         let spec = json!({"containers": [{"name": "c", "image": "i"}]});
         let meta = json!({"name": name, "namespace": "default"});
         let value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec});
@@ -45,11 +45,11 @@ async fn of_the_pods_that_have_ended_the_newest_are_kept() {
         registry.modify_status(&kinds::POD, "default", name, &options, end).await.unwrap();
         cluster.settle().await;
     }
-    let key = collector.all().remove(0);
+    let key = collector.all_keys().remove(0);
     collector.reconcile(&key).await.unwrap();
     cluster.settle().await;
     let left = cluster.list(&kinds::POD);
     let left: Vec<_> = left.iter().map(|pod| &pod["metadata"]["name"]).collect();
     assert_eq!(left, ["a", "c", "d"]);
-    assert!(collector.all().is_empty());
+    assert!(collector.all_keys().is_empty());
 }

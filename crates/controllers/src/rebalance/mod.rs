@@ -78,7 +78,7 @@ impl Rebalance {
     }
 
     /// Says whether the pod goes.
-    async fn carry_out(&self, step: &Move) -> Result<bool, ControllerError> {
+    async fn apply(&self, step: &Move) -> Result<bool, ControllerError> {
         let meta = &step.pod.metadata;
         let options = DeleteOptions {
             uid: meta.uid.clone(),
@@ -106,11 +106,11 @@ impl Controller for Rebalance {
     }
 
     /// It has time: it looks in intervals only.
-    fn wants(&self, _event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, _event: &ObjectEvent) -> Vec<Key> {
         Vec::new()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
     }
 
@@ -131,7 +131,7 @@ impl Controller for Rebalance {
             if room == 0 {
                 break;
             }
-            if self.carry_out(&step).await? {
+            if self.apply(&step).await? {
                 room -= 1;
             }
         }

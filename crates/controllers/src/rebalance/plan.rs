@@ -12,10 +12,10 @@ use quorate_objects::{affinity, pod};
 
 /// Pods with this annotation set to `false` stay where they are.
 pub(super) const ANNOTATION: &str = "quorate.dev/rebalance";
-/// A node counts as clearly emptier with so many pods fewer …
-const FEWER: usize = 4;
-/// … and at least this share of the other's pods fewer.
-const FEWER_PERCENT: usize = 25;
+/// A node is clearly less loaded than another if it runs at least this many fewer pods …
+const MIN_POD_GAP: usize = 4;
+/// … and at least this percentage fewer.
+const MIN_POD_GAP_PERCENT: usize = 25;
 
 /// A cluster at one moment.
 pub(super) struct State {
@@ -42,10 +42,10 @@ fn owner_of(object: &Pod) -> Option<&str> {
 fn may_move(object: &Pod) -> bool {
     let replaced = pod::controller_of(&object.metadata).is_some_and(|o| o.kind == "ReplicaSet");
     let annotations = object.metadata.annotations.as_ref();
-    let wants = annotations.and_then(|a| a.get(ANNOTATION)).is_none_or(|value| value != "false");
+    let allowed = annotations.and_then(|a| a.get(ANNOTATION)).is_none_or(|value| value != "false");
     let mut volumes = object.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let free = volumes.all(|v| v.persistent_volume_claim.is_none() && v.host_path.is_none());
-    replaced && wants && free && pod::is_ready(object)
+    replaced && allowed && free && pod::is_ready(object)
 }
 
 fn accepts(node: &Node, object: &Pod) -> bool {
@@ -80,7 +80,7 @@ pub(super) fn moves(state: &State) -> Vec<Move> {
             let theirs = owned.get(&(owner, there)).copied().unwrap_or_default();
             let others = total.get(there).copied().unwrap_or_default();
             let (spread, load) = (mine.saturating_sub(theirs), all.saturating_sub(others));
-            let emptier = load >= FEWER && load * 100 >= all * FEWER_PERCENT;
+            let emptier = load >= MIN_POD_GAP && load * 100 >= all * MIN_POD_GAP_PERCENT;
             if there == here || !(spread >= 2 || spread >= 1 && emptier) {
                 continue;
             }

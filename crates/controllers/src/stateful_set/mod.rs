@@ -48,11 +48,11 @@ impl Controller for StatefulSets {
         "statefulset"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
-        workload::wants::<StatefulSet>(&self.context, event, selector_of)
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        workload::keys_for_event::<StatefulSet>(&self.context, event, selector_of)
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::STATEFUL_SET)
     }
 
@@ -81,7 +81,7 @@ impl Controller for StatefulSets {
         let plan = plan::plan(&state);
         // Before a pod goes, its claims must say whether they go with it.
         let acted = match self.keep_claims(&set, &state.pods).await {
-            Ok(()) => self.carry_out(&workload, &history, &current, &plan).await,
+            Ok(()) => self.apply(&workload, &history, &current, &plan).await,
             Err(error) => Err(error),
         };
         let (status, wait) = plan::status(&state);
@@ -108,7 +108,7 @@ fn current<'a>(set: &'a StatefulSet, history: &History) -> Option<&'a str> {
 
 impl StatefulSets {
     /// Says whether more is left to do at once.
-    async fn carry_out(
+    async fn apply(
         &self,
         workload: &Workload<'_, StatefulSet>,
         history: &History,

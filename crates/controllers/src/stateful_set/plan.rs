@@ -15,7 +15,7 @@ use quorate_objects::pod;
 
 use super::identity::ordinals;
 use crate::revisions::hash_of;
-use crate::workload::{ENOUGH, count, share, until_available};
+use crate::workload::{MAX_PLANNED_CREATES, count, share, until_available};
 
 /// A StatefulSet with its pods.
 pub(super) struct State<'a> {
@@ -32,7 +32,7 @@ pub(super) struct State<'a> {
 /// What has to be done.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Ordinals of pods to be made, and whether of the current revision; no more than [`ENOUGH`].
+    /// Ordinals of pods to be made, and whether of the current revision; no more than [`MAX_PLANNED_CREATES`].
     pub create: Vec<(i32, bool)>,
     /// Pods that have to go.
     pub delete: Vec<Arc<Pod>>,
@@ -92,7 +92,7 @@ pub(super) fn plan(state: &State<'_>) -> Plan {
 fn fill(state: &State<'_>, plan: &mut Plan) -> bool {
     let ordered = state.is_ordered();
     for ordinal in ordinals(state.set) {
-        if plan.create.len() == ENOUGH {
+        if plan.create.len() == MAX_PLANNED_CREATES {
             return false;
         }
         match state.pods.get(&ordinal) {

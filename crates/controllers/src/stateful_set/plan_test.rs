@@ -82,7 +82,10 @@ fn a_plan_is_not_as_long_as_the_number_of_a_user() {
         spec["replicas"] = json!(i32::MAX);
         spec["ordinals"] = json!({"start": 7});
     });
-    assert_eq!(planned(&set, &[(7, "old", "ready")]), ((8..8 + count(ENOUGH)).collect(), vec![]));
+    assert_eq!(
+        planned(&set, &[(7, "old", "ready")]),
+        ((8..8 + count(MAX_PLANNED_CREATES)).collect(), vec![])
+    );
 }
 
 /// A broken pod is repaired by a new template, and no other one is missing meanwhile.

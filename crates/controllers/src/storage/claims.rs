@@ -20,7 +20,7 @@ use crate::queue::Key;
 const HOLLOW: &str = "quorate.dev/hollow";
 
 /// The controller of PersistentVolumeClaims: it binds, and makes volumes.
-pub struct Claims {
+pub struct PvcBinder {
     context: Arc<Context>,
 }
 
@@ -41,7 +41,7 @@ impl Pending {
     }
 }
 
-impl Claims {
+impl PvcBinder {
     /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
@@ -54,7 +54,10 @@ impl Claims {
     }
 
     /// A claim that is being deleted goes when no pod uses it any more.
-    async fn let_go(&self, claim: &PersistentVolumeClaim) -> Result<(), ControllerError> {
+    async fn remove_finalizers(
+        &self,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<(), ControllerError> {
         let name = claim.metadata.name.as_deref().unwrap_or_default();
         let uses = |object: &Arc<Pod>| {
             let there = pod::node_name(object).is_some() && !pod::is_terminal(object);
@@ -323,12 +326,12 @@ impl Claims {
 }
 
 #[async_trait]
-impl Controller for Claims {
+impl Controller for PvcBinder {
     fn name(&self) -> &'static str {
         "persistentvolumeclaim"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::PERSISTENT_VOLUME_CLAIM {
             return vec![key_of(object)];
@@ -360,7 +363,7 @@ impl Controller for Claims {
         Vec::new()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::PERSISTENT_VOLUME_CLAIM)
     }
 
@@ -368,7 +371,7 @@ impl Controller for Claims {
         let claim = self.context.get::<PersistentVolumeClaim>(&key.namespace, &key.name);
         let Some(claim) = claim else { return Ok(Requeue::Done) };
         if claim.metadata.deletion_timestamp.is_some() {
-            self.let_go(&claim).await?;
+            self.remove_finalizers(&claim).await?;
             return Ok(Requeue::Done);
         }
         let pending = match storage::volume_of(&claim) {
@@ -382,7 +385,7 @@ impl Controller for Claims {
     }
 }
 
-impl Claims {
+impl PvcBinder {
     /// Claims that are not bound.
     fn pending(&self) -> Vec<Key> {
         let claims = self.context.list::<PersistentVolumeClaim>(None);

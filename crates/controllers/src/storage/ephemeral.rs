@@ -84,7 +84,7 @@ impl Controller for EphemeralClaims {
         "ephemeral-volume"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref().filter(|o| *o.kind == kinds::POD) else {
             return Vec::new();
         };
@@ -93,7 +93,7 @@ impl Controller for EphemeralClaims {
         if open && brings(object) { vec![key_of(object)] } else { Vec::new() }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let pods = self.context.registry().cache().list(&kinds::POD, None);
         pods.iter().filter(|object| brings(object)).map(|object| key_of(object)).collect()
     }

@@ -12,7 +12,7 @@ mod volumes;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
-pub use claims::Claims;
+pub use claims::PvcBinder;
 pub use ephemeral::EphemeralClaims;
 pub use volumes::Volumes;
 

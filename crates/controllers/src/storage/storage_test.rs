@@ -5,10 +5,10 @@ use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
 use crate::fake::{Cluster, options};
-use crate::leader::Leader;
+use crate::leader::ControllerManager;
 
-async fn start(cluster: &Cluster) -> Leader {
-    let leader = Leader::start(cluster.registry.clone(), cluster.term(), options());
+async fn start(cluster: &Cluster) -> ControllerManager {
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
     let ready = |c: &Cluster| {
         let nodes = c.registry.cache().list(&kinds::NODE, None);
         nodes.iter().all(|n| n.value()["status"]["conditions"][0]["status"] == json!("True"))

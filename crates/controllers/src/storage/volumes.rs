@@ -84,7 +84,7 @@ impl Volumes {
 
     /// Takes away what keeps a volume that is being deleted, as far as it is ours to do: its
     /// node's agent takes away the last one when it has removed the data.
-    async fn let_go(&self, volume: &PersistentVolume) -> Result<(), ControllerError> {
+    async fn remove_finalizers(&self, volume: &PersistentVolume) -> Result<(), ControllerError> {
         if self.phase(volume) == "Bound" {
             return Ok(());
         }
@@ -113,13 +113,13 @@ impl Controller for Volumes {
         "persistentvolume"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::PERSISTENT_VOLUME {
             return vec![key_of(object)];
         }
         if *object.kind == kinds::NODE && event.kind == quorate_registry::EventKind::Deleted {
-            return self.all();
+            return self.all_keys();
         }
         if *object.kind != kinds::PERSISTENT_VOLUME_CLAIM {
             return Vec::new();
@@ -133,7 +133,7 @@ impl Controller for Volumes {
         storage::volume_of(&claim).map(key).into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::PERSISTENT_VOLUME)
     }
 
@@ -142,7 +142,7 @@ impl Controller for Volumes {
             return Ok(Requeue::Done);
         };
         if volume.metadata.deletion_timestamp.is_some() {
-            self.let_go(&volume).await?;
+            self.remove_finalizers(&volume).await?;
             return Ok(Requeue::Done);
         }
         let phase = self.phase(&volume);

@@ -11,9 +11,9 @@ use quorate_objects::affinity;
 use quorate_objects::pod::{Resources, tolerates};
 
 pub(crate) use self::pods::{PodRules, staying};
-pub use self::reason::{Filter, FilterSet, Lack, Reason};
-use crate::needs::Needs;
-use crate::snapshot::{ClusterSnapshot, NodeInfo, PodId, PodKey, Rule, assign};
+pub use self::reason::{Filter, FilterSet, InsufficientResource, Reason};
+use crate::needs::PodRequirements;
+use crate::snapshot::{ClusterSnapshot, NodeInfo, PodId, PodKey, VolumeRule, assign};
 
 /// The taint of a node that does not answer, and of one that says it is not ready.
 static NOT_READY: LazyLock<Taint> = LazyLock::new(|| no_schedule("node.kubernetes.io/not-ready"));
@@ -41,7 +41,7 @@ impl<'a> NodeView<'a> {
     }
 
     /// The needs of the pods that are not there.
-    fn gone(&self) -> impl Iterator<Item = &'a Needs> + use<'a> {
+    fn gone(&self) -> impl Iterator<Item = &'a PodRequirements> + use<'a> {
         let snapshot = self.snapshot;
         self.without.iter().filter_map(|id| snapshot.pod(*id)).map(|pod| pod.class.needs())
     }
@@ -49,22 +49,22 @@ impl<'a> NodeView<'a> {
     /// The needs of pods for which others leave the node, and that go before a pod like this.
     fn nominated<'b>(
         &self,
-        needs: &'b Needs,
+        needs: &'b PodRequirements,
         own: Option<&'b PodKey>,
-    ) -> impl Iterator<Item = &'a Needs> + use<'a, 'b> {
+    ) -> impl Iterator<Item = &'a PodRequirements> + use<'a, 'b> {
         let nominated = self.node().nominated.iter();
         nominated
             .filter(move |n| n.class.needs().priority >= needs.priority && Some(&n.key) != own)
             .map(|n| n.class.needs())
     }
 
-    fn free(&self, needs: &Needs, own: Option<&PodKey>) -> Resources {
+    fn free(&self, needs: &PodRequirements, own: Option<&PodKey>) -> Resources {
         let kept = self.node().free();
         let kept = self.nominated(needs, own).fold(kept, |free, n| free.minus(n.requests));
         kept.plus(self.freed)
     }
 
-    fn free_extended(&self, name: &str, needs: &Needs, own: Option<&PodKey>) -> i64 {
+    fn free_extended(&self, name: &str, needs: &PodRequirements, own: Option<&PodKey>) -> i64 {
         let node = self.node();
         let of = |list: &std::collections::BTreeMap<String, i64>| {
             list.get(name).copied().unwrap_or_default()
@@ -81,7 +81,11 @@ impl<'a> NodeView<'a> {
 ///
 /// # Errors
 /// The first refusal.
-pub(crate) fn check(needs: &Needs, view: NodeView<'_>, own: Option<&PodKey>) -> Result<(), Reason> {
+pub(crate) fn check(
+    needs: &PodRequirements,
+    view: NodeView<'_>,
+    own: Option<&PodKey>,
+) -> Result<(), Reason> {
     let node = view.node();
     if needs.node_name.as_deref().is_some_and(|name| *name != *node.name) {
         return Err(Reason::NodeName);
@@ -106,33 +110,33 @@ pub(crate) fn check(needs: &Needs, view: NodeView<'_>, own: Option<&PodKey>) -> 
 }
 
 /// May the pod's volumes be on the node?
-pub(crate) fn check_volumes(rules: &[Rule], node: &NodeInfo) -> Result<(), Reason> {
-    let possible = |rule: &Rule| match rule {
-        Rule::Node(name) => **name == *node.name,
-        Rule::Affinity(selector) => matches_selector(selector, node),
-        Rule::Volumes(claims) => assign(claims, node).is_some(),
+pub(crate) fn check_volumes(rules: &[VolumeRule], node: &NodeInfo) -> Result<(), Reason> {
+    let possible = |rule: &VolumeRule| match rule {
+        VolumeRule::Node(name) => **name == *node.name,
+        VolumeRule::Affinity(selector) => matches_selector(selector, node),
+        VolumeRule::Volumes(claims) => assign(claims, node).is_some(),
     };
     match rules.iter().find(|rule| !possible(rule)) {
         None => Ok(()),
-        Some(Rule::Volumes(_)) => Err(Reason::NoVolume),
+        Some(VolumeRule::Volumes(_)) => Err(Reason::NoVolume),
         Some(_) => Err(Reason::VolumeAffinity),
     }
 }
 
-fn ports_free(needs: &Needs, view: NodeView<'_>, own: Option<&PodKey>) -> bool {
+fn ports_free(needs: &PodRequirements, view: NodeView<'_>, own: Option<&PodKey>) -> bool {
     let there = view.node().host_ports.iter();
     let there = there.filter(|(owner, _)| !view.without.contains(owner)).map(|(_, port)| port);
     let kept = view.nominated(needs, own).flat_map(|n| &n.host_ports);
     there.chain(kept).all(|taken| !needs.host_ports.iter().any(|port| taken.clashes(port)))
 }
 
-fn fits(needs: &Needs, view: NodeView<'_>, own: Option<&PodKey>) -> Result<(), Reason> {
+fn fits(needs: &PodRequirements, view: NodeView<'_>, own: Option<&PodKey>) -> Result<(), Reason> {
     let free = view.free(needs, own);
     let wanted = needs.requests;
     // A pod that asks for nothing fits even on a node that is full.
     let lacks = |wanted: i64, free: i64| wanted > 0 && wanted > free;
     let extended = needs.extended.iter();
-    let lack = Lack {
+    let lack = InsufficientResource {
         pods: wanted.pods > free.pods,
         cpu: lacks(wanted.cpu_millis, free.cpu_millis),
         memory: lacks(wanted.memory_bytes, free.memory_bytes),
@@ -142,7 +146,7 @@ fn fits(needs: &Needs, view: NodeView<'_>, own: Option<&PodKey>) -> Result<(), R
             .map(|(name, _)| name.clone())
             .collect(),
     };
-    if lack == Lack::default() { Ok(()) } else { Err(Reason::Resources(lack)) }
+    if lack == InsufficientResource::default() { Ok(()) } else { Err(Reason::Resources(lack)) }
 }
 
 fn no_schedule(key: &str) -> Taint {
@@ -165,7 +169,7 @@ pub(crate) fn untolerated<'a>(
 }
 
 /// Does the node satisfy node selector and required node affinity?
-pub(crate) fn matches_affinity(needs: &Needs, node: &NodeInfo) -> bool {
+pub(crate) fn matches_affinity(needs: &PodRequirements, node: &NodeInfo) -> bool {
     let selected =
         needs.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value));
     selected && needs.required.as_ref().is_none_or(|selector| matches_selector(selector, node))

@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use super::{NodeView, Reason, matches_affinity, untolerated};
-use crate::needs::{Needs, Spread};
+use crate::needs::{PodRequirements, Spread};
 use crate::snapshot::{
-    Class, ClassState, ClusterSnapshot, Counts, Domain, Memory, NO_DOMAIN, Term,
+    Class, ClassState, ClusterSnapshot, Counts, Domain, FilterCache, NO_DOMAIN, Term,
 };
 
 /// What a pod asks of the places of other pods, worked out once per decision.
@@ -30,7 +30,7 @@ struct SpreadRule<'a> {
 }
 
 impl<'a> PodRules<'a> {
-    pub fn new(snapshot: &'a ClusterSnapshot, class: &'a Class, memory: &mut Memory) -> Self {
+    pub fn new(snapshot: &'a ClusterSnapshot, class: &'a Class, memory: &mut FilterCache) -> Self {
         let topology = snapshot.topology();
         let state = topology.class(class);
         let find = |ids: &[u32]| ids.iter().filter_map(|id| topology.term(*id)).collect::<Vec<_>>();
@@ -117,7 +117,7 @@ pub(crate) fn staying(term: &Term, domain: Domain) -> i64 {
 fn spread_rules<'a>(
     snapshot: &'a ClusterSnapshot,
     class: &'a Class,
-    memory: &mut Memory,
+    memory: &mut FilterCache,
 ) -> Vec<SpreadRule<'a>> {
     let needs = class.needs();
     if !needs.spread.iter().any(|spread| spread.required) {
@@ -153,9 +153,9 @@ fn fewest(term: &Term, domains: &[Domain]) -> i64 {
 /// labels of all required constraints, and that the policies of the constraint do not exclude.
 fn domains(
     snapshot: &ClusterSnapshot,
-    needs: &Needs,
+    needs: &PodRequirements,
     state: &ClassState,
-    memory: &mut Memory,
+    memory: &mut FilterCache,
 ) -> Arc<Vec<Vec<Domain>>> {
     if let Some((at, domains)) = &memory.domains
         && *at == snapshot.nodes_changed()

@@ -106,9 +106,9 @@ impl BitOrAssign for FilterSet {
     }
 }
 
-/// What a node lacks.
+/// The resources of which a node has too little for a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Lack {
+pub struct InsufficientResource {
     /// It may have no more pods.
     pub pods: bool,
     /// Processor.
@@ -126,7 +126,7 @@ pub struct Lack {
 pub enum Reason {
     /// The pod names another.
     NodeName,
-    /// It is cordoned.
+    /// The pod was rejected by these filters, and its status says so.
     Unschedulable,
     /// It has a taint.
     Taint {
@@ -142,7 +142,7 @@ pub enum Reason {
     /// A port is taken.
     Ports,
     /// It is too full.
-    Resources(Lack),
+    Resources(InsufficientResource),
     /// A claim will not do, in words.
     Claim(String),
     /// A claim is for one pod only, and another uses it.
@@ -201,7 +201,7 @@ impl Reason {
     /// In words, each as Kubernetes says it behind the number of nodes (several when several
     /// resources lack).
     #[must_use]
-    pub fn words(&self) -> Vec<String> {
+    pub fn messages(&self) -> Vec<String> {
         let one = |text: &str| vec![text.to_owned()];
         match self {
             Self::NodeName => one("node(s) didn't match the requested node name"),
@@ -212,7 +212,7 @@ impl Reason {
             Self::NotReady => one("node(s) were not ready"),
             Self::NodeAffinity => one("node(s) didn't match Pod's node affinity/selector"),
             Self::Ports => one("node(s) didn't have free ports for the requested pod ports"),
-            Self::Resources(lack) => lack.words(),
+            Self::Resources(lack) => lack.messages(),
             Self::Claim(text) => one(text),
             Self::ClaimInUse => one(
                 "node has pod using PersistentVolumeClaim with the same name and ReadWriteOncePod \
@@ -233,8 +233,8 @@ impl Reason {
     }
 }
 
-impl Lack {
-    fn words(&self) -> Vec<String> {
+impl InsufficientResource {
+    fn messages(&self) -> Vec<String> {
         let named = [
             (self.pods, "Too many pods"),
             (self.cpu, "Insufficient cpu"),

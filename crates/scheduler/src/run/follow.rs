@@ -12,20 +12,20 @@ use quorate_objects::{Kind, Selector, kinds, pod};
 use quorate_registry::{EventKind, ObjectEvent, ObjectWatcher, Registry, RegistryError};
 
 use super::SchedulerOptions;
-use super::observe::Seen;
+use super::observe::ClusterChanges;
 use crate::claims;
 use crate::queue::Queue;
 use crate::snapshot::ClusterSnapshot;
 
-/// Events of one kind taken in before others get their turn.
-const EVENTS_AT_ONCE: usize = 1024;
-/// How far a master that does not lead lets the cache get ahead: what changes several times
-/// meanwhile is looked at once. A new leader makes up for it in milliseconds, and the cache's
-/// history is long enough for ten times what three masters can write in it.
-const LAG: Duration = Duration::from_millis(500);
+/// Maximum number of events of one kind that are applied before yielding to other work.
+const EVENT_BATCH_SIZE: usize = 1024;
+/// How often a standby catches up with the watch cache. Objects that change several times in
+/// between are processed once. A new leader closes the gap in milliseconds, and the cache's history
+/// holds ten times what three masters can write in this interval.
+const STANDBY_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The cluster as the cache shows it, and what the scheduler has decided beyond that.
-pub(super) struct Follower {
+/// The cluster as the watch cache shows it, plus the scheduler's own unconfirmed decisions.
+pub(super) struct ClusterCache {
     registry: Registry,
     /// Of the scheduler whose pods are ours.
     name: String,
@@ -34,7 +34,7 @@ pub(super) struct Follower {
     watchers: Vec<ObjectWatcher>,
 }
 
-impl Follower {
+impl ClusterCache {
     /// Reads everything.
     ///
     /// # Errors
@@ -49,7 +49,7 @@ impl Follower {
         let watch =
             |kind: &'static Kind| registry.watch(Some(kind), None, Selector::everything(), 0);
         let mut watchers = kinds.map(watch).collect::<Result<Vec<_>, _>>()?;
-        let mut follower = Self {
+        let mut cluster_cache = Self {
             registry: registry.clone(),
             name: options.name.clone(),
             snapshot: ClusterSnapshot::new(),
@@ -57,10 +57,10 @@ impl Follower {
             watchers: Vec::new(),
         };
         for watcher in &mut watchers {
-            follower.read_list(watcher).await?;
+            cluster_cache.read_list(watcher).await?;
         }
-        follower.watchers = watchers;
-        Ok(follower)
+        cluster_cache.watchers = watchers;
+        Ok(cluster_cache)
     }
 
     async fn read_list(&mut self, watcher: &mut ObjectWatcher) -> Result<(), RegistryError> {
@@ -69,8 +69,8 @@ impl Follower {
             if event.kind == EventKind::Bookmark {
                 break;
             }
-            self.observe(&event, &mut Seen::default());
-            if number % EVENTS_AT_ONCE == 0 {
+            self.observe(&event, &mut ClusterChanges::default());
+            if number % EVENT_BATCH_SIZE == 0 {
                 tokio::task::yield_now().await;
             }
         }
@@ -80,7 +80,7 @@ impl Follower {
     /// What comes next. Safe to cancel.
     ///
     /// # Errors
-    /// As [`Follower::start`]; then nothing here can be trusted any more.
+    /// As [`ClusterCache::start`]; then nothing here can be trusted any more.
     pub async fn next(&mut self) -> Result<ObjectEvent, RegistryError> {
         let events = self.watchers.iter_mut().map(|watcher| watcher.next().boxed());
         select_all(events).await.0
@@ -90,12 +90,12 @@ impl Follower {
     /// that were.
     ///
     /// # Errors
-    /// As [`Follower::next`].
-    pub fn drain(&mut self, seen: &mut Seen) -> Result<usize, RegistryError> {
+    /// As [`ClusterCache::next`].
+    pub fn drain(&mut self, seen: &mut ClusterChanges) -> Result<usize, RegistryError> {
         let mut watchers = std::mem::take(&mut self.watchers);
         let mut taken = 0;
         for watcher in &mut watchers {
-            for _ in 0..EVENTS_AT_ONCE {
+            for _ in 0..EVENT_BATCH_SIZE {
                 let Some(event) = watcher.next().now_or_never() else { break };
                 let event = event?;
                 taken += 1;
@@ -111,9 +111,9 @@ impl Follower {
     /// Takes in all that is there already. Safe to cancel.
     ///
     /// # Errors
-    /// As [`Follower::next`].
+    /// As [`ClusterCache::next`].
     pub async fn catch_up(&mut self) -> Result<(), RegistryError> {
-        while self.drain(&mut Seen::default())? > 0 {
+        while self.drain(&mut ClusterChanges::default())? > 0 {
             tokio::task::yield_now().await;
         }
         Ok(())
@@ -148,14 +148,14 @@ impl Follower {
 pub struct Standby {
     pub(super) registry: Registry,
     pub(super) options: SchedulerOptions,
-    pub(super) follower: Option<Follower>,
+    pub(super) cluster_cache: Option<ClusterCache>,
 }
 
 impl Standby {
     /// One that knows nothing yet.
     #[must_use]
     pub fn new(registry: Registry, options: SchedulerOptions) -> Self {
-        Self { registry, options, follower: None }
+        Self { registry, options, cluster_cache: None }
     }
 
     /// Keeps what it knows up to date, a moment behind the cache, as long as it is polled. Safe
@@ -163,19 +163,21 @@ impl Standby {
     pub async fn follow(&mut self) -> Infallible {
         loop {
             // A master that has just started, or no longer leads, has more urgent things to do.
-            tokio::time::sleep(LAG).await;
+            tokio::time::sleep(STANDBY_SYNC_INTERVAL).await;
             if let Err(error) = self.step().await {
                 // Nobody waits for it: a cache that is not ready yet is nothing to speak of.
                 tracing::debug!(%error, "failed to sync standby scheduler; relisting");
-                self.follower = None;
+                self.cluster_cache = None;
             }
         }
     }
 
     pub(super) async fn step(&mut self) -> Result<(), RegistryError> {
-        match &mut self.follower {
-            None => self.follower = Some(Follower::start(&self.registry, &self.options).await?),
-            Some(follower) => follower.catch_up().await?,
+        match &mut self.cluster_cache {
+            None => {
+                self.cluster_cache = Some(ClusterCache::start(&self.registry, &self.options).await?)
+            }
+            Some(cluster_cache) => cluster_cache.catch_up().await?,
         }
         Ok(())
     }

@@ -15,20 +15,20 @@ use quorate_store::Term;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use self::follow::Follower;
+use self::follow::ClusterCache;
 pub use self::follow::Standby;
-use self::new_pods::Newcomers;
-use self::observe::Seen;
-use crate::bind::{self, Attempt, Settled, Verdict};
+use self::new_pods::AssumedPods;
+use self::observe::ClusterChanges;
+use crate::bind::{self, Attempt, BatchResult, CommitResult};
 use crate::decide::{Decision, Outcome, Policy, decide_class};
 use crate::filter::{self, NodeView};
 use crate::preempt::Preemption;
-use crate::queue::Waiting;
-use crate::snapshot::{FREED, PodKey};
-use crate::trace::{ExplainError, Explainer, Question};
+use crate::queue::QueuedPod;
+use crate::snapshot::{PodKey, UNBLOCKED_BY_POD_REMOVAL};
+use crate::trace::{ExplainError, ExplainRequest, Explainer};
 
-/// Between attempts to follow the cache again after an interruption.
-const RETRY: Duration = Duration::from_millis(100);
+/// Delay before relisting after the watch was interrupted.
+const RELIST_DELAY: Duration = Duration::from_millis(100);
 
 /// Settings of the scheduler.
 #[derive(Clone, Debug)]
@@ -45,8 +45,8 @@ pub struct SchedulerOptions {
     pub back_off_first: Duration,
     /// Longest wait.
     pub back_off_longest: Duration,
-    /// Pods that fitted nowhere are tried again this often, whatever events say.
-    pub full_pass: Duration,
+    /// Unschedulable pods are retried this often, regardless of events.
+    pub resync_interval: Duration,
     /// Where decisions are explained.
     pub explainer: Explainer,
 }
@@ -60,7 +60,7 @@ impl Default for SchedulerOptions {
             batches_in_flight: 4,
             back_off_first: Duration::from_secs(1),
             back_off_longest: Duration::from_secs(10),
-            full_pass: Duration::from_secs(30),
+            resync_interval: Duration::from_secs(30),
             explainer: Explainer::default(),
         }
     }
@@ -68,20 +68,22 @@ impl Default for SchedulerOptions {
 
 /// Schedules until cancelled, or until the term is over, beginning with what `standby` knows.
 pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
-    let Standby { registry, options, mut follower } = standby;
+    let Standby { registry, options, mut cluster_cache } = standby;
     let explainer = options.explainer.clone();
-    let mut questions = explainer.begin(term);
+    let mut requests = explainer.begin(term);
     loop {
         let attempt = async {
-            let cluster = match follower.take() {
-                Some(mut follower) => follower.catch_up().await.map(|()| follower)?,
-                None => Follower::start(&registry, &options).await?,
+            let cluster = match cluster_cache.take() {
+                Some(mut cluster_cache) => {
+                    cluster_cache.catch_up().await.map(|()| cluster_cache)?
+                }
+                None => ClusterCache::start(&registry, &options).await?,
             };
             let pods = (cluster.snapshot.pod_count(), cluster.queue.len());
             tracing::info!(term, placed = pods.0, waiting = pods.1, "scheduler started");
             let mut scheduler = Scheduler::new(registry.clone(), term, options.clone(), cluster);
             let mut new_pods = registry.place_new_pods();
-            scheduler.schedule_all(&mut questions, &mut new_pods).await
+            scheduler.schedule_all(&mut requests, &mut new_pods).await
         };
         let end = tokio::select! {
             () = cancel.cancelled() => break,
@@ -99,7 +101,7 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
         }
         tokio::select! {
             () = cancel.cancelled() => break,
-            () = tokio::time::sleep(RETRY) => {}
+            () = tokio::time::sleep(RELIST_DELAY) => {}
         }
     }
     explainer.end(term);
@@ -109,18 +111,23 @@ struct Scheduler {
     registry: Registry,
     term: Term,
     options: SchedulerOptions,
-    cluster: Follower,
-    settled: mpsc::Receiver<Settled>,
-    report: mpsc::Sender<Settled>,
+    cluster: ClusterCache,
+    settled: mpsc::Receiver<BatchResult>,
+    report: mpsc::Sender<BatchResult>,
     in_flight: usize,
-    newcomers: Newcomers,
+    assumed_pods: AssumedPods,
 }
 
 impl Scheduler {
-    fn new(registry: Registry, term: Term, options: SchedulerOptions, cluster: Follower) -> Self {
+    fn new(
+        registry: Registry,
+        term: Term,
+        options: SchedulerOptions,
+        cluster: ClusterCache,
+    ) -> Self {
         let (report, settled) = mpsc::channel(options.batches_in_flight.max(1));
-        let newcomers = Newcomers::default();
-        Self { registry, term, options, cluster, settled, report, in_flight: 0, newcomers }
+        let assumed_pods = AssumedPods::default();
+        Self { registry, term, options, cluster, settled, report, in_flight: 0, assumed_pods }
     }
 
     /// Schedules until the term is over.
@@ -129,10 +136,10 @@ impl Scheduler {
     /// When the cache cannot be followed any more.
     async fn schedule_all(
         &mut self,
-        questions: &mut mpsc::Receiver<Question>,
+        requests: &mut mpsc::Receiver<ExplainRequest>,
         new_pods: &mut mpsc::Receiver<NewPod>,
     ) -> Result<(), RegistryError> {
-        let mut passes = tokio::time::interval(self.options.full_pass);
+        let mut passes = tokio::time::interval(self.options.resync_interval);
         loop {
             self.cluster.queue.tick(Instant::now());
             self.schedule();
@@ -149,22 +156,22 @@ impl Scheduler {
                     self.place_new(new, new_pods);
                     continue;
                 }
-                Some(written) = self.newcomers.next() => {
+                Some(written) = self.assumed_pods.next() => {
                     self.take_written(written);
                     continue;
                 }
-                Some(question) = questions.recv() => {
-                    self.answer(question);
+                Some(request) = requests.recv() => {
+                    self.answer(request);
                     continue;
                 }
                 _ = passes.tick() => {
                     self.cluster.queue.wake_all(Instant::now());
-                    self.forget_doubtful();
+                    self.expire_unconfirmed();
                     continue;
                 }
                 () = sleep_until(due) => continue,
             };
-            let mut seen = Seen::default();
+            let mut seen = ClusterChanges::default();
             self.cluster.observe(&event, &mut seen);
             self.cluster.drain(&mut seen)?;
             for (pod, why) in std::mem::take(&mut seen.evicted) {
@@ -175,7 +182,7 @@ impl Scheduler {
     }
 
     /// Wakes the pods that what was seen may help.
-    fn wake(&mut self, seen: &Seen) {
+    fn wake(&mut self, seen: &ClusterChanges) {
         let snapshot = &self.cluster.snapshot;
         let nodes: Option<Vec<usize>> = seen
             .nodes
@@ -183,7 +190,7 @@ impl Scheduler {
             .map(|nodes| nodes.iter().filter_map(|name| snapshot.slot_of(name)).collect());
         // All pods of a class fare alike.
         let mut fitting: HashMap<u32, bool> = HashMap::new();
-        let worth = |key: &PodKey, waiting: &Waiting| {
+        let worth = |key: &PodKey, waiting: &QueuedPod| {
             let Some(nodes) = nodes.as_ref().filter(|_| waiting.refused_by.is_local()) else {
                 return true;
             };
@@ -221,7 +228,7 @@ impl Scheduler {
             tokio::spawn(async move {
                 let settled = task.await.unwrap_or_else(|error| {
                     tracing::error!(%error, "failed to commit scheduling batch");
-                    Settled::default()
+                    BatchResult::default()
                 });
                 // Nobody listens any more when the scheduler has ended.
                 let _ = report.send(settled).await;
@@ -230,8 +237,8 @@ impl Scheduler {
     }
 
     /// Decides about a pod, and takes the decision for done.
-    fn attempt(&mut self, key: PodKey, waiting: Waiting) -> (Attempt, Decision) {
-        let Waiting { pod, revision, class, .. } = waiting;
+    fn attempt(&mut self, key: PodKey, waiting: QueuedPod) -> (Attempt, Decision) {
+        let QueuedPod { pod, revision, class, .. } = waiting;
         // What an earlier attempt assumed, and whose fate was not known, counts no more.
         self.cluster.snapshot.forget(&key);
         let decision = decide_class(&mut self.cluster.snapshot, &self.options.policy, &key, &class);
@@ -268,7 +275,7 @@ impl Scheduler {
     }
 
     /// Takes in what came of a batch. Says whether the term goes on.
-    fn settle(&mut self, settled: Settled) -> bool {
+    fn settle(&mut self, settled: BatchResult) -> bool {
         self.in_flight -= 1;
         let now = Instant::now();
         for key in settled.staying {
@@ -280,21 +287,21 @@ impl Scheduler {
         for (key, verdict) in settled.verdicts {
             match verdict {
                 // The cache will show it, and takes it out of the queue.
-                Verdict::Bound => {}
-                Verdict::Nowhere(refused_by) => {
+                CommitResult::Bound => {}
+                CommitResult::Unschedulable(refused_by) => {
                     self.cluster.queue.unschedulable(&key, refused_by, now)
                 }
-                Verdict::Gone => {
+                CommitResult::Gone => {
                     self.forget(&key);
                     self.cluster.queue.remove(&key);
                 }
-                Verdict::Conflict => {
+                CommitResult::Conflict => {
                     self.forget(&key);
                     self.cluster.queue.failed(&key, now);
                 }
                 // It may be bound after all: it stays assumed until it is tried again.
-                Verdict::Unknown => self.cluster.queue.failed(&key, now),
-                Verdict::Fenced => return false,
+                CommitResult::Unknown => self.cluster.queue.failed(&key, now),
+                CommitResult::Fenced => return false,
             }
         }
         true
@@ -305,13 +312,17 @@ impl Scheduler {
         if let Some(node) = self.cluster.snapshot.forget(key) {
             // No event will tell of it.
             let nodes = Some(vec![node.to_string()]);
-            self.wake(&Seen { helped: FREED.into(), nodes, ..Seen::default() });
+            self.wake(&ClusterChanges {
+                helped: UNBLOCKED_BY_POD_REMOVAL.into(),
+                nodes,
+                ..ClusterChanges::default()
+            });
         }
     }
 
     /// Answers why a pod is where it is, as of now.
-    fn answer(&mut self, question: Question) {
-        let Question { namespace, name, answer } = question;
+    fn answer(&mut self, request: ExplainRequest) {
+        let ExplainRequest { namespace, name, answer } = request;
         let object = self.registry.cache().get(&kinds::POD, &namespace, &name);
         let result = match object.and_then(|object| object.typed::<Pod>().ok()) {
             None => Err(ExplainError::NotFound(name)),

@@ -15,20 +15,20 @@ use crate::bind;
 use crate::decide::{Decision, decide_class};
 use crate::snapshot::PodKey;
 
-/// A pod, where it goes, and whether it was written, if somebody knows.
-type Written = (PodKey, Decision, Option<bool>);
+/// A pod, its scheduling decision, and whether it was stored (`None`: unknown).
+type WriteOutcome = (PodKey, Decision, Option<bool>);
 
-/// Pods that were given a node and are being written.
+/// New pods that were given a node and whose creation is in flight.
 #[derive(Default)]
-pub(super) struct Newcomers {
-    being_written: FuturesUnordered<BoxFuture<'static, Written>>,
-    /// Of which nobody knows whether they were, with the time of that news.
-    doubtful: Vec<(Instant, PodKey)>,
+pub(super) struct AssumedPods {
+    being_written: FuturesUnordered<BoxFuture<'static, WriteOutcome>>,
+    /// Pods whose write has an unknown outcome, with the time at which that was reported.
+    unconfirmed: Vec<(Instant, PodKey)>,
 }
 
-impl Newcomers {
+impl AssumedPods {
     /// What came of one of them; waits for it. Safe to cancel.
-    pub async fn next(&mut self) -> Option<Written> {
+    pub async fn next(&mut self) -> Option<WriteOutcome> {
         self.being_written.next().await
     }
 }
@@ -61,12 +61,12 @@ impl Scheduler {
         if answer.send(placement).is_ok() {
             self.cluster.snapshot.assume(key.clone(), &class, &node);
             let outcome = async move { (key, decision, outcome.await.ok()) };
-            self.newcomers.being_written.push(outcome.boxed());
+            self.assumed_pods.being_written.push(outcome.boxed());
         }
     }
 
     /// Takes in what came of a write, and of others as far as that is known.
-    pub(super) fn take_written(&mut self, first: Written) {
+    pub(super) fn take_written(&mut self, first: WriteOutcome) {
         let mut decisions = Vec::new();
         let mut next = Some(first);
         while let Some((key, decision, written)) = next {
@@ -76,20 +76,20 @@ impl Scheduler {
                     self.registry.events().record(bind::assigned(&key, node, self.term));
                     decisions.push((key, decision));
                 }
-                (None, _) => self.newcomers.doubtful.push((Instant::now(), key)),
+                (None, _) => self.assumed_pods.unconfirmed.push((Instant::now(), key)),
                 _ => self.forget(&key),
             }
-            next = self.newcomers.next().now_or_never().flatten();
+            next = self.assumed_pods.next().now_or_never().flatten();
         }
         self.options.explainer.decided(decisions);
     }
 
     /// What has not come in all that time never will. (The cache has shown the others, and those
     /// are not forgotten.)
-    pub(super) fn forget_doubtful(&mut self) {
-        let patience = self.options.full_pass;
-        let late = |(since, _): &mut (Instant, PodKey)| since.elapsed() >= patience;
-        let late: Vec<_> = self.newcomers.doubtful.extract_if(.., late).collect();
+    pub(super) fn expire_unconfirmed(&mut self) {
+        let timeout = self.options.resync_interval;
+        let late = |(since, _): &mut (Instant, PodKey)| since.elapsed() >= timeout;
+        let late: Vec<_> = self.assumed_pods.unconfirmed.extract_if(.., late).collect();
         late.iter().for_each(|(_, key)| self.forget(key));
     }
 }

@@ -11,16 +11,16 @@ use quorate_objects::{kinds, pod};
 use quorate_registry::{EventKind, Object, ObjectEvent};
 use serde::de::DeserializeOwned;
 
-use super::follow::Follower;
+use super::follow::ClusterCache;
 use crate::bind::PREEMPTED;
 use crate::filter::{Filter, FilterSet};
 use crate::snapshot::PodKey;
 
-/// More changed nodes than this at once are not looked at one by one.
-const NODES_AT_ONCE: usize = 16;
+/// Above this many changed nodes in one batch, they are no longer checked individually.
+const MAX_TRACKED_NODES: usize = 16;
 
-/// What a few events together may have made possible.
-pub(super) struct Seen {
+/// A summary of a batch of events: which unschedulable pods they may unblock.
+pub(super) struct ClusterChanges {
     /// For pods that these filters refused.
     pub helped: FilterSet,
     /// On these nodes; `None`: too many to tell.
@@ -29,13 +29,13 @@ pub(super) struct Seen {
     pub evicted: Vec<(PodKey, String)>,
 }
 
-impl Default for Seen {
+impl Default for ClusterChanges {
     fn default() -> Self {
         Self { helped: FilterSet::default(), nodes: Some(Vec::new()), evicted: Vec::new() }
     }
 }
 
-impl Seen {
+impl ClusterChanges {
     fn add(&mut self, helped: FilterSet, node: &str) {
         if helped.is_empty() {
             return;
@@ -45,7 +45,7 @@ impl Seen {
             && !nodes.iter().any(|known| known == node)
         {
             nodes.push(node.to_owned());
-            if nodes.len() > NODES_AT_ONCE {
+            if nodes.len() > MAX_TRACKED_NODES {
                 self.nodes = None;
             }
         }
@@ -59,9 +59,9 @@ impl Seen {
     }
 }
 
-impl Follower {
+impl ClusterCache {
     /// Takes an event in.
-    pub(super) fn observe(&mut self, event: &ObjectEvent, seen: &mut Seen) {
+    pub(super) fn observe(&mut self, event: &ObjectEvent, seen: &mut ClusterChanges) {
         let Some(object) = &event.object else { return };
         let deleted = event.kind == EventKind::Deleted;
         match object.kind.kind {
@@ -79,7 +79,7 @@ impl Follower {
         }
     }
 
-    fn observe_node(&mut self, object: &Object, deleted: bool, seen: &mut Seen) {
+    fn observe_node(&mut self, object: &Object, deleted: bool, seen: &mut ClusterChanges) {
         if deleted {
             seen.everywhere(self.snapshot.remove_node(object.name()));
         } else if let Ok(node) = readable(object.typed::<Node>()) {
@@ -87,7 +87,7 @@ impl Follower {
         }
     }
 
-    fn observe_rest(&mut self, object: &Object, deleted: bool, seen: &mut Seen) {
+    fn observe_rest(&mut self, object: &Object, deleted: bool, seen: &mut ClusterChanges) {
         let volumes = FilterSet::from([Filter::VolumeBinding]);
         let (namespace, name) = (object.namespace(), object.name());
         match (object.kind.kind, deleted) {
@@ -130,7 +130,13 @@ impl Follower {
         }
     }
 
-    fn observe_pod(&mut self, object: Arc<Pod>, revision: u64, deleted: bool, seen: &mut Seen) {
+    fn observe_pod(
+        &mut self,
+        object: Arc<Pod>,
+        revision: u64,
+        deleted: bool,
+        seen: &mut ClusterChanges,
+    ) {
         let key = PodKey::of(&object);
         let node = pod::node_name(&object).unwrap_or_default();
         if deleted {

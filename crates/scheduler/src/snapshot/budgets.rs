@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use quorate_objects::Selector;
 
-use crate::needs::Needs;
+use crate::needs::PodRequirements;
 
 #[derive(Clone, Debug)]
 struct Budget {
@@ -43,13 +43,13 @@ impl Budgets {
         }
     }
 
-    /// What is left of every budget: an account for [`Account::take`].
-    pub fn account(&self) -> Account<'_> {
-        Account { budgets: self, taken: HashMap::new() }
+    /// What is left of every budget: an account for [`BudgetLedger::take`].
+    pub fn account(&self) -> BudgetLedger<'_> {
+        BudgetLedger { budgets: self, taken: HashMap::new() }
     }
 
     /// A pod has been asked to leave. Its budgets shrink until the cache shows their new state.
-    pub fn spend(&mut self, needs: &Needs) {
+    pub fn spend(&mut self, needs: &PodRequirements) {
         for budget in self.all.get_mut(&needs.namespace).into_iter().flat_map(BTreeMap::values_mut)
         {
             if budget.selector.matches(&needs.labels) {
@@ -59,15 +59,15 @@ impl Budgets {
     }
 }
 
-/// Takes from budgets without changing them.
-pub(crate) struct Account<'a> {
+/// Simulates evictions against the budgets without changing them.
+pub(crate) struct BudgetLedger<'a> {
     budgets: &'a Budgets,
     taken: HashMap<(&'a str, &'a str), i64>,
 }
 
-impl<'a> Account<'a> {
+impl<'a> BudgetLedger<'a> {
     /// Takes one from every budget of the pod. Says whether all had one left.
-    pub fn take(&mut self, needs: &Needs) -> bool {
+    pub fn take(&mut self, needs: &PodRequirements) -> bool {
         let Some((namespace, budgets)) = self.budgets.all.get_key_value(&needs.namespace) else {
             return true;
         };

@@ -11,11 +11,10 @@ const REASONS_MAX: usize = 1 << REASON_BITS;
 /// Of what is remembered of a node: the rest is the change.
 const REASON_BITS: u32 = 10;
 
-/// Which nodes refused pods of the class, by themselves (whatever is on other nodes). It holds
-/// until the node changes, so that a pod for which most of the cluster is full does not cost a
-/// check of each node.
+/// The nodes that rejected a class of pods in filters that depend on that node alone. An entry is
+/// valid until the node changes, so that a mostly full cluster is not re-checked for every pod.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Memory {
+pub(crate) struct FilterCache {
     /// By the node's slot: the change of the node after which this was found, and the reason. In
     /// one number: a search reads those of most of the cluster.
     refused: Vec<u64>,
@@ -27,7 +26,7 @@ pub(crate) struct Memory {
     pub kept: bool,
 }
 
-impl Memory {
+impl FilterCache {
     pub fn is_empty(&self) -> bool {
         self.refused.is_empty() && self.domains.is_none()
     }

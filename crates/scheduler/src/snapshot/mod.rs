@@ -16,17 +16,17 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::pod;
 
 pub(crate) use self::budgets::Budgets;
-pub(crate) use self::memory::Memory;
+pub(crate) use self::memory::FilterCache;
 pub use self::node::NodeInfo;
 pub(crate) use self::node::Nominated;
 use self::pods::since;
+pub(crate) use self::pods::{AssignedPod, PodId};
 pub use self::pods::{Class, PodKey};
-pub(crate) use self::pods::{Placed, PodId};
-use self::topology::Present;
+use self::topology::ClusterView;
 pub(crate) use self::topology::{ClassState, Counts, Domain, NO_DOMAIN, Term, Topology};
-pub(crate) use self::volumes::{Choice, Claims, Rule, assign};
+pub(crate) use self::volumes::{ClaimBinding, VolumeIndex, VolumeRule, assign};
 use crate::filter::{Filter, FilterSet};
-use crate::needs::Needs;
+use crate::needs::PodRequirements;
 use crate::preempt::Preemption;
 
 /// Nodes and placed pods, as the cache shows them, plus the scheduler's own decisions that the
@@ -45,7 +45,7 @@ pub struct ClusterSnapshot {
     index: HashMap<Arc<str>, usize>,
     unused_slots: Vec<usize>,
     existing: usize,
-    pods: Vec<Option<Placed>>,
+    pods: Vec<Option<AssignedPod>>,
     unused_pods: Vec<PodId>,
     by_key: HashMap<PodKey, PodId>,
     /// How many placed pods have each priority.
@@ -55,7 +55,7 @@ pub struct ClusterSnapshot {
     nominations: HashMap<PodKey, usize>,
     priority_classes: HashMap<String, i32>,
     topology: Topology,
-    pub(crate) claims: Claims,
+    pub(crate) claims: VolumeIndex,
     pub(crate) budgets: Budgets,
 }
 
@@ -117,11 +117,11 @@ impl ClusterSnapshot {
         &mut self.topology
     }
 
-    pub(crate) fn pod(&self, id: PodId) -> Option<&Placed> {
+    pub(crate) fn pod(&self, id: PodId) -> Option<&AssignedPod> {
         self.pods.get(id as usize)?.as_ref()
     }
 
-    pub(crate) fn placed(&self, key: &PodKey) -> Option<&Placed> {
+    pub(crate) fn placed(&self, key: &PodKey) -> Option<&AssignedPod> {
         self.by_key.get(key).and_then(|id| self.pod(*id))
     }
 
@@ -135,8 +135,8 @@ impl ClusterSnapshot {
         self.class(self.needs_of(object))
     }
 
-    fn needs_of(&self, object: &Pod) -> Needs {
-        let mut needs = Needs::of(object);
+    fn needs_of(&self, object: &Pod) -> PodRequirements {
+        let mut needs = PodRequirements::of(object);
         // Admission writes the priority into the pod; this is for pods that came without it.
         if let Some(spec) = object.spec.as_ref().filter(|spec| spec.priority.is_none())
             && let Some(name) = &spec.priority_class_name
@@ -155,9 +155,9 @@ impl ClusterSnapshot {
     }
 
     /// The class of these needs.
-    pub fn class(&mut self, needs: Needs) -> Class {
+    pub fn class(&mut self, needs: PodRequirements) -> Class {
         let nodes = &self.nodes;
-        let present = Present {
+        let present = ClusterView {
             labels: &|slot| nodes.get(slot).filter(|node| node.exists).map(|node| &node.labels),
             slots: nodes.len(),
             pods: &self.pods,
@@ -219,10 +219,10 @@ impl ClusterSnapshot {
             Some(node) => {
                 self.nominate(&key, None);
                 // The same class as when it was decided about.
-                let needs = Needs { node_name: None, ..self.needs_of(object) };
+                let needs = PodRequirements { node_name: None, ..self.needs_of(object) };
                 let class = self.class(needs);
                 let slot = self.slot(node);
-                self.place(Placed {
+                self.place(AssignedPod {
                     hash: hash(&key.uid),
                     key,
                     slot,
@@ -244,7 +244,7 @@ impl ClusterSnapshot {
             Some(placed) => {
                 self.drop_if_unused(placed.slot);
                 let claims = !placed.class.needs.claims.is_empty();
-                let freed = FilterSet::from(FREED);
+                let freed = FilterSet::from(UNBLOCKED_BY_POD_REMOVAL);
                 // Perhaps one that only one pod may use.
                 if claims { freed | FilterSet::from([Filter::VolumeBinding]) } else { freed }
             }
@@ -256,7 +256,7 @@ impl ClusterSnapshot {
     pub fn assume(&mut self, key: PodKey, class: &Class, node: &str) {
         self.nominate(&key, None);
         let slot = self.slot(node);
-        self.place(Placed {
+        self.place(AssignedPod {
             hash: hash(&key.uid),
             key,
             slot,
@@ -268,7 +268,7 @@ impl ClusterSnapshot {
     }
 
     /// Where the pod goes, its claims do. Returns those that are to be told.
-    pub(crate) fn choose(&mut self, key: &PodKey, class: &Class, node: &str) -> Vec<Choice> {
+    pub(crate) fn choose(&mut self, key: &PodKey, class: &Class, node: &str) -> Vec<ClaimBinding> {
         let Some(slot) = self.slot_of(node) else { return Vec::new() };
         self.claims.choose(key, class.needs(), &self.nodes[slot])
     }
@@ -334,7 +334,7 @@ impl ClusterSnapshot {
     /// The pod has been asked to leave; the cache will show it later.
     pub(crate) fn mark_deleting(&mut self, key: &PodKey) {
         if let Some(placed) = self.take(key) {
-            self.place(Placed { deleting: true, ..placed });
+            self.place(AssignedPod { deleting: true, ..placed });
         }
     }
 
@@ -352,7 +352,7 @@ impl ClusterSnapshot {
     }
 
     /// Says what the placing may make possible for others.
-    fn place(&mut self, mut placed: Placed) -> FilterSet {
+    fn place(&mut self, mut placed: AssignedPod) -> FilterSet {
         let mut helped = FilterSet::default();
         if let Some(id) = self.by_key.get(&placed.key).copied()
             && let Some(old) = &mut self.pods[id as usize]
@@ -364,12 +364,12 @@ impl ClusterSnapshot {
                 if old.assumed && !placed.assumed {
                     old.assumed = false;
                     old.since = placed.since;
-                    return JOINED.into();
+                    return UNBLOCKED_BY_POD_ARRIVAL.into();
                 }
                 return helped;
             }
             if old.slot != placed.slot || old.class != placed.class {
-                helped = FREED.into();
+                helped = UNBLOCKED_BY_POD_REMOVAL.into();
             }
             placed.assumed &= old.assumed;
             let old_slot = old.slot;
@@ -390,10 +390,10 @@ impl ClusterSnapshot {
         self.touch(placed.slot);
         self.by_key.insert(placed.key.clone(), id);
         self.pods[id as usize] = Some(placed);
-        helped | JOINED.into()
+        helped | UNBLOCKED_BY_POD_ARRIVAL.into()
     }
 
-    fn take(&mut self, key: &PodKey) -> Option<Placed> {
+    fn take(&mut self, key: &PodKey) -> Option<AssignedPod> {
         let id = self.by_key.remove(key)?;
         let placed = self.pods[id as usize].take()?;
         self.unused_pods.push(id);
@@ -475,15 +475,15 @@ fn hash(text: &str) -> u64 {
     hasher.finish()
 }
 
-/// What a pod that goes away makes possible.
-pub(crate) const FREED: [Filter; 4] = [
+/// Filters that may pass after a pod is removed from a node.
+pub(crate) const UNBLOCKED_BY_POD_REMOVAL: [Filter; 4] = [
     Filter::NodePorts,
     Filter::NodeResourcesFit,
     Filter::InterPodAffinity,
     Filter::PodTopologySpread,
 ];
-/// What a pod that arrives makes possible.
-const JOINED: [Filter; 2] = [Filter::InterPodAffinity, Filter::PodTopologySpread];
+/// Filters that may pass after a pod is added to a node.
+const UNBLOCKED_BY_POD_ARRIVAL: [Filter; 2] = [Filter::InterPodAffinity, Filter::PodTopologySpread];
 
 #[cfg(test)]
 #[path = "../snapshot_test.rs"]

@@ -11,7 +11,7 @@ use rustc_hash::FxHashMap;
 
 use super::{Class, PodId, PodKey};
 use crate::filter::{Filter, FilterSet};
-use crate::needs::{Group, HostPort, Needs, tagged};
+use crate::needs::{Group, HostPort, PodRequirements, tagged};
 
 /// A pod for which others have been asked to leave the node. Its room is kept.
 #[derive(Clone, Debug)]
@@ -124,7 +124,7 @@ impl NodeInfo {
         };
     }
 
-    pub(super) fn add(&mut self, id: PodId, needs: &Needs) {
+    pub(super) fn add(&mut self, id: PodId, needs: &PodRequirements) {
         self.allocated = self.allocated.plus(needs.requests);
         for (name, amount) in &needs.extended {
             let sum = self.allocated_extended.entry(name.clone()).or_default();
@@ -138,7 +138,7 @@ impl NodeInfo {
         self.pods.push(id);
     }
 
-    pub(super) fn remove(&mut self, id: PodId, needs: &Needs) {
+    pub(super) fn remove(&mut self, id: PodId, needs: &PodRequirements) {
         self.allocated = self.allocated.minus(needs.requests);
         for (name, amount) in &needs.extended {
             if let Some(sum) = self.allocated_extended.get_mut(name) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::topology::ClassId;
-use crate::needs::Needs;
+use crate::needs::PodRequirements;
 
 /// `namespace/name` of a pod, with its uid: a later pod of the same name is another one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -37,13 +37,13 @@ pub(crate) type PodId = u32;
 #[derive(Clone, Debug)]
 pub struct Class {
     pub(super) id: ClassId,
-    pub(super) needs: Arc<Needs>,
+    pub(super) needs: Arc<PodRequirements>,
 }
 
 impl Class {
     /// What each of its pods needs.
     #[must_use]
-    pub fn needs(&self) -> &Needs {
+    pub fn needs(&self) -> &PodRequirements {
         &self.needs
     }
 
@@ -59,9 +59,9 @@ impl PartialEq for Class {
     }
 }
 
-/// A pod on a node.
+/// A pod that is bound to a node or assumed on it.
 #[derive(Clone, Debug)]
-pub(crate) struct Placed {
+pub(crate) struct AssignedPod {
     pub key: PodKey,
     pub slot: usize,
     pub class: Class,
@@ -74,7 +74,7 @@ pub(crate) struct Placed {
     pub hash: u64,
 }
 
-/// When a pod started, or was created, as [`Placed::since`].
+/// When a pod started, or was created, as [`AssignedPod::since`].
 pub(super) fn since(object: &Pod) -> i64 {
     let started = object.status.as_ref().and_then(|status| status.start_time.as_ref());
     let time = started.or(object.metadata.creation_timestamp.as_ref());

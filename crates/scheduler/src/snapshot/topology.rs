@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::memory::Memory;
-use super::{Class, Placed};
-use crate::needs::{Needs, PodTerm};
+use super::memory::FilterCache;
+use super::{AssignedPod, Class};
+use crate::needs::{PodRequirements, PodTerm};
 
 pub(crate) type TermId = u32;
 pub(crate) type ClassId = u32;
@@ -20,10 +20,10 @@ pub(crate) type Domain = u32;
 /// A node without the label.
 pub(crate) const NO_DOMAIN: Domain = u32::MAX;
 
-/// Classes that are remembered in detail; see [`Memory`].
-const REMEMBERED: usize = 128;
-/// Unused classes are looked for when there are this many, or twice as many as after last time.
-const SWEEP_FROM: usize = 256;
+/// Maximum number of classes that have a [`FilterCache`].
+const MAX_CACHED_CLASSES: usize = 128;
+/// Unused classes are swept at this many classes, or twice as many as the last sweep left.
+const MIN_CLASSES_FOR_SWEEP: usize = 256;
 
 /// Numbers by domain, without zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -137,14 +137,14 @@ pub(crate) struct Term {
 /// Pods with equal needs, and the terms that concern them.
 #[derive(Clone, Debug)]
 pub(crate) struct ClassState {
-    pub needs: Arc<Needs>,
+    pub needs: Arc<PodRequirements>,
     pub affinity: Vec<TermId>,
     pub anti_affinity: Vec<TermId>,
     pub preferred: Vec<(i64, TermId)>,
     pub spread: Vec<TermId>,
     /// Terms that mean pods of this class.
     pub matched: Vec<TermId>,
-    pub memory: Memory,
+    pub memory: FilterCache,
 }
 
 impl ClassState {
@@ -169,17 +169,17 @@ pub(crate) struct Topology {
     by_label: HashMap<Option<(String, String)>, Vec<TermId>>,
     classes: Vec<Option<ClassState>>,
     unused_classes: Vec<ClassId>,
-    by_needs: HashMap<Arc<Needs>, ClassId>,
+    by_needs: HashMap<Arc<PodRequirements>, ClassId>,
     remembered: VecDeque<ClassId>,
     sweep_at: usize,
     namespaces: HashMap<String, BTreeMap<String, String>>,
 }
 
-/// What a new term has to look at.
-pub(crate) struct Present<'a> {
+/// The nodes and pods over which a new term is counted.
+pub(crate) struct ClusterView<'a> {
     pub labels: &'a dyn Fn(usize) -> Option<&'a BTreeMap<String, String>>,
     pub slots: usize,
-    pub pods: &'a [Option<Placed>],
+    pub pods: &'a [Option<AssignedPod>],
 }
 
 impl Topology {
@@ -212,16 +212,16 @@ impl Topology {
         }
     }
 
-    /// The class's memory, to be given back by [`Self::put_memory`].
-    pub fn take_memory(&mut self, class: &Class) -> Memory {
+    /// The class's memory, to be given back by [`Self::put_filter_cache`].
+    pub fn take_filter_cache(&mut self, class: &Class) -> FilterCache {
         match self.classes.get_mut(class.id as usize) {
             Some(Some(state)) => std::mem::take(&mut state.memory),
-            _ => Memory::default(),
+            _ => FilterCache::default(),
         }
     }
 
     /// Keeps the memory; that of the class which got its own first is dropped for it.
-    pub fn put_memory(&mut self, class: &Class, mut memory: Memory) {
+    pub fn put_filter_cache(&mut self, class: &Class, mut memory: FilterCache) {
         if memory.is_empty() {
             return;
         }
@@ -231,20 +231,20 @@ impl Topology {
         if let Some(Some(state)) = self.classes.get_mut(class.id as usize) {
             state.memory = memory;
         }
-        if self.remembered.len() > REMEMBERED
+        if self.remembered.len() > MAX_CACHED_CLASSES
             && let Some(oldest) = self.remembered.pop_front()
             && let Some(Some(state)) = self.classes.get_mut(oldest as usize)
         {
-            state.memory = Memory::default();
+            state.memory = FilterCache::default();
         }
     }
 
     /// The class of these needs.
-    pub fn intern(&mut self, needs: Needs, present: &Present<'_>) -> Class {
+    pub fn intern(&mut self, needs: PodRequirements, present: &ClusterView<'_>) -> Class {
         if let Some((needs, id)) = self.by_needs.get_key_value(&needs) {
             return Class { id: *id, needs: Arc::clone(needs) };
         }
-        if self.by_needs.len() >= self.sweep_at.max(SWEEP_FROM) {
+        if self.by_needs.len() >= self.sweep_at.max(MIN_CLASSES_FOR_SWEEP) {
             self.sweep();
         }
         let needs = Arc::new(needs);
@@ -259,7 +259,7 @@ impl Topology {
             preferred: Vec::new(),
             spread: Vec::new(),
             matched: self.terms_for(&needs),
-            memory: Memory::default(),
+            memory: FilterCache::default(),
         });
         self.by_needs.insert(Arc::clone(&needs), id);
         let mut number = |term: &Arc<PodTerm>| self.number(term, present);
@@ -277,12 +277,12 @@ impl Topology {
         Class { id, needs }
     }
 
-    fn matches(&self, term: &PodTerm, needs: &Needs) -> bool {
+    fn matches(&self, term: &PodTerm, needs: &PodRequirements) -> bool {
         term.matches(&needs.namespace, self.namespaces.get(&needs.namespace), &needs.labels)
     }
 
     /// The terms that mean pods with these needs.
-    fn terms_for(&self, needs: &Needs) -> Vec<TermId> {
+    fn terms_for(&self, needs: &PodRequirements) -> Vec<TermId> {
         let keys = needs.labels.iter().map(|(key, value)| Some((key.clone(), value.clone())));
         let lists = keys.chain([None]).filter_map(|key| self.by_label.get(&key));
         let candidates = lists.flatten().copied();
@@ -291,7 +291,7 @@ impl Topology {
     }
 
     /// The number of a term; a new one is counted over all that is present.
-    fn number(&mut self, what: &Arc<PodTerm>, present: &Present<'_>) -> TermId {
+    fn number(&mut self, what: &Arc<PodTerm>, present: &ClusterView<'_>) -> TermId {
         if let Some(id) = self.by_term.get(what) {
             if let Some(Some(term)) = self.terms.get_mut(*id as usize) {
                 term.users += 1;
@@ -339,7 +339,7 @@ impl Topology {
         id
     }
 
-    fn key(&mut self, name: &str, present: &Present<'_>) -> usize {
+    fn key(&mut self, name: &str, present: &ClusterView<'_>) -> usize {
         if let Some(index) = self.keys.iter().position(|key| key.name == name) {
             return index;
         }
@@ -352,7 +352,7 @@ impl Topology {
     }
 
     /// Counts a pod in (`by` 1) or out (-1).
-    pub fn count(&mut self, pod: &Placed, by: i64) {
+    pub fn count(&mut self, pod: &AssignedPod, by: i64) {
         let Some(Some(class)) = self.classes.get(pod.class.id as usize) else { return };
         let (keys, terms) = (&self.keys, &mut self.terms);
         let mut add = |id: TermId, pick: fn(&mut Term) -> &mut Counts, by: i64| {
@@ -407,7 +407,7 @@ impl Topology {
     }
 
     /// Matches every class again, and counts every pod again.
-    pub fn recount(&mut self, pods: &[Option<Placed>]) {
+    pub fn recount(&mut self, pods: &[Option<AssignedPod>]) {
         for term in self.terms.iter_mut().flatten() {
             let counts = [
                 &mut term.matching,

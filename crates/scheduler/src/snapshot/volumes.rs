@@ -9,29 +9,29 @@ use quorate_objects::storage::{self, SELECTED_NODE};
 
 use super::{NodeInfo, PodKey};
 use crate::filter::{Reason, matches_selector};
-use crate::needs::Needs;
+use crate::needs::PodRequirements;
 
-/// What a pod's claims ask of a node.
+/// A constraint that a pod's PVCs put on its node.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Rule {
+pub(crate) enum VolumeRule {
     /// It is this one.
     Node(String),
     /// It satisfies the volume's node affinity.
     Affinity(NodeSelector),
     /// Each of these claims gets a volume there that exists, and no two the same.
-    Volumes(Vec<Wanting>),
+    Volumes(Vec<UnprovisionedClaim>),
 }
 
-/// A claim for which no volume is made.
+/// A PVC whose StorageClass has no provisioner, so that it needs an existing PV.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Wanting {
+pub(crate) struct UnprovisionedClaim {
     claim: String,
     /// The volumes that are free for it, the best first.
-    volumes: Vec<Free>,
+    volumes: Vec<AvailableVolume>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
-struct Free {
+struct AvailableVolume {
     name: String,
     /// Where it can be used; `None`: everywhere.
     place: Option<NodeSelector>,
@@ -39,31 +39,32 @@ struct Free {
 
 /// Which volume each of the claims gets on the node, by their names; `None`: there are too few.
 pub(crate) fn assign<'a>(
-    claims: &'a [Wanting],
+    claims: &'a [UnprovisionedClaim],
     node: &NodeInfo,
 ) -> Option<Vec<(&'a str, &'a str)>> {
-    let here = |volume: &&Free| volume.place.as_ref().is_none_or(|s| matches_selector(s, node));
+    let here =
+        |volume: &&AvailableVolume| volume.place.as_ref().is_none_or(|s| matches_selector(s, node));
     let mut taken: HashSet<&str> = HashSet::new();
     let mut assigned = Vec::new();
-    for Wanting { claim, volumes } in claims {
+    for UnprovisionedClaim { claim, volumes } in claims {
         let mut names = volumes.iter().filter(here).map(|volume| volume.name.as_str());
         assigned.push((claim.as_str(), names.find(|name| taken.insert(*name))?));
     }
     Some(assigned)
 }
 
-/// A claim that is to be told where its first pod will run.
+/// A PVC that must be annotated with the node of its first pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Choice {
+pub(crate) struct ClaimBinding {
     /// Its name.
     pub claim: String,
     /// The volume that it shall have, when none is made for it.
     pub volume: Option<String>,
 }
 
-/// What we have chosen for a claim.
+/// The node and PV chosen for a PVC, until the watch cache shows them.
 #[derive(Clone, Debug)]
-struct Chosen {
+struct AssumedBinding {
     /// For this pod.
     pod: PodKey,
     node: String,
@@ -72,14 +73,14 @@ struct Chosen {
 
 type ClaimKey = (String, String);
 
-/// Claims, volumes and classes.
+/// All PVCs, PVs and StorageClasses.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Claims {
+pub(crate) struct VolumeIndex {
     claims: HashMap<ClaimKey, PersistentVolumeClaim>,
     volumes: HashMap<String, PersistentVolume>,
     classes: HashMap<String, StorageClass>,
     /// What the cache does not show yet.
-    chosen: HashMap<ClaimKey, Chosen>,
+    chosen: HashMap<ClaimKey, AssumedBinding>,
     /// The placed pods that use each claim.
     users: HashMap<ClaimKey, HashSet<PodKey>>,
 }
@@ -90,7 +91,7 @@ fn node_of(claim: &PersistentVolumeClaim) -> Option<&String> {
     annotations.get(SELECTED_NODE).filter(|node| !node.is_empty())
 }
 
-impl Claims {
+impl VolumeIndex {
     /// A claim is new or changed.
     pub fn set_claim(&mut self, object: &PersistentVolumeClaim) {
         let meta = &object.metadata;
@@ -129,7 +130,7 @@ impl Claims {
     }
 
     /// A pod with such needs is placed, or no longer.
-    pub fn note_user(&mut self, pod: &PodKey, needs: &Needs, placed: bool) {
+    pub fn note_user(&mut self, pod: &PodKey, needs: &PodRequirements, placed: bool) {
         for name in &needs.claims {
             let key = (needs.namespace.clone(), name.clone());
             let users = self.users.entry(key.clone()).or_default();
@@ -149,7 +150,7 @@ impl Claims {
     /// # Errors
     /// Why no node will do: a claim does not exist, cannot be provided for, is not bound although
     /// it should be by now, or is another pod's alone.
-    pub fn rules(&self, pod: &PodKey, needs: &Needs) -> Result<Vec<Rule>, Reason> {
+    pub fn rules(&self, pod: &PodKey, needs: &PodRequirements) -> Result<Vec<VolumeRule>, Reason> {
         let mut rules = Vec::new();
         let mut wanting = Vec::new();
         for (name, key) in keys(needs) {
@@ -163,19 +164,22 @@ impl Claims {
             if let Some(volume) = storage::volume_of(claim) {
                 let missing = || Reason::Claim(format!("persistentvolume \"{volume}\" not found"));
                 let volume = self.volumes.get(volume).ok_or_else(missing)?;
-                rules.extend(storage::node_affinity(volume).cloned().map(Rule::Affinity));
+                rules.extend(storage::node_affinity(volume).cloned().map(VolumeRule::Affinity));
             } else if self.is_made(claim)? {
                 let chosen = self.chosen.get(&key).map(|chosen| &chosen.node);
-                rules.extend(node_of(claim).or(chosen).cloned().map(Rule::Node));
+                rules.extend(node_of(claim).or(chosen).cloned().map(VolumeRule::Node));
             } else {
                 // A node that was chosen before binds nobody: it may have no volume left.
-                wanting.push(Wanting { claim: name.clone(), volumes: self.free(&key, claim)? });
+                wanting.push(UnprovisionedClaim {
+                    claim: name.clone(),
+                    volumes: self.free(&key, claim)?,
+                });
             }
         }
         if !wanting.is_empty() {
             // Who can have the fewest chooses first.
             wanting.sort_by_key(|one| one.volumes.len());
-            rules.push(Rule::Volumes(wanting));
+            rules.push(VolumeRule::Volumes(wanting));
         }
         Ok(rules)
     }
@@ -201,7 +205,11 @@ impl Claims {
 
     /// The volumes that the claim may have, the smallest first; only that which is its already,
     /// when there is one.
-    fn free(&self, key: &ClaimKey, claim: &PersistentVolumeClaim) -> Result<Vec<Free>, Reason> {
+    fn free(
+        &self,
+        key: &ClaimKey,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<Vec<AvailableVolume>, Reason> {
         let others = self.chosen.iter().filter(|(other, _)| *other != key);
         let taken: HashSet<&String> = others.filter_map(|(_, one)| one.volume.as_ref()).collect();
         let own = self.chosen.get(key).and_then(|chosen| chosen.volume.as_ref());
@@ -221,7 +229,7 @@ impl Claims {
             return Err(Reason::NoVolume);
         }
         free.sort_by_key(|(name, volume)| (storage::capacity(volume), *name));
-        let free = free.into_iter().map(|(name, volume)| Free {
+        let free = free.into_iter().map(|(name, volume)| AvailableVolume {
             name: name.clone(),
             place: storage::node_affinity(volume).cloned(),
         });
@@ -229,11 +237,16 @@ impl Claims {
     }
 
     /// The pod goes to this node, so its claims do. Returns those that are to be told.
-    pub fn choose(&mut self, pod: &PodKey, needs: &Needs, node: &NodeInfo) -> Vec<Choice> {
+    pub fn choose(
+        &mut self,
+        pod: &PodKey,
+        needs: &PodRequirements,
+        node: &NodeInfo,
+    ) -> Vec<ClaimBinding> {
         // The node was found by these rules, so they can be satisfied there.
         let rules = self.rules(pod, needs).unwrap_or_default();
         let wanting = rules.iter().find_map(|rule| match rule {
-            Rule::Volumes(claims) => assign(claims, node),
+            VolumeRule::Volumes(claims) => assign(claims, node),
             _ => None,
         });
         let volumes: HashMap<&str, &str> = wanting.into_iter().flatten().collect();
@@ -247,8 +260,8 @@ impl Claims {
                 continue;
             }
             let (pod, node) = (pod.clone(), node.name.to_string());
-            self.chosen.insert(key, Chosen { pod, node, volume: volume.clone() });
-            choices.push(Choice { claim: name.clone(), volume });
+            self.chosen.insert(key, AssumedBinding { pod, node, volume: volume.clone() });
+            choices.push(ClaimBinding { claim: name.clone(), volume });
         }
         choices
     }
@@ -260,7 +273,7 @@ impl Claims {
 }
 
 /// The names of the pod's claims, each once, though a pod may mount one several times.
-fn keys(needs: &Needs) -> impl Iterator<Item = (&String, ClaimKey)> {
+fn keys(needs: &PodRequirements) -> impl Iterator<Item = (&String, ClaimKey)> {
     let names: BTreeSet<&String> = needs.claims.iter().collect();
     names.into_iter().map(move |name| (name, (needs.namespace.clone(), name.clone())))
 }

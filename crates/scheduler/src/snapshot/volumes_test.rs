@@ -14,7 +14,7 @@ fn read<T: DeserializeOwned>(object: &Value) -> T {
     serde_json::from_value(object.clone()).expect("an object of this type")
 }
 
-fn choose(snapshot: &mut ClusterSnapshot, object: &Pod, node: &str) -> Vec<Choice> {
+fn choose(snapshot: &mut ClusterSnapshot, object: &Pod, node: &str) -> Vec<ClaimBinding> {
     let class = snapshot.class_of(object);
     snapshot.choose(&PodKey::of(object), &class, node)
 }
@@ -53,7 +53,7 @@ fn a_claim_stays_where_its_volume_is() {
     snapshot.claims.set_claim(&claim(None, None));
     // Chosen by us, then shown by the cache.
     let told = choose(&mut snapshot, &object, "n2");
-    assert_eq!(told, [Choice { claim: "data".to_owned(), volume: None }]);
+    assert_eq!(told, [ClaimBinding { claim: "data".to_owned(), volume: None }]);
     assert_eq!(words(ask(&mut snapshot)), "n2");
     snapshot.claims.set_claim(&claim(Some("n1"), None));
     assert_eq!(words(ask(&mut snapshot)), "n1");
@@ -224,7 +224,7 @@ fn a_claim_that_waits_in_vain_is_told_another_node() {
     let object = with_claims("p", &["a"]);
     assert_eq!(node_for(&mut snapshot, &object).as_deref(), Some("n2"));
     let told = choose(&mut snapshot, &object, "n2");
-    assert_eq!(told, [Choice { claim: "a".to_owned(), volume: Some("v2".to_owned()) }]);
+    assert_eq!(told, [ClaimBinding { claim: "a".to_owned(), volume: Some("v2".to_owned()) }]);
     // The volume says so itself, and others that are free do not matter then.
     snapshot.claims.forget(&PodKey::of(&object));
     let mut own = volume("v2", "n2");
