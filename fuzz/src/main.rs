@@ -4,8 +4,8 @@
 #![no_main]
 
 // Private modules of quorate-api that depend on nothing else in it.
-#[path = "../../crates/api/src/connections/authority.rs"]
-mod authority;
+#[path = "../../crates/api/src/connections/h2_authority.rs"]
+mod h2_authority;
 #[allow(dead_code)]
 #[path = "../../crates/api/src/rest/streams/spdy.rs"]
 mod spdy;
@@ -89,7 +89,7 @@ fn spdy(input: &[u8]) {
 fn hpack(input: &[u8]) {
     fn read(connection: impl AsyncRead + Unpin) -> Vec<u8> {
         let mut output = Vec::new();
-        let mut lenient = authority::Lenient::new(connection, Arc::default());
+        let mut lenient = h2_authority::Lenient::new(connection, Arc::default());
         lenient.read_to_end(&mut output).now_or_never().expect("never blocks").expect("no error");
         output
     }

@@ -1,4 +1,5 @@
-//! Error mapping to gRPC statuses with `google.rpc` details.
+//! Error types: server startup errors, and the mapping of request errors to gRPC statuses with
+//! `google.rpc` details.
 
 use std::collections::HashMap;
 
@@ -8,6 +9,29 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// `ErrorInfo.domain` of every error of ours.
 pub const DOMAIN: &str = "quorate.dev";
+
+/// Why the server cannot run.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    /// Plain HTTP where others can listen.
+    #[error(
+        "{0} is not a loopback address: plain HTTP is for loopback only; configure TLS \
+         certificates"
+    )]
+    PlainText(std::net::SocketAddr),
+    /// The listener is broken.
+    #[error("cannot listen: {0}")]
+    Listen(#[from] std::io::Error),
+    /// The certificates cannot be used.
+    #[error("invalid TLS configuration: {0}")]
+    Certificates(String),
+    /// The descriptors of our own services are broken.
+    #[error("failed to set up gRPC reflection: {0}")]
+    Reflection(#[from] tonic_reflection::server::Error),
+    /// The users of the etcd API cannot be read.
+    #[error("failed to load etcd API users: {0}")]
+    Etcd(String),
+}
 
 /// The status that tells a client what the registry says.
 #[must_use]

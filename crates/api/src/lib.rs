@@ -2,33 +2,30 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
-mod audit;
 mod auth;
-mod cluster;
+mod concurrency;
 mod connections;
-mod convert;
 mod error;
 mod etcd;
-mod gate;
-mod join;
+mod grpc;
 mod limits;
+mod middleware;
 mod nodes;
-mod objects;
-mod objects_list;
 mod offload;
-mod plain;
+mod pod_references;
 mod prometheus;
-mod prompt;
 pub mod protobuf;
+mod response_body;
 mod rest;
-mod scheduler;
 mod server;
-mod streaming;
+#[cfg(test)]
+mod testing;
 mod ui;
 
 pub use auth::secret_token;
-pub use error::{DOMAIN, internal, registry_status};
-pub use gate::Metrics;
-pub use join::Joining;
+pub use concurrency::Metrics;
+pub use error::{ApiError, DOMAIN, internal, registry_status};
+pub use grpc::cluster::Joining;
+pub use grpc::scheduler::Explain;
 pub use limits::{MAX_REQUEST_BYTES, REQUEST_TIMEOUT};
-pub use server::{ApiError, ApiOptions, Explain, Server};
+pub use server::{ApiOptions, Server};

@@ -7,15 +7,14 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
-use futures::future::{BoxFuture, Either};
+use futures::future::Either;
 use quorate_pki::Tls;
 use quorate_proto::FILE_DESCRIPTOR_SET;
-use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::nodes_server::NodesServer;
 use quorate_proto::v1::objects_server::ObjectsServer;
 use quorate_proto::v1::scheduler_server::SchedulerServer;
-use quorate_registry::{Registry, RegistryError};
+use quorate_registry::Registry;
 use quorate_store::SharedStore;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -25,18 +24,19 @@ use tonic_health::server::HealthReporter;
 use tower::{Layer as _, Service as _};
 
 use crate::auth::Auth;
-use crate::cluster::ClusterService;
+use crate::concurrency::Metrics;
 use crate::connections;
+use crate::error::ApiError;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
-use crate::gate::{GateLayer, Metrics};
-use crate::join::Joining;
+use crate::grpc::cluster::{ClusterService, Joining};
+use crate::grpc::objects::ObjectsService;
+use crate::grpc::objects_list;
+use crate::grpc::scheduler::{Explain, SchedulerService};
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
+use crate::middleware::GateLayer;
 use crate::nodes::NodesService;
-use crate::objects::ObjectsService;
-use crate::objects_list;
 use crate::prometheus;
 use crate::rest::Rest;
-use crate::scheduler::SchedulerService;
 
 /// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
 const BACKLOG: i32 = 4096;
@@ -44,13 +44,6 @@ const SYNC_POLL: Duration = Duration::from_secs(1);
 /// What health can be asked about, beside "" for the whole server.
 const SERVICES: &[&str] =
     &["", "quorate.v1.Objects", "quorate.v1.Nodes", "quorate.v1.Cluster", "quorate.v1.Scheduler"];
-
-/// Says why the pod of this namespace and name is where it is.
-pub type Explain = Arc<
-    dyn Fn(String, String) -> BoxFuture<'static, Result<v1::ExplainResponse, RegistryError>>
-        + Send
-        + Sync,
->;
 
 /// Settings of a [`Server`].
 pub struct ApiOptions {
@@ -90,29 +83,6 @@ impl ApiOptions {
             master_options: Vec::new(),
         }
     }
-}
-
-/// Why the server cannot run.
-#[derive(Debug, thiserror::Error)]
-pub enum ApiError {
-    /// Plain HTTP where others can listen.
-    #[error(
-        "{0} is not a loopback address: plain HTTP is for loopback only; configure TLS \
-         certificates"
-    )]
-    PlainText(std::net::SocketAddr),
-    /// The listener is broken.
-    #[error("cannot listen: {0}")]
-    Listen(#[from] std::io::Error),
-    /// The certificates cannot be used.
-    #[error("invalid TLS configuration: {0}")]
-    Certificates(String),
-    /// The descriptors of our own services are broken.
-    #[error("failed to set up gRPC reflection: {0}")]
-    Reflection(#[from] tonic_reflection::server::Error),
-    /// The users of the etcd API cannot be read.
-    #[error("failed to load etcd API users: {0}")]
-    Etcd(String),
 }
 
 /// Everything that reaches a master over the network.

@@ -15,7 +15,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
-use crate::objects::ObjectsService;
+use crate::grpc::objects::ObjectsService;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 const RBAC: &str = "rbac.authorization.k8s.io/v1";

@@ -20,7 +20,7 @@ fn of(verb: &str, resource: &str) -> Attributes {
 }
 
 /// What a caller of this method must be allowed to do; `None`: nothing beyond being known, or it
-/// is checked where the object is known (`objects.rs`, `nodes/`, `etcd/`).
+/// is checked where the object is known (`grpc/objects.rs`, `nodes/`, `etcd/`).
 pub(crate) fn wanted(path: &str) -> Option<Attributes> {
     let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     match (service, path) {

@@ -17,6 +17,7 @@ mod escalation;
 mod grpc;
 mod impersonate;
 mod node;
+mod peer;
 mod rbac;
 mod review;
 mod token;
@@ -31,9 +32,8 @@ use quorate_objects::{Kind, kinds};
 use quorate_pki::Subject;
 use quorate_registry::{Admission, Consistency, Registry, RegistryError};
 
-use crate::connections::Peer;
-
 pub(crate) use grpc::GROUP;
+pub(crate) use peer::Peer;
 pub(crate) use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
 pub(crate) use review::Review;
 pub use token::secret_token;

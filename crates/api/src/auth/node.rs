@@ -6,7 +6,7 @@ use quorate_objects::kinds;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, ObjectKey, Registry};
 
 use super::Attributes;
-use crate::nodes::references;
+use crate::pod_references::references;
 
 const READ: &[&str] = &["get", "list", "watch"];
 /// What every agent may read: services and their endpoints, for its proxy; nodes; classes.

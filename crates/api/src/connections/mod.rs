@@ -1,11 +1,11 @@
 //! Listener and connection handling: TLS, HTTP/1.1 and HTTP/2 on one port, keepalives, the
 //! connection limit and graceful shutdown.
 
-mod authority;
-mod calls;
 mod cork;
-mod patient;
+mod executor;
+mod h2_authority;
 mod slots;
+mod yield_first;
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -33,16 +33,16 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::{Service, ServiceExt as _};
 
-use crate::auth::User;
+use crate::auth::Peer;
+use crate::concurrency::Metrics;
+use crate::error::ApiError;
 use crate::etcd;
-use crate::gate::Metrics;
-use crate::server::ApiError;
-use authority::Lenient;
-use calls::Calls;
 use cork::Corked;
-use patient::Patient;
+use executor::Calls;
+use h2_authority::Lenient;
 pub(crate) use slots::Connection;
 use slots::{Slot, Slots};
+use yield_first::Patient;
 
 /// HTTP/2 connections that are half dead are found after at most twice this.
 const KEEPALIVE: Duration = Duration::from_secs(2);
@@ -67,28 +67,6 @@ const EXHAUSTED: Duration = Duration::from_millis(100);
 const MANY: usize = 4;
 /// Open requests on one connection.
 const MAX_CALLS_PER_CONNECTION: u32 = 4096;
-
-/// The other end of a connection; an extension of every request.
-#[derive(Debug)]
-pub(crate) struct Peer {
-    /// Who it is, as far as the connection tells; `None`: its requests have to say it.
-    pub user: Option<Arc<User>>,
-    /// Nothing but its address speaks for it.
-    pub plain: bool,
-}
-
-impl Peer {
-    /// Without TLS, which is on loopback only.
-    pub(crate) fn plain() -> Self {
-        Self { user: Some(Arc::new(User::trusted())), plain: true }
-    }
-
-    /// Over TLS, with the certificate that it showed, verified against the cluster's authority.
-    pub(crate) fn secure(certificate: Option<&CertificateDer<'_>>) -> Self {
-        let user = certificate.and_then(|der| User::of_certificate(der)).map(Arc::new);
-        Self { user, plain: false }
-    }
-}
 
 /// TLS for servers. A certificate of the caller is asked for but not required: a bearer token may
 /// come instead.

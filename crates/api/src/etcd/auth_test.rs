@@ -25,9 +25,9 @@ use tonic::{Code, Request, Status};
 use crate::auth::User;
 use crate::etcd::Etcd;
 use crate::etcd::access::Caller;
-use crate::etcd::ailing::Ailing;
-use crate::etcd::contact::Contact;
+use crate::etcd::require_leader::Contact;
 use crate::etcd::testing::{etcd, on, put_of, said, soon};
+use crate::testing::faulty_store::Ailing;
 
 /// A request with a token.
 fn by<T>(token: &str, message: T) -> Request<T> {

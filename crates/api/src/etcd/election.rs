@@ -14,10 +14,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::access::Guard;
-use super::contact::Contact;
 use super::convert::{key_value, signed, unsigned};
 use super::error::store_status;
 use super::queue::{created_at, prefix};
+use super::require_leader::Contact;
 use super::{Etcd, error};
 
 /// Leaders that wait for an observer that reads slowly.

@@ -212,7 +212,7 @@ async fn translate(
 /// The call bears what the request has shown about its caller.
 fn dress(request: Request<tonic::body::Body>, original: &Parts) -> Request<Body> {
     let mut request = request.map(Body::new);
-    // By it the gate knows what a browser may have sent.
+    // By it the middleware knows what a browser may have sent.
     *request.version_mut() = original.version;
     request.extensions_mut().extend(original.extensions.clone());
     for name in HEADERS {

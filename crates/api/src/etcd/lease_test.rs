@@ -9,8 +9,8 @@ use tokio::sync::mpsc;
 use tonic::{Code, Request};
 
 use crate::etcd::Etcd;
-use crate::etcd::ailing::{Ailing, RENEWAL};
 use crate::etcd::testing::{etcd, on, put_of, said, soon};
+use crate::testing::faulty_store::{Ailing, RENEWAL};
 
 async fn grant(etcd: &Etcd, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
     let request = pb::LeaseGrantRequest { ttl, id };

@@ -13,8 +13,8 @@ use ring::digest;
 use tonic::{Code, Request};
 
 use crate::etcd::Etcd;
-use crate::etcd::ailing::Ailing;
 use crate::etcd::testing::{etcd, etcd_with, on, put_of, said, soon};
+use crate::testing::faulty_store::Ailing;
 
 async fn alarm(etcd: &Etcd, action: AlarmAction, kind: pb::AlarmType) -> Vec<pb::AlarmMember> {
     let request = pb::AlarmRequest { action: action.into(), member_id: 0, alarm: kind.into() };

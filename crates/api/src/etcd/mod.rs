@@ -4,11 +4,8 @@
 //! revisions equal etcd's, because clientv3, etcdctl and jetcd depend on them.
 
 mod access;
-#[cfg(test)]
-pub(crate) mod ailing;
 mod auth;
 mod cluster;
-mod contact;
 mod convert;
 mod election;
 mod error;
@@ -20,6 +17,7 @@ mod maintenance;
 #[cfg(test)]
 mod model_test;
 mod queue;
+mod require_leader;
 #[cfg(test)]
 mod testing;
 mod watch;
@@ -77,10 +75,10 @@ pub(crate) fn is_kv(path: &str) -> bool {
 }
 
 use auth::{AuthCache, Hasher};
-pub(crate) use contact::has_leader;
 pub(crate) use error::{too_large, too_many_requests};
 pub(crate) use gateway::GatewayLayer;
 pub(crate) use maintenance::{ETCD_VERSION, alarm_name};
+pub(crate) use require_leader::has_leader;
 
 /// Settings of the etcd API.
 #[derive(Clone)]

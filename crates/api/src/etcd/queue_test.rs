@@ -15,8 +15,8 @@ use tokio::task::JoinHandle;
 use tonic::{Code, Request, Status};
 
 use crate::etcd::Etcd;
-use crate::etcd::ailing::Ailing;
 use crate::etcd::testing::{etcd, on, said, soon};
+use crate::testing::faulty_store::Ailing;
 
 async fn lease(etcd: &Etcd, id: i64) -> i64 {
     let request = pb::LeaseGrantRequest { ttl: 60, id };

@@ -22,8 +22,8 @@ use tokio::time::Interval;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::access::Caller;
-use super::contact::Contact;
 use super::convert::{signed, unsigned};
+use super::require_leader::Contact;
 use super::{Etcd, error};
 
 /// Responses that are made ahead of the connection; a little more when a batch makes several.

@@ -17,8 +17,8 @@ use tonic::{Code, Request, Status};
 
 use super::{Caller, Contact};
 use crate::etcd::Etcd;
-use crate::etcd::ailing::Ailing;
 use crate::etcd::testing::{self, etcd, etcd_with, put_of, said, soon};
+use crate::testing::faulty_store::Ailing;
 
 /// A client's end of a watch stream.
 struct Client {

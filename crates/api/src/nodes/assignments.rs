@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{
-    EnvFromSource, EnvVar, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec,
-};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::{Kind, kinds, storage};
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message as ToAgent;
@@ -16,15 +14,14 @@ use quorate_store::Term;
 use tonic::Status;
 
 use super::Shared;
-use super::feeds::{Dirty, Subscription};
-use super::session::Turn;
+use super::feeds::{Dirty, Subscription, doomed_on, is};
+use super::sync_permit::Turn;
 use super::table::Session;
-use crate::convert;
+use crate::grpc::convert;
+use crate::pod_references::references;
 
 /// How long the cache may take to reach what the store has applied.
 const CATCH_UP: Duration = Duration::from_secs(10);
-/// The authority's certificate, which nodes give to every pod that may want to reach the masters.
-const ROOT_CA: &str = "kube-root-ca.crt";
 const RETRY: Duration = Duration::from_millis(200);
 
 /// Waits until everything that a leader's term begins with is in the cache.
@@ -259,10 +256,6 @@ impl Known {
     }
 }
 
-pub(super) fn is(kind: &'static Kind, other: &'static Kind) -> bool {
-    kind.kind == other.kind && kind.group == other.group
-}
-
 fn is_referred_to(kind: &'static Kind) -> bool {
     let kinds = [
         &kinds::CONFIG_MAP,
@@ -271,15 +264,6 @@ fn is_referred_to(kind: &'static Kind) -> bool {
         &kinds::PERSISTENT_VOLUME,
     ];
     kinds.into_iter().any(|one| is(kind, one))
-}
-
-/// The node that is to remove the data of a volume.
-pub(super) fn doomed_on(object: &Object) -> Option<String> {
-    if !is(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
-        return None;
-    }
-    let volume = object.typed::<PersistentVolume>().ok()?;
-    storage::data_to_remove(&volume).map(|data| data.node.to_owned())
 }
 
 fn is_doomed_on(object: &Object, node: &str) -> bool {
@@ -297,83 +281,3 @@ fn volumes(view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
     };
     claims.filter_map(bound).collect()
 }
-
-/// Members of which a pod has at least one when it refers to anything else than the authority's
-/// certificate, or does not want that one.
-const REFERRING: [&str; 5] =
-    ["volumes", "imagePullSecrets", "envFrom", "valueFrom", "automountServiceAccountToken"];
-
-/// The ConfigMaps, Secrets and claims that a pod needs on its node. `hollow`: on a node whose pods
-/// only pretend to run, nobody reaches the masters.
-pub(crate) fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
-    let mut found = BTreeSet::new();
-    let mut add = |kind: &'static Kind, name: Option<&String>| {
-        if let Some(name) = name {
-            found.insert(ObjectKey::new(kind, object.namespace(), name));
-        }
-    };
-    let certificate = ROOT_CA.to_owned();
-    // A new leader looks at all pods, and most are not worth decoding.
-    if !REFERRING.iter().any(|member| object.mentions(member)) {
-        if !hollow {
-            add(&kinds::CONFIG_MAP, Some(&certificate));
-        }
-        return found;
-    }
-    let pod = match object.typed::<Pod>() {
-        Ok(pod) => pod,
-        Err(error) => {
-            tracing::error!(pod = object.name(), %error, "failed to decode pod");
-            return found;
-        }
-    };
-    let Some(spec) = &pod.spec else { return found };
-    of_volumes(spec, &mut add);
-    if !hollow && spec.automount_service_account_token != Some(false) {
-        add(&kinds::CONFIG_MAP, Some(&certificate));
-    }
-    for (_, claim) in storage::claims_of(&pod) {
-        add(&kinds::PERSISTENT_VOLUME_CLAIM, Some(&claim));
-    }
-    for secret in spec.image_pull_secrets.iter().flatten() {
-        add(&kinds::SECRET, Some(&secret.name));
-    }
-    for one in spec.init_containers.iter().flatten().chain(&spec.containers) {
-        of_environment(one.env.as_deref(), one.env_from.as_deref(), &mut add);
-    }
-    for one in spec.ephemeral_containers.iter().flatten() {
-        of_environment(one.env.as_deref(), one.env_from.as_deref(), &mut add);
-    }
-    found
-}
-
-type Add<'a> = dyn FnMut(&'static Kind, Option<&String>) + 'a;
-
-fn of_volumes(spec: &PodSpec, add: &mut Add<'_>) {
-    for volume in spec.volumes.iter().flatten() {
-        add(&kinds::CONFIG_MAP, volume.config_map.as_ref().map(|source| &source.name));
-        add(&kinds::SECRET, volume.secret.as_ref().and_then(|source| source.secret_name.as_ref()));
-        let projected = volume.projected.iter().filter_map(|p| p.sources.as_ref());
-        for source in projected.flatten() {
-            add(&kinds::CONFIG_MAP, source.config_map.as_ref().map(|source| &source.name));
-            add(&kinds::SECRET, source.secret.as_ref().map(|source| &source.name));
-        }
-    }
-}
-
-/// Of a container of any kind.
-fn of_environment(env: Option<&[EnvVar]>, from: Option<&[EnvFromSource]>, add: &mut Add<'_>) {
-    for from in from.into_iter().flatten() {
-        add(&kinds::CONFIG_MAP, from.config_map_ref.as_ref().map(|source| &source.name));
-        add(&kinds::SECRET, from.secret_ref.as_ref().map(|source| &source.name));
-    }
-    let sources = env.into_iter().flatten().filter_map(|env| env.value_from.as_ref());
-    for source in sources {
-        add(&kinds::CONFIG_MAP, source.config_map_key_ref.as_ref().map(|key| &key.name));
-        add(&kinds::SECRET, source.secret_key_ref.as_ref().map(|key| &key.name));
-    }
-}
-
-#[cfg(test)]
-#[path = "assignments_test.rs"]
-mod tests;

@@ -6,14 +6,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::PersistentVolume;
 use parking_lot::Mutex;
-use quorate_objects::{Selector, kinds};
+use quorate_objects::{Kind, Selector, kinds, storage};
 use quorate_proto::v1;
 use quorate_registry::{EventKind, Object, ObjectKey, Registry, RegistryError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::assignments::{doomed_on, is};
 use super::routes::Routes;
 
 const RETRY: Duration = Duration::from_millis(200);
@@ -202,6 +202,19 @@ impl Subscription {
         drop(state);
         self.references = wanted;
     }
+}
+
+pub(super) fn is(kind: &'static Kind, other: &'static Kind) -> bool {
+    kind.kind == other.kind && kind.group == other.group
+}
+
+/// The node that is to remove the data of a volume.
+pub(super) fn doomed_on(object: &Object) -> Option<String> {
+    if !is(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
+        return None;
+    }
+    let volume = object.typed::<PersistentVolume>().ok()?;
+    storage::data_to_remove(&volume).map(|data| data.node.to_owned())
 }
 
 fn forget<'a>(state: &mut State, node: &str, keys: impl Iterator<Item = &'a ObjectKey>) {

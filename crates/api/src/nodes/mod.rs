@@ -10,6 +10,7 @@ mod routes;
 mod session;
 mod status;
 pub(crate) mod streams;
+mod sync_permit;
 mod table;
 mod tokens;
 
@@ -29,13 +30,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-pub(crate) use assignments::references;
 use feeds::Feeds;
 use table::Table;
 
 use crate::auth::{Attributes, Auth, User};
+use crate::grpc::{caller, require};
 use crate::limits::{Effect, within};
-use crate::objects::{caller, require};
 
 /// Thousands of nodes that come at once are written one after the other, nearly: each write
 /// then takes no longer than it may.
@@ -215,7 +215,7 @@ impl Nodes for NodesService {
         let all = self.shared.registry.metrics().all();
         let node = |(name, usage): (String, Arc<NodeUsage>)| v1::NodeUsage {
             name,
-            report: Some(crate::convert::usage_report(&usage)),
+            report: Some(crate::grpc::convert::usage_report(&usage)),
         };
         let nodes = all.into_iter().map(node).collect();
         Ok(Response::new(v1::GetUsageResponse { nodes }))

@@ -13,8 +13,8 @@ use tonic::Status;
 
 use super::Shared;
 use super::claim::Claim;
-use crate::convert::json;
 use crate::error::bad_request;
+use crate::grpc::convert::json;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);

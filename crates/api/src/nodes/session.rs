@@ -9,18 +9,19 @@ use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as FromAgent;
 use quorate_proto::v1::master_message::Message as ToAgent;
 use quorate_store::{Leadership, SharedStore, StoreStatus};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 use tracing::Instrument as _;
 
 use super::registration::Registration;
 use super::status::{StatusWriter, refuse};
+use super::sync_permit::Turn;
 use super::table::Session;
 use super::{Shared, admission, assignments};
 use crate::auth::{MASTERS, NODE_PREFIX, NODES, User};
-use crate::convert;
 use crate::error::{bad_request, status, unavailable};
+use crate::grpc::convert;
 
 /// An agent must introduce itself within this time.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -28,8 +29,6 @@ const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 const SILENT_HEARTBEATS: u32 = 20;
 /// Status batches that wait to be written; agents send one at a time.
 const STATUS_BATCHES: usize = 4;
-/// How long a session has its turn while it waits for its agent.
-const AT_ONCE: Duration = Duration::from_millis(50);
 /// Between two looks at who the masters are.
 const MASTERS_CHECK: Duration = Duration::from_millis(250);
 /// Why the sessions of a master that ends do.
@@ -302,46 +301,3 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
         }
     }
 }
-
-/// One of the turns, while a session has it.
-pub(super) struct Turn<'a> {
-    turns: &'a Semaphore,
-    permit: Option<SemaphorePermit<'a>>,
-}
-
-impl<'a> Turn<'a> {
-    async fn take(turns: &'a Semaphore) -> Self {
-        let mut turn = Self { turns, permit: None };
-        turn.again().await;
-        turn
-    }
-
-    /// Lets others go on.
-    pub fn pass(&mut self) {
-        self.permit = None;
-    }
-
-    /// Waits for what its agent does; one that takes its time keeps nobody else waiting.
-    pub async fn wait_for<T>(&mut self, answer: impl Future<Output = T>) -> T {
-        tokio::pin!(answer);
-        match tokio::time::timeout(AT_ONCE, answer.as_mut()).await {
-            Ok(answer) => answer,
-            Err(_) => {
-                self.pass();
-                answer.await
-            }
-        }
-    }
-
-    /// Waits for a turn, unless it has one.
-    pub async fn again(&mut self) {
-        if self.permit.is_none() {
-            // Nobody closes it.
-            self.permit = self.turns.acquire().await.ok();
-        }
-    }
-}
-
-#[cfg(test)]
-#[path = "session_test.rs"]
-mod tests;

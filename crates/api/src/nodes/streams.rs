@@ -23,7 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, Streaming};
 
 use super::Shared;
-use super::table::Session;
+use super::table::{Joined, Session};
 use crate::auth::User;
 use crate::error::{bad_request, registry_status, status, unavailable};
 
@@ -37,12 +37,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_MESSAGE: Duration = Duration::from_secs(10);
 /// Messages for the container that wait; then whoever sends waits.
 const INPUT: usize = 8;
-
-/// An agent's end, handed to the call that waits for it.
-pub(crate) struct Joined {
-    frames: Streaming<v1::AgentFrame>,
-    input: mpsc::Sender<v1::Input>,
-}
 
 /// A stream with a pod. Dropping it ends the agent's side.
 pub(crate) struct PodStream {

@@ -12,10 +12,9 @@ use quorate_registry::Heartbeats;
 use quorate_store::Term;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
+use tonic::{Code, Status, Streaming};
 
 use super::claim::Claim;
-use super::streams::Joined;
 use crate::error::{status, unavailable};
 
 /// Messages to an agent that wait to be sent; then whoever sends waits.
@@ -25,6 +24,12 @@ const OUTGOING: usize = 32;
 const PROCESS_HEARD: Duration = Duration::from_millis(100);
 /// How long an agent may take to say what it holds; then it is told everything.
 const HOLDING_PATIENCE: Duration = Duration::from_secs(1);
+
+/// An agent's end, handed to the call that waits for it.
+pub(crate) struct Joined {
+    pub frames: Streaming<v1::AgentFrame>,
+    pub input: mpsc::Sender<v1::Input>,
+}
 
 /// One agent's session.
 pub(crate) struct Session {

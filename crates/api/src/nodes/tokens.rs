@@ -8,7 +8,7 @@ use tonic::{Code, Status};
 use super::Shared;
 use crate::auth::{Attributes, TokenError, User, Wanted, account_of};
 use crate::error::{bad_request, registry_status, status};
-use crate::objects::require;
+use crate::grpc::require;
 
 pub(super) async fn create(
     shared: &Shared,

@@ -3,7 +3,7 @@
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 
-use super::failure::{Failure, Result};
+use super::status::{Failure, Result};
 
 /// How objects are shown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -9,8 +9,8 @@ use quorate_objects::manifest;
 use serde_json::{Map, Value};
 
 use super::accept::MediaType;
-use super::failure::{Failure, Result};
 use super::query::Validation;
+use super::status::{Failure, Result};
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::offload::Cost;
 use crate::protobuf::{self, MEDIA_TYPE as PROTOBUF};

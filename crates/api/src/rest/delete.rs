@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 
 use super::Call;
 use super::body::{decode_optional, media_type};
-use super::failure::{Failure, Result};
 use super::list::ListMeta;
 use super::query::dry_run;
 use super::render::respond;
+use super::status::{Failure, Result};
 
 /// Deletions of a collection that are under way at once.
 const CONCURRENCY: usize = 64;

@@ -9,9 +9,9 @@ use quorate_objects::{Kind, kinds};
 use serde_json::{Value, json};
 
 use super::accept::{Accept, MediaType};
-use super::failure::{Failure, Result};
 use super::metrics;
 use super::render::respond;
+use super::status::{Failure, Result};
 use super::versions::Version;
 use crate::auth::Review;
 

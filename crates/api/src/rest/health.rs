@@ -9,8 +9,8 @@ use quorate_store::AlarmKind;
 use serde_json::json;
 
 use super::Rest;
-use super::failure::{Failure, Result};
 use super::query::Query;
+use super::status::{Failure, Result};
 use crate::etcd::has_leader;
 
 /// A process that answers lives; whoever restarts it shall not do so because others are away.

@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::auth::Auth;
-use crate::etcd::ailing::Ailing;
 use crate::nodes::NodesService;
+use crate::testing::faulty_store::Ailing;
 
 async fn rest(store: SharedStore) -> Rest {
     let cancel = CancellationToken::new();

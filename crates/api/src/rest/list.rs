@@ -10,9 +10,9 @@ use quorate_registry::Object;
 use serde_json::{Value, json};
 
 use super::accept::Form;
-use super::failure::{Failure, Result};
 use super::render::{Renderer, to_yaml};
-use crate::streaming::{CHUNK_BYTES, Chunked};
+use super::status::{Failure, Result};
+use crate::response_body::{CHUNK_BYTES, Chunked};
 
 /// What a list's metadata says.
 #[derive(Clone, Debug, Default)]

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use super::accept::Accept;
 use super::discovery::Served;
-use super::failure::{Failure, Result};
 use super::render::respond;
+use super::status::{Failure, Result};
 use super::{Call, Rest};
 
 pub(super) const GROUP: &str = "metrics.k8s.io";

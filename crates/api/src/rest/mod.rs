@@ -8,7 +8,6 @@ mod accept;
 mod body;
 mod delete;
 mod discovery;
-mod failure;
 mod health;
 mod list;
 mod metrics;
@@ -20,6 +19,7 @@ mod read;
 mod render;
 mod review;
 mod scale;
+mod status;
 mod streams;
 mod versions;
 mod watch;
@@ -42,14 +42,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use accept::Accept;
-use failure::Result;
 use path::{ResourceRequest, Target};
 use query::Query;
 use render::{IncludeObject, Renderer, respond};
+use status::Result;
 use versions::Version;
 
-pub(crate) use failure::Failure;
 pub(crate) use path::{connects, is_public, is_stream};
+pub(crate) use status::Failure;
 
 use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;
@@ -142,7 +142,7 @@ impl Rest {
         let path = parts.uri.path();
         let wanted = match target {
             Some(Target::Resource(request)) => request.attributes(query),
-            // The gate has judged paths that are not below `/api`.
+            // The middleware has authorized paths that are not below `/api`.
             None => return Ok(()),
             Some(_) => Attributes::path(&parts.method.as_str().to_ascii_lowercase(), path),
         };

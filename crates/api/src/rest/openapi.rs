@@ -14,8 +14,8 @@ use serde_json::{Map, Value, json};
 
 use super::accept::{Accept, MediaType};
 use super::discovery::{verbs, versions};
-use super::failure::{Failure, Result};
 use super::render::respond;
+use super::status::{Failure, Result};
 use super::versions::Version;
 
 /// What kubectl before 1.28 asks for; it goes on when nothing is described.

@@ -4,8 +4,8 @@ use axum::http::{Method, Uri};
 use percent_encoding::percent_decode_str;
 use quorate_objects::{FieldSelector, kinds};
 
-use super::failure::{Failure, Result};
 use super::query::Query;
+use super::status::{Failure, Result};
 use crate::auth::{Attributes, judged_in};
 use crate::ui;
 

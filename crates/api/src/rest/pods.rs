@@ -12,9 +12,9 @@ use serde_json::json;
 use super::Call;
 use super::body::{decode, media_type};
 use super::delete::parse_options;
-use super::failure::{Failure, Result};
 use super::query::Validation;
 use super::render::respond;
+use super::status::{Failure, Result};
 
 const CREATE_OPTIONS: &str = "CreateOptions.meta.k8s.io";
 

@@ -6,7 +6,7 @@ use axum::http::Uri;
 use quorate_objects::{FieldError, FieldSelector, FieldValidation, Selector};
 use quorate_registry::RegistryError;
 
-use super::failure::{Failure, Result};
+use super::status::{Failure, Result};
 
 /// The decoded query string.
 #[derive(Clone, Debug, Default)]

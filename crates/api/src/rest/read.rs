@@ -6,9 +6,9 @@ use quorate_objects::FieldError;
 use quorate_registry::{At, Consistency, ListOptions, Object, RegistryError};
 
 use super::Call;
-use super::failure::{Failure, Result};
 use super::list::ListMeta;
 use super::query::Query;
+use super::status::{Failure, Result};
 
 impl Call {
     pub(super) async fn get(&self) -> Result<Response> {

@@ -12,7 +12,7 @@ use quorate_registry::{EventKind, Object, ObjectEvent};
 use serde_json::{Value, json};
 
 use super::accept::{Accept, Form};
-use super::failure::{Failure, Result};
+use super::status::{Failure, Result};
 use super::versions::Version;
 
 /// Which object goes with each row of a table.

@@ -12,10 +12,10 @@ use serde_json::{Value, json};
 
 use super::accept::Accept;
 use super::body::{self, decode, media_type};
-use super::failure::{Failure, Result};
 use super::path::ResourceRequest;
 use super::query::Validation;
 use super::render::respond;
+use super::status::{Failure, Result};
 use super::{Call, Rest};
 use crate::auth::{Review, TokenError, User, Wanted};
 

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use super::Call;
 use super::body::{decode, media_type};
-use super::failure::{Failure, Result};
 use super::query::Validation;
 use super::render::respond;
+use super::status::{Failure, Result};
 
 const KIND: &str = "Scale.autoscaling";
 

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Call;
-use super::failure::{Failure, Result};
 use super::read::revision;
 use super::render::{Renderer, frame};
+use super::status::{Failure, Result};
 
 /// A watch ends after this long (and up to twice that, at random) when the client names no time.
 const LIFETIME: Duration = Duration::from_secs(30 * 60);

@@ -14,8 +14,8 @@ use serde_json::Value;
 
 use super::Call;
 use super::body::{decode, media_type};
-use super::failure::{Failure, Result};
 use super::query::Validation;
+use super::status::{Failure, Result};
 use super::versions::Version;
 
 /// The media type of configurations that are applied.

@@ -14,8 +14,8 @@ use quorate_registry::Registry;
 use quorate_store::Store;
 use serde_json::json;
 
-use crate::cluster::is_ready;
 use crate::etcd::alarm_name;
+use crate::grpc::cluster::is_ready;
 
 /// Name, media type and content.
 const FILES: [(&str, &str, &str); 5] = [

@@ -3,9 +3,9 @@
 //! They are stored as one value under a reserved key, updated by compare-and-swap and cached on
 //! every master. That makes every change atomic, and limits users and roles to about ten thousand.
 
-mod change;
 mod password;
 mod state;
+mod storage;
 mod view;
 
 use quorate_proto::etcd::etcdserverpb as pb;

@@ -24,7 +24,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::Call;
-use super::failure::{Failure, Result};
+use super::status::{Failure, Result};
 use crate::nodes::streams::{self, PodStream};
 use remote::Wanted;
 use upgrade::{Upgrade, websocket};

@@ -25,10 +25,10 @@ use tokio_util::task::AbortOnDropHandle;
 use super::forward::Target;
 use super::hold;
 use super::remote::{MAX_INPUT, to_pod_input};
-use crate::connections::Peer;
-use crate::gate;
+use crate::auth::Peer;
 use crate::nodes::streams::PodStream;
-use crate::rest::failure::{Failure, Result};
+use crate::response_body;
+use crate::rest::status::{Failure, Result};
 use crate::rest::{Call, within};
 
 /// Headers that are about one connection (RFC 9110, 7.6.1), beside those that `Connection` names.
@@ -44,7 +44,7 @@ const HOP_BY_HOP: &[&str] = &[
     "upgrade",
 ];
 /// Without TLS whoever reaches the API is an administrator, so a pod's page must not have the API's own
-/// origin. With this it has none, and `plain.rs` refuses what it asks for.
+/// origin. With this it has none, and the origin check refuses what it asks for.
 const SANDBOX: &str = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
 /// Of pods that name no port.
 const HTTP_PORT: u16 = 80;
@@ -163,7 +163,7 @@ impl Call {
         head.version = Version::default();
         end_to_end(&mut head.headers);
         lead_back(&mut head.headers, base);
-        Ok(gate::hold(Response::from_parts(head, Body::new(body)), task))
+        Ok(response_body::hold(Response::from_parts(head, Body::new(body)), task))
     }
 }
 

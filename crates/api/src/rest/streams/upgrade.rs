@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio_util::codec::{BytesCodec, Framed};
 
 use super::session::Session;
-use crate::rest::failure::{Failure, Result};
+use crate::rest::status::{Failure, Result};
 
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 /// Largest message of a WebSocket that is taken.

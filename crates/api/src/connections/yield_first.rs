@@ -45,5 +45,5 @@ impl<F: Future, B: Fn() -> bool + Unpin> Future for Patient<F, B> {
 }
 
 #[cfg(test)]
-#[path = "patient_test.rs"]
+#[path = "yield_first_test.rs"]
 mod tests;

@@ -16,16 +16,11 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::connections::Connection;
+use crate::response_body::{CHUNK_BYTES, Chunked};
 
-/// Size of the chunks of a large response.
-pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// The client must take each chunk within this time, and the whole response within the next.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-
-/// Response extension: the body is made as it is read, and has an end.
-#[derive(Clone, Copy)]
-pub(crate) struct Chunked;
 
 /// A frame, or `None` for the regular end of the body.
 type Message = Option<Result<Frame<Bytes>, axum::Error>>;
@@ -97,5 +92,5 @@ async fn pass(sender: &mpsc::Sender<Message>, message: Message) -> Result<(), St
 }
 
 #[cfg(test)]
-#[path = "streaming_test.rs"]
+#[path = "write_timeout_test.rs"]
 mod tests;

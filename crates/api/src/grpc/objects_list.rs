@@ -16,9 +16,9 @@ use quorate_proto::v1::ListResponse;
 use quorate_registry::{List, Object};
 use tonic::{Code, Status};
 
-use crate::convert::object;
 use crate::error::status;
-use crate::streaming::{CHUNK_BYTES, Chunked};
+use crate::grpc::convert::object;
+use crate::response_body::{CHUNK_BYTES, Chunked};
 
 /// Response extension: the message that [`encode`] puts in the place of the empty one.
 #[derive(Clone)]

@@ -271,5 +271,5 @@ fn is_url(huffman: bool, text: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-#[path = "authority_test.rs"]
+#[path = "h2_authority_test.rs"]
 mod tests;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_objects::bootstrap_token;
-use quorate_pki::Subject;
+use quorate_pki::{Authority, Subject};
 use quorate_registry::{Registry, RegistryOptions, WriteOptions};
 use quorate_store::MemoryStore;
 use serde_json::json;
@@ -13,6 +13,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
 use crate::auth::Auth;
+use crate::grpc::cluster::Joining;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 

@@ -1,33 +1,23 @@
 //! Handler of `Cluster.Join`: a machine that presents a join token gets a node certificate, or is
 //! added as a master.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_objects::kinds;
 use quorate_objects::names::dns1123_subdomain;
-use quorate_pki::{Authority, Profile};
+use quorate_pki::Profile;
 use quorate_proto::v1;
 use quorate_proto::v1::join_request::Machine;
 use quorate_registry::{Consistency, RegistryError};
 use tonic::{Code, Status};
 
 use crate::auth::{Attributes, GROUP, User};
-use crate::cluster::{ClusterService, members};
 use crate::error::{bad_request, registry_status, status, unavailable};
-use crate::objects::require;
+use crate::grpc::cluster::{ClusterService, members};
+use crate::grpc::require;
 
 /// The default bindings that let join tokens do their work.
 const JOIN_BINDINGS: [&str; 2] = ["system:quorate:join-as-master", "system:quorate:join-as-node"];
-
-/// What a master needs to let others join.
-#[derive(Debug)]
-pub struct Joining {
-    /// Signs their certificates.
-    pub authority: Authority,
-    /// Address of the Service `kubernetes`, at which masters serve, too.
-    pub service: Option<IpAddr>,
-}
 
 impl ClusterService {
     pub(crate) async fn admit(

@@ -12,8 +12,8 @@ use quorate_store::{MemoryStore, Store as _};
 use tower::ServiceExt as _;
 
 use super::{render, route};
-use crate::etcd::ailing::Ailing;
-use crate::gate::Metrics;
+use crate::concurrency::Metrics;
+use crate::testing::faulty_store::Ailing;
 
 #[test]
 fn every_metric_is_described_once_and_has_a_number() {

@@ -26,5 +26,5 @@ pub(crate) fn check<B>(request: &Request<B>) -> Result<(), String> {
 }
 
 #[cfg(test)]
-#[path = "plain_test.rs"]
+#[path = "origin_check_test.rs"]
 mod tests;

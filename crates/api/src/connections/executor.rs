@@ -60,7 +60,7 @@ impl Calls {
             for _ in 0..ROUNDS {
                 // Twice: `FuturesUnordered` wakes itself when it has looked at all that it has.
                 for _ in (0..2).take_while(|_| calls.woken.swap(false, SeqCst)) {
-                    // The budget of one task is too small for hundreds; the gate bounds their number.
+                    // The budget of one task is too small for hundreds; their number is limited.
                     let all = tokio::task::unconstrained(light.by_ref().count());
                     let _ = pin!(all).poll(&mut Context::from_waker(&calls_waker));
                 }

@@ -1,5 +1,8 @@
 //! gRPC service `quorate.v1.Scheduler`: explains the scheduling decision for a pod.
 
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
 use quorate_proto::v1;
 use quorate_proto::v1::scheduler_server::Scheduler;
 use quorate_registry::RegistryError;
@@ -8,7 +11,13 @@ use tonic::{Request, Response, Status};
 
 use crate::error::{bad_request, registry_status};
 use crate::limits::{Effect, within};
-use crate::server::Explain;
+
+/// Says why the pod of this namespace and name is where it is.
+pub type Explain = Arc<
+    dyn Fn(String, String) -> BoxFuture<'static, Result<v1::ExplainResponse, RegistryError>>
+        + Send
+        + Sync,
+>;
 
 pub(crate) struct SchedulerService {
     pub store: SharedStore,

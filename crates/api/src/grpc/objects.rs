@@ -15,13 +15,14 @@ use quorate_registry::{
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
 
+use super::{caller, require};
 use crate::auth::{Attributes, Auth, User, judged_in};
-use crate::convert::{
+use crate::error::{bad_request, registry_status, status, unavailable};
+use crate::grpc::convert::{
     consistency, field_validation, fields, json, kind, labels, object, some, some_revision,
 };
-use crate::error::{bad_request, registry_status, status, unavailable};
+use crate::grpc::objects_list;
 use crate::limits::{Effect, within};
-use crate::objects_list;
 use crate::offload::Cost;
 
 pub(crate) struct ObjectsService {
@@ -189,11 +190,6 @@ impl Objects for ObjectsService {
     }
 }
 
-/// Who sends a request; the gate has found it out.
-pub(crate) fn caller<T>(request: &Request<T>) -> Option<Arc<User>> {
-    request.extensions().get::<Arc<User>>().cloned()
-}
-
 fn limited<T>(
     cost: Cost,
     write: impl Future<Output = Result<T, Status>>,
@@ -273,17 +269,6 @@ impl ObjectsService {
         let Some(caller) = caller else { return Ok(None) };
         self.auth.admission(caller, kind).await.map_err(registry_status)
     }
-}
-
-/// May the caller do this? Without a caller nothing is allowed.
-pub(crate) fn require(
-    auth: &Auth,
-    caller: Option<&User>,
-    wanted: &Attributes,
-) -> Result<(), Status> {
-    let caller =
-        caller.ok_or_else(|| status(Code::Unauthenticated, "Unauthorized", "Unauthorized"))?;
-    auth.require(caller, wanted).map_err(|text| status(Code::PermissionDenied, "Forbidden", text))
 }
 
 fn write_options(dry_run: bool, validation: v1::FieldValidation, revision: u64) -> WriteOptions {

@@ -1,12 +1,14 @@
 //! gRPC service `quorate.v1.Cluster`: status, membership, leadership transfer, snapshots,
 //! compaction and upgrades. Status reflects the view of the master that responds.
 
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::{kinds, node};
+use quorate_pki::Authority;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
 use quorate_registry::{Object, Registry, RegistryError};
@@ -21,9 +23,8 @@ use tonic::{Code, Request, Response, Status};
 use crate::auth::Auth;
 use crate::error::{bad_request, registry_status, status, unavailable};
 use crate::etcd::alarm_name;
-use crate::join::Joining;
+use crate::grpc::caller;
 use crate::limits::{Effect, within};
-use crate::objects::caller;
 
 /// The leader has a quorum when a majority has answered within this time.
 const QUORUM_FRESH_MS: u64 = 2_000;
@@ -35,6 +36,15 @@ const PROBE_PEER: Duration = Duration::from_millis(750);
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Linux' page size on the machines that we run on.
 const PAGE_BYTES: u64 = 4096;
+
+/// What a master needs to let others join.
+#[derive(Debug)]
+pub struct Joining {
+    /// Signs their certificates.
+    pub authority: Authority,
+    /// Address of the Service `kubernetes`, at which masters serve, too.
+    pub service: Option<IpAddr>,
+}
 
 pub(crate) struct ClusterService {
     pub registry: Registry,

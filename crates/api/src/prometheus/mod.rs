@@ -14,8 +14,8 @@ use quorate_registry::Registry;
 use quorate_store::metrics::Text;
 use quorate_store::{Role, SharedStore, StoreStatus};
 
+use crate::concurrency::Metrics;
 use crate::etcd::has_leader;
-use crate::gate::Metrics;
 
 /// The text format's version.
 const FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
@@ -106,7 +106,7 @@ fn requests(text: &mut Text, metrics: &Metrics) {
 
 /// The names that Prometheus' own libraries use.
 fn process(text: &mut Text) {
-    let resident = crate::cluster::resident_bytes();
+    let resident = crate::grpc::cluster::resident_bytes();
     text.gauge("process_resident_memory_bytes", "Resident memory.", resident);
     if let Some(seconds) = cpu_seconds() {
         text.counter("process_cpu_seconds_total", "User and system CPU time.", seconds);

@@ -232,5 +232,5 @@ fn cause_reason(kind: FieldErrorKind) -> &'static str {
 }
 
 #[cfg(test)]
-#[path = "failure_test.rs"]
+#[path = "status_test.rs"]
 mod tests;

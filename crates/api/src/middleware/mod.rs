@@ -2,10 +2,14 @@
 //! concurrency limits, metrics, tracing and audit logging. It also rewrites tonic's "message too
 //! large" error to this API's own.
 
-use std::hash::{BuildHasher as _, RandomState};
+mod audit;
+mod body_timeout;
+mod origin_check;
+mod write_timeout;
+
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
@@ -16,16 +20,16 @@ use axum::response::IntoResponse as _;
 use tonic::{Code, Status};
 use tower::{BoxError, Layer, Service};
 
-use crate::audit::Entry;
-use crate::auth::{Attributes, Auth, Caller, MASTERS, User};
-use crate::connections::{Connection, Peer};
+use crate::auth::{Attributes, Auth, Caller, MASTERS, Peer};
+use crate::concurrency::{Metrics, Ticket};
+use crate::connections::Connection;
 use crate::error::{status, unavailable};
 use crate::etcd;
-use crate::limits::{MAX_IN_FLIGHT, MAX_REQUEST_BYTES, MAX_STREAMS};
-use crate::plain;
-use crate::prompt::Prompt;
+use crate::limits::MAX_REQUEST_BYTES;
+use crate::response_body::hold;
 use crate::rest;
-use crate::streaming;
+use audit::Entry;
+use body_timeout::Prompt;
 
 /// Calls that stay open as long as the client likes.
 const STREAMS: &[&str] = &[
@@ -41,11 +45,6 @@ const STREAMS: &[&str] = &[
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
-/// Of all places one user may have a quarter, so that others always find some. Administrators and
-/// masters may have them all.
-const SHARE: usize = 4;
-/// Counters for the places of single users. Those whose names meet in one have a share together.
-const COUNTERS: usize = 1024;
 
 /// Is it a method of gRPC, `/package.Service/Method`? Of other paths that are served none has a dot
 /// in its first part.
@@ -55,100 +54,6 @@ fn is_method(path: &str) -> bool {
 
 fn is_stream(path: &str) -> bool {
     STREAMS.contains(&path) || etcd::STREAMS.contains(&path)
-}
-
-/// Requests of one sort that are being carried out.
-#[derive(Debug)]
-struct Gauge {
-    all: AtomicUsize,
-    most: usize,
-    by_user: [AtomicUsize; COUNTERS],
-}
-
-impl Gauge {
-    fn new(most: usize) -> Self {
-        let by_user = std::array::from_fn(|_| AtomicUsize::new(0));
-        Self { all: AtomicUsize::new(0), most, by_user }
-    }
-}
-
-/// Counters of requests.
-#[derive(Debug)]
-pub struct Metrics {
-    /// Requests taken.
-    pub requests: AtomicU64,
-    /// Requests refused because too many were in flight.
-    pub shed: AtomicU64,
-    /// Requests answered at once with an error.
-    pub failed: AtomicU64,
-    unary: Gauge,
-    streams: Gauge,
-    /// Nobody can choose a name that meets another one's.
-    names: RandomState,
-}
-
-impl Default for Metrics {
-    fn default() -> Self {
-        let (requests, shed, failed) = Default::default();
-        let (unary, streams) = (Gauge::new(MAX_IN_FLIGHT), Gauge::new(MAX_STREAMS));
-        Self { requests, shed, failed, unary, streams, names: RandomState::new() }
-    }
-}
-
-impl Metrics {
-    /// Requests being carried out now, without watches, sessions and logs.
-    #[must_use]
-    pub fn in_flight(&self) -> usize {
-        self.unary.all.load(Ordering::Relaxed)
-    }
-
-    /// Watches, sessions and logs that are open.
-    #[must_use]
-    pub fn open_streams(&self) -> usize {
-        self.streams.all.load(Ordering::Relaxed)
-    }
-
-    fn gauge(&self, stream: bool) -> &Gauge {
-        if stream { &self.streams } else { &self.unary }
-    }
-
-    /// The counter of a user who may have a share only.
-    fn counter(&self, user: &User) -> Option<usize> {
-        let hash = || self.names.hash_one(&user.name) % COUNTERS as u64;
-        (!user.is_in(MASTERS)).then(|| usize::try_from(hash()).unwrap_or(0))
-    }
-}
-
-/// Counts one request for as long as it lives.
-struct Ticket {
-    metrics: Arc<Metrics>,
-    stream: bool,
-    counter: Option<usize>,
-}
-
-/// All places are taken, or the user's share of them.
-struct Overloaded;
-
-impl Ticket {
-    fn take(metrics: &Arc<Metrics>, stream: bool, user: &User) -> Result<Self, Overloaded> {
-        let (gauge, counter) = (metrics.gauge(stream), metrics.counter(user));
-        let ticket = Self { metrics: Arc::clone(metrics), stream, counter };
-        let before = gauge.all.fetch_add(1, Ordering::Relaxed);
-        let own = counter.map(|own| gauge.by_user[own].fetch_add(1, Ordering::Relaxed));
-        let free = before < gauge.most && own.is_none_or(|own| own < gauge.most / SHARE);
-        // Dropping the ticket takes it off again.
-        if free { Ok(ticket) } else { Err(Overloaded) }
-    }
-}
-
-impl Drop for Ticket {
-    fn drop(&mut self) {
-        let gauge = self.metrics.gauge(self.stream);
-        gauge.all.fetch_sub(1, Ordering::Relaxed);
-        if let Some(own) = self.counter {
-            gauge.by_user[own].fetch_sub(1, Ordering::Relaxed);
-        }
-    }
 }
 
 /// What a request is, as far as the gate is concerned.
@@ -317,8 +222,8 @@ where
             // A stream is open until its body is dropped, not until its headers are sent.
             Ok(if shape.stream && !failed {
                 hold(response, ticket)
-            } else if streaming::is_large(&response) {
-                streaming::with_timeout(response, connection, ticket)
+            } else if write_timeout::is_large(&response) {
+                write_timeout::with_timeout(response, connection, ticket)
             } else {
                 response
             })
@@ -335,7 +240,7 @@ fn admit<B>(
 ) -> Result<Option<Caller>, Box<Response<Body>>> {
     let peer = request.extensions().get::<Arc<Peer>>();
     if !shape.public && peer.is_some_and(|peer| peer.plain) {
-        plain::check(request).map_err(|text| Box::new(shape.forbidden(&text)))?;
+        origin_check::check(request).map_err(|text| Box::new(shape.forbidden(&text)))?;
     }
     let refuse = |refusal: Response<Body>| {
         Box::new(if auth.has_caught_up() { refusal } else { shape.not_ready() })
@@ -371,32 +276,6 @@ fn reword(response: Response<Body>, path: &str) -> Response<Body> {
     status(Code::ResourceExhausted, "RequestEntityTooLarge", text).into_http()
 }
 
-/// Keeps something as long as the body.
-pub(crate) fn hold<T: Send + Unpin + 'static>(response: Response<Body>, kept: T) -> Response<Body> {
-    response.map(|body| Body::new(Held { body, _kept: kept }))
-}
-
-struct Held<T> {
-    body: Body,
-    _kept: T,
-}
-
-impl<T: Unpin> http_body::Body for Held<T> {
-    type Data = bytes::Bytes;
-    type Error = axum::Error;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<http_body::Frame<Self::Data>, Self::Error>>> {
-        Pin::new(&mut self.body).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-}
-
 #[cfg(test)]
-#[path = "gate_test.rs"]
+#[path = "middleware_test.rs"]
 mod tests;

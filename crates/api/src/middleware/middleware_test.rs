@@ -13,7 +13,9 @@ use tracing::span::{Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
 use super::*;
-use crate::limits::REQUEST_TIMEOUT;
+use crate::auth::User;
+use crate::concurrency::SHARE;
+use crate::limits::{MAX_IN_FLIGHT, REQUEST_TIMEOUT};
 
 const GRPC: (&str, &str) = ("content-type", "application/grpc");
 const PODS: &str = "/api/v1/namespaces/default/pods";
