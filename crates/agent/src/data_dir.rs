@@ -12,37 +12,37 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::AgentError;
 
-/// Where the files of pods are, secrets among them, which any user of a container may have to
-/// read. So nobody else gets into this directory. The one around it may be there for others too.
-pub const PODS: &str = "pods";
-/// Who may use the directories that nobody else gets into.
-pub const PRIVATE_DIRECTORY: u32 = 0o700;
-/// Who may read the files of an agent itself.
-pub const PRIVATE_FILE: u32 = 0o600;
+/// Subdirectory for the pods' files. These include Secrets that any container user may need to
+/// read, so it is closed to other host users; the data directory itself may be open to them.
+pub const PODS_DIR: &str = "pods";
+/// Mode of directories that only the agent's user may enter.
+pub const PRIVATE_DIR_MODE: u32 = 0o700;
+/// Mode of the agent's own files.
+pub const PRIVATE_FILE_MODE: u32 = 0o600;
 
 /// The format of the directory. Version 1 has no such file; version 2 adds this file,
 /// `machine.json`, and fields of `assignments.json`, all of which version 1 ignores.
 const FORMAT: u32 = 2;
 const FORMAT_FILE: &str = "format";
 
-/// The masters' URLs, one in each line.
-const MASTERS: &str = "masters";
+/// File with the masters' URLs, one per line.
+const MASTERS_FILE: &str = "masters";
 
 /// The masters as they named themselves last: after years they may be others than the agent was
 /// told at its first start. None when nothing is known.
 #[must_use]
 pub fn known_masters(data_dir: &Path) -> Vec<String> {
-    let text = fs::read_to_string(data_dir.join(MASTERS)).unwrap_or_default();
+    let text = fs::read_to_string(data_dir.join(MASTERS_FILE)).unwrap_or_default();
     text.lines().map(str::to_owned).collect()
 }
 
-/// Writes down what [`known_masters`] reads.
+/// Saves the URLs that [`known_masters`] reads.
 ///
 /// # Errors
 /// When the disk refuses.
-pub fn keep_masters(data_dir: &Path, urls: &[String]) -> io::Result<()> {
+pub fn save_masters(data_dir: &Path, urls: &[String]) -> io::Result<()> {
     let text = urls.join("\n") + "\n";
-    replace_file(&data_dir.join(MASTERS), text.as_bytes(), PRIVATE_FILE)
+    replace_file(&data_dir.join(MASTERS_FILE), text.as_bytes(), PRIVATE_FILE_MODE)
 }
 
 /// Content of identity.json.
@@ -80,13 +80,17 @@ impl DataDir {
         let lock = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| {
             refuse("another agent is using it; stop that agent or use another --data-dir".into())
         })?;
-        let pods = path.join(PODS);
+        let pods = path.join(PODS_DIR);
         fs::create_dir_all(&pods)
-            .and_then(|()| fs::set_permissions(&pods, Permissions::from_mode(PRIVATE_DIRECTORY)))
-            .map_err(|e| refuse(format!("failed to create private directory {PODS:?}: {e}")))?;
+            .and_then(|()| fs::set_permissions(&pods, Permissions::from_mode(PRIVATE_DIR_MODE)))
+            .map_err(|e| refuse(format!("failed to create private directory {PODS_DIR:?}: {e}")))?;
         if format < FORMAT {
-            replace_file(&path.join(FORMAT_FILE), format!("{FORMAT}\n").as_bytes(), PRIVATE_FILE)
-                .map_err(|e| refuse(format!("failed to write {FORMAT_FILE:?}: {e}")))?;
+            replace_file(
+                &path.join(FORMAT_FILE),
+                format!("{FORMAT}\n").as_bytes(),
+                PRIVATE_FILE_MODE,
+            )
+            .map_err(|e| refuse(format!("failed to write {FORMAT_FILE:?}: {e}")))?;
         }
         Ok(Self { path, lock })
     }
@@ -145,7 +149,7 @@ impl DataDir {
         let path = self.path.join("incarnation");
         let last = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u64>().ok());
         let next = last.map_or(now, |last| now.max(last.saturating_add(1)));
-        replace_file(&path, format!("{next}\n").as_bytes(), PRIVATE_FILE).map_err(|e| {
+        replace_file(&path, format!("{next}\n").as_bytes(), PRIVATE_FILE_MODE).map_err(|e| {
             AgentError::DataDir {
                 path: self.path.clone(),
                 message: format!("failed to write the incarnation file: {e}"),
@@ -161,7 +165,7 @@ impl DataDir {
     pub fn claim(&self, node: &str, cluster: &str) -> Result<(), AgentError> {
         let identity = Identity { cluster_id: cluster.to_owned(), node_name: node.to_owned() };
         let text = serde_json::to_vec_pretty(&identity).unwrap_or_default();
-        replace_file(&self.path.join("identity.json"), &text, PRIVATE_FILE).map_err(|e| {
+        replace_file(&self.path.join("identity.json"), &text, PRIVATE_FILE_MODE).map_err(|e| {
             AgentError::DataDir {
                 path: self.path.clone(),
                 message: format!("failed to write identity.json: {e}"),

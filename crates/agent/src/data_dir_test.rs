@@ -30,7 +30,7 @@ fn the_masters_of_today_are_known_at_the_next_start() {
     let folder = tempfile::tempdir().unwrap();
     assert!(known_masters(folder.path()).is_empty());
     let urls = ["https://m1:7001", "https://m4:7001"].map(str::to_owned);
-    keep_masters(folder.path(), &urls).unwrap();
+    save_masters(folder.path(), &urls).unwrap();
     assert_eq!(known_masters(folder.path()), urls);
 }
 

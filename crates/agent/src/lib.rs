@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-pub use data_dir::{keep_masters, known_masters};
+pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
 pub use node::parse_taint;
 pub use pods::volumes::safe_path::remove as remove_tree;
@@ -38,7 +38,7 @@ use runtime::docker::Docker;
 use runtime::hollow::Hollow;
 use runtime::{Runtime, RuntimeInfo};
 use session::connections::Connections;
-use session::{Event, Introduction, Sessions};
+use session::{Hello, SessionEvent, Sessions};
 
 /// Where Docker listens unless said otherwise.
 pub const DEFAULT_DOCKER: &str = "unix:///var/run/docker.sock";
@@ -135,7 +135,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
     let id = Arc::new(MachineId::open(&data_dir, &node::boot_id())?);
-    let introduction = Introduction {
+    let hello = Hello {
         node_name: name.clone(),
         cluster_id: OnceLock::new(),
         node_json: node_json(&options, &info),
@@ -153,7 +153,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     };
     let known = known.or_else(|| options.cluster_id.clone());
     (options.on_ready)();
-    run_node(&options, known, introduction, machine, connect, cancel).await
+    run_node(&options, known, hello, machine, connect, cancel).await
 }
 
 /// Runs `count` hollow nodes until `cancel`: `node_name` of the options is the beginning of
@@ -190,7 +190,7 @@ pub async fn run_hollow(
         options.labels.insert(HOLLOW_LABEL.to_owned(), "true".to_owned());
         let process = format!("{}-{incarnation}", options.node_name);
         options.node_name = format!("{}-{number}", options.node_name);
-        let introduction = Introduction {
+        let hello = Hello {
             node_name: options.node_name.clone(),
             cluster_id: OnceLock::new(),
             node_json: node_json(&options, &info),
@@ -206,9 +206,7 @@ pub async fn run_hollow(
         let connect = async |_| Ok(Arc::new(runtime) as Arc<dyn Runtime>);
         let (options, stop) = (options, stop.clone());
         // Task of one hollow node: when one cannot go on, the process ends.
-        nodes.spawn(async move {
-            run_node(&options, known, introduction, machine, connect, stop).await
-        });
+        nodes.spawn(async move { run_node(&options, known, hello, machine, connect, stop).await });
     }
     info!(count, prefix = options.node_name, "started hollow nodes");
     (options.on_ready)();
@@ -232,13 +230,13 @@ fn node_json(options: &AgentOptions, info: &RuntimeInfo) -> Bytes {
 async fn run_node(
     options: &AgentOptions,
     known: Option<String>,
-    introduction: Introduction,
+    hello: Hello,
     machine: Machine,
     connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
     let id = machine.id.clone();
-    let result = Box::pin(serve_node(options, known, introduction, machine, connect, cancel)).await;
+    let result = Box::pin(serve_node(options, known, hello, machine, connect, cancel)).await;
     if matches!(result, Err(AgentError::Duplicate(_))) {
         id.record_duplicate();
     }
@@ -248,20 +246,20 @@ async fn run_node(
 async fn serve_node(
     options: &AgentOptions,
     known: Option<String>,
-    introduction: Introduction,
+    hello: Hello,
     machine: Machine,
     connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
     if let Some(cluster) = &known {
-        let _ = introduction.cluster_id.set(cluster.clone());
+        let _ = hello.cluster_id.set(cluster.clone());
     }
-    let introduction = Arc::new(introduction);
+    let hello = Arc::new(hello);
     let (sender, mut events) = mpsc::channel(256);
     // Ends the sessions and all that works for them, however this function is left.
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();
-    let mut sessions = Sessions::new(introduction.clone(), sender, stop.clone());
+    let mut sessions = Sessions::new(hello.clone(), sender, stop.clone());
     for url in &options.masters {
         sessions.add(url);
     }
@@ -270,7 +268,7 @@ async fn serve_node(
     let Some(cluster) = cancel.run_until_cancelled(admit).await.transpose()?.flatten() else {
         return Ok(());
     };
-    let _ = introduction.cluster_id.set(cluster.clone());
+    let _ = hello.cluster_id.set(cluster.clone());
     let runtime = connect(cluster.clone()).await?;
     debug!(node = options.node_name, cluster, "agent started");
     let serving = cancel.child_token();
@@ -300,8 +298,8 @@ async fn serve_node(
 async fn await_admission(
     known: Option<String>,
     machine: &Machine,
-    events: &mut mpsc::Receiver<Event>,
-    early: &mut Vec<Event>,
+    events: &mut mpsc::Receiver<SessionEvent>,
+    early: &mut Vec<SessionEvent>,
 ) -> Result<Option<String>, AgentError> {
     let stored = machine.data_dir.as_ref().is_some_and(|dir| dir.join(assignments::FILE).exists());
     if known.is_some() && (!stored || machine.id.is_admitted()) {
@@ -319,14 +317,18 @@ async fn await_admission(
         };
         match event {
             None => return Ok(None),
-            Some(Event::Duplicate { message }) => return Err(AgentError::Duplicate(message)),
-            Some(Event::Down { .. }) if early.is_empty() => {}
+            Some(SessionEvent::Duplicate { message }) => {
+                return Err(AgentError::Duplicate(message));
+            }
+            Some(SessionEvent::Down { .. }) if early.is_empty() => {}
             Some(event) => {
                 let cluster = match &event {
-                    Event::Up { welcome, .. } if !welcome.cluster_id.is_empty() => {
+                    SessionEvent::Up { welcome, .. } if !welcome.cluster_id.is_empty() => {
                         known.clone().or_else(|| Some(welcome.cluster_id.clone()))
                     }
-                    Event::Refused { message } => return Err(AgentError::Refused(message.clone())),
+                    SessionEvent::Refused { message } => {
+                        return Err(AgentError::Refused(message.clone()));
+                    }
                     _ => None,
                 };
                 early.push(event);

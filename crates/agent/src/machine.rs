@@ -10,7 +10,7 @@ use quorate_proto::v1;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::data_dir::{DataDir, PRIVATE_FILE};
+use crate::data_dir::{DataDir, PRIVATE_FILE_MODE};
 use crate::error::AgentError;
 
 const FILE: &str = "machine.json";
@@ -49,7 +49,7 @@ impl MachineId {
                 Ok(text) => serde_json::from_slice(&text)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let new = Stored { id: random_id(), ..Stored::default() };
-                    replace_file(&file, &serde_json::to_vec(&new)?, PRIVATE_FILE)?;
+                    replace_file(&file, &serde_json::to_vec(&new)?, PRIVATE_FILE_MODE)?;
                     new
                 }
                 Err(error) => return Err(error),
@@ -103,7 +103,7 @@ impl MachineId {
         *stored = new;
         let Some(file) = &self.file else { return };
         let text = serde_json::to_vec(&*stored).unwrap_or_default();
-        if let Err(error) = replace_file(file, &text, PRIVATE_FILE) {
+        if let Err(error) = replace_file(file, &text, PRIVATE_FILE_MODE) {
             // The next start asks the masters again.
             warn!(%error, file = %file.display(), "failed to save the node's admission state");
         }

@@ -16,8 +16,8 @@ use crate::AgentOptions;
 use crate::error::AgentError;
 use crate::runtime::RuntimeInfo;
 
-/// As in Kubernetes.
-const PODS: i64 = 110;
+/// Default pod capacity, as in Kubernetes.
+const DEFAULT_MAX_PODS: i64 = 110;
 
 /// The Node as the agent registers it.
 #[must_use]
@@ -68,7 +68,7 @@ fn capacity(options: &AgentOptions) -> BTreeMap<String, Quantity> {
     BTreeMap::from([
         ("cpu".to_owned(), quantity::from_millis(millis)),
         ("memory".to_owned(), quantity::from_bytes(memory)),
-        ("pods".to_owned(), Quantity(options.pods.unwrap_or(PODS).to_string())),
+        ("pods".to_owned(), Quantity(options.pods.unwrap_or(DEFAULT_MAX_PODS).to_string())),
     ])
 }
 
@@ -109,9 +109,9 @@ fn info(architecture: &str, runtime: &RuntimeInfo) -> NodeSystemInfo {
     }
 }
 
-/// What the node is troubled by, apart from being heard or not.
+/// Local problems that the node reports in its conditions. The masters track reachability.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Troubles {
+pub struct NodeProblems {
     /// The container engine does not answer.
     pub runtime: Option<String>,
     /// There is no pod network.
@@ -125,11 +125,11 @@ pub struct Troubles {
 /// The node's conditions. One that stays keeps its time.
 #[must_use]
 pub fn conditions(
-    troubles: &Troubles,
+    problems: &NodeProblems,
     previous: &[NodeCondition],
     now: Timestamp,
 ) -> Vec<NodeCondition> {
-    let services: Vec<_> = troubles.services.iter().chain(&troubles.cut_off).cloned().collect();
+    let services: Vec<_> = problems.services.iter().chain(&problems.cut_off).cloned().collect();
     let services = (!services.is_empty()).then(|| services.join("; "));
     let rows = [
         (
@@ -138,7 +138,7 @@ pub fn conditions(
             "False",
             "DockerReachable",
             "DockerUnreachable",
-            &troubles.runtime,
+            &problems.runtime,
         ),
         (
             node::NETWORK_UNAVAILABLE,
@@ -146,7 +146,7 @@ pub fn conditions(
             "True",
             "PodNetworkReady",
             "NoPodNetwork",
-            &troubles.network,
+            &problems.network,
         ),
         ("ServicesServed", "True", "False", "AllAddressesServed", "AddressNotServed", &services),
     ];

@@ -16,9 +16,9 @@ fn taints_are_read_as_kubectl_writes_them() {
 fn a_trouble_turns_its_condition_and_keeps_the_others_times() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let later: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
-    let first = conditions(&Troubles::default(), &[], now);
-    let troubles = Troubles { runtime: Some("gone".into()), ..Default::default() };
-    let second = conditions(&troubles, &first, later);
+    let first = conditions(&NodeProblems::default(), &[], now);
+    let problems = NodeProblems { runtime: Some("gone".into()), ..Default::default() };
+    let second = conditions(&problems, &first, later);
     let find = |kind: &str| second.iter().find(|c| c.type_ == kind).unwrap();
     assert_eq!(find("RuntimeReady").status, "False");
     assert_eq!(find("RuntimeReady").message.as_deref(), Some("gone"));

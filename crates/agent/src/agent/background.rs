@@ -13,19 +13,19 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use super::event::Internal;
-use crate::assignments::Shared;
+use super::event::InternalEvent;
+use crate::assignments::SharedAssignments;
 use crate::pods::context::Context;
 use crate::runtime::{Runtime, RuntimeError};
 
-const RETRY: Duration = Duration::from_secs(2);
-/// Between two questions whether the runtime still answers.
-const PING: Duration = Duration::from_secs(5);
-/// A runtime that does not answer within this time hangs: its events may just be missing.
-const SILENCE: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Interval between health checks of the container runtime.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// A runtime that does not respond within this time counts as hung; its events may be missing.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Writes the masters' URLs down whenever they change, for the next start.
-pub(crate) fn keep_masters(
+pub(crate) fn save_masters(
     mut named: watch::Receiver<Vec<String>>,
     data_dir: PathBuf,
     cancel: CancellationToken,
@@ -33,7 +33,7 @@ pub(crate) fn keep_masters(
     let work = async move {
         while named.changed().await.is_ok() {
             let (urls, folder) = (named.borrow_and_update().clone(), data_dir.clone());
-            let write = move || crate::data_dir::keep_masters(&folder, &urls);
+            let write = move || crate::data_dir::save_masters(&folder, &urls);
             let written = tokio::task::spawn_blocking(write).await;
             if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
                 // The next start knows those of its command line.
@@ -48,20 +48,20 @@ pub(crate) fn keep_masters(
 /// ended end, too; one that hangs just sends none, so it is asked now and then.
 pub(crate) fn events(
     runtime: Arc<dyn Runtime>,
-    out: mpsc::Sender<Internal>,
+    out: mpsc::Sender<InternalEvent>,
     cancel: CancellationToken,
 ) {
     let work = async move {
         let mut down = false;
         while !out.is_closed() {
-            let trouble = match in_time(runtime.events()).await {
+            let trouble = match with_timeout(runtime.events()).await {
                 Ok(stream) => {
                     if std::mem::take(&mut down) {
                         info!("container runtime recovered");
                     }
-                    let _ = out.send(Internal::Runtime(None)).await;
-                    let _ = out.send(Internal::Resync).await;
-                    pass_on(stream, runtime.as_ref(), &out).await
+                    let _ = out.send(InternalEvent::Runtime(None)).await;
+                    let _ = out.send(InternalEvent::Resync).await;
+                    forward_events(stream, runtime.as_ref(), &out).await
                 }
                 Err(error) => Some(error),
             };
@@ -69,24 +69,24 @@ pub(crate) fn events(
                 if !std::mem::replace(&mut down, true) {
                     error!(%error, "container runtime became unavailable");
                 }
-                let _ = out.send(Internal::Runtime(Some(error.to_string()))).await;
+                let _ = out.send(InternalEvent::Runtime(Some(error.to_string()))).await;
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
-/// Passes events on until they end, or until the runtime does not answer; answers why not.
-async fn pass_on(
+/// Forwards events until the stream ends or the runtime stops responding; returns the error then.
+async fn forward_events(
     mut events: BoxStream<'static, String>,
     runtime: &dyn Runtime,
-    out: &mpsc::Sender<Internal>,
+    out: &mpsc::Sender<InternalEvent>,
 ) -> Option<RuntimeError> {
     let silence = async {
         loop {
-            tokio::time::sleep(PING).await;
-            if let Err(error) = in_time(runtime.info()).await {
+            tokio::time::sleep(PING_INTERVAL).await;
+            if let Err(error) = with_timeout(runtime.info()).await {
                 return error;
             }
         }
@@ -95,37 +95,41 @@ async fn pass_on(
     loop {
         tokio::select! {
             uid = events.next() => {
-                let _ = out.send(Internal::Pod(uid?)).await;
+                let _ = out.send(InternalEvent::Pod(uid?)).await;
             }
             error = &mut silence => return Some(error),
         }
     }
 }
 
-/// An answer of the runtime, if it comes before it has to be taken for hanging.
-async fn in_time<T>(
+/// Limits a runtime call to `PING_TIMEOUT`.
+async fn with_timeout<T>(
     answer: impl Future<Output = Result<T, RuntimeError>>,
 ) -> Result<T, RuntimeError> {
-    let limited = tokio::time::timeout(SILENCE, answer).await;
+    let limited = tokio::time::timeout(PING_TIMEOUT, answer).await;
     limited.unwrap_or(Err(RuntimeError::Timeout("ping")))
 }
 
 /// Removes the data of volumes that are to go, and tells so. One that is still in use is tried
 /// again.
-pub(crate) fn remove_data(context: Arc<Context>, doomed: Arc<Notify>, cancel: CancellationToken) {
+pub(crate) fn remove_data(
+    context: Arc<Context>,
+    volume_deletions: Arc<Notify>,
+    cancel: CancellationToken,
+) {
     let work = async move {
         loop {
-            doomed.notified().await;
-            while !remove_doomed(&context).await {
-                tokio::time::sleep(RETRY).await;
+            volume_deletions.notified().await;
+            while !delete_pending_volumes(&context).await {
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
-/// Says whether all is done.
-async fn remove_doomed(context: &Context) -> bool {
+/// Returns whether all pending deletions succeeded.
+async fn delete_pending_volumes(context: &Context) -> bool {
     let volumes = context.objects.read().volumes();
     let mut done = true;
     for volume in volumes {
@@ -150,7 +154,12 @@ async fn remove_doomed(context: &Context) -> bool {
 }
 
 /// Writes the assignments down after each change; several changes may share one write.
-pub(crate) fn save(shared: Shared, dirty: Arc<Notify>, file: PathBuf, cancel: CancellationToken) {
+pub(crate) fn save(
+    shared: SharedAssignments,
+    dirty: Arc<Notify>,
+    file: PathBuf,
+    cancel: CancellationToken,
+) {
     let work = async move {
         loop {
             dirty.notified().await;
@@ -158,7 +167,7 @@ pub(crate) fn save(shared: Shared, dirty: Arc<Notify>, file: PathBuf, cancel: Ca
             let saved = tokio::task::spawn_blocking(move || copy.save(&path)).await;
             if let Ok(Err(error)) = saved {
                 error!(%error, "failed to save assignments; retrying");
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 dirty.notify_one();
             }
         }

@@ -13,21 +13,21 @@ async fn a_runtime_that_hangs_is_told_and_that_it_answers_again() {
         let event = tokio::time::timeout(Duration::from_secs(60), heard.recv()).await;
         event.expect("nothing is told").unwrap()
     };
-    assert!(matches!(next().await, Internal::Runtime(None)));
-    assert!(matches!(next().await, Internal::Resync));
+    assert!(matches!(next().await, InternalEvent::Runtime(None)));
+    assert!(matches!(next().await, InternalEvent::Resync));
     fake.state.lock().hangs = true;
-    let Internal::Runtime(Some(trouble)) = next().await else { panic!("no trouble") };
+    let InternalEvent::Runtime(Some(trouble)) = next().await else { panic!("no trouble") };
     assert!(trouble.contains("in time"), "{trouble}");
     // And as long as it lasts.
-    assert!(matches!(next().await, Internal::Runtime(Some(_))));
+    assert!(matches!(next().await, InternalEvent::Runtime(Some(_))));
     fake.state.lock().hangs = false;
     loop {
         match next().await {
-            Internal::Runtime(Some(_)) => {}
-            Internal::Runtime(None) => break,
+            InternalEvent::Runtime(Some(_)) => {}
+            InternalEvent::Runtime(None) => break,
             _ => panic!("told of something else first"),
         }
     }
-    assert!(matches!(next().await, Internal::Resync), "what happened meanwhile is looked for");
+    assert!(matches!(next().await, InternalEvent::Resync), "what happened meanwhile is looked for");
     cancel.cancel();
 }

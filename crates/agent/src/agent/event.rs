@@ -2,10 +2,10 @@
 
 use quorate_proto::v1;
 
-use crate::runtime::Record;
+use crate::runtime::ContainerInfo;
 
-/// What happens inside of the agent.
-pub(crate) enum Internal {
+/// An event from a background task.
+pub(crate) enum InternalEvent {
     /// A container of the pod with this uid changed.
     Pod(String),
     /// The runtime's events may have gaps: look at everything.
@@ -13,7 +13,7 @@ pub(crate) enum Internal {
     /// The runtime answers, or why not.
     Runtime(Option<String>),
     /// All containers of the node, to find orphans.
-    Records(Vec<Record>),
+    Containers(Vec<ContainerInfo>),
     /// What the node and its containers use.
     Usage(v1::UsageReport),
 }

@@ -48,8 +48,8 @@ impl Agent {
         });
     }
 
-    /// So that a new leader need not send what the node has already.
-    pub(super) fn tell_holding(&mut self, session: u64, term: u64) {
+    /// Reports the cached objects, so that a new leader need not resend them.
+    pub(super) fn report_held_objects(&mut self, session: u64, term: u64) {
         let Some(session) = self.up.get_mut(&session) else { return };
         // A leader that hears nothing sends everything: so it is with too much to tell, or with a
         // full queue.
@@ -84,7 +84,7 @@ impl Agent {
             self.machine_id.record_admitted();
         }
         self.dirty.notify_one();
-        self.spread(&change);
+        self.apply_change(&change);
         if complete {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             for pod in pods {
@@ -92,7 +92,7 @@ impl Agent {
                     self.outbox.compare(uid, pod.status.as_ref());
                 }
             }
-            self.look_for_orphans();
+            self.scan_for_orphans();
         }
     }
 

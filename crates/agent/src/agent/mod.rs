@@ -24,25 +24,25 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tracing::{debug, error, info};
 
-use self::event::Internal;
+use self::event::InternalEvent;
 use self::report::InFlight;
 use crate::AgentOptions;
-use crate::assignments::{Assignments, Shared};
+use crate::assignments::{Assignments, SharedAssignments};
 use crate::error::AgentError;
 use crate::machine::MachineId;
-use crate::network::bridge::Network;
-use crate::network::ipam::Addresses;
-use crate::network::manager::Net;
-use crate::node::Troubles;
+use crate::network::bridge::NetworkState;
+use crate::network::ipam::IpAllocator;
+use crate::network::manager::NetworkManager;
+use crate::node::NodeProblems;
 use crate::pods::context::Context;
 use crate::pods::manager::Manager;
 use crate::pods::outbox::Outbox;
-use crate::pods::volumes::service_account::Tokens;
+use crate::pods::volumes::service_account::TokenCache;
 use crate::runtime::Runtime;
-use crate::session::{Event, Sessions, streams};
+use crate::session::{SessionEvent, Sessions, streams};
 
-/// Looks for orphans and for what was missed.
-const ROUND: Duration = Duration::from_secs(30);
+/// Interval between scans for orphaned containers and pod directories.
+const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 struct Session {
     url: String,
@@ -50,7 +50,7 @@ struct Session {
     named: Vec<String>,
     control: mpsc::Sender<ToMaster>,
     channel: Channel,
-    /// See [`Event::Up`].
+    /// See [`SessionEvent::Up`].
     reconnect: oneshot::Sender<()>,
     /// Its master knows which objects the agent holds, so that its changes apply to them.
     in_sync: bool,
@@ -61,7 +61,7 @@ pub(crate) struct Agent {
     node_name: String,
     cluster: String,
     runtime: Arc<dyn Runtime>,
-    shared: Shared,
+    shared: SharedAssignments,
     outbox: Arc<Outbox>,
     manager: Manager,
     machine_id: Arc<MachineId>,
@@ -81,18 +81,18 @@ pub(crate) struct Agent {
     in_flight: Option<InFlight>,
     /// The leader could not write: not again before this.
     hold: Option<Instant>,
-    troubles: Troubles,
-    told_troubles: Option<Troubles>,
-    told_conditions: Vec<NodeCondition>,
-    net: Net,
+    problems: NodeProblems,
+    reported_problems: Option<NodeProblems>,
+    reported_conditions: Vec<NodeCondition>,
+    net: NetworkManager,
     /// Tells whoever writes assignments down.
     dirty: Arc<Notify>,
     /// URLs of all masters, for whoever writes them down.
     masters: watch::Sender<Vec<String>>,
     /// Tells whoever removes the data of volumes.
-    doomed: Arc<Notify>,
-    internal: mpsc::Sender<Internal>,
-    internal_receiver: Option<mpsc::Receiver<Internal>>,
+    volume_deletions: Arc<Notify>,
+    internal: mpsc::Sender<InternalEvent>,
+    internal_receiver: Option<mpsc::Receiver<InternalEvent>>,
     cancel: CancellationToken,
 }
 
@@ -129,14 +129,20 @@ impl Agent {
     ) -> Result<(Self, Option<tokio::task::JoinHandle<()>>), AgentError> {
         let file = machine.data_dir.as_ref().map(|folder| folder.join(crate::assignments::FILE));
         let kept = file.as_deref().map(kept).transpose()?.unwrap_or_default();
-        let shared: Shared = Arc::new(RwLock::new(kept));
-        let (net, proxy) =
-            Net::start(machine.network, cluster, options.node_address, &runtime, &cancel, serving);
+        let shared: SharedAssignments = Arc::new(RwLock::new(kept));
+        let (net, proxy) = NetworkManager::start(
+            machine.network,
+            cluster,
+            options.node_address,
+            &runtime,
+            &cancel,
+            serving,
+        );
         let (internal, internal_receiver) = mpsc::channel(1024);
         let (channel, channel_receiver) = watch::channel(None);
         let (masters, named) = watch::channel(Vec::new());
         if let Some(folder) = &machine.data_dir {
-            background::keep_masters(named, folder.clone(), cancel.clone());
+            background::save_masters(named, folder.clone(), cancel.clone());
         }
         let outbox = Arc::new(Outbox::default());
         let dirty = Arc::new(Notify::new());
@@ -146,15 +152,15 @@ impl Agent {
             outbox: outbox.clone(),
             node_name: options.node_name.clone(),
             node_address: options.node_address,
-            tokens: Tokens::new(channel_receiver),
-            addresses: Addresses::default(),
+            tokens: TokenCache::new(channel_receiver),
+            addresses: IpAllocator::default(),
             data_dir: machine.data_dir,
             network: net.state.clone(),
         });
         background::events(runtime.clone(), internal.clone(), cancel.clone());
         usage::measure(runtime.clone(), internal.clone(), cancel.clone());
-        let doomed = Arc::new(Notify::new());
-        background::remove_data(context.clone(), doomed.clone(), cancel.clone());
+        let volume_deletions = Arc::new(Notify::new());
+        background::remove_data(context.clone(), volume_deletions.clone(), cancel.clone());
         if let Some(file) = file {
             background::save(shared.clone(), dirty.clone(), file, cancel.clone());
         }
@@ -176,13 +182,13 @@ impl Agent {
             sequence: 0,
             in_flight: None,
             hold: None,
-            troubles: Troubles::default(),
-            told_troubles: None,
-            told_conditions: Vec::new(),
+            problems: NodeProblems::default(),
+            reported_problems: None,
+            reported_conditions: Vec::new(),
             net,
             dirty,
             masters,
-            doomed,
+            volume_deletions,
             internal,
             internal_receiver: Some(internal_receiver),
             cancel,
@@ -193,11 +199,11 @@ impl Agent {
     /// Runs until cancelled. What runs on the node goes on.
     pub(crate) async fn run(
         mut self,
-        early: Vec<Event>,
-        mut events: mpsc::Receiver<Event>,
+        early: Vec<SessionEvent>,
+        mut events: mpsc::Receiver<SessionEvent>,
     ) -> Result<(), AgentError> {
         let Some(mut internal) = self.internal_receiver.take() else { return Ok(()) };
-        self.spread(&crate::assignments::Change {
+        self.apply_change(&crate::assignments::Change {
             pods: true,
             configs: true,
             volumes: true,
@@ -209,7 +215,7 @@ impl Agent {
         for event in early {
             self.event(event)?;
         }
-        let mut round = tokio::time::interval(ROUND);
+        let mut round = tokio::time::interval(ORPHAN_SCAN_INTERVAL);
         let (cancel, outbox) = (self.cancel.clone(), self.outbox.clone());
         let (mut network, mut problems) = (self.net.state.clone(), self.net.problems.clone());
         let mut cut_off = self.net.cut_off.clone();
@@ -227,28 +233,28 @@ impl Agent {
                 () = self.manager.finished() => {}
                 () = outbox.changed() => {}
                 Ok(()) = network.changed() => {
-                    self.troubles.network = match network.borrow_and_update().clone() {
-                        Network::Waiting(why) => Some(why),
-                        Network::Ready => None,
+                    self.problems.network = match network.borrow_and_update().clone() {
+                        NetworkState::NotReady(why) => Some(why),
+                        NetworkState::Ready => None,
                     };
                     self.manager.wake_all();
                 }
                 Ok(()) = problems.changed() => {
-                    self.troubles.services = problems.borrow_and_update().clone();
+                    self.problems.services = problems.borrow_and_update().clone();
                 }
                 Ok(()) = cut_off.changed() => {
-                    self.troubles.cut_off = cut_off.borrow_and_update().clone();
+                    self.problems.cut_off = cut_off.borrow_and_update().clone();
                 }
-                _ = round.tick() => self.look_for_orphans(),
+                _ = round.tick() => self.scan_for_orphans(),
                 () = tokio::time::sleep_until(due) => {}
             }
             self.send();
         }
     }
 
-    fn event(&mut self, event: Event) -> Result<(), AgentError> {
+    fn event(&mut self, event: SessionEvent) -> Result<(), AgentError> {
         match event {
-            Event::Up { session, url, welcome, control, channel, reconnect } => {
+            SessionEvent::Up { session, url, welcome, control, channel, reconnect } => {
                 if welcome.cluster_id != self.cluster {
                     return self.refuse(url, welcome.cluster_id);
                 }
@@ -267,34 +273,34 @@ impl Agent {
                 let up = Session { url: url.clone(), named, control, channel, reconnect, in_sync };
                 self.up.insert(session, up);
                 self.learn_masters(session, welcome.master_urls);
-                self.settle(&url, &welcome.master_name);
+                self.deduplicate_urls(&url, &welcome.master_name);
                 self.choose_channel();
             }
-            Event::Down { session } => self.down(session),
-            Event::Duplicate { message } => return Err(AgentError::Duplicate(message)),
-            Event::Replaced { message } => {
+            SessionEvent::Down { session } => self.down(session),
+            SessionEvent::Duplicate { message } => return Err(AgentError::Duplicate(message)),
+            SessionEvent::Replaced { message } => {
                 error!(error = message, "a master rejected this agent: a newer one has registered");
                 return Err(AgentError::Replaced(self.node_name.clone()));
             }
             // Once a master has welcomed it, another master's word does not end it.
-            Event::Refused { message } if !self.welcomed => {
+            SessionEvent::Refused { message } if !self.welcomed => {
                 return Err(AgentError::Refused(message));
             }
-            Event::Refused { .. } => {}
-            Event::Message { session, message } => self.message(session, message),
+            SessionEvent::Refused { .. } => {}
+            SessionEvent::Message { session, message } => self.message(session, message),
         }
         Ok(())
     }
 
-    /// One session with each master, however many URLs lead to it.
-    fn settle(&mut self, url: &str, master: &str) {
+    /// Keeps one session per master, however many URLs lead to it.
+    fn deduplicate_urls(&mut self, url: &str, master: &str) {
         let up = &self.up;
         let named = |url: &str| {
             let mut all = up.values().flat_map(|session| &session.named);
             all.any(|named| named.trim_end_matches('/') == url)
         };
         let is_up = |url: &str| up.values().any(|session| session.url == url);
-        let given_up = self.sessions.settle(url, master, named, is_up);
+        let given_up = self.sessions.deduplicate_urls(url, master, named, is_up);
         let of = |session: &Session| given_up.contains(&session.url);
         let over: Vec<u64> =
             self.up.iter().filter(|(_, session)| of(session)).map(|(id, _)| *id).collect();
@@ -332,7 +338,7 @@ impl Agent {
         self.leader = None;
         // Whoever leads next hears it all again.
         self.in_flight = None;
-        self.told_troubles = None;
+        self.reported_problems = None;
     }
 
     fn message(&mut self, session: u64, message: FromMaster) {
@@ -340,7 +346,7 @@ impl Agent {
             FromMaster::Assignments(assignments) => self.assignments(session, assignments),
             FromMaster::StatusAck(ack) => self.acknowledged(session, &ack),
             FromMaster::Leadership(leadership) if leadership.self_ready => {
-                self.tell_holding(session, leadership.term);
+                self.report_held_objects(session, leadership.term);
             }
             FromMaster::Leadership(_) if self.leader == Some(session) => self.lose_leader(),
             FromMaster::Leadership(_) => {}
@@ -349,8 +355,8 @@ impl Agent {
         }
     }
 
-    /// Hands a change to those whom it concerns.
-    fn spread(&mut self, change: &crate::assignments::Change) {
+    /// Notifies the components that a change of assignments affects.
+    fn apply_change(&mut self, change: &crate::assignments::Change) {
         if change.pods {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             self.manager.assign(&pods);
@@ -359,12 +365,12 @@ impl Agent {
             self.manager.wake_all();
         }
         if change.volumes {
-            self.doomed.notify_one();
+            self.volume_deletions.notify_one();
         }
-        self.net.spread(change, &self.shared);
+        self.net.apply_change(change, &self.shared);
     }
 
-    fn look_for_orphans(&self) {
+    fn scan_for_orphans(&self) {
         if !self.shared.read().is_confirmed() {
             return;
         }
@@ -372,19 +378,19 @@ impl Agent {
         // One look; when the runtime does not answer, the next round looks again.
         tokio::spawn(async move {
             match runtime.list(None).await {
-                Ok(records) => drop(internal.send(Internal::Records(records)).await),
+                Ok(records) => drop(internal.send(InternalEvent::Containers(records)).await),
                 Err(error) => debug!(%error, "failed to list containers for orphan cleanup"),
             }
         });
     }
 
-    fn internal(&mut self, message: Internal) {
+    fn internal(&mut self, message: InternalEvent) {
         match message {
-            Internal::Pod(uid) => self.manager.wake(&uid),
-            Internal::Resync => self.manager.wake_all(),
-            Internal::Runtime(trouble) => self.troubles.runtime = trouble,
-            Internal::Records(records) => self.manager.remove_orphans(&records),
-            Internal::Usage(report) => {
+            InternalEvent::Pod(uid) => self.manager.wake(&uid),
+            InternalEvent::Resync => self.manager.wake_all(),
+            InternalEvent::Runtime(trouble) => self.problems.runtime = trouble,
+            InternalEvent::Containers(records) => self.manager.remove_orphans(&records),
+            InternalEvent::Usage(report) => {
                 for session in self.up.values() {
                     // A full queue: the next measurement is as good.
                     let _ = session.control.try_send(ToMaster::Usage(report.clone()));

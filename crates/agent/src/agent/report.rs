@@ -10,21 +10,21 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::Agent;
-use crate::node::{Troubles, conditions};
+use crate::node::{NodeProblems, conditions};
 use crate::pods::outbox::Batch;
 
-/// A batch that is not acknowledged by then is sent again.
-const ACK: Duration = Duration::from_secs(10);
-/// Tries again to send what could not be sent.
-const RETRY: Duration = Duration::from_millis(200);
-/// A time that does not come.
-const NEVER: Duration = Duration::from_secs(365 * 24 * 3600);
+/// A batch that is not acknowledged within this time is resent.
+const ACK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before retrying a batch that could not be sent or written.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Timer delay when nothing is due.
+const FAR_FUTURE: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// A batch that the leader has not acknowledged yet.
 pub(super) struct InFlight {
     sequence: u64,
     batch: Option<Batch>,
-    troubles: Option<Troubles>,
+    problems: Option<NodeProblems>,
     sent: Instant,
 }
 
@@ -37,7 +37,7 @@ impl Agent {
             return;
         };
         if ack.refused || ack.retry_node_status || !ack.retry_uids.is_empty() {
-            self.hold = Some(Instant::now() + RETRY);
+            self.hold = Some(Instant::now() + RETRY_DELAY);
         }
         if ack.refused {
             return;
@@ -45,22 +45,22 @@ impl Agent {
         if let Some(batch) = &sent.batch {
             self.outbox.acknowledge(batch, &ack.retry_uids);
         }
-        if sent.troubles.is_some() && !ack.retry_node_status {
-            self.told_troubles = sent.troubles;
+        if sent.problems.is_some() && !ack.retry_node_status {
+            self.reported_problems = sent.problems;
         }
     }
 
     /// When `send` has to be tried again although nothing happens.
     pub(super) fn due(&self) -> Instant {
-        let acknowledged = self.in_flight.as_ref().map(|sent| sent.sent + ACK);
+        let acknowledged = self.in_flight.as_ref().map(|sent| sent.sent + ACK_TIMEOUT);
         let due = self.leader.and_then(|_| acknowledged.or(self.hold));
-        due.unwrap_or_else(|| Instant::now() + NEVER)
+        due.unwrap_or_else(|| Instant::now() + FAR_FUTURE)
     }
 
     /// Sends what the leader has not heard, unless a batch is under way.
     pub(super) fn send(&mut self) {
         let Some(leader) = self.leader.and_then(|session| self.up.get(&session)) else { return };
-        if self.in_flight.take_if(|sent| sent.sent.elapsed() >= ACK).is_some() {
+        if self.in_flight.take_if(|sent| sent.sent.elapsed() >= ACK_TIMEOUT).is_some() {
             warn!("status batch not acknowledged by the leader in time; resending");
         }
         if self.in_flight.is_some() {
@@ -71,16 +71,18 @@ impl Agent {
         }
         self.hold = None;
         let batch = self.outbox.batch();
-        let troubles =
-            (self.told_troubles.as_ref() != Some(&self.troubles)).then(|| self.troubles.clone());
-        if batch.is_none() && troubles.is_none() {
+        let problems = (self.reported_problems.as_ref() != Some(&self.problems))
+            .then(|| self.problems.clone());
+        if batch.is_none() && problems.is_none() {
             return;
         }
-        let node_status = troubles.as_ref().map(|troubles| {
-            self.told_conditions =
-                conditions(troubles, &self.told_conditions, quorate_objects::time::timestamp());
-            let status =
-                NodeStatus { conditions: Some(self.told_conditions.clone()), ..Default::default() };
+        let node_status = problems.as_ref().map(|problems| {
+            self.reported_conditions =
+                conditions(problems, &self.reported_conditions, quorate_objects::time::timestamp());
+            let status = NodeStatus {
+                conditions: Some(self.reported_conditions.clone()),
+                ..Default::default()
+            };
             serde_json::to_vec(&status).unwrap_or_default()
         });
         self.sequence += 1;
@@ -93,10 +95,10 @@ impl Agent {
         });
         if leader.control.try_send(message).is_ok() {
             let sequence = self.sequence;
-            self.in_flight = Some(InFlight { sequence, batch, troubles, sent: Instant::now() });
+            self.in_flight = Some(InFlight { sequence, batch, problems, sent: Instant::now() });
         } else {
             // A full queue.
-            self.hold = Some(Instant::now() + RETRY);
+            self.hold = Some(Instant::now() + RETRY_DELAY);
         }
     }
 }

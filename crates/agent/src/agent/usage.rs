@@ -12,20 +12,24 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::event::Internal;
-use crate::runtime::{Record, Role, RunState, Runtime};
+use super::event::InternalEvent;
+use crate::runtime::{ContainerInfo, Role, RunState, Runtime};
 
-/// Between two measurements.
-const ROUND: Duration = Duration::from_secs(10);
-/// On hollow nodes, of which there may be thousands.
-const HOLLOW_ROUND: Duration = Duration::from_secs(20);
+/// Interval between usage samples.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(10);
+/// Sample interval on hollow nodes, of which there may be thousands.
+const HOLLOW_SAMPLE_INTERVAL: Duration = Duration::from_secs(20);
 /// The kernel counts processor time in hundredths of a second (`USER_HZ`).
 const TICK_NANOS: u64 = 10_000_000;
 
 /// Measures for as long as the agent runs. A measurement that fails is left out.
-pub fn measure(runtime: Arc<dyn Runtime>, out: mpsc::Sender<Internal>, cancel: CancellationToken) {
+pub fn measure(
+    runtime: Arc<dyn Runtime>,
+    out: mpsc::Sender<InternalEvent>,
+    cancel: CancellationToken,
+) {
     let work = async move {
-        let round = if runtime.runs_processes() { ROUND } else { HOLLOW_ROUND };
+        let round = if runtime.runs_processes() { SAMPLE_INTERVAL } else { HOLLOW_SAMPLE_INTERVAL };
         let mut meter = Meter::default();
         // Thousands of nodes that start together do not measure together.
         tokio::time::sleep(round.mul_f64(rand::random_range(0.0..0.5))).await;
@@ -34,7 +38,7 @@ pub fn measure(runtime: Arc<dyn Runtime>, out: mpsc::Sender<Internal>, cancel: C
         while !out.is_closed() {
             ticks.tick().await;
             match meter.measure(runtime.as_ref()).await {
-                Ok(Some(report)) => drop(out.send(Internal::Usage(report)).await),
+                Ok(Some(report)) => drop(out.send(InternalEvent::Usage(report)).await),
                 Ok(None) => {}
                 Err(error) => debug!(%error, "failed to collect resource usage"),
             }
@@ -58,8 +62,9 @@ impl Meter {
         &mut self,
         runtime: &dyn Runtime,
     ) -> Result<Option<v1::UsageReport>, crate::runtime::RuntimeError> {
-        let works = |r: &Record| r.role != Role::Sandbox && r.state == RunState::Running;
-        let records: Vec<Record> = runtime.list(None).await?.into_iter().filter(works).collect();
+        let works = |r: &ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Running;
+        let records: Vec<ContainerInfo> =
+            runtime.list(None).await?.into_iter().filter(works).collect();
         if records.is_empty() && !runtime.runs_processes() {
             self.containers.clear();
             return Ok(None);

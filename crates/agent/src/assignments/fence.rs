@@ -7,8 +7,8 @@
 use quorate_proto::v1;
 use serde::{Deserialize, Serialize};
 
-/// Node uids of other clusters that are remembered.
-const FOREIGN_NODES: usize = 8;
+/// Maximum number of remembered Node uids from other clusters.
+const MAX_FOREIGN_NODES: usize = 8;
 
 /// The newest state of the cluster that the agent has accepted.
 #[derive(Debug, Default, Clone, Serialize, Deserialize)]
@@ -82,7 +82,7 @@ impl Fence {
         // In the real cluster a Node that is created again has a later revision.
         if behind && foreign.is_none() {
             self.foreign_nodes.extend(other_node.cloned());
-            if self.foreign_nodes.len() > FOREIGN_NODES {
+            if self.foreign_nodes.len() > MAX_FOREIGN_NODES {
                 self.foreign_nodes.remove(0);
             }
         }

@@ -23,12 +23,13 @@ use tracing::warn;
 
 use self::fence::{Fence, Rejection};
 use self::lookup::Lookup;
-use crate::data_dir::PRIVATE_FILE;
+use crate::data_dir::PRIVATE_FILE_MODE;
 
-/// Bytes of what a master is told that the node holds. It takes messages of twice that.
-const HOLDING: usize = 1 << 20;
-/// Of that, what an object takes beside its names: lengths, and its revision.
-const HELD: usize = 32;
+/// Size limit of the list of cached objects sent to a master, which accepts messages twice as
+/// large.
+const MAX_HOLDING_BYTES: usize = 1 << 20;
+/// Encoded size of one entry of that list apart from its names: lengths and the revision.
+const HELD_OVERHEAD_BYTES: usize = 32;
 
 /// Name of the file in the data directory.
 pub const FILE: &str = "assignments.json";
@@ -67,9 +68,9 @@ pub struct Change {
     pub confirmed: bool,
 }
 
-/// One object, as it came and as we use it.
+/// An object, both as received and decoded.
 #[derive(Debug, Clone)]
-struct Held<T> {
+struct CachedObject<T> {
     typed: Arc<T>,
     raw: Value,
 }
@@ -79,14 +80,14 @@ struct Held<T> {
 pub struct Assignments {
     fence: Fence,
     confirmed: bool,
-    pods: BTreeMap<Key, Held<Pod>>,
-    node: Option<Held<Node>>,
-    services: BTreeMap<Key, Held<Service>>,
-    slices: BTreeMap<Key, Held<EndpointSlice>>,
-    config_maps: BTreeMap<Key, Held<ConfigMap>>,
-    secrets: BTreeMap<Key, Held<Secret>>,
-    claims: BTreeMap<Key, Held<PersistentVolumeClaim>>,
-    volumes: BTreeMap<Key, Held<PersistentVolume>>,
+    pods: BTreeMap<Key, CachedObject<Pod>>,
+    node: Option<CachedObject<Node>>,
+    services: BTreeMap<Key, CachedObject<Service>>,
+    slices: BTreeMap<Key, CachedObject<EndpointSlice>>,
+    config_maps: BTreeMap<Key, CachedObject<ConfigMap>>,
+    secrets: BTreeMap<Key, CachedObject<Secret>>,
+    claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
+    volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
     routes: NodeRoutes,
 }
 
@@ -129,7 +130,7 @@ impl Assignments {
             objects: self.raw().cloned().collect(),
             routes: self.routes.clone(),
         };
-        replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE)
+        replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE_MODE)
     }
 
     /// Checks that a message is from the leader of this node's cluster; see [`Fence::check`].
@@ -182,7 +183,7 @@ impl Assignments {
     #[must_use]
     pub fn holding(&self, term: u64) -> Option<v1::Holding> {
         let objects: Vec<v1::Held> = self.raw().map(held).collect();
-        let fits = objects.iter().map(size).sum::<usize>() <= HOLDING;
+        let fits = objects.iter().map(size).sum::<usize>() <= MAX_HOLDING_BYTES;
         fits.then_some(v1::Holding { term, objects })
     }
 
@@ -204,7 +205,7 @@ impl Assignments {
 
     /// All objects as they came.
     fn raw(&self) -> impl Iterator<Item = &Value> {
-        fn each<T>(map: &BTreeMap<Key, Held<T>>) -> impl Iterator<Item = &Value> {
+        fn each<T>(map: &BTreeMap<Key, CachedObject<T>>) -> impl Iterator<Item = &Value> {
             map.values().map(|held| &held.raw)
         }
         each(&self.pods)
@@ -219,7 +220,7 @@ impl Assignments {
 
     fn retain(&mut self, keep: &BTreeSet<(String, Key)>, change: &mut Change) {
         fn one<T>(
-            map: &mut BTreeMap<Key, Held<T>>,
+            map: &mut BTreeMap<Key, CachedObject<T>>,
             kind: &str,
             keep: &BTreeSet<(String, Key)>,
         ) -> bool {
@@ -258,13 +259,13 @@ impl Assignments {
     }
 
     fn put(&mut self, raw: Value, change: &mut Change) {
-        fn hold<T: DeserializeOwned>(raw: Value) -> Option<(Key, Held<T>)> {
+        fn hold<T: DeserializeOwned>(raw: Value) -> Option<(Key, CachedObject<T>)> {
             let text = |field: &str| {
                 raw["metadata"][field].as_str().map(str::to_owned).unwrap_or_default()
             };
             let key = (text("namespace"), text("name"));
             match T::deserialize(&raw) {
-                Ok(typed) => Some((key, Held { typed: Arc::new(typed), raw })),
+                Ok(typed) => Some((key, CachedObject { typed: Arc::new(typed), raw })),
                 Err(error) => {
                     warn!(%error, name = key.1, "failed to decode assigned object");
                     None
@@ -272,7 +273,7 @@ impl Assignments {
             }
         }
         fn insert<T: DeserializeOwned>(
-            map: &mut BTreeMap<Key, Held<T>>,
+            map: &mut BTreeMap<Key, CachedObject<T>>,
             raw: Value,
             flag: &mut bool,
         ) {
@@ -374,14 +375,14 @@ fn held(raw: &Value) -> v1::Held {
 /// Bytes that it takes in a message, or some more.
 fn size(held: &v1::Held) -> usize {
     let kind = held.kind.as_ref().map_or(0, |kind| kind.api_version.len() + kind.kind.len());
-    kind + held.namespace.len() + held.name.len() + held.uid.len() + HELD
+    kind + held.namespace.len() + held.name.len() + held.uid.len() + HELD_OVERHEAD_BYTES
 }
 
-/// Assignments that several tasks read; the lock is held for a look-up only.
-pub type Shared = Arc<parking_lot::RwLock<Assignments>>;
+/// Assignments shared between tasks; the lock is held only for a lookup.
+pub type SharedAssignments = Arc<parking_lot::RwLock<Assignments>>;
 
 /// Look-ups in what all tasks share.
-pub struct SharedLookup(pub Shared);
+pub struct SharedLookup(pub SharedAssignments);
 
 impl Lookup for SharedLookup {
     fn config_map(&self, namespace: &str, name: &str) -> Option<ConfigMap> {

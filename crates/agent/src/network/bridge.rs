@@ -1,4 +1,4 @@
-//! Pod bridge: the task that keeps the container runtime's network in place for the node's pod CIDR,
+//! Pod bridge: the task that maintains the container runtime's network for the node's pod CIDR,
 //! and the readiness state that it publishes.
 
 use std::sync::Arc;
@@ -10,15 +10,15 @@ use tracing::warn;
 
 use crate::runtime::Runtime;
 
-const RETRY: Duration = Duration::from_secs(2);
-/// A network or firewall rule that somebody removed comes back.
-const RECHECK: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Interval at which a removed network or firewall rule is restored.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Can sandboxes get addresses?
+/// Whether the pod network can give sandboxes an IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Network {
+pub enum NetworkState {
     /// Not yet, or not any more; why.
-    Waiting(String),
+    NotReady(String),
     /// Yes.
     Ready,
 }
@@ -27,26 +27,26 @@ pub enum Network {
 pub fn maintain(
     runtime: Arc<dyn Runtime>,
     mut cidr: watch::Receiver<Option<String>>,
-    state: watch::Sender<Network>,
+    state: watch::Sender<NetworkState>,
     cancel: CancellationToken,
 ) {
     let work = async move {
         loop {
             let wanted = cidr.borrow_and_update().clone();
-            let mut wait = RECHECK;
+            let mut wait = RESYNC_INTERVAL;
             if let Some(range) = wanted {
                 let next = match runtime.ensure_network(&range).await {
-                    Ok(()) => Network::Ready,
+                    Ok(()) => NetworkState::Ready,
                     Err(error) => {
-                        wait = RETRY;
-                        Network::Waiting(error.to_string())
+                        wait = RETRY_DELAY;
+                        NetworkState::NotReady(error.to_string())
                     }
                 };
                 state.send_if_modified(|present| {
                     if *present == next {
                         return false;
                     }
-                    if let Network::Waiting(why) = &next {
+                    if let NetworkState::NotReady(why) = &next {
                         warn!(error = %why, "failed to set up the pod network; retrying");
                     }
                     *present = next;

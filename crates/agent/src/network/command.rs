@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-const LIMIT: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a tool of the system, and answers what it wrote.
 ///
@@ -39,7 +39,7 @@ pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<
         tokio::join!(write, child.wait_with_output()).1
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    match tokio::time::timeout(LIMIT, talk).await {
+    match tokio::time::timeout(COMMAND_TIMEOUT, talk).await {
         Err(_) => Err(format!("{program} timed out")),
         Ok(Err(e)) => Err(format!("failed to run {program}: {e}")),
         Ok(Ok(output)) if output.status.success() => Ok(text(&output.stdout)),

@@ -11,17 +11,17 @@ use parking_lot::Mutex;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::pod;
 
-/// The first address of a range is its own, the second one the bridge's. The last is everybody's.
-const FIRST: u64 = 2;
+/// Offset 0 is the network address and offset 1 the bridge. The last address is the broadcast.
+const FIRST_POD_OFFSET: u64 = 2;
 
-/// Gives the addresses of the node's range in turn, so that one that is free again rests for long.
+/// Allocates IPs from the node's pod CIDR round-robin, so that a released IP is reused last.
 #[derive(Default)]
-pub struct Addresses {
+pub struct IpAllocator {
     /// Given last.
     last: Mutex<Option<Ipv4Addr>>,
 }
 
-impl Addresses {
+impl IpAllocator {
     /// The address to ask the engine for; none: any. A pod keeps what it `had`; a new one gets the next
     /// that no other of the node's `pods` has.
     pub fn choose<'a>(
@@ -30,10 +30,10 @@ impl Addresses {
         had: Option<Ipv4Addr>,
         pods: impl Iterator<Item = &'a Arc<Pod>>,
     ) -> Option<Ipv4Addr> {
-        let count = range.size().saturating_sub(FIRST + 1);
+        let count = range.size().saturating_sub(FIRST_POD_OFFSET + 1);
         let place = |address: Ipv4Addr| {
             let offset = address.to_bits().checked_sub(range.network().to_bits())?;
-            u64::from(offset).checked_sub(FIRST).filter(|place| *place < count)
+            u64::from(offset).checked_sub(FIRST_POD_OFFSET).filter(|place| *place < count)
         };
         if let Some(had) = had.filter(|had| place(*had).is_some()) {
             return Some(had);
@@ -48,7 +48,7 @@ impl Addresses {
         // After a start of the agent the highest one is as good a guess as any.
         let begin = last.or(taken.last().copied()).and_then(place).map_or(0, |place| place + 1);
         let next = (0..count)
-            .filter_map(|step| range.nth(FIRST + (begin + step) % count))
+            .filter_map(|step| range.nth(FIRST_POD_OFFSET + (begin + step) % count))
             .find(|address| !taken.contains(address));
         *last = next.or(*last);
         next

@@ -17,7 +17,7 @@ fn address(last: u8) -> Ipv4Addr {
 fn an_address_that_is_free_again_comes_last() {
     // Five addresses for pods: .2 to .6.
     let range = "10.1.0.0/29".parse().unwrap();
-    let addresses = Addresses::default();
+    let addresses = IpAllocator::default();
     let next = |pods: &[Arc<Pod>]| addresses.choose(range, None, pods.iter());
     assert_eq!(next(&[]), Some(address(2)));
     assert_eq!(next(&[]), Some(address(3)), "the first pod has gone, and its address rests");
@@ -28,14 +28,14 @@ fn an_address_that_is_free_again_comes_last() {
     let all: Vec<_> = (2..7).map(|last| pod(&address(last).to_string(), "Running")).collect();
     assert_eq!(next(&all), None);
     assert_eq!(next(&pods), Some(address(3)));
-    let started = Addresses::default();
+    let started = IpAllocator::default();
     assert_eq!(started.choose(range, None, pods.iter()), Some(address(5)), "after those in use");
 }
 
 #[test]
 fn a_pod_keeps_its_address() {
     let range = "10.1.0.0/29".parse().unwrap();
-    let addresses = Addresses::default();
+    let addresses = IpAllocator::default();
     let choose = |had: Ipv4Addr| addresses.choose(range, Some(had), [].iter());
     assert_eq!(choose(address(6)), Some(address(6)));
     assert_eq!(choose(address(4)), Some(address(4)));
@@ -50,6 +50,6 @@ fn a_pod_keeps_its_address() {
 fn a_range_without_room_gives_none() {
     for range in ["10.1.0.0/31", "10.1.0.0/32"] {
         let range = range.parse().unwrap();
-        assert_eq!(Addresses::default().choose(range, None, [].iter()), None);
+        assert_eq!(IpAllocator::default().choose(range, None, [].iter()), None);
     }
 }

@@ -7,10 +7,9 @@ use tracing::{debug, warn};
 
 use super::command::run;
 
-/// Docker keeps its bridges apart, and containers from whoever comes from elsewhere; pods must reach
-/// those of other nodes, on this host (by their bridge) and on others (by the tunnel, whose name
-/// begins like theirs), and see who calls. The rules, each with its table and chain, are the same for
-/// every agent of the host and stay when they go.
+/// Table, chain and rule. They accept traffic between the `qr+` interfaces (the bridges of this
+/// host's nodes, and the VXLAN device) and keep its source IP. They are the same for every agent
+/// on the host, and stay when the agents exit.
 const RULES: [(&str, &str, &[&str]); 3] = [
     ("filter", "DOCKER-USER", &["-i", "qr+", "-o", "qr+", "-j", "ACCEPT"]),
     ("nat", "POSTROUTING", &["-o", "qr+", "-j", "ACCEPT"]),

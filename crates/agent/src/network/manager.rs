@@ -8,30 +8,30 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use super::bridge::{self, Network};
+use super::bridge::{self, NetworkState};
 use super::dns::{self, zone, zone::Zone};
 use super::overlay::Overlay;
 use super::proxy::Proxy;
 use super::proxy::table::{self, Table};
-use crate::assignments::{Change, NodeRoutes, Shared};
+use crate::assignments::{Change, NodeRoutes, SharedAssignments};
 use crate::runtime::Runtime;
 
-/// The network of a node; of a hollow one nothing listens, and there is never anything to hear.
-pub struct Net {
+/// The node's network. On a hollow node nothing is started and no error is ever reported.
+pub struct NetworkManager {
     address: IpAddr,
     cidr: watch::Sender<Option<String>>,
     table: watch::Sender<Table>,
     zone: watch::Sender<Arc<Zone>>,
     routes: watch::Sender<NodeRoutes>,
     /// Do pods have a network?
-    pub state: watch::Receiver<Network>,
+    pub state: watch::Receiver<NetworkState>,
     /// Addresses of services that are not served.
     pub problems: watch::Receiver<Vec<String>>,
     /// Why pods of other machines cannot be reached.
     pub cut_off: watch::Receiver<Option<String>>,
 }
 
-impl Net {
+impl NetworkManager {
     /// Starts all parts, if there `is` a network. The proxy, whose end is to be awaited, ends with
     /// `serving`, all others with `cancel`.
     pub fn start(
@@ -43,8 +43,8 @@ impl Net {
         serving: CancellationToken,
     ) -> (Self, Option<JoinHandle<()>>) {
         let (cidr, range) = watch::channel(None);
-        let waiting = || Network::Waiting("the node has no pod CIDR yet".into());
-        let (ready, state) = watch::channel(if is { waiting() } else { Network::Ready });
+        let waiting = || NetworkState::NotReady("the node has no pod CIDR yet".into());
+        let (ready, state) = watch::channel(if is { waiting() } else { NetworkState::Ready });
         let (table, frontends) = watch::channel(Table::new());
         let (zone, names) = watch::channel(Arc::default());
         let (routes, others) = watch::channel(NodeRoutes::new());
@@ -70,8 +70,8 @@ impl Net {
         (Self { address, cidr, table, zone, routes, state, problems, cut_off }, proxy)
     }
 
-    /// Tells the parts what concerns them of a change.
-    pub fn spread(&self, change: &Change, shared: &Shared) {
+    /// Sends each component the part of a change that affects it.
+    pub fn apply_change(&self, change: &Change, shared: &SharedAssignments) {
         if change.services {
             let (services, slices) = {
                 let all = shared.read();

@@ -1,5 +1,5 @@
-//! Pod networking: the node's bridge, pod IP allocation, the VXLAN overlay between machines, cluster
-//! DNS and the service proxy.
+//! Pod networking: the node's bridge, pod IP allocation, the VXLAN overlay between machines,
+//! cluster DNS and the service proxy.
 
 pub mod bridge;
 mod command;

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-const LIMIT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to a port on the loopback address of the network that a process has: what listens
 /// only there is reached, too.
@@ -16,7 +16,7 @@ pub async fn connect_inside(pid: i64, port: u16) -> std::io::Result<tokio::net::
         // Of this thread only, which ends with the connection made.
         nix::sched::setns(&network, nix::sched::CloneFlags::CLONE_NEWNET)?;
         let address = std::net::SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        std::net::TcpStream::connect_timeout(&address, LIMIT)
+        std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)
     };
     let (sender, receiver) = tokio::sync::oneshot::channel();
     // Thread "pod-connect": a thread of its own, as it never comes back to the node's network.

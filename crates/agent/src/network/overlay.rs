@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
-use super::bridge::Network;
+use super::bridge::NetworkState;
 use super::command::{run, run_with};
 use super::dns;
 use crate::assignments::NodeRoutes;
@@ -25,14 +25,14 @@ use crate::assignments::NodeRoutes;
 const DEVICE: &str = "qr-pods";
 /// The UDP port on which machines take each other's packets.
 pub const PORT: u16 = 7201;
-/// Bytes around each packet, and some to spare.
-const HEADERS: u32 = 50;
-/// What a network passes on at once, unless the machine says otherwise.
-const USUAL_MTU: u32 = 1500;
-/// Routes that somebody removed come back; Docker does when it makes a bridge anew.
-const RECHECK: Duration = Duration::from_secs(10);
-/// Before trying again what failed.
-const RETRY: Duration = Duration::from_secs(2);
+/// Encapsulation overhead per packet, with some margin.
+const ENCAP_OVERHEAD_BYTES: u32 = 50;
+/// MTU assumed when that of the host interface is unknown.
+const DEFAULT_MTU: u32 = 1500;
+/// Interval at which removed routes are restored; they are lost when Docker recreates a bridge.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay before retrying a failed update.
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// What the tunnel depends on, and whom it tells.
 pub(crate) struct Overlay {
@@ -41,7 +41,7 @@ pub(crate) struct Overlay {
     /// Where its own pods have theirs.
     pub range: watch::Receiver<Option<String>>,
     /// Is the bridge there?
-    pub network: watch::Receiver<Network>,
+    pub network: watch::Receiver<NetworkState>,
     pub routes: watch::Receiver<NodeRoutes>,
     /// Why pods elsewhere cannot be reached.
     pub problem: watch::Sender<Option<String>>,
@@ -55,7 +55,7 @@ impl Overlay {
         }
         loop {
             let problem = self.update().await.err();
-            let wait = if problem.is_some() { RETRY } else { RECHECK };
+            let wait = if problem.is_some() { RETRY_DELAY } else { RESYNC_INTERVAL };
             self.problem.send_if_modified(|present| {
                 let news = *present != problem;
                 if let Some(problem) = problem.as_ref().filter(|_| news) {
@@ -78,7 +78,7 @@ impl Overlay {
     }
 
     async fn update(&mut self) -> Result<(), String> {
-        let ready = *self.network.borrow_and_update() == Network::Ready;
+        let ready = *self.network.borrow_and_update() == NetworkState::Ready;
         let bridge = self.range.borrow_and_update().as_deref().and_then(dns::address);
         let Some(bridge) = bridge.filter(|_| ready) else { return Ok(()) };
         let (routes, unknown) = routes(&self.routes.borrow_and_update(), self.own);
@@ -123,7 +123,7 @@ async fn ensure_device(own: IpAddr) -> Result<(), String> {
     if Path::new("/sys/class/net").join(DEVICE).exists() {
         return Ok(());
     }
-    let (mtu, port) = (mtu(own).saturating_sub(HEADERS).to_string(), PORT.to_string());
+    let (mtu, port) = (mtu(own).saturating_sub(ENCAP_OVERHEAD_BYTES).to_string(), PORT.to_string());
     let add = ["link", "add", DEVICE, "mtu", &mtu, "type", "vxlan", "external", "gpe"];
     match run("ip", &[&add[..], &["dstport", &port]].concat()).await {
         Ok(_) => info!(device = DEVICE, mtu, port, "created VXLAN device"),
@@ -143,7 +143,7 @@ fn mtu(own: IpAddr) -> u32 {
     let mut all = nix::ifaddrs::getifaddrs().into_iter().flatten();
     let file = all.find(is_own).map(|found| format!("/sys/class/net/{}/mtu", found.interface_name));
     let text = file.and_then(|file| std::fs::read_to_string(file).ok());
-    text.and_then(|text| text.trim().parse().ok()).unwrap_or(USUAL_MTU)
+    text.and_then(|text| text.trim().parse().ok()).unwrap_or(DEFAULT_MTU)
 }
 
 /// Sets the routes of the node with this bridge, and removes what else it has.

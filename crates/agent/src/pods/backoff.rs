@@ -5,24 +5,24 @@
 
 use jiff::{SignedDuration, Timestamp};
 
-/// Before the second try.
-const FIRST: SignedDuration = SignedDuration::from_secs(1);
-/// Between any two.
-const LONGEST: SignedDuration = SignedDuration::from_secs(300);
-/// A container that ran for this long has not failed quickly: its count begins anew.
-const GOOD_RUN: SignedDuration = SignedDuration::from_mins(10);
+/// Delay after the first failure.
+const INITIAL_DELAY: SignedDuration = SignedDuration::from_secs(1);
+/// Upper bound of the delay.
+const MAX_DELAY: SignedDuration = SignedDuration::from_secs(300);
+/// A container that ran this long has its failure count reset.
+const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
 /// The wait after so many failures in a row (the first failure: 0).
 #[must_use]
 pub fn delay(failures: u32) -> SignedDuration {
     let factor = 1i32.checked_shl(failures.min(16)).unwrap_or(i32::MAX);
-    (FIRST * factor).min(LONGEST)
+    (INITIAL_DELAY * factor).min(MAX_DELAY)
 }
 
 /// Did a container that ran from `started` to `ended` run long enough to be forgiven?
 #[must_use]
-pub fn was_good(started: Option<Timestamp>, ended: Timestamp) -> bool {
-    started.is_some_and(|started| ended.duration_since(started) >= GOOD_RUN)
+pub fn resets_backoff(started: Option<Timestamp>, ended: Timestamp) -> bool {
+    started.is_some_and(|started| ended.duration_since(started) >= RESET_AFTER)
 }
 
 #[cfg(test)]
@@ -39,8 +39,8 @@ mod tests {
     #[test]
     fn ten_minutes_of_running_are_good() {
         let start = Timestamp::UNIX_EPOCH;
-        assert!(was_good(Some(start), start + SignedDuration::from_mins(10)));
-        assert!(!was_good(Some(start), start + SignedDuration::from_mins(9)));
-        assert!(!was_good(None, start));
+        assert!(resets_backoff(Some(start), start + SignedDuration::from_mins(10)));
+        assert!(!resets_backoff(Some(start), start + SignedDuration::from_mins(9)));
+        assert!(!resets_backoff(None, start));
     }
 }

@@ -8,25 +8,26 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use super::outbox::Outbox;
-use super::volumes::service_account::Tokens;
-use crate::assignments::Shared;
-use crate::network::bridge::Network;
-use crate::network::ipam::Addresses;
+use super::volumes::service_account::TokenCache;
+use crate::assignments::SharedAssignments;
+use crate::network::bridge::NetworkState;
+use crate::network::ipam::IpAllocator;
 use crate::runtime::{Runtime, RuntimeError};
 
 /// A reference of the container leads nowhere.
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
-/// Something that comes by itself, such as the volume of a claim: Kubernetes shows no other reason.
-pub const WAITING: &str = "ContainerCreating";
-/// The node has no pod network (yet).
-pub const NO_NETWORK: &str = "NetworkNotReady";
+/// Waiting reason for a dependency that appears on its own, such as a PVC's volume; Kubernetes
+/// shows no more specific one.
+pub const CONTAINER_CREATING: &str = "ContainerCreating";
+/// Waiting reason while the node has no pod network.
+pub const NETWORK_NOT_READY: &str = "NetworkNotReady";
 
 /// What all workers of a node share.
 pub struct Context {
     /// The engine.
     pub runtime: Arc<dyn Runtime>,
     /// Objects that pods refer to.
-    pub objects: Shared,
+    pub objects: SharedAssignments,
     /// Where statuses go.
     pub outbox: Arc<Outbox>,
     /// Name of the node.
@@ -34,13 +35,13 @@ pub struct Context {
     /// Its address.
     pub node_address: IpAddr,
     /// Tokens of the pods' service accounts.
-    pub tokens: Tokens,
+    pub tokens: TokenCache,
     /// Of the node's range, for its pods.
-    pub addresses: Addresses,
+    pub addresses: IpAllocator,
     /// Where volumes are; none: the node has none.
     pub data_dir: Option<PathBuf>,
     /// Is there a pod network?
-    pub network: watch::Receiver<Network>,
+    pub network: watch::Receiver<NetworkState>,
 }
 
 /// Why a step failed.

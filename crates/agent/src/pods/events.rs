@@ -10,8 +10,8 @@ use super::cut;
 use super::outbox::Outbox;
 use crate::runtime::{PodRef, Role};
 
-/// Bytes of a message; masters keep no more.
-const MESSAGE: usize = 1024;
+/// Size limit of an Event message; masters store no more.
+const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Tells what happens to one pod.
 #[derive(Clone)]
@@ -47,7 +47,7 @@ impl Recorder {
         mut message: String,
     ) {
         let Some(outbox) = &self.outbox else { return };
-        cut(&mut message, MESSAGE);
+        cut(&mut message, MAX_MESSAGE_BYTES);
         outbox.record(v1::PodEvent {
             namespace: self.pod.namespace.clone(),
             name: self.pod.name.clone(),

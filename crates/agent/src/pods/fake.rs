@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use serde_json::json;
 
 use crate::runtime::{
-    Attached, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io, LogQuery, PodRef,
-    Process, Record, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec,
-    VolumeSpec,
+    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
+    LogQuery, PodRef, Process, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample,
+    SandboxSpec, VolumeSpec,
 };
 
 #[derive(Default)]
 pub(crate) struct State {
-    pub(crate) records: Vec<Record>,
+    pub(crate) records: Vec<ContainerInfo>,
     pub(crate) missing_images: BTreeSet<String>,
     pub(crate) stopped: Vec<String>,
     pub(crate) volumes: Vec<String>,
@@ -66,7 +66,7 @@ impl Fake {
         record.finished_at = Some(quorate_objects::time::timestamp());
     }
 
-    pub(crate) fn records(&self) -> Vec<Record> {
+    pub(crate) fn records(&self) -> Vec<ContainerInfo> {
         self.state.lock().records.clone()
     }
 
@@ -79,8 +79,8 @@ impl Fake {
 }
 
 /// A container that runs.
-pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> Record {
-    Record {
+pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> ContainerInfo {
+    ContainerInfo {
         id: format!("{uid}-{}-{container}-{attempt}", role.as_str()),
         pod: PodRef { namespace: "default".into(), name: uid.into(), uid: uid.into() },
         role,
@@ -131,7 +131,7 @@ impl Runtime for Fake {
         self.check()
     }
 
-    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<Record>, RuntimeError> {
+    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
         self.state.lock().looks += 1;
         self.check()?;
         let all = self.records();

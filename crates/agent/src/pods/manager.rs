@@ -13,7 +13,7 @@ use super::context::Context;
 use super::resolve::pod_ref;
 use super::worker::{Desired, Worker};
 use crate::data_dir;
-use crate::runtime::{PodRef, Record};
+use crate::runtime::{ContainerInfo, PodRef};
 
 struct Handle {
     pod: PodRef,
@@ -54,7 +54,7 @@ impl Manager {
 
     /// Removes containers and files of pods that are not assigned. Only to be called with what a ready
     /// leader said in full: what masters that are away would say is not known.
-    pub fn remove_orphans(&mut self, records: &[Record]) {
+    pub fn remove_orphans(&mut self, records: &[ContainerInfo]) {
         for record in records {
             if !self.workers.contains_key(&record.pod.uid) {
                 info!(pod = %record.pod, uid = record.pod.uid, "found orphaned containers");
@@ -62,7 +62,7 @@ impl Manager {
             }
         }
         // An agent may have ended between the containers of a pod and its files.
-        let folder = self.context.data_dir.as_ref().map(|folder| folder.join(data_dir::PODS));
+        let folder = self.context.data_dir.as_ref().map(|folder| folder.join(data_dir::PODS_DIR));
         let left = folder.and_then(|folder| std::fs::read_dir(folder).ok());
         let uids =
             left.into_iter().flatten().flatten().map(|entry| entry.file_name().into_string());

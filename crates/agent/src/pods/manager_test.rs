@@ -8,44 +8,44 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::*;
-use crate::assignments::{Assignments, Shared};
-use crate::network::bridge::Network;
-use crate::network::ipam::Addresses;
+use crate::assignments::{Assignments, SharedAssignments};
+use crate::network::bridge::NetworkState;
+use crate::network::ipam::IpAllocator;
 use crate::pods::fake::{Fake, pod, record};
 use crate::pods::outbox::Outbox;
-use crate::pods::volumes::service_account::Tokens;
+use crate::pods::volumes::service_account::TokenCache;
 use crate::runtime::{Role, RunState};
 
-struct Bench {
+struct Fixture {
     fake: Arc<Fake>,
     outbox: Arc<Outbox>,
     manager: Manager,
-    objects: Shared,
-    _network: watch::Sender<Network>,
+    objects: SharedAssignments,
+    _network: watch::Sender<NetworkState>,
     folder: tempfile::TempDir,
 }
 
-fn bench(fake: Arc<Fake>) -> Bench {
+fn fixture(fake: Arc<Fake>) -> Fixture {
     let folder = tempfile::tempdir().unwrap();
-    let (sender, network) = watch::channel(Network::Ready);
+    let (sender, network) = watch::channel(NetworkState::Ready);
     let outbox = Arc::new(Outbox::default());
-    let objects: Shared = Arc::new(RwLock::new(Assignments::default()));
+    let objects: SharedAssignments = Arc::new(RwLock::new(Assignments::default()));
     let context = Context {
         runtime: fake.clone(),
         objects: objects.clone(),
         outbox: outbox.clone(),
         node_name: "n".into(),
         node_address: "127.0.1.1".parse().unwrap(),
-        tokens: Tokens::new(watch::channel(None).1),
-        addresses: Addresses::default(),
+        tokens: TokenCache::new(watch::channel(None).1),
+        addresses: IpAllocator::default(),
         data_dir: Some(folder.path().to_owned()),
         network,
     };
     let manager = Manager::new(Arc::new(context));
-    Bench { fake, outbox, manager, objects, _network: sender, folder }
+    Fixture { fake, outbox, manager, objects, _network: sender, folder }
 }
 
-impl Bench {
+impl Fixture {
     async fn until(&mut self, what: &str, mut done: impl FnMut(&Fake, &Outbox) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(20);
         while !done(&self.fake, &self.outbox) {
@@ -60,7 +60,7 @@ impl Bench {
 }
 
 /// A ready leader tells everything, which is this.
-fn confirm(objects: &Shared, all: &[Value]) {
+fn confirm(objects: &SharedAssignments, all: &[Value]) {
     let object = |value: &Value| v1::Object {
         json: serde_json::to_vec(value).unwrap().into(),
         ..v1::Object::default()
@@ -78,12 +78,12 @@ fn told(outbox: &Outbox) -> Option<(Value, bool)> {
 }
 
 /// Waits until the worker has looked and done what follows from that: it looks a second time.
-async fn turn(bench: &mut Bench, down: bool) {
+async fn sync_pod(fixture: &mut Fixture, down: bool) {
     {
-        let mut state = bench.fake.state.lock();
+        let mut state = fixture.fake.state.lock();
         (state.down, state.looks) = (down, 0);
     }
-    bench.until("a whole turn", |fake, _| fake.state.lock().looks > 1).await;
+    fixture.until("a whole turn", |fake, _| fake.state.lock().looks > 1).await;
 }
 
 fn running(fake: &Fake, container: &str) -> bool {
@@ -92,10 +92,10 @@ fn running(fake: &Fake, container: &str) -> bool {
 
 #[tokio::test]
 async fn a_pod_comes_up_is_ready_and_goes_with_its_status() {
-    let mut bench = bench(Arc::default());
+    let mut fixture = fixture(Arc::default());
     let mut object = pod("p", "Always", &["a", "b"]);
-    bench.manager.assign(&[Arc::new(object.clone())]);
-    bench
+    fixture.manager.assign(&[Arc::new(object.clone())]);
+    fixture
         .until("ready", |_, outbox| {
             told(outbox).is_some_and(|(status, _)| {
                 status["phase"] == "Running"
@@ -108,26 +108,26 @@ async fn a_pod_comes_up_is_ready_and_goes_with_its_status() {
             })
         })
         .await;
-    let batch = bench.outbox.batch().unwrap();
+    let batch = fixture.outbox.batch().unwrap();
     let about_a: Vec<&str> = (batch.events.iter())
         .filter(|event| event.field_path == "spec.containers{a}")
         .map(|event| event.reason.as_str())
         .collect();
     assert_eq!(about_a, ["Pulled", "Created", "Started"]);
     object.metadata.deletion_timestamp = serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap();
-    bench.manager.assign(&[Arc::new(object)]);
-    bench
+    fixture.manager.assign(&[Arc::new(object)]);
+    fixture
         .until("terminated", |fake, outbox| {
             fake.records().is_empty() && told(outbox).is_some_and(|(_, terminated)| terminated)
         })
         .await;
-    bench.manager.assign(&[]);
+    fixture.manager.assign(&[]);
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !bench.manager.is_empty() {
+    while !fixture.manager.is_empty() {
         assert!(Instant::now() < deadline);
-        bench.manager.finished().await;
+        fixture.manager.finished().await;
     }
-    assert!(told(&bench.outbox).is_none(), "a pod that is gone is not told of");
+    assert!(told(&fixture.outbox).is_none(), "a pod that is gone is not told of");
 }
 
 /// A pod with a preStop hook and a sidecar, which is to end within ten seconds.
@@ -153,27 +153,27 @@ fn echo(pod: &Pod, message: &str) -> Arc<Pod> {
 
 #[tokio::test(start_paused = true)]
 async fn a_change_of_a_pod_that_ends_disturbs_neither_its_hook_nor_its_grace() {
-    let mut bench = bench(Arc::default());
+    let mut fixture = fixture(Arc::default());
     let (object, ending) = ending();
-    bench.manager.assign(&[Arc::new(object)]);
-    bench.until("running", |fake, _| running(fake, "a") && running(fake, "s")).await;
+    fixture.manager.assign(&[Arc::new(object)]);
+    fixture.until("running", |fake, _| running(fake, "a") && running(fake, "s")).await;
     {
-        let mut state = bench.fake.state.lock();
+        let mut state = fixture.fake.state.lock();
         state.exec_takes = Duration::from_secs(2);
         state.stop_takes = Duration::from_secs(5);
     }
     let begun = Instant::now();
-    bench.manager.assign(&[Arc::new(ending.clone())]);
-    bench.until("in its hook", |fake, _| fake.state.lock().execs == 1).await;
-    bench.manager.assign(&[echo(&ending, "in its hook")]);
-    bench.until("stopping", |fake, _| fake.state.lock().stopped.len() == 1).await;
-    bench.manager.assign(&[echo(&ending, "stopping")]);
-    bench
+    fixture.manager.assign(&[Arc::new(ending.clone())]);
+    fixture.until("in its hook", |fake, _| fake.state.lock().execs == 1).await;
+    fixture.manager.assign(&[echo(&ending, "in its hook")]);
+    fixture.until("stopping", |fake, _| fake.state.lock().stopped.len() == 1).await;
+    fixture.manager.assign(&[echo(&ending, "stopping")]);
+    fixture
         .until("terminated", |fake, outbox| {
             fake.records().is_empty() && told(outbox).is_some_and(|(_, terminated)| terminated)
         })
         .await;
-    let state = bench.fake.state.lock();
+    let state = fixture.fake.state.lock();
     assert_eq!((state.execs, state.stopped.len()), (1, 2), "{:?}", state.stopped);
     // Two seconds of the hook and five of the first stop: three are left for the sidecar.
     let graces: Vec<u128> = state.graces.iter().map(Duration::as_millis).collect();
@@ -184,17 +184,17 @@ async fn a_change_of_a_pod_that_ends_disturbs_neither_its_hook_nor_its_grace() {
 
 #[tokio::test(start_paused = true)]
 async fn a_pod_that_ends_hears_of_a_shorter_grace() {
-    let mut bench = bench(Arc::default());
+    let mut fixture = fixture(Arc::default());
     let (object, mut ending) = ending();
-    bench.manager.assign(&[Arc::new(object)]);
-    bench.until("running", |fake, _| running(fake, "a") && running(fake, "s")).await;
-    bench.fake.state.lock().stop_takes = Duration::from_secs(1000);
+    fixture.manager.assign(&[Arc::new(object)]);
+    fixture.until("running", |fake, _| running(fake, "a") && running(fake, "s")).await;
+    fixture.fake.state.lock().stop_takes = Duration::from_secs(1000);
     ending.metadata.deletion_grace_period_seconds = Some(1000);
-    bench.manager.assign(&[Arc::new(ending.clone())]);
-    bench.until("stopping", |fake, _| fake.state.lock().stopped.len() == 1).await;
+    fixture.manager.assign(&[Arc::new(ending.clone())]);
+    fixture.until("stopping", |fake, _| fake.state.lock().stopped.len() == 1).await;
     ending.metadata.deletion_grace_period_seconds = Some(3);
-    bench.manager.assign(&[Arc::new(ending)]);
-    bench.until("gone", |fake, _| fake.records().is_empty()).await;
+    fixture.manager.assign(&[Arc::new(ending)]);
+    fixture.until("gone", |fake, _| fake.records().is_empty()).await;
 }
 
 #[tokio::test]
@@ -203,60 +203,60 @@ async fn a_restarted_agent_adopts_what_runs() {
     fake.state.lock().records =
         vec![record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 4)];
     let before = fake.records();
-    let mut bench = bench(fake);
-    bench.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
-    bench
+    let mut fixture = fixture(fake);
+    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
+    fixture
         .until("told", |_, outbox| {
             told(outbox).is_some_and(|(s, _)| {
                 s["containerStatuses"][0]["restartCount"] == 4 && s["phase"] == "Running"
             })
         })
         .await;
-    assert_eq!(bench.fake.records(), before);
-    assert!(bench.fake.state.lock().stopped.is_empty());
+    assert_eq!(fixture.fake.records(), before);
+    assert!(fixture.fake.state.lock().stopped.is_empty());
 }
 
 #[tokio::test]
 async fn what_may_run_elsewhere_by_now_waits_for_a_leader() {
     for kind in ["StatefulSet", "Job"] {
-        let mut bench = bench(Arc::default());
+        let mut fixture = fixture(Arc::default());
         let mut object = pod("p", "Always", &["a"]);
         let owner = json!([{"apiVersion": "v1", "kind": kind, "name": "o", "uid": "o",
             "controller": true}]);
         object.metadata.owner_references = serde_json::from_value(owner).unwrap();
-        bench.manager.assign(&[Arc::new(object)]);
-        turn(&mut bench, false).await;
-        turn(&mut bench, false).await;
-        assert!(bench.fake.records().is_empty(), "{kind}");
+        fixture.manager.assign(&[Arc::new(object)]);
+        sync_pod(&mut fixture, false).await;
+        sync_pod(&mut fixture, false).await;
+        assert!(fixture.fake.records().is_empty(), "{kind}");
         // One that has run all the time is nowhere else, and may start again what has ended.
         let mut ended = record("p", Role::App, "a", 0);
         ended.state = RunState::Exited;
-        bench.fake.state.lock().records = vec![record("p", Role::Sandbox, "", 0), ended];
-        bench.until("running", |fake, _| running(fake, "a")).await;
-        bench.fake.state.lock().records.clear();
-        turn(&mut bench, false).await;
-        turn(&mut bench, false).await;
-        assert!(bench.fake.records().is_empty(), "{kind}");
-        confirm(&bench.objects, &[]);
-        bench.until("started", |fake, _| running(fake, "a")).await;
+        fixture.fake.state.lock().records = vec![record("p", Role::Sandbox, "", 0), ended];
+        fixture.until("running", |fake, _| running(fake, "a")).await;
+        fixture.fake.state.lock().records.clear();
+        sync_pod(&mut fixture, false).await;
+        sync_pod(&mut fixture, false).await;
+        assert!(fixture.fake.records().is_empty(), "{kind}");
+        confirm(&fixture.objects, &[]);
+        fixture.until("started", |fake, _| running(fake, "a")).await;
     }
 }
 
 #[tokio::test]
 async fn a_pod_keeps_its_address_in_a_new_sandbox() {
-    let mut bench = bench(Arc::default());
+    let mut fixture = fixture(Arc::default());
     let mut old = pod("old", "Always", &["a"]);
     old.status = serde_json::from_value(json!({"podIP": "10.1.0.2"})).unwrap();
     let range = json!({"podCIDR": "10.1.0.0/24"});
     let node = json!({"kind": "Node", "metadata": {"name": "n"}, "spec": range});
-    confirm(&bench.objects, &[node, serde_json::to_value(&old).unwrap()]);
+    confirm(&fixture.objects, &[node, serde_json::to_value(&old).unwrap()]);
     // The new one comes first, as it may after a loss of power.
     let new = Arc::new(pod("new", "Always", &["b"]));
-    bench.manager.assign(std::slice::from_ref(&new));
-    bench.until("running", |fake, _| running(fake, "b")).await;
-    bench.manager.assign(&[new, Arc::new(old)]);
-    bench.until("running", |fake, _| running(fake, "a")).await;
-    let mut records = bench.fake.records();
+    fixture.manager.assign(std::slice::from_ref(&new));
+    fixture.until("running", |fake, _| running(fake, "b")).await;
+    fixture.manager.assign(&[new, Arc::new(old)]);
+    fixture.until("running", |fake, _| running(fake, "a")).await;
+    let mut records = fixture.fake.records();
     records.retain(|record| record.role == Role::Sandbox);
     let addresses: Vec<_> =
         records.iter().map(|r| (r.pod.name.as_str(), r.ip.unwrap().to_string())).collect();
@@ -265,11 +265,11 @@ async fn a_pod_keeps_its_address_in_a_new_sandbox() {
 
 #[tokio::test]
 async fn a_crash_is_restarted_and_counted() {
-    let mut bench = bench(Arc::default());
-    bench.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
-    bench.until("running", |fake, _| running(fake, "a")).await;
-    bench.fake.exit("a", 3);
-    bench
+    let mut fixture = fixture(Arc::default());
+    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
+    fixture.until("running", |fake, _| running(fake, "a")).await;
+    fixture.fake.exit("a", 3);
+    fixture
         .until("backing off", |_, outbox| {
             told(outbox).is_some_and(|(s, _)| {
                 let status = &s["containerStatuses"][0];
@@ -278,8 +278,8 @@ async fn a_crash_is_restarted_and_counted() {
             })
         })
         .await;
-    bench.until("running again", |fake, _| running(fake, "a")).await;
-    let newest = bench.fake.records().into_iter().map(|r| (r.attempt, r.failures)).max().unwrap();
+    fixture.until("running again", |fake, _| running(fake, "a")).await;
+    let newest = fixture.fake.records().into_iter().map(|r| (r.attempt, r.failures)).max().unwrap();
     assert_eq!(newest, (1, 1));
 }
 
@@ -292,69 +292,69 @@ async fn orphans_go_only_when_asked_and_others_stay() {
         record("orphan", Role::Sandbox, "", 0),
         record("orphan", Role::App, "b", 0),
     ];
-    let mut bench = bench(fake);
-    bench.manager.assign(&[Arc::new(pod("mine", "Always", &["a"]))]);
-    bench.until("adopted", |_, outbox| told(outbox).is_some()).await;
-    assert_eq!(bench.fake.records().len(), 4, "nobody said that the orphan may go");
-    let records = bench.fake.records();
-    bench.manager.remove_orphans(&records);
-    bench.until("removed", |fake, _| fake.records().len() == 2).await;
-    assert!(bench.fake.records().iter().all(|r| r.pod.uid == "mine"));
+    let mut fixture = fixture(fake);
+    fixture.manager.assign(&[Arc::new(pod("mine", "Always", &["a"]))]);
+    fixture.until("adopted", |_, outbox| told(outbox).is_some()).await;
+    assert_eq!(fixture.fake.records().len(), 4, "nobody said that the orphan may go");
+    let records = fixture.fake.records();
+    fixture.manager.remove_orphans(&records);
+    fixture.until("removed", |fake, _| fake.records().len() == 2).await;
+    assert!(fixture.fake.records().iter().all(|r| r.pod.uid == "mine"));
 }
 
 #[tokio::test]
 async fn files_of_a_pod_that_is_gone_go_too() {
-    let mut bench = bench(Arc::default());
-    let left = bench.folder.path().join("pods/gone");
+    let mut fixture = fixture(Arc::default());
+    let left = fixture.folder.path().join("pods/gone");
     std::fs::create_dir_all(left.join("volumes")).unwrap();
-    bench.manager.remove_orphans(&[]);
-    bench.until("removed", |_, _| !left.exists()).await;
+    fixture.manager.remove_orphans(&[]);
+    fixture.until("removed", |_, _| !left.exists()).await;
 }
 
 #[tokio::test]
 async fn files_that_cannot_be_removed_are_tried_again() {
     let fake: Arc<Fake> = Arc::default();
     fake.state.lock().records = vec![record("orphan", Role::App, "a", 0)];
-    let mut bench = bench(fake);
+    let mut fixture = fixture(fake);
     // No directory of a pod can be looked for in it.
-    let pods = bench.folder.path().join("pods");
+    let pods = fixture.folder.path().join("pods");
     std::fs::write(&pods, []).unwrap();
-    let records = bench.fake.records();
-    bench.manager.remove_orphans(&records);
-    bench.until("removed", |fake, _| fake.records().is_empty()).await;
+    let records = fixture.fake.records();
+    fixture.manager.remove_orphans(&records);
+    fixture.until("removed", |fake, _| fake.records().is_empty()).await;
     // Its worker goes on looking.
-    turn(&mut bench, false).await;
-    turn(&mut bench, false).await;
+    sync_pod(&mut fixture, false).await;
+    sync_pod(&mut fixture, false).await;
     std::fs::remove_file(&pods).unwrap();
     let deadline = Instant::now() + Duration::from_secs(20);
-    while !bench.manager.is_empty() {
+    while !fixture.manager.is_empty() {
         assert!(Instant::now() < deadline);
-        bench.manager.wake_all();
-        let _ = tokio::time::timeout(Duration::from_millis(5), bench.manager.finished()).await;
+        fixture.manager.wake_all();
+        let _ = tokio::time::timeout(Duration::from_millis(5), fixture.manager.finished()).await;
     }
 }
 
 #[tokio::test]
 async fn a_runtime_that_was_away_costs_no_container() {
-    let mut bench = bench(Arc::default());
-    bench.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
-    bench.until("running", |fake, _| running(fake, "a")).await;
-    let before = bench.fake.records();
-    turn(&mut bench, true).await;
-    turn(&mut bench, false).await;
-    bench.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
-    turn(&mut bench, false).await;
-    assert_eq!(bench.fake.records(), before);
+    let mut fixture = fixture(Arc::default());
+    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
+    fixture.until("running", |fake, _| running(fake, "a")).await;
+    let before = fixture.fake.records();
+    sync_pod(&mut fixture, true).await;
+    sync_pod(&mut fixture, false).await;
+    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
+    sync_pod(&mut fixture, false).await;
+    assert_eq!(fixture.fake.records(), before);
 }
 
 #[tokio::test]
 async fn a_missing_image_is_named_and_tried_again() {
     let fake: Arc<Fake> = Arc::default();
     fake.state.lock().missing_images.insert("img:1".into());
-    let mut bench = bench(fake);
-    bench.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
+    let mut fixture = fixture(fake);
+    fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
     let mut seen = Vec::new();
-    bench
+    fixture
         .until("backing off", |_, outbox| {
             let Some((status, _)) = told(outbox) else { return false };
             let waiting = status["containerStatuses"][0]["state"]["waiting"].clone();
@@ -367,6 +367,6 @@ async fn a_missing_image_is_named_and_tried_again() {
         })
         .await;
     assert!(seen.contains(&"ErrImagePull".to_owned()), "{seen:?}");
-    bench.fake.state.lock().missing_images.clear();
-    bench.until("running", |fake, _| running(fake, "a")).await;
+    fixture.fake.state.lock().missing_images.clear();
+    fixture.until("running", |fake, _| running(fake, "a")).await;
 }

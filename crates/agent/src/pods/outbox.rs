@@ -13,12 +13,12 @@ use tokio::sync::Notify;
 use super::throttle::Throttle;
 use crate::runtime::PodRef;
 
-/// Pods in one batch, and as many volumes; the rest follows in the next.
-const BATCH: usize = 256;
-/// Bytes of the statuses in it. A master takes messages of twice that.
-const BYTES: usize = 1 << 20;
-/// Events that wait, and in one batch; the oldest give way.
-const EVENTS: usize = 256;
+/// Maximum number of pods, and of volumes, in one batch.
+const MAX_BATCH_ITEMS: usize = 256;
+/// Size limit of the statuses in a batch. Masters accept messages twice as large.
+const MAX_BATCH_BYTES: usize = 1 << 20;
+/// Maximum number of Events queued, and in one batch; the oldest are dropped.
+const MAX_QUEUED_EVENTS: usize = 256;
 
 struct Entry {
     pod: PodRef,
@@ -94,7 +94,7 @@ impl Outbox {
         if !events.throttle.admits(&event, Instant::now()) {
             return;
         }
-        if events.waiting.len() >= EVENTS {
+        if events.waiting.len() >= MAX_QUEUED_EVENTS {
             events.waiting.pop_front();
             events.gone += 1;
         }
@@ -130,17 +130,19 @@ impl Outbox {
         let events = self.events.lock();
         let mut batch = Batch {
             pods: Vec::new(),
-            removed: self.removed.lock().values().take(BATCH).cloned().collect(),
+            removed: self.removed.lock().values().take(MAX_BATCH_ITEMS).cloned().collect(),
             events: events.waiting.iter().cloned().collect(),
             events_until: events.gone + events.waiting.len() as u64,
             versions: BTreeMap::new(),
         };
         drop(events);
         let mut bytes = 0;
-        for (uid, entry) in entries.iter().filter(|(_, e)| e.acked < e.version).take(BATCH) {
+        for (uid, entry) in
+            entries.iter().filter(|(_, e)| e.acked < e.version).take(MAX_BATCH_ITEMS)
+        {
             let status_json = encode(&entry.status);
             bytes += status_json.len();
-            if bytes > BYTES && !batch.pods.is_empty() {
+            if bytes > MAX_BATCH_BYTES && !batch.pods.is_empty() {
                 break;
             }
             batch.pods.push(v1::PodStatus {
@@ -189,7 +191,7 @@ impl Outbox {
 /// thousands then.
 fn encode(status: &PodStatus) -> Vec<u8> {
     let all = serde_json::to_vec(status).unwrap_or_default();
-    if all.len() <= BYTES {
+    if all.len() <= MAX_BATCH_BYTES {
         return all;
     }
     let brief = PodStatus {

@@ -46,11 +46,11 @@ fn events_and_removed_volumes_are_sent_until_they_are_acknowledged() {
     assert_eq!(next.events[0].reason, "Created");
     outbox.acknowledge(&next, &[]);
     assert!(outbox.batch().is_none());
-    for number in 0..2 * EVENTS {
+    for number in 0..2 * MAX_QUEUED_EVENTS {
         outbox.record(event(&number.to_string()));
     }
     let batch = outbox.batch().unwrap();
-    assert_eq!(batch.events[0].reason, EVENTS.to_string(), "the oldest give way");
+    assert_eq!(batch.events[0].reason, MAX_QUEUED_EVENTS.to_string(), "the oldest give way");
     outbox.record(event("last"));
     outbox.acknowledge(&batch, &[]);
     assert_eq!(outbox.batch().unwrap().events.len(), 1);
@@ -87,7 +87,9 @@ fn a_batch_is_no_larger_than_masters_take() {
     }
     let mut told = 0;
     while let Some(batch) = outbox.batch() {
-        assert!(batch.pods.iter().map(|pod| pod.status_json.len()).sum::<usize>() <= BYTES);
+        assert!(
+            batch.pods.iter().map(|pod| pod.status_json.len()).sum::<usize>() <= MAX_BATCH_BYTES
+        );
         told += batch.pods.len();
         outbox.acknowledge(&batch, &[]);
     }

@@ -8,12 +8,12 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::backoff;
-use super::probe::results::Results;
-use crate::runtime::{Record, Role, RunState};
+use super::probe::results::ProbeResults;
+use crate::runtime::{ContainerInfo, Role, RunState};
 
-/// Why something could not be made, and when to try again.
+/// A failure to create a sandbox or container, which determines when to retry.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Failure {
+pub struct StepFailure {
     /// Kubernetes' word for it: "ErrImagePull", "CreateContainerConfigError", …
     pub reason: &'static str,
     /// In words.
@@ -24,7 +24,7 @@ pub struct Failure {
     pub before: u32,
 }
 
-impl Failure {
+impl StepFailure {
     /// When to try again.
     #[must_use]
     pub fn retry_at(&self, now: Timestamp) -> Timestamp {
@@ -46,15 +46,15 @@ fn after(start: Timestamp, wait: SignedDuration, now: Timestamp) -> Timestamp {
     start.saturating_add(wait).unwrap_or(start)
 }
 
-/// What a worker remembers that containers do not show.
+/// Worker state that cannot be recovered from the containers.
 #[derive(Debug, Default)]
-pub struct Memory {
+pub struct WorkerState {
     /// The sandbox could not be made.
-    pub sandbox: Option<Failure>,
+    pub sandbox: Option<StepFailure>,
     /// Containers that could not be made, by name.
-    pub containers: HashMap<String, Failure>,
+    pub containers: HashMap<String, StepFailure>,
     /// What probes say, by the id of the container.
-    pub probes: Results,
+    pub probes: ProbeResults,
     /// Last words of containers that have ended, by their ids.
     pub messages: HashMap<String, String>,
     /// Why the pod may not go on.
@@ -117,13 +117,21 @@ pub fn is_sidecar(container: &Container) -> bool {
 
 /// The newest container of a name.
 #[must_use]
-pub fn newest<'a>(records: &'a [Record], role: Role, name: &str) -> Option<&'a Record> {
+pub fn newest<'a>(
+    records: &'a [ContainerInfo],
+    role: Role,
+    name: &str,
+) -> Option<&'a ContainerInfo> {
     records.iter().filter(|r| r.role == role && r.container == name).max_by_key(|r| r.attempt)
 }
 
 /// The one before the newest.
 #[must_use]
-pub fn previous<'a>(records: &'a [Record], role: Role, name: &str) -> Option<&'a Record> {
+pub fn previous<'a>(
+    records: &'a [ContainerInfo],
+    role: Role,
+    name: &str,
+) -> Option<&'a ContainerInfo> {
     let newest = newest(records, role, name)?;
     records
         .iter()
@@ -133,7 +141,7 @@ pub fn previous<'a>(records: &'a [Record], role: Role, name: &str) -> Option<&'a
 
 /// Address of the running sandbox.
 #[must_use]
-pub fn sandbox_ip(records: &[Record]) -> Option<IpAddr> {
+pub fn sandbox_ip(records: &[ContainerInfo]) -> Option<IpAddr> {
     records
         .iter()
         .filter(|r| r.role == Role::Sandbox && r.state == RunState::Running)
@@ -143,7 +151,7 @@ pub fn sandbox_ip(records: &[Record]) -> Option<IpAddr> {
 
 /// Is the container of this record one that runs beside the others?
 #[must_use]
-pub fn is_sidecar_record(pod: &Pod, record: &Record) -> bool {
+pub fn is_sidecar_record(pod: &Pod, record: &ContainerInfo) -> bool {
     let inits = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
     let mut named = inits.filter(|container| container.name == record.container);
     record.role == Role::Init && named.next().is_some_and(is_sidecar)
@@ -158,7 +166,7 @@ pub fn deadline(pod: &Pod, started_at: Option<Timestamp>) -> Option<Timestamp> {
 
 /// Does a container that ended start again?
 #[must_use]
-pub fn restarts(pod: &Pod, role: Role, record: &Record) -> bool {
+pub fn restarts(pod: &Pod, role: Role, record: &ContainerInfo) -> bool {
     if pod.metadata.deletion_timestamp.is_some() || role == Role::Ephemeral {
         return false;
     }
@@ -177,15 +185,16 @@ pub fn restarts(pod: &Pod, role: Role, record: &Record) -> bool {
 /// How long a container that ended waits before it starts again, and how many failures that
 /// makes.
 #[must_use]
-pub fn restart_delay(record: &Record) -> (SignedDuration, u32) {
+pub fn restart_delay(record: &ContainerInfo) -> (SignedDuration, u32) {
     let ended = record.end_time();
-    let failures = if backoff::was_good(record.started_at, ended) { 0 } else { record.failures };
+    let failures =
+        if backoff::resets_backoff(record.started_at, ended) { 0 } else { record.failures };
     (backoff::delay(failures), failures + 1)
 }
 
 /// Did the pod come to its end, by what its containers show? Some(true): all succeeded.
 #[must_use]
-pub fn outcome(pod: &Pod, records: &[Record]) -> Option<bool> {
+pub fn outcome(pod: &Pod, records: &[ContainerInfo]) -> Option<bool> {
     let spec = pod.spec.as_ref()?;
     for init in spec.init_containers.iter().flatten().filter(|init| !is_sidecar(init)) {
         if let Some(record) = newest(records, Role::Init, &init.name)
@@ -209,7 +218,7 @@ pub fn outcome(pod: &Pod, records: &[Record]) -> Option<bool> {
 
 /// The next step for a pod that shall run.
 #[must_use]
-pub fn plan(pod: &Pod, records: &[Record], memory: &Memory, now: Timestamp) -> Plan {
+pub fn plan(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> Plan {
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
     let deadline = deadline(pod, memory.started_at);
     let late = deadline.is_some_and(|deadline| deadline <= now) || memory.evicted.is_some();
@@ -224,8 +233,8 @@ pub fn plan(pod: &Pod, records: &[Record], memory: &Memory, now: Timestamp) -> P
 
 /// What of a pod that has come to its end is stopped next: first the containers, then those
 /// that ran beside them, the last one first, then the network.
-fn next_to_stop(records: &[Record]) -> Option<Vec<String>> {
-    let running = |role| move |r: &&Record| r.state == RunState::Running && r.role == role;
+fn next_to_stop(records: &[ContainerInfo]) -> Option<Vec<String>> {
+    let running = |role| move |r: &&ContainerInfo| r.state == RunState::Running && r.role == role;
     let work = ids(records, |r| running(Role::App)(&r) || running(Role::Ephemeral)(&r));
     if !work.is_empty() {
         return Some(work);
@@ -239,11 +248,16 @@ fn next_to_stop(records: &[Record]) -> Option<Vec<String>> {
 }
 
 /// The next step for a pod that has not come to its end.
-fn plan_running(pod: &Pod, records: &[Record], memory: &Memory, now: Timestamp) -> Plan {
-    let failed = |r: &Record| memory.probes.get(&r.id).is_some_and(|p| p.failed.is_some());
-    let condemned = ids(records, |r| r.state == RunState::Running && failed(r));
-    if !condemned.is_empty() {
-        return Plan::now(Step::Stop(condemned));
+fn plan_running(
+    pod: &Pod,
+    records: &[ContainerInfo],
+    memory: &WorkerState,
+    now: Timestamp,
+) -> Plan {
+    let failed = |r: &ContainerInfo| memory.probes.get(&r.id).is_some_and(|p| p.failed.is_some());
+    let failed_probes = ids(records, |r| r.state == RunState::Running && failed(r));
+    if !failed_probes.is_empty() {
+        return Plan::now(Step::Stop(failed_probes));
     }
     let sandbox = match sandbox(records, memory, now) {
         Ok(sandbox) => sandbox,
@@ -255,14 +269,18 @@ fn plan_running(pod: &Pod, records: &[Record], memory: &Memory, now: Timestamp) 
     if !strays.is_empty() {
         return Plan::now(Step::Stop(strays));
     }
-    if let Some(old) = litter(records) {
+    if let Some(old) = stale_containers(records) {
         return Plan::now(Step::Remove(old));
     }
     containers(pod, records, memory, now, sandbox)
 }
 
 /// The running sandbox, or the step that leads to one.
-fn sandbox<'a>(records: &'a [Record], memory: &Memory, now: Timestamp) -> Result<&'a Record, Plan> {
+fn sandbox<'a>(
+    records: &'a [ContainerInfo],
+    memory: &WorkerState,
+    now: Timestamp,
+) -> Result<&'a ContainerInfo, Plan> {
     let sandboxes = || records.iter().filter(|r| r.role == Role::Sandbox);
     let newest = sandboxes().max_by_key(|r| r.attempt);
     if let Some(sandbox) = newest.filter(|r| r.state == RunState::Running) {
@@ -288,7 +306,7 @@ fn sandbox<'a>(records: &'a [Record], memory: &Memory, now: Timestamp) -> Result
 
 /// Containers that were made but never begun, and those older than the one before the
 /// newest (which is kept for its log).
-fn litter(records: &[Record]) -> Option<Vec<String>> {
+fn stale_containers(records: &[ContainerInfo]) -> Option<Vec<String>> {
     let old = ids(records, |r| {
         if r.role == Role::Sandbox {
             return false;
@@ -305,10 +323,10 @@ fn litter(records: &[Record]) -> Option<Vec<String>> {
 
 fn containers(
     pod: &Pod,
-    records: &[Record],
-    memory: &Memory,
+    records: &[ContainerInfo],
+    memory: &WorkerState,
     now: Timestamp,
-    sandbox: &Record,
+    sandbox: &ContainerInfo,
 ) -> Plan {
     let Some(spec) = pod.spec.as_ref() else { return Plan::now(Step::Idle) };
     let mut wake: Option<Timestamp> = None;
@@ -357,7 +375,7 @@ fn containers(
 
 /// Does it run, and has its startup probe succeeded, if it has one?
 #[must_use]
-pub fn has_started(container: &Container, record: &Record, memory: &Memory) -> bool {
+pub fn has_started(container: &Container, record: &ContainerInfo, memory: &WorkerState) -> bool {
     let probed = || memory.probes.get(&record.id).is_some_and(|probed| probed.started);
     record.state == RunState::Running && (container.startup_probe.is_none() || probed())
 }
@@ -378,10 +396,10 @@ fn step_for(
     pod: &Pod,
     container: &Container,
     role: Role,
-    record: Option<&Record>,
-    memory: &Memory,
+    record: Option<&ContainerInfo>,
+    memory: &WorkerState,
     now: Timestamp,
-    sandbox: &Record,
+    sandbox: &ContainerInfo,
 ) -> Result<Step, Option<Timestamp>> {
     if let Some(failure) = memory.containers.get(&container.name)
         && failure.retry_at(now) > now
@@ -420,8 +438,8 @@ fn step_for(
 
 /// The next step for a pod that shall end: containers first, then their network.
 #[must_use]
-pub fn plan_end(records: &[Record]) -> Step {
-    let working = |r: &Record| r.role != Role::Sandbox && r.state == RunState::Running;
+pub fn plan_end(records: &[ContainerInfo]) -> Step {
+    let working = |r: &ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Running;
     if records.iter().any(working)
         && let Some(running) = next_to_stop(records)
     {
@@ -437,7 +455,7 @@ pub fn plan_end(records: &[Record]) -> Step {
     Step::Remove(ids(records, |_| true))
 }
 
-fn ids(records: &[Record], mut wanted: impl FnMut(&Record) -> bool) -> Vec<String> {
+fn ids(records: &[ContainerInfo], mut wanted: impl FnMut(&ContainerInfo) -> bool) -> Vec<String> {
     records.iter().filter(|r| wanted(r)).map(|r| r.id.clone()).collect()
 }
 

@@ -5,21 +5,21 @@ use serde_json::json;
 
 use super::*;
 use crate::pods::fake::{pod, record};
-use crate::pods::probe::results::Probed;
+use crate::pods::probe::results::ProbeState;
 
 fn now() -> Timestamp {
     "2026-01-01T00:00:00Z".parse().unwrap()
 }
 
-fn step(pod: &Pod, records: &[Record]) -> Step {
-    plan(pod, records, &Memory::default(), now()).step
+fn step(pod: &Pod, records: &[ContainerInfo]) -> Step {
+    plan(pod, records, &WorkerState::default(), now()).step
 }
 
-fn sandbox() -> Record {
+fn sandbox() -> ContainerInfo {
     record("p", Role::Sandbox, "", 0)
 }
 
-fn ended(name: &str, attempt: u32, code: i32) -> Record {
+fn ended(name: &str, attempt: u32, code: i32) -> ContainerInfo {
     let mut made = record("p", Role::App, name, attempt);
     made.state = RunState::Exited;
     made.exit_code = code;
@@ -43,7 +43,7 @@ fn a_new_pod_gets_its_sandbox_then_each_container() {
 fn what_runs_is_left_alone() {
     let pod = pod("p", "Always", &["a"]);
     let records = [sandbox(), record("p", Role::App, "a", 3)];
-    let plan = plan(&pod, &records, &Memory::default(), now());
+    let plan = plan(&pod, &records, &WorkerState::default(), now());
     assert_eq!(plan, Plan { step: Step::Idle, wake: None });
 }
 
@@ -53,9 +53,9 @@ fn a_failed_container_waits_and_starts_again_with_its_count() {
     let mut failed = ended("a", 2, 1);
     failed.failures = 2;
     let records = [sandbox(), failed];
-    let waiting = plan(&pod, &records, &Memory::default(), now());
+    let waiting = plan(&pod, &records, &WorkerState::default(), now());
     assert_eq!(waiting, Plan { step: Step::Idle, wake: Some(now() + 4.seconds()) });
-    let due = plan(&pod, &records, &Memory::default(), now() + 4.seconds());
+    let due = plan(&pod, &records, &WorkerState::default(), now() + 4.seconds());
     assert!(matches!(due.step, Step::Start { attempt: 3, failures: 3, .. }), "{due:?}");
 }
 
@@ -71,9 +71,10 @@ fn a_long_run_begins_the_count_anew() {
 fn a_clock_that_was_turned_back_keeps_nothing_waiting() {
     let pod = pod("p", "Always", &["a"]);
     let records = [sandbox(), ended("a", 2, 1)];
-    let before = plan(&pod, &records, &Memory::default(), now() - 1.hours());
+    let before = plan(&pod, &records, &WorkerState::default(), now() - 1.hours());
     assert!(matches!(before.step, Step::Start { attempt: 3, .. }), "{before:?}");
-    let failure = Failure { reason: "ErrImagePull", message: String::new(), at: now(), before: 0 };
+    let failure =
+        StepFailure { reason: "ErrImagePull", message: String::new(), at: now(), before: 0 };
     assert_eq!(failure.retry_at(now()), now() + 2.seconds());
     assert_eq!(failure.retry_at(now() - 1.hours()), now() - 1.hours());
 }
@@ -159,8 +160,9 @@ fn a_changed_image_replaces_the_container() {
 #[test]
 fn failures_wait_and_the_reason_changes_after_a_second() {
     let pod = pod("p", "Always", &["a"]);
-    let mut memory = Memory::default();
-    let failure = Failure { reason: "ErrImagePull", message: "no".into(), at: now(), before: 0 };
+    let mut memory = WorkerState::default();
+    let failure =
+        StepFailure { reason: "ErrImagePull", message: "no".into(), at: now(), before: 0 };
     memory.containers.insert("a".into(), failure);
     let first = plan(&pod, &[sandbox()], &memory, now());
     assert_eq!(first, Plan { step: Step::Idle, wake: Some(now() + 1.seconds()) });
@@ -195,7 +197,7 @@ fn with_inits(inits: serde_json::Value) -> Pod {
 }
 
 /// The sandbox that follows after the first one.
-fn next_sandbox() -> Record {
+fn next_sandbox() -> ContainerInfo {
     let mut made = record("p", Role::Sandbox, "", 1);
     made.id = "next".into();
     made
@@ -224,10 +226,10 @@ fn a_new_sandbox_is_prepared_again_before_the_work() {
     let mut pod = with_inits(json!([{"name": "i", "image": "img:1"},
         {"name": "s", "image": "img:1", "restartPolicy": "Always"}]));
     pod.spec.as_mut().unwrap().restart_policy = Some("Always".into());
-    let over = |role, name: &str| Record { role, container: name.into(), ..ended("", 0, 0) };
+    let over = |role, name: &str| ContainerInfo { role, container: name.into(), ..ended("", 0, 0) };
     let lost = [over(Role::Init, "i"), over(Role::Init, "s"), ended("a", 0, 137)];
-    let with = |more: &[Record]| [&[next_sandbox()][..], &lost, more].concat();
-    let starts = |records: &[Record], expected: &str| {
+    let with = |more: &[ContainerInfo]| [&[next_sandbox()][..], &lost, more].concat();
+    let starts = |records: &[ContainerInfo], expected: &str| {
         let next = step(&pod, records);
         assert!(
             matches!(&next, Step::Start { name, attempt: 1, .. } if name == expected),
@@ -235,7 +237,7 @@ fn a_new_sandbox_is_prepared_again_before_the_work() {
         );
     };
     starts(&with(&[]), "i");
-    let fresh = |role, name: &str, state| Record {
+    let fresh = |role, name: &str, state| ContainerInfo {
         state,
         sandbox: next_sandbox().id,
         ..record("p", role, name, 1)
@@ -260,7 +262,7 @@ fn a_sidecar_runs_beside_the_work_and_ends_after_it() {
     let working = record("p", Role::App, "a", 0);
     let records = [sandbox(), crashed, working];
     assert_eq!(outcome(&pod, &records), None);
-    let later = plan(&pod, &records, &Memory::default(), now() + 1.seconds());
+    let later = plan(&pod, &records, &WorkerState::default(), now() + 1.seconds());
     assert!(matches!(later.step, Step::Start { role: Role::Init, attempt: 1, .. }), "{later:?}");
     // The work is done: the sidecar is stopped, then the network.
     let done = ended("a", 0, 0);
@@ -279,8 +281,8 @@ fn a_sidecar_with_a_startup_probe_holds_the_work_until_that_succeeds() {
     let side = record("p", Role::Init, "s", 0);
     let records = [sandbox(), side.clone()];
     assert_eq!(step(&pod, &records), Step::Idle);
-    let mut memory = Memory::default();
-    memory.probes.insert(side.id, Probed { started: true, ..Probed::default() });
+    let mut memory = WorkerState::default();
+    memory.probes.insert(side.id, ProbeState { started: true, ..ProbeState::default() });
     let next = plan(&pod, &records, &memory, now()).step;
     assert!(matches!(next, Step::Start { role: Role::App, .. }), "{next:?}");
 }
@@ -303,8 +305,8 @@ fn an_ephemeral_container_starts_once() {
 fn what_a_probe_condemned_is_stopped() {
     let pod = pod("p", "Always", &["a"]);
     let running = record("p", Role::App, "a", 0);
-    let mut memory = Memory::default();
-    let failed = Probed { failed: Some("no".into()), ..Probed::default() };
+    let mut memory = WorkerState::default();
+    let failed = ProbeState { failed: Some("no".into()), ..ProbeState::default() };
     memory.probes.insert(running.id.clone(), failed);
     let next = plan(&pod, &[sandbox(), running.clone()], &memory, now()).step;
     assert_eq!(next, Step::Stop(vec![running.id]));
@@ -314,7 +316,7 @@ fn what_a_probe_condemned_is_stopped() {
 fn a_deadline_is_waited_for_and_ends_everything() {
     let mut pod = pod("p", "Always", &["a"]);
     pod.spec.as_mut().unwrap().active_deadline_seconds = Some(5);
-    let memory = Memory { started_at: Some(now()), ..Memory::default() };
+    let memory = WorkerState { started_at: Some(now()), ..WorkerState::default() };
     let records = [sandbox(), record("p", Role::App, "a", 0)];
     let early = plan(&pod, &records, &memory, now());
     assert_eq!(early, Plan { step: Step::Idle, wake: Some(now() + 5.seconds()) });

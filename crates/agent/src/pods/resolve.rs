@@ -16,14 +16,14 @@ use super::{plan, termination};
 use crate::assignments::lookup::Lookup;
 use crate::network::dns::zone;
 use crate::runtime::{
-    Bind, ContainerSpec, Cpu, Dns, HostPort, PidNamespace, Place, PodRef, PullPolicy, Role,
+    Bind, ContainerSpec, Cpu, Dns, HostPort, MountSource, PidNamespace, PodRef, PullPolicy, Role,
     SandboxSpec, Security,
 };
 
 /// Kubernetes' default.
-const DEFAULT_GRACE: u32 = 30;
-/// The kernel allows 64 with the end.
-const HOSTNAME: usize = 63;
+const DEFAULT_GRACE_SECONDS: u32 = 30;
+/// The kernel allows 64 bytes including the terminator.
+const MAX_HOSTNAME_BYTES: usize = 63;
 
 /// Who a pod is.
 #[must_use]
@@ -41,7 +41,7 @@ pub fn pod_ref(pod: &Pod) -> PodRef {
 pub fn grace(pod: &Pod) -> u32 {
     let deleting = pod.metadata.deletion_grace_period_seconds;
     let own = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds);
-    deleting.or(own).and_then(|s| u32::try_from(s).ok()).unwrap_or(DEFAULT_GRACE)
+    deleting.or(own).and_then(|s| u32::try_from(s).ok()).unwrap_or(DEFAULT_GRACE_SECONDS)
 }
 
 /// The pod's resolver: the cluster's names first, unless the pod wants the node's resolver or
@@ -93,7 +93,7 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
         .collect();
     let dns = dns(&spec, pod.metadata.namespace.as_deref().unwrap_or_default(), server);
     let mut hostname = spec.hostname.or(pod.metadata.name.clone()).unwrap_or_default();
-    hostname.truncate(HOSTNAME);
+    hostname.truncate(MAX_HOSTNAME_BYTES);
     SandboxSpec {
         pod: pod_ref(pod),
         attempt,
@@ -128,27 +128,27 @@ pub fn pull_policy(container: &Container) -> PullPolicy {
     }
 }
 
-/// Numbers of a container to be made.
+/// Parameters of a container to create that do not come from the Pod.
 #[derive(Debug, Clone)]
-pub struct Making<'a> {
+pub struct CreateParams<'a> {
     /// Init or app.
     pub role: Role,
-    /// See `Record::attempt`.
+    /// See `ContainerInfo::attempt`.
     pub attempt: u32,
-    /// See `Record::failures`.
+    /// See `ContainerInfo::failures`.
     pub failures: u32,
     /// Id of the sandbox.
     pub sandbox: &'a str,
 }
 
-/// What volumes are made with.
-pub struct Volumes<'a> {
+/// Inputs for preparing a pod's volumes.
+pub struct VolumeInputs<'a> {
     /// The agent's data directory.
     pub folder: &'a Path,
     /// Where those of claims are.
-    pub claimed: BTreeMap<String, Place>,
+    pub claimed: BTreeMap<String, MountSource>,
     /// Tokens of the pod's service account.
-    pub tokens: service_account::Files,
+    pub tokens: service_account::TokenFiles,
 }
 
 /// A container of the pod. Makes or refreshes the pod's volumes on the way; a node that keeps
@@ -157,10 +157,10 @@ pub struct Volumes<'a> {
 /// # Errors
 /// What is missing or wrong, in words: the reason is CreateContainerConfigError.
 pub fn container(
-    volumes: Option<Volumes<'_>>,
+    volumes: Option<VolumeInputs<'_>>,
     pod: &Pod,
     container: &Container,
-    making: &Making<'_>,
+    params: &CreateParams<'_>,
     lookup: &dyn Lookup,
     node: &NodeValues,
     image_user: &str,
@@ -168,11 +168,11 @@ pub fn container(
     let pod_spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
     let env = variables(pod, container, lookup, node)?;
     let binds = match volumes {
-        Some(Volumes { folder, claimed, tokens }) => {
+        Some(VolumeInputs { folder, claimed, tokens }) => {
             let mut places = volumes::prepare(folder, pod, lookup, node, &tokens)?;
             places.extend(claimed);
             let mut binds = binds(pod, container, &places, &env)?;
-            binds.push(last_words(folder, pod, container, making.attempt)?);
+            binds.push(termination_log(folder, pod, container, params.attempt)?);
             binds
         }
         None => Vec::new(),
@@ -182,16 +182,16 @@ pub fn container(
     };
     Ok(ContainerSpec {
         pod: pod_ref(pod),
-        role: making.role,
-        sidecar: making.role == Role::Init && plan::is_sidecar(container),
+        role: params.role,
+        sidecar: params.role == Role::Init && plan::is_sidecar(container),
         name: container.name.clone(),
-        attempt: making.attempt,
-        failures: making.failures,
-        sandbox: making.sandbox.to_owned(),
+        attempt: params.attempt,
+        failures: params.failures,
+        sandbox: params.sandbox.to_owned(),
         host_network: pod_spec.host_network == Some(true),
         pid: match (pod_spec.host_pid, pod_spec.share_process_namespace) {
             (Some(true), _) => PidNamespace::Host,
-            (_, Some(true)) => PidNamespace::Of(making.sandbox.to_owned()),
+            (_, Some(true)) => PidNamespace::Of(params.sandbox.to_owned()),
             _ => PidNamespace::Own,
         },
         grace: grace(pod),
@@ -214,8 +214,8 @@ pub fn container(
     })
 }
 
-/// The file for a container's last words.
-fn last_words(
+/// The mount of a container's termination message file.
+fn termination_log(
     folder: &Path,
     pod: &Pod,
     container: &Container,
@@ -226,7 +226,7 @@ fn last_words(
     let file = file.map_err(|e| format!("terminationMessagePath: {e}"))?;
     let path = container.termination_message_path.clone().filter(|path| !path.is_empty());
     Ok(Bind {
-        source: Place::Path(file),
+        source: MountSource::Path(file),
         target: path.unwrap_or_else(|| termination::PATH.to_owned()),
         read_only: false,
     })
@@ -236,7 +236,7 @@ fn last_words(
 fn binds(
     pod: &Pod,
     container: &Container,
-    places: &BTreeMap<String, Place>,
+    places: &BTreeMap<String, MountSource>,
     env: &BTreeMap<String, String>,
 ) -> Result<Vec<Bind>, String> {
     let mut binds = Vec::new();
@@ -252,7 +252,7 @@ fn binds(
         let source = match path {
             Some(path) => {
                 let made = safe_path::make(place.path(), Path::new(&path));
-                Place::Path(made.map_err(|e| format!("subPath \"{path}\": {e}"))?)
+                MountSource::Path(made.map_err(|e| format!("subPath \"{path}\": {e}"))?)
             }
             None => place.clone(),
         };
@@ -296,18 +296,18 @@ fn cpu(container: &Container) -> Cpu {
 #[must_use]
 pub fn leaves_user_to_image(pod: &Pod, container: &Container) -> bool {
     let pod = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
-    let identity = Identity::of(pod, container.security_context.as_ref());
+    let identity = RunAs::of(pod, container.security_context.as_ref());
     identity.user.is_none() && (identity.non_root || identity.group.is_some())
 }
 
-/// As whom a container is to run. The container's word goes before the pod's.
-struct Identity {
+/// User and group of a container. Its security context overrides the pod's.
+struct RunAs {
     user: Option<i64>,
     group: Option<i64>,
     non_root: bool,
 }
 
-impl Identity {
+impl RunAs {
     fn of(pod: Option<&PodSecurityContext>, container: Option<&SecurityContext>) -> Self {
         let non_root = container.and_then(|c| c.run_as_non_root);
         Self {
@@ -359,7 +359,7 @@ fn security(
     container: Option<&SecurityContext>,
     image_user: &str,
 ) -> Result<Security, String> {
-    let user = Identity::of(pod, container).resolve(image_user)?;
+    let user = RunAs::of(pod, container).resolve(image_user)?;
     let groups = pod.into_iter().flat_map(|p| {
         p.supplemental_groups.iter().flatten().copied().chain(p.fs_group).map(|g| g.to_string())
     });

@@ -110,7 +110,7 @@ fn binds_of(volumes: &serde_json::Value, path: &str, place: &Path) -> Result<Vec
     let mounts: Vec<serde_json::Value> = names.iter().map(mount).collect();
     let pod: Pod = parse(json!({"spec": {"volumes": volumes, "containers": [
         {"name": "c", "volumeMounts": mounts}]}}));
-    let place = |name: &&str| ((*name).to_owned(), Place::Path(place.to_owned()));
+    let place = |name: &&str| ((*name).to_owned(), MountSource::Path(place.to_owned()));
     let places = names.iter().map(place).collect();
     binds(&pod, &pod.spec.as_ref().unwrap().containers[0], &places, &BTreeMap::new())
 }

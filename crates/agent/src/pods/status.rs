@@ -13,23 +13,23 @@ use quorate_objects::pod::{AGENT_CONDITIONS, qos_class};
 
 use super::cut;
 use super::plan::{
-    Failure, Memory, deadline, ephemeral, has_started, is_sidecar, newest, outcome, previous,
-    restart_delay, restarts, sandbox_ip,
+    StepFailure, WorkerState, deadline, ephemeral, has_started, is_sidecar, newest, outcome,
+    previous, restart_delay, restarts, sandbox_ip,
 };
-use crate::runtime::{Record, Role, RunState};
+use crate::runtime::{ContainerInfo, Role, RunState};
 
-/// Bytes that the messages of a pod's containers share, as in Kubernetes: their last words, and why
-/// they do not run. A pod with many containers has a status that masters take all the same.
-const MESSAGES: usize = 12 * 1024;
+/// Total size of the termination and waiting messages of a pod's containers, as in Kubernetes. It
+/// keeps the status of a pod with many containers within the masters' message limit.
+const MAX_POD_MESSAGE_BYTES: usize = 12 * 1024;
 
 /// What the status is computed from.
 pub struct Input<'a> {
     /// The pod as assigned.
     pub pod: &'a Pod,
     /// Its containers.
-    pub records: &'a [Record],
+    pub records: &'a [ContainerInfo],
     /// Failures.
-    pub memory: &'a Memory,
+    pub memory: &'a WorkerState,
     /// The status that we told last, or the assigned one: what did not change keeps its times.
     /// The conditions of others in it are left out.
     pub previous: &'a PodStatus,
@@ -46,7 +46,7 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     let mut status = input.previous.clone();
     let ephemeral = ephemeral(input.pod);
     let count = spec.init_containers.iter().flatten().count() + spec.containers.len();
-    let share = MESSAGES / (count + ephemeral.len()).max(1);
+    let share = MAX_POD_MESSAGE_BYTES / (count + ephemeral.len()).max(1);
     let container_status = |container: &Container, role, initialized| {
         let mut status = container_status(input, container, role, initialized);
         cut_messages(&mut status, share);
@@ -66,7 +66,7 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
         spec.containers.iter().map(|c| container_status(c, Role::App, initialized)).collect();
     let ephemeral: Vec<ContainerStatus> =
         ephemeral.iter().map(|c| container_status(c, Role::Ephemeral, true)).collect();
-    outlook(input, &mut status, initialized, &apps);
+    set_phase(input, &mut status, initialized, &apps);
     let besides = spec.init_containers.iter().flatten().zip(&inits);
     let besides = besides.filter(|(init, _)| is_sidecar(init)).map(|(_, status)| status);
     conditions(input, &mut status, initialized, &besides.chain(&apps).collect::<Vec<_>>());
@@ -86,8 +86,13 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     status
 }
 
-/// The phase, and why the node has ended the pod, if it has.
-fn outlook(input: &Input<'_>, status: &mut PodStatus, initialized: bool, apps: &[ContainerStatus]) {
+/// Sets the phase, and the reason if the node terminated the pod.
+fn set_phase(
+    input: &Input<'_>,
+    status: &mut PodStatus,
+    initialized: bool,
+    apps: &[ContainerStatus],
+) {
     let told = (input.previous.phase.as_deref(), input.previous.reason.as_deref());
     // It stays so, with whatever exit codes its containers have ended since.
     if let (Some("Failed"), Some("Evicted" | "DeadlineExceeded")) = told {
@@ -206,7 +211,7 @@ fn not_begun(input: &Input<'_>, initialized: bool) -> ContainerState {
 }
 
 /// A failed pull shows its error for a second, then that it waits to try again.
-fn waiting_for(failure: &Failure, container: &Container, now: Timestamp) -> ContainerState {
+fn waiting_for(failure: &StepFailure, container: &Container, now: Timestamp) -> ContainerState {
     let shown = failure.at.saturating_add(SignedDuration::from_secs(1)).unwrap_or(now);
     if failure.reason == "ErrImagePull" && now >= shown {
         let image = container.image.as_deref().unwrap_or_default();
@@ -216,7 +221,7 @@ fn waiting_for(failure: &Failure, container: &Container, now: Timestamp) -> Cont
     waiting(failure.reason, Some(failure.message.clone()))
 }
 
-fn back_off(input: &Input<'_>, container: &Container, record: &Record) -> ContainerState {
+fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) -> ContainerState {
     if record.start_failed() && record.failures == 0 {
         return waiting("RunContainerError", Some(record.error.clone()));
     }
@@ -233,7 +238,7 @@ fn back_off(input: &Input<'_>, container: &Container, record: &Record) -> Contai
     waiting("CrashLoopBackOff", Some(message))
 }
 
-fn terminated(input: &Input<'_>, record: &Record) -> ContainerState {
+fn terminated(input: &Input<'_>, record: &ContainerInfo) -> ContainerState {
     let said = || input.memory.messages.get(&record.id).filter(|said| !said.is_empty()).cloned();
     let error = Some(&record.error).filter(|error| !error.is_empty()).cloned();
     let reason = if record.start_failed() {

@@ -4,13 +4,13 @@ use serde_json::json;
 
 use super::*;
 use crate::pods::fake::{pod, record};
-use crate::pods::probe::results::Probed;
+use crate::pods::probe::results::ProbeState;
 
 fn now() -> Timestamp {
     "2026-01-01T00:00:00Z".parse().unwrap()
 }
 
-fn status(pod: &Pod, records: &[Record], memory: &Memory, now: Timestamp) -> PodStatus {
+fn status(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> PodStatus {
     compute(&Input {
         pod,
         records,
@@ -42,7 +42,7 @@ fn exits_have_kubernetes_reasons() {
         let mut ended = record("p", Role::App, "a", 0);
         ended.state = RunState::Exited;
         (ended.exit_code, ended.oom_killed, ended.finished_at) = (code, oom, Some(now()));
-        let status = status(&object, &[ended], &Memory::default(), now());
+        let status = status(&object, &[ended], &WorkerState::default(), now());
         assert_eq!(status.phase.as_deref(), Some(phase));
         let container = &status.container_statuses.unwrap()[0];
         assert_eq!(reason(container.state.as_ref()), word);
@@ -56,11 +56,11 @@ fn a_container_that_cannot_start_says_why() {
     let mut failed = record("p", Role::App, "a", 0);
     (failed.state, failed.started_at) = (RunState::Created, None);
     failed.error = "exec: no such file".into();
-    let first = status(&object, &[failed.clone()], &Memory::default(), now());
+    let first = status(&object, &[failed.clone()], &WorkerState::default(), now());
     let container = &first.container_statuses.unwrap()[0];
     assert_eq!(reason(container.state.as_ref()), "RunContainerError");
     failed.failures = 2;
-    let later = status(&object, &[failed], &Memory::default(), now());
+    let later = status(&object, &[failed], &WorkerState::default(), now());
     let container = &later.container_statuses.unwrap()[0];
     assert_eq!(reason(container.state.as_ref()), "CrashLoopBackOff");
     let last = container.last_state.as_ref().unwrap().terminated.as_ref().unwrap();
@@ -70,8 +70,9 @@ fn a_container_that_cannot_start_says_why() {
 #[test]
 fn a_failed_pull_becomes_a_back_off() {
     let object = pod("p", "Always", &["a"]);
-    let mut memory = Memory::default();
-    let failure = Failure { reason: "ErrImagePull", message: "no".into(), at: now(), before: 0 };
+    let mut memory = WorkerState::default();
+    let failure =
+        StepFailure { reason: "ErrImagePull", message: "no".into(), at: now(), before: 0 };
     memory.containers.insert("a".into(), failure);
     for (after, word) in [(0, "ErrImagePull"), (1, "ImagePullBackOff")] {
         let status = status(&object, &[], &memory, now() + SignedDuration::from_secs(after));
@@ -84,13 +85,13 @@ fn a_failed_pull_becomes_a_back_off() {
 fn conditions_keep_their_time_until_they_change() {
     let object = pod("p", "Always", &["a"]);
     let running = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
-    let first = status(&object, &running, &Memory::default(), now());
+    let first = status(&object, &running, &WorkerState::default(), now());
     assert_eq!(condition(&first, "Ready").status, "True");
     let later = now() + SignedDuration::from_secs(60);
     let again = compute(&Input {
         pod: &object,
         records: &running,
-        memory: &Memory::default(),
+        memory: &WorkerState::default(),
         previous: &first,
         host_ip: "127.0.1.1".parse().unwrap(),
         now: later,
@@ -100,10 +101,10 @@ fn conditions_keep_their_time_until_they_change() {
     assert_eq!(serde_json::from_value::<PodStatus>(json).unwrap(), first, "as it comes back");
 }
 
-fn probed(started: bool, ready: bool) -> Memory {
-    let mut memory = Memory::default();
+fn probed(started: bool, ready: bool) -> WorkerState {
+    let mut memory = WorkerState::default();
     let id = record("p", Role::App, "a", 0).id;
-    memory.probes.insert(id, Probed { started, ready, failed: None });
+    memory.probes.insert(id, ProbeState { started, ready, failed: None });
     memory
 }
 
@@ -132,7 +133,7 @@ fn probes_decide_what_is_started_and_ready() {
         let reason = (!says.1).then_some("ContainersNotReady");
         assert_eq!(condition.reason.as_deref(), reason);
     }
-    let unknown = status(&object, &running, &Memory::default(), now());
+    let unknown = status(&object, &running, &WorkerState::default(), now());
     assert!(!unknown.container_statuses.unwrap()[0].ready, "not probed yet");
 }
 
@@ -142,7 +143,7 @@ fn a_readiness_gate_keeps_a_pod_from_being_ready() {
     object.spec.as_mut().unwrap().readiness_gates =
         serde_json::from_value(json!([{"conditionType": "example.org/open"}])).unwrap();
     let running = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
-    let closed = status(&object, &running, &Memory::default(), now());
+    let closed = status(&object, &running, &WorkerState::default(), now());
     let ready = condition(&closed, "Ready");
     assert_eq!(
         (ready.status.as_str(), ready.reason.as_deref()),
@@ -152,7 +153,7 @@ fn a_readiness_gate_keeps_a_pod_from_being_ready() {
     object.status = serde_json::from_value(json!({"conditions": [
         {"type": "example.org/open", "status": "True"}]}))
     .unwrap();
-    let open = status(&object, &running, &Memory::default(), now());
+    let open = status(&object, &running, &WorkerState::default(), now());
     assert_eq!(condition(&open, "Ready").status, "True");
     // An agent that was started anew begins with what it is told, and does not repeat it.
     let assigned = object.status.clone().unwrap();
@@ -160,7 +161,7 @@ fn a_readiness_gate_keeps_a_pod_from_being_ready() {
         compute(&Input {
             pod: object,
             records: &running,
-            memory: &Memory::default(),
+            memory: &WorkerState::default(),
             previous: &assigned,
             host_ip: "127.0.1.1".parse().unwrap(),
             now: now(),
@@ -177,7 +178,7 @@ fn a_pod_that_runs_for_too_long_has_failed() {
     let mut object = pod("p", "Always", &["a"]);
     object.spec.as_mut().unwrap().active_deadline_seconds = Some(5);
     let running = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
-    let memory = Memory { started_at: Some(now()), ..Memory::default() };
+    let memory = WorkerState { started_at: Some(now()), ..WorkerState::default() };
     let early = status(&object, &running, &memory, now() + SignedDuration::from_secs(4));
     assert_eq!((early.phase.as_deref(), early.reason), (Some("Running"), None));
     let late = status(&object, &running, &memory, now() + SignedDuration::from_secs(5));
@@ -190,8 +191,8 @@ fn what_was_ended_for_a_reason_stays_so_whatever_its_containers_say() {
     let mut object = pod("p", "Never", &["a"]);
     object.spec.as_mut().unwrap().active_deadline_seconds = Some(5);
     let mut records = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
-    let late = Memory { started_at: Some(now()), ..Memory::default() };
-    let large = Memory { evicted: Some("too large".into()), ..Memory::default() };
+    let late = WorkerState { started_at: Some(now()), ..WorkerState::default() };
+    let large = WorkerState { evicted: Some("too large".into()), ..WorkerState::default() };
     for (memory, reason) in [(late, "DeadlineExceeded"), (large, "Evicted")] {
         let later = now() + SignedDuration::from_secs(6);
         records[1].state = RunState::Running;
@@ -217,7 +218,7 @@ fn a_pods_containers_share_the_room_for_their_last_words() {
     let names: Vec<String> = (0..90).map(|number| format!("c{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let object = pod("p", "Never", &names);
-    let mut memory = Memory::default();
+    let mut memory = WorkerState::default();
     let ended = names.iter().map(|name| {
         let mut ended = record("p", Role::App, name, 0);
         ended.state = RunState::Exited;
@@ -225,16 +226,17 @@ fn a_pods_containers_share_the_room_for_their_last_words() {
         memory.messages.insert(ended.id.clone(), "\u{1}".repeat(4000) + "ä");
         ended
     });
-    let records: Vec<Record> = ended.collect();
+    let records: Vec<ContainerInfo> = ended.collect();
     let told = status(&object, &records, &memory, now());
     assert!(serde_json::to_vec(&told).unwrap().len() < 200_000);
     let one = status(&pod("p", "Never", &["c0"]), &records[..1], &memory, now());
     let ended = one.container_statuses.unwrap().remove(0).state.unwrap().terminated.unwrap();
     assert_eq!(ended.message.unwrap().len(), 4002, "one has room enough");
-    let mut failure = Failure { reason: "X", message: "ä".repeat(100_000), at: now(), before: 0 };
+    let mut failure =
+        StepFailure { reason: "X", message: "ä".repeat(100_000), at: now(), before: 0 };
     failure.message.insert(0, 'x');
     memory.containers.insert("c0".into(), failure);
     let failed = status(&pod("p", "Never", &["c0"]), &[], &memory, now());
     let waiting = failed.container_statuses.unwrap().remove(0).state.unwrap().waiting.unwrap();
-    assert_eq!(waiting.message.unwrap().len(), MESSAGES - 1, "an engine may say much");
+    assert_eq!(waiting.message.unwrap().len(), MAX_POD_MESSAGE_BYTES - 1, "an engine may say much");
 }

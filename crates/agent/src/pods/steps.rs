@@ -11,26 +11,27 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use quorate_objects::pod::controller_of;
 use tracing::warn;
 
-use super::context::{CONFIG_ERROR, Context, NO_NETWORK, StepError, WAITING};
+use super::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, StepError};
 use super::env::NodeValues;
 use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
-use super::resolve::{self, Making, Volumes};
+use super::resolve::{self, CreateParams, VolumeInputs};
 use super::volumes::{claims, service_account};
 use super::{probe, pull_secrets};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup as _;
-use crate::network::bridge::Network;
+use crate::network::bridge::NetworkState;
 use crate::network::dns;
 use crate::runtime::{
-    ContainerSpec, ImageError, PidNamespace, PullPolicy, Record, Role, RunState, RuntimeError,
+    ContainerInfo, ContainerSpec, ImageError, PidNamespace, PullPolicy, Role, RunState,
+    RuntimeError,
 };
 
-/// What is left of the grace, after a preStop hook or the stop of others, is at least this long.
-pub const LEAST_GRACE: Duration = Duration::from_secs(2);
+/// Minimum grace period left after a preStop hook or after stopping other containers.
+pub const MIN_GRACE: Duration = Duration::from_secs(2);
 
-/// Why containers that a probe has condemned are stopped, by their ids.
-pub type Condemned = HashMap<String, String>;
+/// Failure messages of containers that failed a liveness or startup probe, by container id.
+pub type FailedProbes = HashMap<String, String>;
 
 /// Stops containers at once, each after its preStop hook, which has the same grace.
 ///
@@ -39,10 +40,10 @@ pub type Condemned = HashMap<String, String>;
 pub async fn stop_all(
     context: &Context,
     pod: Option<&Pod>,
-    records: &[Record],
+    records: &[ContainerInfo],
     ids: &[String],
     grace: Duration,
-    why: &Condemned,
+    why: &FailedProbes,
 ) -> Result<(), RuntimeError> {
     let stops = ids.iter().map(|id| Box::pin(stop_one(context, pod, records, id, grace, why)));
     join_all(stops).await.into_iter().collect()
@@ -51,10 +52,10 @@ pub async fn stop_all(
 async fn stop_one(
     context: &Context,
     pod: Option<&Pod>,
-    records: &[Record],
+    records: &[ContainerInfo],
     id: &str,
     mut grace: Duration,
-    why: &Condemned,
+    why: &FailedProbes,
 ) -> Result<(), RuntimeError> {
     let begun = tokio::time::Instant::now();
     let record = records.iter().find(|record| record.id == *id);
@@ -84,7 +85,7 @@ async fn stop_one(
             Ok(Err(error)) => failed(error),
             Err(_) => failed("preStop hook did not finish within the grace period".to_owned()),
         }
-        grace = grace.saturating_sub(begun.elapsed()).max(LEAST_GRACE);
+        grace = grace.saturating_sub(begun.elapsed()).max(MIN_GRACE);
     }
     context.runtime.stop(id, grace).await
 }
@@ -92,8 +93,8 @@ async fn stop_one(
 fn target(
     context: &Context,
     container: Container,
-    record: &Record,
-    records: &[Record],
+    record: &ContainerInfo,
+    records: &[ContainerInfo],
 ) -> probe::Target {
     probe::Target {
         runtime: context.runtime.clone(),
@@ -103,9 +104,9 @@ fn target(
     }
 }
 
-/// May the pod have been replaced while the node was away, where two would be one too many? A
-/// StatefulSet has one pod of each name, and what a pod of a Job does is to be done once.
-pub fn is_doubtful(context: &Context, pod: &Pod) -> bool {
+/// Whether the pod may have been replaced while the node was unreachable, and must not run twice: a
+/// StatefulSet has one pod per name, and a Job's work must be done once.
+pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
     let owner = controller_of(&pod.metadata).map(|owner| owner.kind.as_str());
     matches!(owner, Some("StatefulSet" | "Job")) && !context.objects.read().is_confirmed()
 }
@@ -114,19 +115,19 @@ pub fn is_doubtful(context: &Context, pod: &Pod) -> bool {
 ///
 /// # Errors
 /// Why it cannot be taken now.
-pub async fn take(
+pub async fn execute(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
     told: Option<&PodStatus>,
-    records: &[Record],
+    records: &[ContainerInfo],
     step: &Step,
-    condemned: &Condemned,
+    failed_probes: &FailedProbes,
 ) -> Result<(), StepError> {
     match step {
         Step::Idle | Step::Gone => Ok(()),
         Step::Stop(ids) => {
             let grace = Duration::from_secs(u64::from(resolve::grace(pod)));
-            Ok(stop_all(context, Some(pod), records, ids, grace, condemned).await?)
+            Ok(stop_all(context, Some(pod), records, ids, grace, failed_probes).await?)
         }
         Step::Remove(ids) => {
             for id in ids {
@@ -136,8 +137,9 @@ pub async fn take(
         }
         Step::StartSandbox { attempt } => start_sandbox(context, pod, told, *attempt).await,
         Step::Start { role, name, attempt, failures, sandbox } => {
-            let making = Making { role: *role, attempt: *attempt, failures: *failures, sandbox };
-            start_container(context, pod, records, name, making).await
+            let params =
+                CreateParams { role: *role, attempt: *attempt, failures: *failures, sandbox };
+            start_container(context, pod, records, name, params).await
         }
     }
 }
@@ -159,10 +161,10 @@ async fn start_sandbox(
     let failed = |message| StepError::Failed { reason: "CreatePodSandboxError", message };
     let server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let mut spec = resolve::sandbox(pod, attempt, context.node_address, server);
-    if let Network::Waiting(why) = context.network.borrow().clone()
+    if let NetworkState::NotReady(why) = context.network.borrow().clone()
         && !spec.host_network
     {
-        return Err(StepError::Failed { reason: NO_NETWORK, message: why });
+        return Err(StepError::Failed { reason: NETWORK_NOT_READY, message: why });
     }
     if !spec.host_network {
         spec.address = address(context, told);
@@ -179,9 +181,9 @@ async fn start_sandbox(
 ///
 /// # Errors
 /// When there are none yet: they, and what goes with them, come by themselves.
-async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::Files, StepError> {
-    let Some(folder) = &context.data_dir else { return Ok(service_account::Files::default()) };
-    let waiting = |message| StepError::Failed { reason: WAITING, message };
+async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFiles, StepError> {
+    let Some(folder) = &context.data_dir else { return Ok(service_account::TokenFiles::default()) };
+    let waiting = |message| StepError::Failed { reason: CONTAINER_CREATING, message };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let lookup = SharedLookup(context.objects.clone());
     if service_account::is_completed(pod)
@@ -246,40 +248,41 @@ pub fn node_values(context: &Context, status: Option<&PodStatus>) -> NodeValues 
 async fn start_container(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
-    records: &[Record],
+    records: &[ContainerInfo],
     name: &str,
-    making: Making<'_>,
+    params: CreateParams<'_>,
 ) -> Result<(), StepError> {
     // A node that keeps nothing has no volumes.
     let pod =
         &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
-    let Some(container) = find_container(pod, making.role, name) else { return Ok(()) };
+    let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
     let events = Recorder::new(context, resolve::pod_ref(pod));
-    ensure_image(context, pod, &container, making.role, &events).await?;
+    ensure_image(context, pod, &container, params.role, &events).await?;
     let mut image_user = String::new();
     if resolve::leaves_user_to_image(pod, &container) {
         let image = container.image.as_deref().unwrap_or_default();
         image_user = context.runtime.image(image).await?.unwrap_or_default().user;
     }
     let first = records.iter().all(|record| record.role == Role::Sandbox);
-    let claimed = claims::places(context, pod, first).await?;
+    let claimed = claims::mount_sources(context, pod, first).await?;
     let tokens = tokens(context, pod).await?;
     let mut values = node_values(context, None);
-    let sandbox = records.iter().find(|r| r.id == making.sandbox && r.state == RunState::Running);
+    let sandbox = records.iter().find(|r| r.id == params.sandbox && r.state == RunState::Running);
     values.pod_ip = sandbox
         .and_then(|r| r.ip)
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
     let begun = container.clone();
     let target_container = ephemeral_target(pod, &container.name);
     let (shared, pod) = (context.clone(), pod.clone());
-    let (role, attempt, failures) = (making.role, making.attempt, making.failures);
-    let sandbox = making.sandbox.to_owned();
+    let (role, attempt, failures) = (params.role, params.attempt, params.failures);
+    let sandbox = params.sandbox.to_owned();
     // Volumes are written here: the disk may be slow.
     let resolved = tokio::task::spawn_blocking(move || {
         let lookup = SharedLookup(shared.objects.clone());
-        let making = Making { role, attempt, failures, sandbox: &sandbox };
-        let volumes = shared.data_dir.as_deref().map(|folder| Volumes { folder, claimed, tokens });
-        resolve::container(volumes, &pod, &container, &making, &lookup, &values, &image_user)
+        let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
+        let volumes =
+            shared.data_dir.as_deref().map(|folder| VolumeInputs { folder, claimed, tokens });
+        resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)
     });
     let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
     let mut spec = resolved

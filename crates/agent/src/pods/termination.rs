@@ -11,14 +11,14 @@ use k8s_openapi::api::core::v1::Container;
 
 use super::context::Context;
 use super::volumes::paths::pod_dir;
-use crate::runtime::{LogQuery, Record};
+use crate::runtime::{ContainerInfo, LogQuery};
 
 /// Kubernetes' default path in the container.
 pub const PATH: &str = "/dev/termination-log";
 /// Kubernetes' limits: bytes of the file, bytes and lines of the log.
-const FILE_MAX: u64 = 4096;
-const LOG_MAX: usize = 2048;
-const LOG_LINES: u64 = 80;
+const MAX_FILE_BYTES: u64 = 4096;
+const MAX_LOG_BYTES: usize = 2048;
+const MAX_LOG_LINES: u64 = 80;
 
 fn file(data_dir: &Path, uid: &str, container: &str, attempt: u32) -> PathBuf {
     pod_dir(data_dir, uid).join("containers").join(container).join(attempt.to_string())
@@ -43,7 +43,7 @@ pub fn prepare(data_dir: &Path, uid: &str, container: &str, attempt: u32) -> io:
 }
 
 /// What the container of a record that has ended left; empty when it said nothing.
-pub async fn message(context: &Context, container: &Container, record: &Record) -> String {
+pub async fn message(context: &Context, container: &Container, record: &ContainerInfo) -> String {
     let Some(folder) = &context.data_dir else { return String::new() };
     let path = file(folder, &record.pod.uid, &record.container, record.attempt);
     let said = tokio::task::spawn_blocking(move || read(&path)).await.unwrap_or_default();
@@ -51,19 +51,20 @@ pub async fn message(context: &Context, container: &Container, record: &Record) 
     if !said.is_empty() || !fallback || record.exit_code == 0 {
         return said;
     }
-    let query = LogQuery { tail: Some(LOG_LINES), ..LogQuery::default() };
+    let query = LogQuery { tail: Some(MAX_LOG_LINES), ..LogQuery::default() };
     let Ok(mut log) = context.runtime.logs(&record.id, &query).await else { return said };
     let mut all = Vec::new();
     while let Some(Ok(piece)) = log.next().await {
         all.extend_from_slice(&piece);
     }
-    let end = &all[all.len().saturating_sub(LOG_MAX)..];
+    let end = &all[all.len().saturating_sub(MAX_LOG_BYTES)..];
     String::from_utf8_lossy(end).into_owned()
 }
 
 fn read(path: &Path) -> String {
     let mut bytes = Vec::new();
-    let read = fs::File::open(path).and_then(|file| file.take(FILE_MAX).read_to_end(&mut bytes));
+    let read =
+        fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES).read_to_end(&mut bytes));
     match read {
         Ok(_) => String::from_utf8_lossy(&bytes).into_owned(),
         Err(_) => String::new(),

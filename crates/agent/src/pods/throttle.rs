@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use quorate_proto::v1;
 
-/// Events of one pod for one reason that are told as they come.
-const AT_ONCE: u32 = 10;
-/// Between later ones.
-const INTERVAL: Duration = Duration::from_secs(60);
+/// Events per pod, container and reason that pass unthrottled.
+const BURST: u32 = 10;
+/// Minimum interval between later ones.
+const MIN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Lets the first few events of a pod for one reason through, and then one a minute: a probe that
 /// fails all night is no news.
@@ -23,7 +23,7 @@ impl Throttle {
     pub(super) fn admits(&mut self, event: &v1::PodEvent, now: Instant) -> bool {
         let key = (event.uid.clone(), event.field_path.clone(), event.reason.clone());
         let (count, last) = self.seen.entry(key).or_insert((0, now));
-        let admitted = *count < AT_ONCE || now.saturating_duration_since(*last) >= INTERVAL;
+        let admitted = *count < BURST || now.saturating_duration_since(*last) >= MIN_INTERVAL;
         if admitted {
             *count += 1;
             *last = now;
@@ -46,11 +46,11 @@ mod tests {
         let (mut throttle, start) = (Throttle::default(), Instant::now());
         let event = |uid: &str| v1::PodEvent { uid: uid.into(), ..Default::default() };
         let told = (0..100).filter(|_| throttle.admits(&event("1"), start)).count();
-        assert_eq!(told, AT_ONCE as usize);
+        assert_eq!(told, BURST as usize);
         assert!(throttle.admits(&event("2"), start), "another pod");
-        assert!(throttle.admits(&event("1"), start + INTERVAL));
-        assert!(!throttle.admits(&event("1"), start + INTERVAL));
+        assert!(throttle.admits(&event("1"), start + MIN_INTERVAL));
+        assert!(!throttle.admits(&event("1"), start + MIN_INTERVAL));
         throttle.forget("1");
-        assert!(throttle.admits(&event("1"), start + INTERVAL));
+        assert!(throttle.admits(&event("1"), start + MIN_INTERVAL));
     }
 }

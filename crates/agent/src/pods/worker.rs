@@ -12,29 +12,30 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::context::{CONFIG_ERROR, Context, NO_NETWORK, StepError, WAITING};
+use super::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, StepError};
 use super::events::Recorder;
-use super::plan::{Failure, Memory, Plan, Step, plan, plan_end};
+use super::plan::{Plan, Step, StepFailure, WorkerState, plan, plan_end};
 use super::probe::prober::Prober;
 use super::steps::{
-    Condemned, LEAST_GRACE, find_container, is_doubtful, node_values, stop_all, take,
+    FailedProbes, MIN_GRACE, execute, find_container, needs_leader_confirmation, node_values,
+    stop_all,
 };
 use super::volumes::{self, disk, service_account};
 use super::{resolve, status, termination};
 use crate::assignments::SharedLookup;
-use crate::network::bridge::Network;
-use crate::runtime::{PodRef, Record, Role, RunState, RuntimeError};
+use crate::network::bridge::NetworkState;
+use crate::runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
 
-/// Looks again even when nothing was heard: an event may have been lost.
-const RESYNC: Duration = Duration::from_secs(30);
-/// Between two looks at the size of volumes that have a limit.
-const MEASURE: Duration = Duration::from_secs(10);
-/// Before asking again a runtime that failed.
-const RETRY: Duration = Duration::from_secs(1);
-/// For containers whose pod nobody knows any more and that carry no grace of their own.
-const ORPHAN_GRACE: u32 = 10;
-/// A claim's volume usually is there after this many looks.
-const MOUNTS_SOON: u32 = 2;
+/// Interval of syncs without a trigger, in case an event was lost.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval between size checks of volumes with a `sizeLimit`.
+const SIZE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay before retrying after a runtime error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Grace period of orphaned containers that carry none in their labels.
+const ORPHAN_GRACE_SECONDS: u32 = 10;
+/// Attempts before a FailedMount Event; a PVC's volume is usually available by then.
+const FAILED_MOUNT_THRESHOLD: u32 = 2;
 
 /// What shall become of a pod.
 #[derive(Debug, Clone)]
@@ -51,7 +52,7 @@ pub struct Worker {
     pod: PodRef,
     desired: watch::Receiver<Desired>,
     wake: Arc<Notify>,
-    memory: Memory,
+    memory: WorkerState,
     prober: Prober,
     events: Recorder,
     /// The last known object, for its grace and its last status.
@@ -75,7 +76,7 @@ impl Worker {
         desired: watch::Receiver<Desired>,
         wake: Arc<Notify>,
     ) -> Self {
-        let (memory, prober) = (Memory::default(), Prober::new(wake.clone()));
+        let (memory, prober) = (WorkerState::default(), Prober::new(wake.clone()));
         let events = Recorder::new(&context, pod.clone());
         Self {
             context,
@@ -101,20 +102,20 @@ impl Worker {
             if let Desired::Assigned(pod) = &desired {
                 self.object = Some(pod.clone());
             }
-            let wait = match self.turn(&desired).await {
+            let wait = match self.sync_pod(&desired).await {
                 Ok(Some(wait)) => wait,
                 Ok(None) if self.gone && matches!(desired, Desired::Removed) => return,
                 Ok(None) => continue,
                 Err(error) => {
                     warn!(pod = %self.pod, %error, "failed to sync pod; retrying");
-                    RETRY
+                    RETRY_DELAY
                 }
             };
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 // Perhaps what was missing is there now.
                 () = self.wake.notified() => {
-                    let missing = [CONFIG_ERROR, WAITING];
+                    let missing = [CONFIG_ERROR, CONTAINER_CREATING];
                     self.memory.containers.retain(|_, f| !missing.contains(&f.reason));
                 }
                 changed = self.desired.changed() => if changed.is_err() { return },
@@ -122,11 +123,12 @@ impl Worker {
         }
     }
 
-    /// One look and one step. Answers how long to wait, or none to look again at once.
-    async fn turn(&mut self, desired: &Desired) -> Result<Option<Duration>, RuntimeError> {
+    /// Lists the containers and executes one step. Returns how long to wait; `None`: sync again at
+    /// once.
+    async fn sync_pod(&mut self, desired: &Desired) -> Result<Option<Duration>, RuntimeError> {
         let records = self.context.runtime.list(Some(&self.pod.uid)).await?;
-        let waited = self.memory.sandbox.as_ref().is_some_and(|f| f.reason == NO_NETWORK);
-        if waited && *self.context.network.borrow() == Network::Ready {
+        let waited = self.memory.sandbox.as_ref().is_some_and(|f| f.reason == NETWORK_NOT_READY);
+        if waited && *self.context.network.borrow() == NetworkState::Ready {
             self.memory.sandbox = None;
         }
         let now = quorate_objects::time::timestamp();
@@ -140,37 +142,39 @@ impl Worker {
         (self.ending, self.gone) = (None, false);
         let Desired::Assigned(pod) = desired else { return Ok(None) };
         self.probe(pod, &records);
-        self.hear_last_words(pod, &records).await;
-        self.tell(pod, &records, now);
+        self.read_termination_messages(pod, &records).await;
+        self.report_status(pod, &records, now);
         let Plan { mut step, wake } = plan(pod, &records, &self.memory, now);
-        if matches!(step, Step::StartSandbox { .. }) && is_doubtful(&self.context, pod) {
+        if matches!(step, Step::StartSandbox { .. })
+            && needs_leader_confirmation(&self.context, pod)
+        {
             info!(pod = %self.pod, "deferring pod start until the leader confirms the assignment");
             step = Step::Idle;
         }
         if step == Step::Idle {
-            let due = wake.map_or(RESYNC, |due| {
+            let due = wake.map_or(RESYNC_INTERVAL, |due| {
                 let left = due
                     .duration_since(quorate_objects::time::timestamp())
                     .max(SignedDuration::ZERO);
-                Duration::try_from(left).unwrap_or(RETRY).min(RESYNC)
+                Duration::try_from(left).unwrap_or(RETRY_DELAY).min(RESYNC_INTERVAL)
             });
             self.refresh_volumes(pod).await;
             return Ok(self.measure_volumes(pod).await.map(|again| again.min(due)));
         }
         debug!(pod = %self.pod, ?step, "running sync step");
         let mut interrupt = self.desired.clone();
-        let (condemned, told) = (self.condemned(), self.status.as_ref());
+        let (failed, told) = (self.failed_probes(), self.status.as_ref());
         tokio::select! {
-            result = Box::pin(take(&self.context, pod, told, &records, &step, &condemned)) => {
+            result = Box::pin(execute(&self.context, pod, told, &records, &step, &failed)) => {
                 self.note(&step, result)
             }
             // A pull may last; a deletion does not wait for it.
-            _ = until_ending(&mut interrupt) => Ok(None),
+            _ = until_terminating(&mut interrupt) => Ok(None),
         }
     }
 
-    /// Why probes have condemned containers.
-    fn condemned(&self) -> Condemned {
+    /// The containers that must be killed because of a failed probe.
+    fn failed_probes(&self) -> FailedProbes {
         let probes = self.memory.probes.iter();
         probes.filter_map(|(id, probed)| Some((id.clone(), probed.failed.clone()?))).collect()
     }
@@ -191,37 +195,43 @@ impl Worker {
             (_, Err(StepError::Runtime(error))) => return Err(error),
             (Step::StartSandbox { .. }, Err(StepError::Failed { reason, message })) => {
                 warn!(pod = %self.pod, error = message, "failed to create pod sandbox");
-                let (name, text) = if reason == NO_NETWORK {
-                    (NO_NETWORK, format!("network is not ready: {message}"))
+                let (name, text) = if reason == NETWORK_NOT_READY {
+                    (NETWORK_NOT_READY, format!("network is not ready: {message}"))
                 } else {
                     ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {message}"))
                 };
                 self.events.warning(None, name, text);
                 let before = self.memory.sandbox.take().map_or(0, |f| f.before + 1);
-                self.memory.sandbox = Some(Failure { reason, message, at: now, before });
+                self.memory.sandbox = Some(StepFailure { reason, message, at: now, before });
             }
             (Step::Start { role, name, .. }, Err(StepError::Failed { reason, message })) => {
-                info!(pod = %self.pod, container = name, reason, error = message, "failed to start container");
+                info!(
+                    pod = %self.pod,
+                    container = name,
+                    reason,
+                    error = message,
+                    "failed to start container"
+                );
                 let before = self.memory.containers.get(name).map_or(0, |f| f.before + 1);
                 if reason == CONFIG_ERROR {
                     let part = Some((*role, name.as_str()));
                     self.events.warning(part, "Failed", format!("Error: {message}"));
-                } else if reason == WAITING && before >= MOUNTS_SOON {
+                } else if reason == CONTAINER_CREATING && before >= FAILED_MOUNT_THRESHOLD {
                     self.events.warning(None, "FailedMount", message.clone());
                 }
-                let failure = Failure { reason, message, at: now, before };
+                let failure = StepFailure { reason, message, at: now, before };
                 self.memory.containers.insert(name.clone(), failure);
             }
             (_, Err(StepError::Failed { message, .. })) => {
                 warn!(pod = %self.pod, error = message, "failed to run sync step; retrying");
-                return Ok(Some(RETRY));
+                return Ok(Some(RETRY_DELAY));
             }
         }
         Ok(None)
     }
 
     /// Probes what runs, and takes in what probes have found.
-    fn probe(&mut self, pod: &Pod, records: &[Record]) {
+    fn probe(&mut self, pod: &Pod, records: &[ContainerInfo]) {
         let known = self.status.as_ref().or(pod.status.as_ref());
         let (runtime, host) = (&self.context.runtime, self.context.node_address);
         if runtime.runs_processes() {
@@ -234,7 +244,7 @@ impl Worker {
     async fn end(
         &mut self,
         desired: &Desired,
-        records: &[Record],
+        records: &[ContainerInfo],
         now: Timestamp,
     ) -> Result<Option<Duration>, RuntimeError> {
         let begun = *self.ending.get_or_insert_with(Instant::now);
@@ -247,21 +257,21 @@ impl Worker {
         {
             // The last status with containers in it; after them there is nothing to see.
             self.probe(pod, records);
-            self.hear_last_words(pod, records).await;
-            self.tell(pod, records, now);
+            self.read_termination_messages(pod, records).await;
+            self.report_status(pod, records, now);
         }
         match plan_end(records) {
             Step::Stop(ids) => {
                 let all = self.grace(records);
-                let grace = all.saturating_sub(begun.elapsed()).max(LEAST_GRACE.min(all));
+                let grace = all.saturating_sub(begun.elapsed()).max(MIN_GRACE.min(all));
                 info!(pod = %self.pod, grace_seconds = grace.as_secs(), "stopping pod");
                 let mut interrupt = self.desired.clone();
-                let none = Condemned::new();
+                let none = FailedProbes::new();
                 let pod = self.object.as_deref();
                 let stops = stop_all(&self.context, pod, records, &ids, grace, &none);
                 tokio::select! {
                     result = Box::pin(stops) => result?,
-                    () = until_hurried(&mut interrupt, all) => {}
+                    () = until_grace_shortened(&mut interrupt, all) => {}
                 }
                 Ok(None)
             }
@@ -285,11 +295,11 @@ impl Worker {
         let Some(pod) = assigned else {
             self.context.outbox.forget(&self.pod.uid);
             self.context.tokens.forget(&self.pod.uid);
-            return Ok((!removed).then_some(RESYNC));
+            return Ok((!removed).then_some(RESYNC_INTERVAL));
         };
         let last = self.status.clone().or_else(|| pod.status.clone()).unwrap_or_default();
         self.context.outbox.put(&self.pod, &last, true);
-        Ok(Some(RESYNC))
+        Ok(Some(RESYNC_INTERVAL))
     }
 
     /// Says whether there is nothing more to do: what is not permitted now will not be later.
@@ -302,13 +312,13 @@ impl Worker {
         error.kind() == io::ErrorKind::PermissionDenied
     }
 
-    fn grace(&self, records: &[Record]) -> Duration {
+    fn grace(&self, records: &[ContainerInfo]) -> Duration {
         let labelled = records.iter().filter(|r| r.role != Role::Sandbox).map(|r| r.grace).max();
         let own = self.object.as_deref().map(resolve::grace);
-        Duration::from_secs(u64::from(own.or(labelled).unwrap_or(ORPHAN_GRACE)))
+        Duration::from_secs(u64::from(own.or(labelled).unwrap_or(ORPHAN_GRACE_SECONDS)))
     }
 
-    fn tell(&mut self, pod: &Pod, records: &[Record], now: Timestamp) {
+    fn report_status(&mut self, pod: &Pod, records: &[ContainerInfo], now: Timestamp) {
         let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
         let over = matches!(phase, Some("Succeeded" | "Failed"));
         // What ended stays as it was told, even when its containers are gone by now.
@@ -329,15 +339,15 @@ impl Worker {
             host_ip: self.context.node_address,
             now,
         });
-        self.tell_back_offs(pod, previous, &computed);
+        self.record_backoff_events(pod, previous, &computed);
         self.context.outbox.put(&self.pod, &computed, false);
         self.status = Some(computed);
     }
 
-    /// Takes in what containers have left that ended since the last look.
-    async fn hear_last_words(&mut self, pod: &Pod, records: &[Record]) {
+    /// Reads the termination messages of containers that exited since the last sync.
+    async fn read_termination_messages(&mut self, pod: &Pod, records: &[ContainerInfo]) {
         self.memory.messages.retain(|id, _| records.iter().any(|record| record.id == *id));
-        let over = |r: &&Record| r.role != Role::Sandbox && r.state == RunState::Exited;
+        let over = |r: &&ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Exited;
         for record in records.iter().filter(over) {
             if self.memory.messages.contains_key(&record.id) {
                 continue;
@@ -354,24 +364,24 @@ impl Worker {
     async fn measure_volumes(&mut self, pod: &Arc<Pod>) -> Option<Duration> {
         let folder = self.context.data_dir.clone().filter(|_| disk::has_limits(pod));
         let Some(folder) = folder.filter(|_| self.memory.evicted.is_none()) else {
-            return Some(RESYNC);
+            return Some(RESYNC_INTERVAL);
         };
-        let since = self.measured.map_or(MEASURE, |at| at.elapsed());
-        if let Some(left) = MEASURE.checked_sub(since).filter(|left| !left.is_zero()) {
+        let since = self.measured.map_or(SIZE_CHECK_INTERVAL, |at| at.elapsed());
+        if let Some(left) = SIZE_CHECK_INTERVAL.checked_sub(since).filter(|left| !left.is_zero()) {
             return Some(left);
         }
         self.measured = Some(Instant::now());
         let measured = pod.clone();
         let excess = tokio::task::spawn_blocking(move || disk::excess(&folder, &measured)).await;
-        let Ok(Some(why)) = excess else { return Some(MEASURE) };
+        let Ok(Some(why)) = excess else { return Some(SIZE_CHECK_INTERVAL) };
         info!(pod = %self.pod, reason = why, "evicted pod");
         self.events.warning(None, "Evicted", why.clone());
         self.memory.evicted = Some(why);
         None
     }
 
-    /// Events of containers that wait from now on before they are tried again.
-    fn tell_back_offs(&self, pod: &Pod, before: &PodStatus, now: &PodStatus) {
+    /// Records Events for containers that have just entered a backoff.
+    fn record_backoff_events(&self, pod: &Pod, before: &PodStatus, now: &PodStatus) {
         let reasons = |status: &PodStatus| -> Vec<(Role, String, Option<String>)> {
             let lists = [
                 (Role::Init, &status.init_container_statuses),
@@ -436,7 +446,7 @@ impl Worker {
     }
 }
 
-async fn until_ending(desired: &mut watch::Receiver<Desired>) {
+async fn until_terminating(desired: &mut watch::Receiver<Desired>) {
     let ending = |desired: &Desired| match desired {
         Desired::Removed => true,
         Desired::Assigned(pod) => pod.metadata.deletion_timestamp.is_some(),
@@ -446,9 +456,9 @@ async fn until_ending(desired: &mut watch::Receiver<Desired>) {
     }
 }
 
-/// Waits until the pod is to end with less grace than it was given. No other change of it, such
-/// as its own status that comes back, disturbs its end.
-async fn until_hurried(desired: &mut watch::Receiver<Desired>, grace: Duration) {
+/// Waits until the pod's grace period is shortened. No other update, such as its own status coming
+/// back, interrupts its termination.
+async fn until_grace_shortened(desired: &mut watch::Receiver<Desired>, grace: Duration) {
     let hurried = |desired: &Desired| match desired {
         Desired::Removed => false,
         Desired::Assigned(pod) => Duration::from_secs(u64::from(resolve::grace(pod))) < grace,

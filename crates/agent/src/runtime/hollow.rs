@@ -29,9 +29,9 @@ use quorate_objects::quantity::Quantity;
 use tokio::sync::Notify;
 
 use super::{
-    Attached, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io, LogQuery, PodRef,
-    Process, Record, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec,
-    VolumeSpec,
+    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
+    LogQuery, PodRef, Process, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample,
+    SandboxSpec, VolumeSpec,
 };
 
 const PREFIX: &str = "quorate.dev/hollow-";
@@ -94,7 +94,7 @@ impl Behaviour {
 
 /// One container, or a sandbox.
 struct Container {
-    record: Record,
+    record: ContainerInfo,
     runs_at: Timestamp,
     ready_at: Timestamp,
     ends_at: Option<Timestamp>,
@@ -102,7 +102,7 @@ struct Container {
 
 impl Container {
     /// As it is at this time.
-    fn at(&self, now: Timestamp, exit_code: i32) -> Record {
+    fn at(&self, now: Timestamp, exit_code: i32) -> ContainerInfo {
         let mut record = self.record.clone();
         if record.state == RunState::Exited {
             return record;
@@ -197,8 +197,8 @@ impl Engine {
     }
 }
 
-fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> Record {
-    Record {
+fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> ContainerInfo {
+    ContainerInfo {
         // The uid makes it unique in the cluster, and finds the pod.
         id: format!("{}/{}/{name}/{attempt}", pod.uid, role.as_str()),
         pod: pod.clone(),
@@ -240,10 +240,10 @@ impl Runtime for Hollow {
         Ok(())
     }
 
-    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<Record>, RuntimeError> {
+    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
         let now = quorate_objects::time::timestamp();
         let state = self.0.state.lock();
-        let of = |pod: &Pod| -> Vec<Record> {
+        let of = |pod: &Pod| -> Vec<ContainerInfo> {
             pod.containers.iter().map(|c| c.at(now, pod.behaviour.exit_code)).collect()
         };
         Ok(match pod_uid {
@@ -274,7 +274,7 @@ impl Runtime for Hollow {
         let behaviour =
             self.0.state.lock().pods.get(&spec.pod.uid).map(|pod| pod.behaviour.clone());
         let behaviour = behaviour.unwrap_or_default();
-        let record = Record {
+        let record = ContainerInfo {
             failures: spec.failures,
             sandbox: spec.sandbox.clone(),
             grace: spec.grace,

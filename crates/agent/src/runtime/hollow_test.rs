@@ -23,14 +23,14 @@ async fn start(hollow: &Hollow, annotations: &[(&str, &str)]) {
     hollow.start_sandbox(&sandbox).await.unwrap();
     let spec: k8s_openapi::api::core::v1::Container =
         serde_json::from_value(json!({"name": "c", "image": "i:1"})).unwrap();
-    let making = resolve::Making { role: Role::App, attempt: 0, failures: 0, sandbox: "s" };
+    let params = resolve::CreateParams { role: Role::App, attempt: 0, failures: 0, sandbox: "s" };
     let lookup = crate::assignments::SharedLookup(Arc::default());
     let values = crate::pods::env::NodeValues::default();
-    let spec = resolve::container(None, &pod, &spec, &making, &lookup, &values, "").unwrap();
+    let spec = resolve::container(None, &pod, &spec, &params, &lookup, &values, "").unwrap();
     hollow.start_container(&spec).await.unwrap();
 }
 
-async fn container(hollow: &Hollow) -> Record {
+async fn container(hollow: &Hollow) -> ContainerInfo {
     let all = hollow.list(Some("p")).await.unwrap();
     all.into_iter().find(|record| record.role == Role::App).unwrap()
 }

@@ -18,7 +18,8 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use self::spec::{
-    Bind, ContainerSpec, Cpu, Dns, HostPort, PidNamespace, Place, SandboxSpec, Security, VolumeSpec,
+    Bind, ContainerSpec, Cpu, Dns, HostPort, MountSource, PidNamespace, SandboxSpec, Security,
+    VolumeSpec,
 };
 
 /// What went wrong in the container engine.
@@ -137,7 +138,7 @@ impl Role {
 /// Where a container is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunState {
-    /// Not started yet, or its start failed (then `Record::error` says why).
+    /// Not started yet, or its start failed (then `ContainerInfo::error` says why).
     Created,
     /// Running (or paused).
     Running,
@@ -145,9 +146,9 @@ pub enum RunState {
     Exited,
 }
 
-/// One container that exists in the engine and carries our labels.
+/// State of one container that exists in the runtime and carries this node's labels.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Record {
+pub struct ContainerInfo {
     /// The engine's id.
     pub id: String,
     /// Whose it is.
@@ -188,7 +189,7 @@ pub struct Record {
     pub unready: bool,
 }
 
-impl Record {
+impl ContainerInfo {
     /// Did it end, or never begin because its start failed?
     #[must_use]
     pub fn ended(&self) -> bool {
@@ -272,8 +273,8 @@ pub enum Process {
     Main(String),
 }
 
-/// What a process has written.
-pub type Pieces = BoxStream<'static, Result<(Output, Bytes), RuntimeError>>;
+/// A process's output, as a stream of stdout and stderr chunks.
+pub type OutputChunks = BoxStream<'static, Result<(Output, Bytes), RuntimeError>>;
 
 /// Both directions of a process.
 pub struct Attached {
@@ -282,7 +283,7 @@ pub struct Attached {
     /// To its standard input; dropping it closes that.
     pub input: Pin<Box<dyn AsyncWrite + Send>>,
     /// What it writes, until it ends.
-    pub output: Pieces,
+    pub output: OutputChunks,
 }
 
 /// A connection into a pod.
@@ -317,7 +318,7 @@ pub trait Runtime: Send + Sync + 'static {
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError>;
 
     /// All containers of this node, or of one pod of it.
-    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<Record>, RuntimeError>;
+    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError>;
 
     /// Makes and starts a sandbox.
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<(), RuntimeError>;

@@ -64,9 +64,9 @@ pub struct VolumeSpec {
     pub claim: String,
 }
 
-/// Where a volume is on the node.
+/// Source of a mount on the node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Place {
+pub enum MountSource {
     /// A file or directory.
     Path(PathBuf),
     /// A volume of the engine. The engine is to know who uses it, so it is mounted by its name.
@@ -78,7 +78,7 @@ pub enum Place {
     },
 }
 
-impl Place {
+impl MountSource {
     /// The file or directory.
     #[must_use]
     pub fn path(&self) -> &Path {
@@ -92,7 +92,7 @@ impl Place {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bind {
     /// On the node.
-    pub source: Place,
+    pub source: MountSource,
     /// In the container.
     pub target: String,
     /// Not to be written.
@@ -110,9 +110,9 @@ pub struct ContainerSpec {
     pub sidecar: bool,
     /// Its name.
     pub name: String,
-    /// See `Record::attempt`.
+    /// See `ContainerInfo::attempt`.
     pub attempt: u32,
-    /// See `Record::failures`.
+    /// See `ContainerInfo::failures`.
     pub failures: u32,
     /// Whose network it joins.
     pub sandbox: String,

@@ -12,15 +12,15 @@ use quorate_pki::Tls;
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint};
 
-const CONNECT: Duration = Duration::from_secs(2);
-const KEEPALIVE: Duration = Duration::from_secs(2);
-/// Nodes that share a connection. Masters allow 4096 calls on one, and each node may have
-/// streams beside its session.
-const SHARE: usize = 1000;
-/// A master that did not answer is not asked again within this time, whoever asks.
-const PAUSE: Duration = Duration::from_millis(100);
-/// Bytes that may be under way on a connection, and on each call of it.
-const WINDOWS: (u32, u32) = (8 << 20, 1 << 20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// Nodes per connection. Masters allow 4096 concurrent calls on one, and a node may have streams
+/// besides its session.
+const NODES_PER_CONNECTION: usize = 1000;
+/// After a failed connection attempt, no node of the process retries within this time.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// HTTP/2 flow-control windows: per connection and per stream.
+const WINDOW_BYTES: (u32, u32) = (8 << 20, 1 << 20);
 
 /// A connection, and which one it is.
 #[derive(Clone)]
@@ -62,7 +62,9 @@ impl Connections {
     fn master(&self, url: &str) -> Arc<Master> {
         let mut masters = self.masters.lock();
         let fresh = || {
-            let slots = (0..self.nodes.div_ceil(SHARE).max(1)).map(|_| Arc::default()).collect();
+            let slots = (0..self.nodes.div_ceil(NODES_PER_CONNECTION).max(1))
+                .map(|_| Arc::default())
+                .collect();
             Arc::new(Master { slots, beat: Arc::new(Semaphore::new(1)) })
         };
         Arc::clone(masters.entry(url.to_owned()).or_insert_with(fresh))
@@ -86,15 +88,15 @@ impl Connections {
             return Ok(open.clone());
         }
         if let Some((at, why)) = &slot.failed
-            && at.elapsed() < PAUSE
+            && at.elapsed() < RECONNECT_DELAY
         {
             return Err(tonic::Status::unavailable(why.clone()));
         }
         let endpoint = self.endpoint(url)?;
-        let connected = tokio::time::timeout(CONNECT, endpoint.connect()).await;
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, endpoint.connect()).await;
         let connected = connected
             .map_err(|_| "connection timed out".to_owned())
-            .and_then(|result| result.map_err(|e| deepest(&e)));
+            .and_then(|result| result.map_err(|e| root_cause(&e)));
         match connected {
             Ok(channel) => {
                 let number = self.next.fetch_add(1, Ordering::Relaxed);
@@ -126,15 +128,15 @@ impl Connections {
     }
 
     fn endpoint(&self, url: &str) -> Result<Endpoint, tonic::Status> {
-        let bad = |e: tonic::transport::Error| tonic::Status::invalid_argument(deepest(&e));
-        let (connection, call) = WINDOWS;
+        let bad = |e: tonic::transport::Error| tonic::Status::invalid_argument(root_cause(&e));
+        let (connection, call) = WINDOW_BYTES;
         let endpoint = Endpoint::from_shared(url.to_owned())
             .map_err(bad)?
-            .connect_timeout(CONNECT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .initial_connection_window_size(connection)
             .initial_stream_window_size(call)
-            .http2_keep_alive_interval(KEEPALIVE)
-            .keep_alive_timeout(KEEPALIVE)
+            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+            .keep_alive_timeout(KEEPALIVE_INTERVAL)
             .keep_alive_while_idle(true)
             .tcp_nodelay(true);
         match &self.tls {
@@ -144,8 +146,8 @@ impl Connections {
     }
 }
 
-/// tonic says "transport error"; the reason is at the bottom.
-fn deepest(error: &dyn std::error::Error) -> String {
+/// The innermost error: tonic's own message is only "transport error".
+fn root_cause(error: &dyn std::error::Error) -> String {
     let mut current = error;
     while let Some(inner) = current.source() {
         current = inner;

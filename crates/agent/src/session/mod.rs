@@ -30,19 +30,19 @@ use crate::machine::MachineId;
 const PROTOCOLS: RangeInclusive<u32> = 1..=2;
 /// A problem that shows at every reconnect is logged at most this often.
 pub const LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// For the answer to Register.
-const WELCOME: Duration = Duration::from_secs(5);
-const FIRST_RETRY: Duration = Duration::from_millis(50);
-/// With what is added to it by chance, well below the time after which a node that is not heard
-/// counts as dead: the masters that were all away come back to nodes that are there.
-const LAST_RETRY: Duration = Duration::from_secs(1);
-/// Status batches waiting to be sent; there is one at a time.
-const CONTROL: usize = 8;
-/// An Assignments message carries every service of the cluster.
-const MESSAGE: usize = 64 << 20;
+/// Timeout for the response to Register.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+/// With jitter, this stays well below the node's heartbeat timeout, so that masters returning from
+/// a full outage see the node before they evict its pods.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// Capacity of the outgoing queue; only one status batch is in flight at a time.
+const CONTROL_QUEUE_LEN: usize = 8;
+/// Size limit of incoming messages: Assignments carry every Service of the cluster.
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// What a session tells.
-pub enum Event {
+/// An event from a session to the agent's main loop.
+pub enum SessionEvent {
     /// A master answered.
     Up {
         /// Number of the session; never used twice.
@@ -88,8 +88,8 @@ pub enum Event {
     },
 }
 
-/// What every session says of itself.
-pub struct Introduction {
+/// Registration data that every session sends to its master.
+pub struct Hello {
     /// Name of the node.
     pub node_name: String,
     /// Set as soon as it is known.
@@ -110,8 +110,8 @@ pub struct Introduction {
     pub connections: Arc<Connections>,
 }
 
-/// A session that is kept up.
-struct Kept {
+/// Handle of the task that maintains a session.
+struct SessionHandle {
     /// Name of the master that answered there last; empty: none has yet.
     master: String,
     end: CancellationToken,
@@ -119,10 +119,10 @@ struct Kept {
 
 /// The sessions of an agent.
 pub struct Sessions {
-    introduction: Arc<Introduction>,
-    events: mpsc::Sender<Event>,
+    hello: Arc<Hello>,
+    events: mpsc::Sender<SessionEvent>,
     /// By the master's URL.
-    kept: BTreeMap<String, Kept>,
+    kept: BTreeMap<String, SessionHandle>,
     next: Arc<std::sync::atomic::AtomicU64>,
     cancel: CancellationToken,
 }
@@ -131,11 +131,11 @@ impl Sessions {
     /// No sessions yet.
     #[must_use]
     pub fn new(
-        introduction: Arc<Introduction>,
-        events: mpsc::Sender<Event>,
+        hello: Arc<Hello>,
+        events: mpsc::Sender<SessionEvent>,
         cancel: CancellationToken,
     ) -> Self {
-        Self { introduction, events, kept: BTreeMap::new(), next: Arc::default(), cancel }
+        Self { hello, events, kept: BTreeMap::new(), next: Arc::default(), cancel }
     }
 
     /// Keeps a session with this master from now on.
@@ -145,16 +145,16 @@ impl Sessions {
             return;
         }
         let end = self.cancel.child_token();
-        self.kept.insert(url.to_owned(), Kept { master: String::new(), end: end.clone() });
-        let keeper = Keeper {
+        self.kept.insert(url.to_owned(), SessionHandle { master: String::new(), end: end.clone() });
+        let task = SessionTask {
             url: url.to_owned(),
-            introduction: self.introduction.clone(),
+            hello: self.hello.clone(),
             events: self.events.clone(),
             next: self.next.clone(),
         };
         // Keeps the session with one master; ends with the agent, or when another URL of that
         // master is kept.
-        tokio::spawn(async move { end.run_until_cancelled(keeper.keep()).await });
+        tokio::spawn(async move { end.run_until_cancelled(task.keep()).await });
     }
 
     /// Stops connecting to masters that are not `wanted` any more.
@@ -178,7 +178,7 @@ impl Sessions {
     /// The master of this name has answered at `url`. A master ends the older of two sessions of
     /// a node, so of several URLs that lead to it one is kept: one that masters name if such a
     /// one is up, else the one that answered just now. Answers the URLs that are given up.
-    pub fn settle(
+    pub fn deduplicate_urls(
         &mut self,
         url: &str,
         master: &str,
@@ -189,7 +189,8 @@ impl Sessions {
             return Vec::new();
         };
         master.clone_into(&mut kept.master);
-        let of_master = |(other, kept): &(&String, &Kept)| *other != url && kept.master == master;
+        let of_master =
+            |(other, kept): &(&String, &SessionHandle)| *other != url && kept.master == master;
         let others: Vec<&String> =
             self.kept.iter().filter(of_master).map(|(other, _)| other).collect();
         let better = !named(url) && others.iter().any(|other| named(other) && up(other));
@@ -229,30 +230,31 @@ struct Retry {
     rejected: bool,
 }
 
-struct Keeper {
+/// The task that maintains the session with one master, reconnecting with backoff.
+struct SessionTask {
     url: String,
-    introduction: Arc<Introduction>,
-    events: mpsc::Sender<Event>,
+    hello: Arc<Hello>,
+    events: mpsc::Sender<SessionEvent>,
     next: Arc<std::sync::atomic::AtomicU64>,
 }
 
-impl Keeper {
+impl SessionTask {
     async fn keep(&self) {
-        let mut retry = Retry { wait: FIRST_RETRY, reported: false, rejected: false };
+        let mut retry = Retry { wait: INITIAL_BACKOFF, reported: false, rejected: false };
         let mut incompatible: Option<Instant> = None;
         while !self.events.is_closed() {
             let session = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             let result = self.session(session, &mut retry).await;
-            let _ = self.events.send(Event::Down { session }).await;
+            let _ = self.events.send(SessionEvent::Down { session }).await;
             match result {
                 Ok(()) => debug!(master = self.url, "session ended"),
                 Err(status) if status.code() == tonic::Code::AlreadyExists => {
                     let message = status.message().to_owned();
-                    let _ = self.events.send(Event::Duplicate { message }).await;
+                    let _ = self.events.send(SessionEvent::Duplicate { message }).await;
                 }
                 Err(status) if status.code() == tonic::Code::Unimplemented => {
                     let due = incompatible.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
-                    if due && self.introduction.number == 0 {
+                    if due && self.hello.number == 0 {
                         incompatible = Some(Instant::now());
                         let (master, error) = (&self.url, status.message());
                         error!(master, error, "incompatible master; pods keep running");
@@ -260,7 +262,7 @@ impl Keeper {
                 }
                 Err(status) if status.code() == tonic::Code::Aborted => {
                     let message = status.message().to_owned();
-                    let _ = self.events.send(Event::Replaced { message }).await;
+                    let _ = self.events.send(SessionEvent::Replaced { message }).await;
                 }
                 Err(status) if status.code() == tonic::Code::FailedPrecondition => {
                     warn!(
@@ -269,10 +271,10 @@ impl Keeper {
                         "master rejected the session"
                     );
                     let message = status.message().to_owned();
-                    let _ = self.events.send(Event::Refused { message }).await;
+                    let _ = self.events.send(SessionEvent::Refused { message }).await;
                 }
                 // Of many nodes' sessions the connection tells, once.
-                Err(status) if !retry.reported && self.introduction.process.is_empty() => {
+                Err(status) if !retry.reported && self.hello.process.is_empty() => {
                     retry.reported = true;
                     warn!(
                         master = self.url,
@@ -288,17 +290,17 @@ impl Keeper {
             }
             let jitter = rand::rng().random_range(0.7..1.3);
             tokio::time::sleep(retry.wait.mul_f64(jitter)).await;
-            retry.wait = (retry.wait * 2).min(LAST_RETRY);
+            retry.wait = (retry.wait * 2).min(MAX_BACKOFF);
         }
     }
 
     async fn session(&self, session: u64, retry: &mut Retry) -> Result<(), tonic::Status> {
-        let connections = &self.introduction.connections;
-        let connection = connections.get(&self.url, self.introduction.number).await?;
+        let connections = &self.hello.connections;
+        let connection = connections.get(&self.url, self.hello.number).await?;
         let result = self.on(&connection, session, retry).await;
         // A master that refuses or ends a session has nothing against the connection.
         if result.as_ref().is_err_and(|status| status.code() == tonic::Code::Unavailable) {
-            connections.broken(&self.url, self.introduction.number, &connection).await;
+            connections.broken(&self.url, self.hello.number, &connection).await;
         }
         result
     }
@@ -310,63 +312,70 @@ impl Keeper {
         retry: &mut Retry,
     ) -> Result<(), tonic::Status> {
         let channel = connection.channel.clone();
-        let (control, control_receiver) = mpsc::channel(CONTROL);
+        let (control, control_receiver) = mpsc::channel(CONTROL_QUEUE_LEN);
         let register = ToMaster::Register(v1::Register {
-            node_name: self.introduction.node_name.clone(),
-            cluster_id: self.introduction.cluster_id.get().cloned().unwrap_or_default(),
-            node_json: self.introduction.node_json.clone(),
-            incarnation: self.introduction.incarnation,
-            process: self.introduction.process.clone(),
-            without_services: self.introduction.without_services,
+            node_name: self.hello.node_name.clone(),
+            cluster_id: self.hello.cluster_id.get().cloned().unwrap_or_default(),
+            node_json: self.hello.node_json.clone(),
+            incarnation: self.hello.incarnation,
+            process: self.hello.process.clone(),
+            without_services: self.hello.without_services,
             tells_holding: true,
             protocol_min: *PROTOCOLS.start(),
             protocol_max: *PROTOCOLS.end(),
-            identity: Some(self.introduction.machine.identity()),
+            identity: Some(self.hello.machine.identity()),
         });
         let _ = control.try_send(register);
         let outgoing = ReceiverStream::new(control_receiver)
             .map(|message| v1::AgentMessage { message: Some(message) });
-        let mut client =
-            NodesClient::<Channel>::new(channel.clone()).max_decoding_message_size(MESSAGE);
-        let opened = tokio::time::timeout(WELCOME, client.session(outgoing)).await;
+        let mut client = NodesClient::<Channel>::new(channel.clone())
+            .max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let opened = tokio::time::timeout(WELCOME_TIMEOUT, client.session(outgoing)).await;
         let mut incoming = opened
             .map_err(|_| tonic::Status::unavailable("timed out opening the session"))??
             .into_inner();
-        let first = tokio::time::timeout(WELCOME, incoming.message()).await.map_err(|_| {
-            tonic::Status::unavailable("timed out waiting for the Welcome message")
-        })??;
+        let first =
+            tokio::time::timeout(WELCOME_TIMEOUT, incoming.message()).await.map_err(|_| {
+                tonic::Status::unavailable("timed out waiting for the Welcome message")
+            })??;
         let Some(FromMaster::Welcome(welcome)) = first.and_then(|m| m.message) else {
             return Err(tonic::Status::internal("the master's first message was not Welcome"));
         };
         let protocol = check_protocol(&welcome)?;
         // A master that the agent rejects is asked again every second.
-        if self.introduction.process.is_empty() && !std::mem::take(&mut retry.rejected) {
+        if self.hello.process.is_empty() && !std::mem::take(&mut retry.rejected) {
             info!(master = welcome.master_name, url = self.url, protocol, "connected to master");
         } else {
             debug!(master = welcome.master_name, url = self.url, "connected to master");
         }
-        (retry.wait, retry.reported) = (FIRST_RETRY, false);
+        (retry.wait, retry.reported) = (INITIAL_BACKOFF, false);
         let interval = u64::from(welcome.heartbeat_interval_ms.clamp(50, 60_000));
         let url = self.url.clone();
         let (reconnect, ended) = oneshot::channel();
-        let up = Event::Up { session, url, welcome, control: control.clone(), channel, reconnect };
+        let up = SessionEvent::Up {
+            session,
+            url,
+            welcome,
+            control: control.clone(),
+            channel,
+            reconnect,
+        };
         if self.events.send(up).await.is_err() {
             return Ok(());
         }
+        let interval = Duration::from_millis(interval);
         tokio::select! {
-            result = self.converse(session, incoming, control, Duration::from_millis(interval)) => {
-                result
-            }
+            result = self.exchange_messages(session, incoming, control, interval) => result,
             sent = ended => {
                 if sent.is_err() {
-                    (retry.wait, retry.rejected) = (LAST_RETRY, true);
+                    (retry.wait, retry.rejected) = (MAX_BACKOFF, true);
                 }
                 Ok(())
             }
         }
     }
 
-    async fn converse(
+    async fn exchange_messages(
         &self,
         session: u64,
         mut incoming: tonic::Streaming<v1::MasterMessage>,
@@ -376,9 +385,9 @@ impl Keeper {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut sequence = 0;
-        let process = !self.introduction.process.is_empty();
+        let process = !self.hello.process.is_empty();
         // One session of the process sends for all; when it ends, another takes over.
-        let turn = self.introduction.connections.beat(&self.url);
+        let turn = self.hello.connections.beat(&self.url);
         let mut turn = std::pin::pin!(turn.acquire_owned());
         let mut beating = None;
         loop {
@@ -400,7 +409,7 @@ impl Keeper {
                 received = incoming.message() => {
                     let Some(received) = received? else { return Ok(()) };
                     let Some(message) = received.message else { continue };
-                    if self.events.send(Event::Message { session, message }).await.is_err() {
+                    if self.events.send(SessionEvent::Message { session, message }).await.is_err() {
                         return Ok(());
                     }
                 }

@@ -24,27 +24,27 @@ use tracing::debug;
 
 use crate::pods::plan::{newest, previous};
 use crate::runtime::{
-    Attached, ExecSpec, LogQuery, Output, Pieces, Process, Record, Role, RunState, Runtime,
-    RuntimeError,
+    Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, RunState,
+    Runtime, RuntimeError,
 };
 
-/// Bytes in one message.
-const CHUNK: usize = 64 * 1024;
-/// Messages that wait to be sent; then whoever writes waits.
-const OUTGOING: usize = 4;
-/// The master takes the stream within this time.
-const OPEN: Duration = Duration::from_secs(10);
-/// An engine tells the exit code of a program within this time after its output has ended.
-const EXIT: Duration = Duration::from_secs(10);
-const EXIT_POLL: Duration = Duration::from_millis(20);
+/// Maximum payload of one message.
+const CHUNK_BYTES: usize = 64 * 1024;
+/// Messages queued for sending before the writer blocks.
+const OUTGOING_QUEUE_LEN: usize = 4;
+/// Timeout for the master to accept the stream.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the runtime to report the exit code after the output has ended.
+const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(10);
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a stream failed.
-struct Failure {
+struct StreamError {
     reason: &'static str,
     message: String,
 }
 
-impl Failure {
+impl StreamError {
     fn not_found(message: String) -> Self {
         Self { reason: "NotFound", message }
     }
@@ -54,7 +54,7 @@ impl Failure {
     }
 }
 
-impl From<RuntimeError> for Failure {
+impl From<RuntimeError> for StreamError {
     fn from(error: RuntimeError) -> Self {
         let reason = if matches!(error, RuntimeError::NotFound(_)) { "NotFound" } else { "Failed" };
         Self { reason, message: error.to_string() }
@@ -86,7 +86,7 @@ impl Sink {
     /// Sends bytes in pieces of the size allowed.
     async fn bytes(&self, from: Output, mut data: Bytes) -> bool {
         while !data.is_empty() {
-            let part = data.split_to(data.len().min(CHUNK));
+            let part = data.split_to(data.len().min(CHUNK_BYTES));
             let part = match from {
                 Output::Stdout => Out::Stdout(part),
                 Output::Stderr => Out::Stderr(part),
@@ -107,11 +107,12 @@ pub async fn serve(
     pod: Option<Arc<Pod>>,
     request: v1::StreamRequest,
 ) {
-    let (sender, receiver) = mpsc::channel(OUTGOING);
+    let (sender, receiver) = mpsc::channel(OUTGOING_QUEUE_LEN);
     let sink = Sink(sender);
     sink.frame(Frame::Open(v1::StreamOpen { node_name, id: request.id })).await;
     let mut client = NodesClient::new(channel);
-    let opened = tokio::time::timeout(OPEN, client.stream(ReceiverStream::new(receiver))).await;
+    let opened =
+        tokio::time::timeout(OPEN_TIMEOUT, client.stream(ReceiverStream::new(receiver))).await;
     let mut input = match opened {
         Ok(Ok(response)) => response.into_inner(),
         Ok(Err(status)) => {
@@ -119,8 +120,8 @@ pub async fn serve(
         }
         Err(_) => return debug!("timed out opening stream to master"),
     };
-    let result = converse(&runtime, pod.as_deref(), request, &mut input, &sink).await;
-    if let Err(Failure { reason, message }) = result {
+    let result = dispatch(&runtime, pod.as_deref(), request, &mut input, &sink).await;
+    if let Err(StreamError { reason, message }) = result {
         let failure = v1::StreamFailure { reason: reason.to_owned(), message };
         sink.frame(Frame::Failure(failure)).await;
     }
@@ -129,13 +130,13 @@ pub async fn serve(
     until_gone(&mut input).await;
 }
 
-async fn converse(
+async fn dispatch(
     runtime: &Arc<dyn Runtime>,
     pod: Option<&Pod>,
     request: v1::StreamRequest,
     input: &mut Streaming<v1::Input>,
     sink: &Sink,
-) -> Result<(), Failure> {
+) -> Result<(), StreamError> {
     let pod = pod.filter(|pod| pod.metadata.uid.as_deref() == Some(&request.uid));
     let pod = pod.ok_or_else(|| {
         gone(format!("pod \"{}\" is not on its node yet, or was removed", request.pod))
@@ -153,23 +154,25 @@ async fn converse(
         Some(Kind::Attach(options)) => {
             let record = running(pod, &records, &options.container)?;
             let attached = runtime.attach(&record.id, options.stdin).await?;
-            let wanted = Wanted { stdout: options.stdout, stderr: options.stderr };
+            let wanted = OutputFilter { stdout: options.stdout, stderr: options.stderr };
             tokio::select! {
-                result = pour(attached.output, wanted, sink) => result,
-                () = sink.while_read(feed(runtime, &attached.process, attached.input, input)) => {
-                    Ok(())
-                }
+                result = copy_output(attached.output, wanted, sink) => result,
+                () = sink.while_read(
+                    copy_input(runtime, &attached.process, attached.input, input),
+                ) => Ok(()),
             }
         }
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
-        None => Err(Failure::bad_request("this agent is too old for this kind of stream".into())),
+        None => {
+            Err(StreamError::bad_request("this agent is too old for this kind of stream".into()))
+        }
     }
 }
 
-fn gone(message: String) -> Failure {
-    Failure::not_found(message)
+fn gone(message: String) -> StreamError {
+    StreamError::not_found(message)
 }
 
 /// Waits until nobody reads any more.
@@ -179,11 +182,11 @@ async fn until_gone(input: &mut Streaming<v1::Input>) {
 
 async fn exec(
     runtime: &Arc<dyn Runtime>,
-    record: &Record,
+    record: &ContainerInfo,
     options: v1::ExecOptions,
     input: &mut Streaming<v1::Input>,
     sink: &Sink,
-) -> Result<(), Failure> {
+) -> Result<(), StreamError> {
     let spec = ExecSpec {
         command: options.command,
         stdin: options.stdin,
@@ -193,28 +196,28 @@ async fn exec(
     };
     let Attached { process, input: writer, output } = runtime.exec(&record.id, &spec).await?;
     let Process::Exec(exec) = &process else { return Ok(()) };
-    let wanted = Wanted { stdout: spec.stdout, stderr: spec.stderr };
+    let wanted = OutputFilter { stdout: spec.stdout, stderr: spec.stderr };
     tokio::select! {
         // Output that nobody takes any more ends, too, and would be taken for the program's end.
         biased;
-        () = sink.while_read(feed(runtime, &process, writer, input)) => {
+        () = sink.while_read(copy_input(runtime, &process, writer, input)) => {
             // Whoever ran it has gone, and nobody would end it.
             if let Err(error) = runtime.exec_kill(exec).await {
                 debug!(%error, "failed to kill exec process after client disconnect");
             }
             return Ok(());
         }
-        poured = pour(output, wanted, sink) => poured?,
+        poured = copy_output(output, wanted, sink) => poured?,
     }
-    let code = tokio::time::timeout(EXIT, async {
+    let code = tokio::time::timeout(EXIT_CODE_TIMEOUT, async {
         loop {
             if let Some(code) = runtime.exec_result(exec).await? {
-                return Ok::<_, Failure>(code);
+                return Ok::<_, StreamError>(code);
             }
-            tokio::time::sleep(EXIT_POLL).await;
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
         }
     });
-    let code = code.await.map_err(|_| Failure {
+    let code = code.await.map_err(|_| StreamError {
         reason: "Failed",
         message: "the command closed its output but is still running".into(),
     })??;
@@ -223,13 +226,17 @@ async fn exec(
 }
 
 #[derive(Clone, Copy)]
-struct Wanted {
+struct OutputFilter {
     stdout: bool,
     stderr: bool,
 }
 
-/// Passes on what a process writes, until its end or until nobody reads.
-async fn pour(mut output: Pieces, wanted: Wanted, sink: &Sink) -> Result<(), Failure> {
+/// Forwards a process's output until it ends or the client disconnects.
+async fn copy_output(
+    mut output: OutputChunks,
+    wanted: OutputFilter,
+    sink: &Sink,
+) -> Result<(), StreamError> {
     while let Some(piece) = output.next().await {
         let (from, data) = piece?;
         let wanted = match from {
@@ -243,8 +250,8 @@ async fn pour(mut output: Pieces, wanted: Wanted, sink: &Sink) -> Result<(), Fai
     Ok(())
 }
 
-/// Passes on what a caller writes. Ends only when the caller has gone.
-async fn feed(
+/// Forwards the client's input. Returns only when the client disconnects.
+async fn copy_input(
     runtime: &Arc<dyn Runtime>,
     process: &Process,
     writer: std::pin::Pin<Box<dyn AsyncWrite + Send>>,
@@ -284,11 +291,11 @@ async fn feed(
 
 async fn port_forward(
     runtime: &Arc<dyn Runtime>,
-    records: &[Record],
+    records: &[ContainerInfo],
     port: u32,
     input: &mut Streaming<v1::Input>,
     sink: &Sink,
-) -> Result<(), Failure> {
+) -> Result<(), StreamError> {
     let sandbox = records
         .iter()
         .filter(|r| r.role == Role::Sandbox && r.state == RunState::Running)
@@ -297,16 +304,16 @@ async fn port_forward(
     let port = u16::try_from(port).unwrap_or_default();
     let (mut reader, mut writer) = tokio::io::split(runtime.connect(&sandbox.id, port).await?);
     let upwards = async {
-        let mut buffer = BytesMut::with_capacity(CHUNK);
+        let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
         loop {
-            buffer.reserve(CHUNK);
+            buffer.reserve(CHUNK_BYTES);
             match reader.read_buf(&mut buffer).await {
                 Ok(0) => return Ok(()),
                 Ok(_) if !sink.bytes(Output::Stdout, buffer.split().freeze()).await => {
                     return Ok(());
                 }
                 Ok(_) => {}
-                Err(e) => return Err(Failure { reason: "Failed", message: e.to_string() }),
+                Err(e) => return Err(StreamError { reason: "Failed", message: e.to_string() }),
             }
         }
     };
@@ -329,15 +336,15 @@ async fn port_forward(
 async fn logs(
     runtime: &Arc<dyn Runtime>,
     pod: &Pod,
-    records: &[Record],
+    records: &[ContainerInfo],
     options: &v1::LogOptions,
     sink: &Sink,
-) -> Result<(), Failure> {
+) -> Result<(), StreamError> {
     let name = known(pod, &options.container)?;
     let record = find(records, name, options.previous).ok_or_else(|| {
         let which = if options.previous { "previous terminated container" } else { "container" };
         let pod = pod.metadata.name.as_deref().unwrap_or_default();
-        Failure::bad_request(format!("{which} \"{name}\" in pod \"{pod}\" not found"))
+        StreamError::bad_request(format!("{which} \"{name}\" in pod \"{pod}\" not found"))
     })?;
     let query = log_query(options)?;
     let mut pieces = runtime.logs(&record.id, &query).await?.ready_chunks(64);
@@ -366,14 +373,14 @@ async fn logs(
     Ok(())
 }
 
-fn log_query(options: &v1::LogOptions) -> Result<LogQuery, Failure> {
+fn log_query(options: &v1::LogOptions) -> Result<LogQuery, StreamError> {
     let ago = i64::try_from(options.since_seconds).unwrap_or(i64::MAX);
     let ago = (ago > 0).then(|| quorate_objects::time::timestamp().as_second().saturating_sub(ago));
     let time = if options.since_time.is_empty() {
         None
     } else {
         let time: Timestamp = options.since_time.parse().map_err(|_| {
-            Failure::bad_request(format!(
+            StreamError::bad_request(format!(
                 "sinceTime {:?} is not a valid RFC 3339 time",
                 options.since_time
             ))
@@ -386,7 +393,7 @@ fn log_query(options: &v1::LogOptions) -> Result<LogQuery, Failure> {
         "Stderr" => Some(Output::Stdout),
         other => {
             let message = format!("invalid stream {other:?}: must be All, Stdout or Stderr");
-            return Err(Failure::bad_request(message));
+            return Err(StreamError::bad_request(message));
         }
     };
     Ok(LogQuery {
@@ -403,7 +410,7 @@ fn clamp(bytes: u64) -> usize {
 }
 
 /// A container of the pod by its name, or the pod's only one.
-fn known<'a>(pod: &'a Pod, name: &str) -> Result<&'a str, Failure> {
+fn known<'a>(pod: &'a Pod, name: &str) -> Result<&'a str, StreamError> {
     let Some(spec) = &pod.spec else { return Err(gone("the pod has no spec".into())) };
     let main = spec.containers.iter().map(|c| c.name.as_str());
     let init = spec.init_containers.iter().flatten().map(|c| c.name.as_str());
@@ -417,7 +424,7 @@ fn known<'a>(pod: &'a Pod, name: &str) -> Result<&'a str, Failure> {
     let pod = pod.metadata.name.as_deref().unwrap_or_default();
     let choices = all.join(" ");
     Err(if name.is_empty() {
-        Failure::bad_request(format!(
+        StreamError::bad_request(format!(
             "a container name must be given for pod \"{pod}\", choose one of: [{choices}]"
         ))
     } else {
@@ -426,15 +433,19 @@ fn known<'a>(pod: &'a Pod, name: &str) -> Result<&'a str, Failure> {
 }
 
 /// The running container of this name.
-fn running<'a>(pod: &Pod, records: &'a [Record], name: &str) -> Result<&'a Record, Failure> {
+fn running<'a>(
+    pod: &Pod,
+    records: &'a [ContainerInfo],
+    name: &str,
+) -> Result<&'a ContainerInfo, StreamError> {
     let name = known(pod, name)?;
     let record = find(records, name, false);
     record
         .filter(|record| record.state == RunState::Running)
-        .ok_or_else(|| Failure::bad_request(format!("container \"{name}\" is not running")))
+        .ok_or_else(|| StreamError::bad_request(format!("container \"{name}\" is not running")))
 }
 
-fn find<'a>(records: &'a [Record], name: &str, last: bool) -> Option<&'a Record> {
+fn find<'a>(records: &'a [ContainerInfo], name: &str, last: bool) -> Option<&'a ContainerInfo> {
     [Role::App, Role::Init, Role::Ephemeral].into_iter().find_map(|role| {
         if last { previous(records, role, name) } else { newest(records, role, name) }
     })

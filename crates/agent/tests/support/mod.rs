@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 pub const IMAGE: &str = "quorate-agent-test/busybox:1";
-const LIMIT: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs `docker`, fails with its words.
 pub fn docker(arguments: &[&str]) -> String {
@@ -51,7 +51,7 @@ pub fn build_image() {
 }
 
 #[derive(Default)]
-struct Heard {
+struct Received {
     out: Option<mpsc::Sender<Result<v1::MasterMessage, Status>>>,
     registered: Option<Value>,
     /// The answer to every new session, instead of a Welcome.
@@ -69,7 +69,7 @@ struct Heard {
 struct Service {
     cluster: String,
     url: String,
-    heard: Arc<Mutex<Heard>>,
+    heard: Arc<Mutex<Received>>,
 }
 
 #[tonic::async_trait]
@@ -213,7 +213,7 @@ impl Nodes for Service {
 pub struct Cluster {
     pub id: String,
     cidr: String,
-    heard: Arc<Mutex<Heard>>,
+    heard: Arc<Mutex<Received>>,
     url: String,
     server: CancellationToken,
     folder: tempfile::TempDir,
@@ -237,7 +237,7 @@ impl Cluster {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let url = format!("http://{host}:{}", address.port());
-        let heard: Arc<Mutex<Heard>> = Arc::default();
+        let heard: Arc<Mutex<Received>> = Arc::default();
         let named = format!("http://{address}");
         let service = Service { cluster: id.clone(), url: named, heard: heard.clone() };
         let server = CancellationToken::new();
@@ -310,7 +310,11 @@ impl Cluster {
     /// Waits until the agent exits by itself, and returns why.
     pub async fn agent_error(&mut self) -> AgentError {
         let (_cancel, task) = self.agent.take().unwrap();
-        tokio::time::timeout(LIMIT, task).await.expect("the agent runs on").unwrap().unwrap_err()
+        tokio::time::timeout(TEST_TIMEOUT, task)
+            .await
+            .expect("the agent runs on")
+            .unwrap()
+            .unwrap_err()
     }
 
     /// How many sessions the agent has asked for.
@@ -360,8 +364,8 @@ impl Cluster {
         out.send(Ok(v1::MasterMessage { message: Some(message) })).await.unwrap();
     }
 
-    async fn until(&self, what: &str, mut done: impl FnMut(&Heard) -> bool) {
-        let deadline = Instant::now() + LIMIT;
+    async fn until(&self, what: &str, mut done: impl FnMut(&Received) -> bool) {
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while !done(&self.heard.lock()) {
             if let Some((_, task)) = &self.agent {
                 assert!(!task.is_finished(), "the agent ended; waiting until {what}");
@@ -422,7 +426,7 @@ impl Cluster {
     }
 
     pub async fn until_containers(&self, count: usize) {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while self.containers().len() != count {
             assert!(Instant::now() < deadline, "{:?}, not {count}", self.containers());
             tokio::time::sleep(Duration::from_millis(50)).await;

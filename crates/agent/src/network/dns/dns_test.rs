@@ -6,11 +6,11 @@ use serde_json::json;
 use super::*;
 
 /// The zone, and the name server at this port for everything else.
-fn names(folder: &tempfile::TempDir, port: u16) -> Names {
+fn names(folder: &tempfile::TempDir, port: u16) -> Resolver {
     let config = folder.path().join("resolv.conf");
     std::fs::write(&config, "nameserver 127.0.0.1\n").unwrap();
     let upstream = Upstream { config, port, ..Upstream::default() };
-    Names { zone: zone(), upstream: Arc::new(upstream) }
+    Resolver { zone: zone(), upstream: Arc::new(upstream) }
 }
 
 fn zone() -> watch::Receiver<Arc<Zone>> {
@@ -42,10 +42,10 @@ fn question(name: &str, kind: RecordType) -> Vec<u8> {
 }
 
 async fn ask(name: &str, kind: RecordType) -> Message {
-    ask_of(&Names::new(zone()), name, kind).await
+    ask_of(&Resolver::new(zone()), name, kind).await
 }
 
-async fn ask_of(names: &Names, name: &str, kind: RecordType) -> Message {
+async fn ask_of(names: &Resolver, name: &str, kind: RecordType) -> Message {
     let answer = answer(&question(name, kind), names, Transport::Udp).await.unwrap();
     Message::from_vec(&answer).unwrap()
 }
@@ -55,7 +55,7 @@ async fn upstream(code: ResponseCode) -> u16 {
     let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let port = socket.local_addr().unwrap().port();
     tokio::spawn(async move {
-        let mut buffer = vec![0; LARGEST];
+        let mut buffer = vec![0; MAX_MESSAGE_BYTES];
         loop {
             let (length, from) = socket.recv_from(&mut buffer).await.unwrap();
             let request = Message::from_vec(&buffer[..length]).unwrap();
@@ -80,7 +80,7 @@ async fn names_of_services_are_answered() {
     assert_eq!((v6.metadata.response_code, v6.answers.len()), (ResponseCode::NoError, 0));
     let missing = ask("x.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(missing.metadata.response_code, ResponseCode::NXDomain);
-    assert_eq!(answer(b"nonsense", &Names::new(zone()), Transport::Udp).await, None);
+    assert_eq!(answer(b"nonsense", &Resolver::new(zone()), Transport::Udp).await, None);
 }
 
 #[tokio::test]
@@ -104,7 +104,11 @@ async fn an_external_name_comes_with_its_addresses() {
     assert_eq!(inside.answers[1].data, RData::A(A(Ipv4Addr::new(10, 1, 0, 5))));
     let round = question("round.default.svc.cluster.local.", RecordType::A);
     let round = answer(&round, &names, Transport::Tcp).await.unwrap();
-    assert_eq!(Message::from_vec(&round).unwrap().answers.len(), ALIASES, "it comes to an end");
+    assert_eq!(
+        Message::from_vec(&round).unwrap().answers.len(),
+        MAX_CNAME_CHAIN,
+        "it comes to an end"
+    );
 }
 
 #[tokio::test]
@@ -125,7 +129,7 @@ async fn the_clusters_names_are_answered_while_all_others_wait() {
     let dead = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let names = names(&folder, dead.local_addr().unwrap().port());
     let waiting: Vec<_> = std::iter::from_fn(|| names.upstream.permit()).collect();
-    assert_eq!(waiting.len(), AT_ONCE);
+    assert_eq!(waiting.len(), MAX_UPSTREAM_QUERIES);
     let server = tokio::spawn(serve(sockets, names.clone()));
     let known = question("web.default.svc.cluster.local.", RecordType::A);
     let ask = async {
@@ -153,7 +157,7 @@ async fn sockets() -> Sockets {
 async fn it_is_served_over_both_transports() {
     let sockets = sockets().await;
     let address = sockets.0.local_addr().unwrap();
-    let server = tokio::spawn(serve(sockets, Names::new(zone())));
+    let server = tokio::spawn(serve(sockets, Resolver::new(zone())));
     let question = question("web.default.svc.cluster.local.", RecordType::A);
     let ask = async {
         let udp = ask_udp(address, &question).await.unwrap();

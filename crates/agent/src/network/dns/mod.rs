@@ -24,21 +24,21 @@ use self::zone::{Answer, Zone};
 const PORT: u16 = 53;
 /// Seconds for which an answer may be kept: services change at any moment.
 const TTL: u32 = 5;
-/// Questions that wait for the node's name servers at once; more are not heard.
-const AT_ONCE: usize = 256;
-/// Connections at once: those that wait for the node's name servers leave as many to others.
-const CONNECTIONS: usize = 2 * AT_ONCE;
-/// Names that an alias leads to, one after the other.
-const ALIASES: usize = 8;
-/// A name server of the node answers within this time.
-const UPSTREAM: Duration = Duration::from_secs(3);
-/// A connection without a question ends.
-const IDLE: Duration = Duration::from_secs(10);
-/// Before trying again to listen.
-const RETRY: Duration = Duration::from_secs(2);
-/// A UDP answer to those that say nothing else.
-const UDP_ANSWER: usize = 512;
-const LARGEST: usize = 65_535;
+/// Concurrent upstream queries; further ones are dropped.
+const MAX_UPSTREAM_QUERIES: usize = 256;
+/// Concurrent TCP connections. At most half can be waiting for upstream servers.
+const MAX_CONNECTIONS: usize = 2 * MAX_UPSTREAM_QUERIES;
+/// Maximum length of a CNAME chain.
+const MAX_CNAME_CHAIN: usize = 8;
+/// Timeout of a query to one upstream server.
+const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
+/// A TCP connection without a query is closed after this time.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Delay before retrying to bind.
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// UDP response size limit for clients that advertise no larger one.
+const DEFAULT_UDP_BYTES: usize = 512;
+const MAX_MESSAGE_BYTES: usize = 65_535;
 
 /// Address of the name server in a range of pod addresses: that of the node's bridge.
 #[must_use]
@@ -53,7 +53,7 @@ pub async fn run(
     zone: watch::Receiver<Arc<Zone>>,
     cancel: CancellationToken,
 ) {
-    let names = Names::new(zone);
+    let names = Resolver::new(zone);
     let mut told = false;
     loop {
         let wanted = range.borrow_and_update().as_deref().and_then(address);
@@ -68,12 +68,16 @@ pub async fn run(
                         told = error.kind() != io::ErrorKind::AddrNotAvailable;
                         debug!(%address, %error, "failed to bind the DNS server; retrying");
                         if told {
-                            warn!(%address, %error, "failed to start the DNS server; pods cannot resolve names");
+                            warn!(
+                                %address,
+                                %error,
+                                "failed to start the DNS server; pods cannot resolve names"
+                            );
                         }
                     }
                     Err(_) => {}
                 }
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(BIND_RETRY_DELAY).await;
             }
         };
         tokio::select! {
@@ -94,14 +98,14 @@ async fn bind(address: SocketAddr) -> io::Result<Sockets> {
     Ok((Arc::new(udp), tcp))
 }
 
-/// What answers are made from.
+/// The sources of answers: the cluster zone and the upstream servers.
 #[derive(Clone)]
-struct Names {
+struct Resolver {
     zone: watch::Receiver<Arc<Zone>>,
     upstream: Arc<Upstream>,
 }
 
-impl Names {
+impl Resolver {
     fn new(zone: watch::Receiver<Arc<Zone>>) -> Self {
         Self { zone, upstream: Arc::default() }
     }
@@ -109,15 +113,15 @@ impl Names {
 
 /// Answers for as long as it is polled. What the cluster knows itself is answered whatever others
 /// do.
-async fn serve((udp, tcp): Sockets, names: Names) {
-    let connections = Arc::new(Semaphore::new(CONNECTIONS));
-    let mut buffer = vec![0; LARGEST];
+async fn serve((udp, tcp): Sockets, names: Resolver) {
+    let connections = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let mut buffer = vec![0; MAX_MESSAGE_BYTES];
     loop {
         tokio::select! {
             received = udp.recv_from(&mut buffer) => {
                 let Ok((length, from)) = received else { continue };
                 let zone = names.zone.borrow().clone();
-                let Some(question) = Question::read(&buffer[..length], &zone) else { continue };
+                let Some(question) = PendingQuery::read(&buffer[..length], &zone) else { continue };
                 if question.foreign.is_none() {
                     if let Some(answer) = question.answer(Transport::Udp) {
                         let _ = udp.send_to(&answer, from).await;
@@ -140,7 +144,7 @@ async fn serve((udp, tcp): Sockets, names: Names) {
                 let names = names.clone();
                 // Task "dns connection": ends when it is idle or broken.
                 tokio::spawn(async move {
-                    if let Err(error) = converse(stream, &names).await {
+                    if let Err(error) = serve_tcp(stream, &names).await {
                         debug!(%error, "DNS connection closed");
                     }
                     drop(permit);
@@ -157,14 +161,14 @@ enum Transport {
 }
 
 /// Over TCP each message has its length in front.
-async fn converse(mut stream: TcpStream, names: &Names) -> io::Result<()> {
+async fn serve_tcp(mut stream: TcpStream, names: &Resolver) -> io::Result<()> {
     loop {
-        let length = match tokio::time::timeout(IDLE, stream.read_u16()).await {
+        let length = match tokio::time::timeout(IDLE_TIMEOUT, stream.read_u16()).await {
             Ok(length) => length?,
             Err(_) => return Ok(()),
         };
         let mut question = vec![0; usize::from(length)];
-        tokio::time::timeout(IDLE, stream.read_exact(&mut question)).await??;
+        tokio::time::timeout(IDLE_TIMEOUT, stream.read_exact(&mut question)).await??;
         let Some(answer) = answer(&question, names, Transport::Tcp).await else { return Ok(()) };
         let length = u16::try_from(answer.len()).map_err(io::Error::other)?;
         stream.write_u16(length).await?;
@@ -174,9 +178,9 @@ async fn converse(mut stream: TcpStream, names: &Names) -> io::Result<()> {
 
 /// The answer to a message; none to what is no question, and to one more that would have to wait
 /// for others.
-async fn answer(question: &[u8], names: &Names, transport: Transport) -> Option<Vec<u8>> {
+async fn answer(question: &[u8], names: &Resolver, transport: Transport) -> Option<Vec<u8>> {
     let zone = names.zone.borrow().clone();
-    let question = Question::read(question, &zone)?;
+    let question = PendingQuery::read(question, &zone)?;
     if question.foreign.is_none() {
         return question.answer(transport);
     }
@@ -184,8 +188,8 @@ async fn answer(question: &[u8], names: &Names, transport: Transport) -> Option<
     question.ask(&names.upstream, transport).await
 }
 
-/// A question, and what is known of its answer.
-struct Question {
+/// A query and the part of its response that is known so far.
+struct PendingQuery {
     /// As it came.
     bytes: Vec<u8>,
     request: Message,
@@ -197,7 +201,7 @@ struct Question {
     foreign: Option<Name>,
 }
 
-impl Question {
+impl PendingQuery {
     /// Takes from the zone what that knows; none: it is no question.
     fn read(bytes: &[u8], zone: &Zone) -> Option<Self> {
         let request = Message::from_vec(bytes).ok()?;
@@ -206,12 +210,12 @@ impl Question {
         let (mut code, mut records, mut foreign) = (ResponseCode::NoError, Vec::new(), None);
         // Most programs follow no alias: whoever answers has to.
         let follows = ![RecordType::CNAME, RecordType::ANY].contains(&kind);
-        for _ in 0..ALIASES {
+        for _ in 0..MAX_CNAME_CHAIN {
             let found = zone.look_up(name.to_utf8().trim_end_matches('.'));
             let mut next = None;
             match &found {
-                Answer::Foreign => foreign = Some(name.clone()),
-                Answer::Missing => code = ResponseCode::NXDomain,
+                Answer::OutOfZone => foreign = Some(name.clone()),
+                Answer::NxDomain => code = ResponseCode::NXDomain,
                 Answer::Alias(alias) if follows => next = absolute(alias),
                 _ => {}
             }
@@ -253,8 +257,8 @@ impl Question {
     fn answer(self, transport: Transport) -> Option<Vec<u8>> {
         let mut response = fill(&self.request, self.code, self.records);
         let largest = match transport {
-            Transport::Tcp => LARGEST,
-            Transport::Udp => usize::from(self.request.max_payload()).max(UDP_ANSWER),
+            Transport::Tcp => MAX_MESSAGE_BYTES,
+            Transport::Udp => usize::from(self.request.max_payload()).max(DEFAULT_UDP_BYTES),
         };
         let bytes = response.to_vec().ok()?;
         if bytes.len() <= largest && !self.truncated {
@@ -315,7 +319,7 @@ struct Upstream {
 
 impl Default for Upstream {
     fn default() -> Self {
-        let waiting = Arc::new(Semaphore::new(AT_ONCE));
+        let waiting = Arc::new(Semaphore::new(MAX_UPSTREAM_QUERIES));
         Self { config: "/etc/resolv.conf".into(), port: PORT, waiting }
     }
 }
@@ -335,7 +339,7 @@ impl Upstream {
                     Transport::Tcp => ask_tcp(server, question).await,
                 }
             };
-            match tokio::time::timeout(UPSTREAM, asked).await {
+            match tokio::time::timeout(UPSTREAM_TIMEOUT, asked).await {
                 Ok(Ok(answer)) => return Some(answer),
                 Ok(Err(error)) => debug!(%server, %error, "failed to query upstream DNS server"),
                 Err(_) => debug!(%server, "upstream DNS query timed out"),
@@ -356,7 +360,7 @@ async fn ask_udp(server: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
     socket.send(question).await?;
-    let mut buffer = vec![0; LARGEST];
+    let mut buffer = vec![0; MAX_MESSAGE_BYTES];
     loop {
         let length = socket.recv(&mut buffer).await?;
         // Only the answer to this very question counts.

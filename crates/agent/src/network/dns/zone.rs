@@ -30,11 +30,11 @@ pub enum Answer {
     /// Another name.
     Alias(String),
     /// It exists, and has neither.
-    Nothing,
+    NoData,
     /// There is no such name.
-    Missing,
+    NxDomain,
     /// It is not the cluster's: others know it.
-    Foreign,
+    OutOfZone,
 }
 
 /// A port of a service or an endpoint: name, protocol in small letters, number.
@@ -161,15 +161,15 @@ impl Zone {
     #[must_use]
     pub fn look_up(&self, name: &str) -> Answer {
         let name = name.to_lowercase();
-        let Some(rest) = name.strip_suffix(DOMAIN) else { return Answer::Foreign };
+        let Some(rest) = name.strip_suffix(DOMAIN) else { return Answer::OutOfZone };
         let labels: Vec<&str> = match rest.strip_suffix('.') {
             Some(rest) => rest.split('.').collect(),
-            None if rest.is_empty() => return Answer::Nothing,
-            None => return Answer::Foreign,
+            None if rest.is_empty() => return Answer::NoData,
+            None => return Answer::OutOfZone,
         };
         match labels.as_slice() {
-            ["svc" | "pod"] => Answer::Nothing,
-            [namespace, "svc"] if self.namespaces.contains(*namespace) => Answer::Nothing,
+            ["svc" | "pod"] => Answer::NoData,
+            [namespace, "svc"] if self.namespaces.contains(*namespace) => Answer::NoData,
             [service, namespace, "svc"] => self.service(namespace, service),
             [port, protocol, service, namespace, "svc"] => {
                 let name = format!("{service}.{namespace}.svc.{DOMAIN}");
@@ -177,15 +177,15 @@ impl Zone {
                     (Some(port), Some(protocol)) => {
                         self.ports(namespace, service, port, protocol, &name)
                     }
-                    _ => Answer::Missing,
+                    _ => Answer::NxDomain,
                 }
             }
             [host, service, namespace, "svc"] => self.host(namespace, service, host),
             [address, _, "pod"] => match address.replace('-', ".").parse() {
                 Ok(ip) => Answer::Addresses(vec![ip]),
-                Err(_) => Answer::Missing,
+                Err(_) => Answer::NxDomain,
             },
-            _ => Answer::Missing,
+            _ => Answer::NxDomain,
         }
     }
 
@@ -195,12 +195,12 @@ impl Zone {
 
     fn service(&self, namespace: &str, service: &str) -> Answer {
         match self.entry(namespace, service).map(|entry| &entry.kind) {
-            None => Answer::Missing,
+            None => Answer::NxDomain,
             Some(Kind::Cluster(ip)) => Answer::Addresses(vec![*ip]),
             Some(Kind::External(name)) => Answer::Alias(name.clone()),
             Some(Kind::Headless(endpoints)) => {
                 let all: Vec<Ipv4Addr> = endpoints.iter().filter_map(|e| e.address).collect();
-                if all.is_empty() { Answer::Nothing } else { Answer::Addresses(all) }
+                if all.is_empty() { Answer::NoData } else { Answer::Addresses(all) }
             }
         }
     }
@@ -208,11 +208,11 @@ impl Zone {
     fn host(&self, namespace: &str, service: &str, host: &str) -> Answer {
         let Some(Entry { kind: Kind::Headless(endpoints), .. }) = self.entry(namespace, service)
         else {
-            return Answer::Missing;
+            return Answer::NxDomain;
         };
         let named = endpoints.iter().filter(|e| e.label().as_deref() == Some(host));
         let all: Vec<Ipv4Addr> = named.filter_map(|endpoint| endpoint.address).collect();
-        if all.is_empty() { Answer::Missing } else { Answer::Addresses(all) }
+        if all.is_empty() { Answer::NxDomain } else { Answer::Addresses(all) }
     }
 
     fn ports(
@@ -223,7 +223,7 @@ impl Zone {
         protocol: &str,
         name: &str,
     ) -> Answer {
-        let Some(entry) = self.entry(namespace, service) else { return Answer::Missing };
+        let Some(entry) = self.entry(namespace, service) else { return Answer::NxDomain };
         let wanted = |p: &&Port| p.0 == port && p.1 == protocol;
         let found: Vec<Srv> = match &entry.kind {
             Kind::Headless(endpoints) => endpoints
@@ -238,7 +238,7 @@ impl Zone {
                 ports.map(|p| Srv { port: p.2, target: name.to_owned() }).collect()
             }
         };
-        if found.is_empty() { Answer::Missing } else { Answer::Ports(found) }
+        if found.is_empty() { Answer::NxDomain } else { Answer::Ports(found) }
     }
 }
 

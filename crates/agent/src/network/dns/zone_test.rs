@@ -49,7 +49,7 @@ fn services_have_their_address_and_headless_ones_those_of_ready_endpoints() {
     assert_eq!(zone.look_up("Web.default.SVC.cluster.local"), addresses(&[[10, 1, 0, 5]]));
     let db = addresses(&[[10, 2, 0, 1], [10, 2, 0, 2]]);
     assert_eq!(zone.look_up("db.default.svc.cluster.local"), db);
-    assert_eq!(zone.look_up("none.default.svc.cluster.local"), Answer::Nothing);
+    assert_eq!(zone.look_up("none.default.svc.cluster.local"), Answer::NoData);
     let alias = Answer::Alias("example.org".into());
     assert_eq!(zone.look_up("out.default.svc.cluster.local"), alias);
 }
@@ -61,8 +61,8 @@ fn pods_of_headless_services_have_names() {
     let dashed = "10-2-0-2.db.default.svc.cluster.local";
     assert_eq!(zone.look_up(dashed), addresses(&[[10, 2, 0, 2]]));
     let unready = zone.look_up("db-2.db.default.svc.cluster.local");
-    assert_eq!(unready, Answer::Missing);
-    assert_eq!(zone.look_up("db-0.web.default.svc.cluster.local"), Answer::Missing);
+    assert_eq!(unready, Answer::NxDomain);
+    assert_eq!(zone.look_up("db-0.web.default.svc.cluster.local"), Answer::NxDomain);
     assert_eq!(zone.look_up("10-9-8-7.default.pod.cluster.local"), addresses(&[[10, 9, 8, 7]]));
 }
 
@@ -72,7 +72,7 @@ fn ports_are_found_by_name() {
     let name = "web.default.svc.cluster.local";
     let web = Srv { port: 80, target: name.into() };
     assert_eq!(zone.look_up(&format!("_http._tcp.{name}")), Answer::Ports(vec![web]));
-    assert_eq!(zone.look_up(&format!("_http._udp.{name}")), Answer::Missing);
+    assert_eq!(zone.look_up(&format!("_http._udp.{name}")), Answer::NxDomain);
     let db =
         |label: &str| Srv { port: 8080, target: format!("{label}.db.default.svc.cluster.local") };
     let found = zone.look_up("_http._tcp.db.default.svc.cluster.local");
@@ -84,12 +84,12 @@ fn what_is_not_there_is_missing_and_what_is_elsewhere_foreign() {
     let zone = zone();
     for missing in ["x.default.svc.cluster.local", "web.other.svc.cluster.local", "a.cluster.local"]
     {
-        assert_eq!(zone.look_up(missing), Answer::Missing, "{missing}");
+        assert_eq!(zone.look_up(missing), Answer::NxDomain, "{missing}");
     }
     for nothing in ["cluster.local", "svc.cluster.local", "default.svc.cluster.local"] {
-        assert_eq!(zone.look_up(nothing), Answer::Nothing, "{nothing}");
+        assert_eq!(zone.look_up(nothing), Answer::NoData, "{nothing}");
     }
     for foreign in ["example.org", "mycluster.local", "web"] {
-        assert_eq!(zone.look_up(foreign), Answer::Foreign, "{foreign}");
+        assert_eq!(zone.look_up(foreign), Answer::OutOfZone, "{foreign}");
     }
 }

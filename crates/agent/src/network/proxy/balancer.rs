@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// An endpoint that could not be reached is tried last for this long.
-const SUSPECT: Duration = Duration::from_secs(2);
-/// Clients remembered; beyond, the oldest memories go.
-const CLIENTS: usize = 10_000;
+/// An unreachable endpoint is tried last for this long.
+const FAILURE_PENALTY_PERIOD: Duration = Duration::from_secs(2);
+/// Clients tracked for session affinity; beyond this, old entries are evicted.
+const MAX_AFFINITY_CLIENTS: usize = 10_000;
 
 #[derive(Default)]
 struct State {
@@ -50,7 +50,7 @@ impl Balancer {
         state.next = state.next.wrapping_add(1);
         let mut order: Vec<SocketAddr> = backends.to_vec();
         order.rotate_left(start);
-        state.suspects.retain(|_, since| now.duration_since(*since) < SUSPECT);
+        state.suspects.retain(|_, since| now.duration_since(*since) < FAILURE_PENALTY_PERIOD);
         order.sort_by_key(|address| state.suspects.contains_key(address));
         if let Some(limit) = affinity {
             let own = state.clients.get(&client);
@@ -78,9 +78,9 @@ impl Balancer {
         let mut state = self.state.lock();
         state.suspects.remove(&address);
         let Some(limit) = affinity else { return };
-        if state.clients.len() >= CLIENTS {
+        if state.clients.len() >= MAX_AFFINITY_CLIENTS {
             state.clients.retain(|_, (_, since)| now.duration_since(*since) < limit / 2);
-            if state.clients.len() >= CLIENTS {
+            if state.clients.len() >= MAX_AFFINITY_CLIENTS {
                 state.clients.clear();
             }
         }
@@ -118,7 +118,7 @@ mod tests {
         for _ in 0..6 {
             assert_eq!(balancer.order(&all, CLIENT, None, now)[2], address(2));
         }
-        let later = now + SUSPECT;
+        let later = now + FAILURE_PENALTY_PERIOD;
         let firsts = (0..3).map(|_| balancer.order(&all, CLIENT, None, later)[0]);
         assert!(firsts.into_iter().any(|first| first == address(2)));
     }

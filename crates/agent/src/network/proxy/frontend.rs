@@ -14,19 +14,18 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
 use super::balancer::Balancer;
-use super::limit::Places;
+use super::limit::ConnectionLimiter;
 use super::table::Frontend;
 
-/// An endpoint that has not answered by then counts as dead.
-const CONNECT: Duration = Duration::from_millis(300);
-/// A client is held this long while no endpoint answers: a pod that is being replaced, or an
-/// endpoint that is about to become known, costs time and not a failed request.
-const HOLD: Duration = Duration::from_secs(3);
-/// Between two rounds over all endpoints.
-const ROUND: Duration = Duration::from_millis(50);
-/// A silent connection is asked so often whether the other side is still there; after nine questions
-/// without an answer it ends.
-const KEEPALIVE: Duration = Duration::from_secs(15);
+/// Timeout for connecting to one endpoint.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// How long a client waits while no endpoint is reachable, so that a pod replacement or a late
+/// endpoint update costs latency instead of a failed request.
+const NO_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Delay between two passes over all endpoints.
+const ENDPOINT_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// TCP keepalive interval; the connection is closed after nine unanswered probes.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;
 
@@ -43,18 +42,18 @@ pub fn bind(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
     socket.listen(BACKLOG)
 }
 
-/// What a listener and its connections share.
-pub struct Listening {
+/// State that a listener shares with its connections.
+pub struct ListenerContext {
     /// The newest word about the service.
     pub frontend: watch::Receiver<Frontend>,
     /// For the connections of all listeners.
-    pub places: Arc<Places>,
+    pub limiter: Arc<ConnectionLimiter>,
     /// The tasks of connections.
     pub tasks: TaskTracker,
 }
 
 /// Serves until cancelled. Connections go on after that.
-pub async fn serve(listener: TcpListener, listening: Listening, cancel: CancellationToken) {
+pub async fn serve(listener: TcpListener, listening: ListenerContext, cancel: CancellationToken) {
     let balancer = Arc::new(Balancer::default());
     loop {
         let accepted = tokio::select! {
@@ -65,24 +64,24 @@ pub async fn serve(listener: TcpListener, listening: Listening, cancel: Cancella
             Ok(accepted) => accepted,
             Err(error) => {
                 warn!(%error, "failed to accept service connection");
-                tokio::time::sleep(ROUND).await;
+                tokio::time::sleep(ENDPOINT_RETRY_DELAY).await;
                 continue;
             }
         };
         // A listener that nobody connects to needs no place. Without one, this client waits here,
         // and the next ones in the kernel's queue.
-        let place = tokio::select! {
+        let permit = tokio::select! {
             () = cancel.cancelled() => return,
-            place = listening.places.take() => place,
+            permit = listening.limiter.take() => permit,
         };
-        let Ok(place) = place else { return };
+        let Ok(permit) = permit else { return };
         let (balancer, frontend) = (balancer.clone(), listening.frontend.clone());
         // A connection of a service; its failure is the client's to see, and is logged.
         listening.tasks.spawn(async move {
             if let Err(error) = connection(client, from.ip(), &balancer, frontend).await {
                 debug!(%error, %from, "service connection failed");
             }
-            drop(place);
+            drop(permit);
         });
     }
 }
@@ -103,7 +102,8 @@ async fn connection(
 /// else its connection would keep its place for ever.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
+    let keepalive =
+        TcpKeepalive::new().with_time(KEEPALIVE_INTERVAL).with_interval(KEEPALIVE_INTERVAL);
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
@@ -113,14 +113,14 @@ async fn connect(
     balancer: &Balancer,
     mut frontend: watch::Receiver<Frontend>,
 ) -> io::Result<TcpStream> {
-    let deadline = Instant::now() + HOLD;
+    let deadline = Instant::now() + NO_ENDPOINT_TIMEOUT;
     loop {
         let (backends, affinity) = {
             let current = frontend.borrow_and_update();
             (current.backends.clone(), current.affinity)
         };
         for address in balancer.order(&backends, from, affinity, Instant::now()) {
-            match tokio::time::timeout(CONNECT, TcpStream::connect(address)).await {
+            match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
                 Ok(Ok(server)) => {
                     balancer.connected(address, from, affinity, Instant::now());
                     return Ok(server);
@@ -135,7 +135,7 @@ async fn connect(
             return Err(io::Error::other(format!("no reachable endpoint for service {service}")));
         }
         tokio::select! {
-            () = tokio::time::sleep(ROUND) => {}
+            () = tokio::time::sleep(ENDPOINT_RETRY_DELAY) => {}
             changed = frontend.changed() => if changed.is_err() {
                 return Err(io::Error::other("the service was removed"));
             },

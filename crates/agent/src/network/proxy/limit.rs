@@ -8,41 +8,41 @@ use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tracing::warn;
 
-/// At most. A connection takes two files.
-const MOST: usize = 8192;
-/// Between two words about clients that wait.
-const REPEAT: Duration = Duration::from_secs(60);
+/// Upper bound of the limit. A connection uses two file descriptors.
+const MAX_CONNECTIONS: usize = 8192;
+/// Minimum interval between warnings that the limit is reached.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The places of a node's proxy.
-pub struct Places {
+/// Connection limit of a node's service proxy.
+pub struct ConnectionLimiter {
     free: Arc<Semaphore>,
     all: usize,
-    /// When it was last said that there is none.
-    said: Mutex<Option<Instant>>,
+    /// When the limit was last logged.
+    last_warning: Mutex<Option<Instant>>,
 }
 
-impl Default for Places {
+impl Default for ConnectionLimiter {
     /// As many as can be served with half of the files that this process may open: probes, sessions
     /// and Docker need the others.
     fn default() -> Self {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(now, _)| now);
-        Self::new(usize::try_from(files / 4).unwrap_or(MOST).clamp(1, MOST))
+        Self::new(usize::try_from(files / 4).unwrap_or(MAX_CONNECTIONS).clamp(1, MAX_CONNECTIONS))
     }
 }
 
-impl Places {
-    /// So many.
+impl ConnectionLimiter {
+    /// A limiter with `all` permits.
     #[must_use]
     pub fn new(all: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(all)), all, said: Mutex::default() }
+        Self { free: Arc::new(Semaphore::new(all)), all, last_warning: Mutex::default() }
     }
 
-    /// Waits for a place; it is free again when the permit is dropped.
+    /// Waits for a permit, which is released on drop.
     ///
     /// # Errors
-    /// None: the places are never closed.
+    /// Never: the semaphore is not closed.
     pub async fn take(&self) -> Result<OwnedSemaphorePermit, AcquireError> {
-        if self.free.available_permits() == 0 && self.is_news() {
+        if self.free.available_permits() == 0 && self.should_warn() {
             warn!(
                 connections = self.all,
                 "service proxy connection limit reached; new connections are queued"
@@ -51,11 +51,11 @@ impl Places {
         Arc::clone(&self.free).acquire_owned().await
     }
 
-    fn is_news(&self) -> bool {
-        let mut said = self.said.lock();
-        let news = said.is_none_or(|at| at.elapsed() >= REPEAT);
+    fn should_warn(&self) -> bool {
+        let mut last_warning = self.last_warning.lock();
+        let news = last_warning.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if news {
-            *said = Some(Instant::now());
+            *last_warning = Some(Instant::now());
         }
         news
     }

@@ -17,17 +17,17 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use self::frontend::{Listening, bind, serve};
-use self::limit::Places;
+use self::frontend::{ListenerContext, bind, serve};
+use self::limit::ConnectionLimiter;
 use self::routes::Routes;
 use self::table::{Frontend, Table};
 
-/// Before trying again what could not be bound.
-const RETRY: Duration = Duration::from_secs(2);
-/// Routes that somebody removed come back.
-const RECHECK: Duration = Duration::from_secs(30);
-/// Connections get this long to end when the agent ends.
-const DRAIN: Duration = Duration::from_secs(2);
+/// Delay before retrying addresses that could not be bound.
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Interval at which removed routes are restored.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// Time that open connections get to finish at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Listener {
     frontend: watch::Sender<Frontend>,
@@ -40,7 +40,7 @@ pub struct Proxy {
     problems: watch::Sender<Vec<String>>,
     routes: Routes,
     listeners: BTreeMap<SocketAddr, Listener>,
-    places: Arc<Places>,
+    limiter: Arc<ConnectionLimiter>,
     tasks: TaskTracker,
 }
 
@@ -57,20 +57,20 @@ impl Proxy {
             problems,
             routes: Routes::new(cluster),
             listeners: BTreeMap::new(),
-            places: Arc::default(),
+            limiter: Arc::default(),
             tasks: TaskTracker::new(),
         }
     }
 
     /// Serves until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
-        let mut recheck = tokio::time::interval(RECHECK);
+        let mut recheck = tokio::time::interval(RESYNC_INTERVAL);
         loop {
             let complete = self.update().await;
             tokio::select! {
                 () = cancel.cancelled() => break,
                 changed = self.table.changed() => if changed.is_err() { break },
-                () = tokio::time::sleep(RETRY), if !complete => {}
+                () = tokio::time::sleep(BIND_RETRY_DELAY), if !complete => {}
                 _ = recheck.tick() => self.routes.recheck(),
             }
         }
@@ -79,7 +79,7 @@ impl Proxy {
         }
         self.listeners.clear();
         self.tasks.close();
-        if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, self.tasks.wait()).await.is_err() {
             debug!(count = self.tasks.len(), "drain timed out; closing service connections");
         }
         self.routes.clear().await;
@@ -144,9 +144,9 @@ impl Proxy {
         info!(%address, service = frontend.service, "started service listener");
         let (sender, receiver) = watch::channel(frontend);
         let cancel = CancellationToken::new();
-        let listening = Listening {
+        let listening = ListenerContext {
             frontend: receiver,
-            places: self.places.clone(),
+            limiter: self.limiter.clone(),
             tasks: self.tasks.clone(),
         };
         // The accept loop of one address; it ends only when cancelled.

@@ -14,9 +14,12 @@ async fn server(name: &'static str) -> SocketAddr {
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
-                let mut said = Vec::new();
-                stream.read_to_end(&mut said).await.unwrap();
-                stream.write_all(format!("{name}:{}", said.len()).as_bytes()).await.unwrap();
+                let mut last_warning = Vec::new();
+                stream.read_to_end(&mut last_warning).await.unwrap();
+                stream
+                    .write_all(format!("{name}:{}", last_warning.len()).as_bytes())
+                    .await
+                    .unwrap();
             });
         }
     });
@@ -51,25 +54,25 @@ fn frontend(backends: &[SocketAddr]) -> Frontend {
     }
 }
 
-struct Bench {
+struct Fixture {
     table: watch::Sender<Table>,
     problems: watch::Receiver<Vec<String>>,
     cancel: CancellationToken,
     task: tokio::task::JoinHandle<()>,
 }
 
-fn start(table: Table) -> Bench {
-    start_with(table, Places::default())
+fn start(table: Table) -> Fixture {
+    start_with(table, ConnectionLimiter::default())
 }
 
-fn start_with(table: Table, places: Places) -> Bench {
+fn start_with(table: Table, limiter: ConnectionLimiter) -> Fixture {
     let (sender, receiver) = watch::channel(table);
     let (problems_sender, problems) = watch::channel(Vec::new());
     let cancel = CancellationToken::new();
     let mut proxy = Proxy::new("test", receiver, problems_sender);
-    proxy.places = Arc::new(places);
+    proxy.limiter = Arc::new(limiter);
     let task = tokio::spawn(proxy.run(cancel.clone()));
-    Bench { table: sender, problems, cancel, task }
+    Fixture { table: sender, problems, cancel, task }
 }
 
 async fn until_open(address: SocketAddr) {
@@ -84,7 +87,7 @@ async fn until_open(address: SocketAddr) {
 async fn a_dead_endpoint_costs_no_request_and_the_others_share() {
     let (one, two, gone) = (server("one").await, server("two").await, dead());
     let address = dead();
-    let bench = start(Table::from([(address, frontend(&[one, two, gone]))]));
+    let fixture = start(Table::from([(address, frontend(&[one, two, gone]))]));
     until_open(address).await;
     let mut answers = BTreeMap::new();
     for _ in 0..60 {
@@ -92,34 +95,34 @@ async fn a_dead_endpoint_costs_no_request_and_the_others_share() {
     }
     assert_eq!(answers.len(), 2, "{answers:?}");
     assert!(answers.values().all(|count| *count >= 10), "{answers:?}");
-    bench.cancel.cancel();
-    bench.task.await.unwrap();
+    fixture.cancel.cancel();
+    fixture.task.await.unwrap();
     assert!(TcpStream::connect(address).await.is_err());
 }
 
 #[tokio::test]
 async fn a_client_is_held_until_an_endpoint_appears() {
     let address = dead();
-    let bench = start(Table::from([(address, frontend(&[]))]));
+    let fixture = start(Table::from([(address, frontend(&[]))]));
     until_open(address).await;
     let asking = tokio::spawn(ask(address));
     let late = server("late").await;
-    bench.table.send_replace(Table::from([(address, frontend(&[late]))]));
+    fixture.table.send_replace(Table::from([(address, frontend(&[late]))]));
     assert_eq!(asking.await.unwrap().unwrap(), "late:5");
-    bench.cancel.cancel();
+    fixture.cancel.cancel();
 }
 
 #[tokio::test]
 async fn an_open_connection_survives_a_change_of_endpoints() {
     let (one, two) = (server("one").await, server("two").await);
     let address = dead();
-    let bench = start(Table::from([(address, frontend(&[one]))]));
+    let fixture = start(Table::from([(address, frontend(&[one]))]));
     until_open(address).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"first").await.unwrap();
     // It has reached its endpoint once another connection did, which was accepted later.
     assert_eq!(ask(address).await.unwrap(), "one:5");
-    bench.table.send_replace(Table::from([(address, frontend(&[two]))]));
+    fixture.table.send_replace(Table::from([(address, frontend(&[two]))]));
     let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
     while ask(address).await.unwrap() != "two:5" {
         assert!(tokio::time::Instant::now() < deadline);
@@ -128,23 +131,23 @@ async fn an_open_connection_survives_a_change_of_endpoints() {
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.unwrap();
     assert_eq!(answer, "one:5");
-    bench.cancel.cancel();
+    fixture.cancel.cancel();
 }
 
 #[tokio::test]
 async fn a_taken_port_is_named_and_taken_over_when_free() {
     let address = dead();
     let holder = TcpListener::bind(address).await.unwrap();
-    let mut bench = start(Table::from([(address, frontend(&[server("one").await]))]));
-    let told = bench.problems.wait_for(|problems| !problems.is_empty());
+    let mut fixture = start(Table::from([(address, frontend(&[server("one").await]))]));
+    let told = fixture.problems.wait_for(|problems| !problems.is_empty());
     let told = tokio::time::timeout(Duration::from_secs(10), told).await.unwrap().unwrap().clone();
     assert!(told[0].contains(&address.to_string()), "{told:?}");
     assert!(told[0].contains("default/web"), "{told:?}");
     drop(holder);
-    let free = bench.problems.wait_for(Vec::is_empty);
+    let free = fixture.problems.wait_for(Vec::is_empty);
     tokio::time::timeout(Duration::from_secs(10), free).await.unwrap().unwrap();
     assert_eq!(ask(address).await.unwrap(), "one:5");
-    bench.cancel.cancel();
+    fixture.cancel.cancel();
 }
 
 #[tokio::test]
@@ -152,24 +155,24 @@ async fn only_connections_take_places() {
     let (one, two) = (server("one").await, server("two").await);
     let (first, second) = (dead(), dead());
     let table = Table::from([(first, frontend(&[one])), (second, frontend(&[two]))]);
-    let bench = start_with(table, Places::new(1));
+    let fixture = start_with(table, ConnectionLimiter::new(1));
     until_open(first).await;
     until_open(second).await;
     for _ in 0..3 {
         assert_eq!(ask(first).await.unwrap(), "one:5");
         assert_eq!(ask(second).await.unwrap(), "two:5");
     }
-    bench.cancel.cancel();
+    fixture.cancel.cancel();
 }
 
 #[tokio::test]
 async fn a_listener_whose_client_waits_for_a_place_can_be_ended() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    let (places, cancel) = (Arc::new(Places::new(1)), CancellationToken::new());
-    let _taken = places.take().await.unwrap();
+    let (limiter, cancel) = (Arc::new(ConnectionLimiter::new(1)), CancellationToken::new());
+    let _taken = limiter.take().await.unwrap();
     let (_sender, receiver) = watch::channel(frontend(&[]));
-    let listening = Listening { frontend: receiver, places, tasks: TaskTracker::new() };
+    let listening = ListenerContext { frontend: receiver, limiter, tasks: TaskTracker::new() };
     let serving = tokio::spawn(serve(listener, listening, cancel.clone()));
     let _waits = TcpStream::connect(address).await.unwrap();
     cancel.cancel();

@@ -27,16 +27,16 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tracing::debug;
 
-use crate::runtime::{Attached, ExecSpec, Pieces, Process, Runtime, RuntimeError};
+use crate::runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, RuntimeError};
 
 /// Kubernetes' defaults.
-const PERIOD: i32 = 10;
-const TIMEOUT: i32 = 1;
-const FAILURES: i32 = 3;
-/// Bytes of an exec's output that a failure's message shows.
-const SHOWN: usize = 1024;
-/// A program that has closed its output ends within this time, within the probe's own limit.
-const EXIT_POLL: Duration = Duration::from_millis(20);
+const DEFAULT_PERIOD_SECONDS: i32 = 10;
+const DEFAULT_TIMEOUT_SECONDS: i32 = 1;
+const DEFAULT_FAILURE_THRESHOLD: i32 = 3;
+/// Bytes of exec output included in a failure message.
+const MAX_OUTPUT_BYTES: usize = 1024;
+/// Interval of polling for the exit code after the output has closed.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Where a container is reached.
 #[derive(Clone)]
@@ -51,9 +51,9 @@ pub struct Target {
     pub container: Arc<Container>,
 }
 
-/// How often, how long, how many.
+/// Timing and thresholds of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Rhythm {
+pub struct ProbeTiming {
     /// Before the first.
     pub delay: Duration,
     /// Between two.
@@ -66,7 +66,7 @@ pub struct Rhythm {
     pub failures: u32,
 }
 
-impl Rhythm {
+impl ProbeTiming {
     /// With Kubernetes' defaults.
     #[must_use]
     pub fn of(probe: &Probe) -> Self {
@@ -79,10 +79,10 @@ impl Rhythm {
         };
         Self {
             delay: seconds(probe.initial_delay_seconds, 0),
-            period: seconds(probe.period_seconds, PERIOD),
-            timeout: seconds(probe.timeout_seconds, TIMEOUT),
+            period: seconds(probe.period_seconds, DEFAULT_PERIOD_SECONDS),
+            timeout: seconds(probe.timeout_seconds, DEFAULT_TIMEOUT_SECONDS),
             successes: count(probe.success_threshold, 1),
-            failures: count(probe.failure_threshold, FAILURES),
+            failures: count(probe.failure_threshold, DEFAULT_FAILURE_THRESHOLD),
         }
     }
 }
@@ -90,7 +90,7 @@ impl Rhythm {
 /// Counts results in a row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counter {
-    rhythm: Rhythm,
+    timing: ProbeTiming,
     last: Option<bool>,
     row: u32,
 }
@@ -98,49 +98,49 @@ pub struct Counter {
 impl Counter {
     /// Nothing counted yet.
     #[must_use]
-    pub fn new(rhythm: Rhythm) -> Self {
-        Self { rhythm, last: None, row: 0 }
+    pub fn new(timing: ProbeTiming) -> Self {
+        Self { timing, last: None, row: 0 }
     }
 
     /// One more result; the verdict, when there are enough in a row.
     pub fn count(&mut self, good: bool) -> Option<bool> {
         self.row = if self.last == Some(good) { self.row.saturating_add(1) } else { 1 };
         self.last = Some(good);
-        let enough = if good { self.rhythm.successes } else { self.rhythm.failures };
+        let enough = if good { self.timing.successes } else { self.timing.failures };
         (self.row >= enough).then_some(good)
     }
 }
 
 /// Why a check did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Fault {
+enum ProbeError {
     /// The container does not do what it should.
     Container(String),
     /// The engine, or this machine, could not say: nothing is known of the container.
-    Engine(String),
+    Inconclusive(String),
 }
 
-impl Fault {
+impl ProbeError {
     fn message(self) -> String {
         match self {
-            Self::Container(message) | Self::Engine(message) => message,
+            Self::Container(message) | Self::Inconclusive(message) => message,
         }
     }
 }
 
-impl From<String> for Fault {
+impl From<String> for ProbeError {
     fn from(message: String) -> Self {
         Self::Container(message)
     }
 }
 
-impl From<RuntimeError> for Fault {
+impl From<RuntimeError> for ProbeError {
     fn from(error: RuntimeError) -> Self {
         match error {
             RuntimeError::Failed(message) => Self::Container(message),
             // An engine that was started again does not know of the program any more.
             RuntimeError::Unavailable(_) | RuntimeError::Timeout(_) | RuntimeError::NotFound(_) => {
-                Self::Engine(error.to_string())
+                Self::Inconclusive(error.to_string())
             }
         }
     }
@@ -154,20 +154,20 @@ pub async fn watch(
     failed: impl Fn(&str),
     mut verdict: impl FnMut(Result<(), String>) -> bool,
 ) {
-    let rhythm = Rhythm::of(probe);
-    let mut counter = Counter::new(rhythm);
-    tokio::time::sleep(rhythm.delay).await;
-    let mut ticks = tokio::time::interval(rhythm.period);
+    let timing = ProbeTiming::of(probe);
+    let mut counter = Counter::new(timing);
+    tokio::time::sleep(timing.delay).await;
+    let mut ticks = tokio::time::interval(timing.period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let result = match once(target, probe, rhythm.timeout).await {
+        let result = match once(target, probe, timing.timeout).await {
             Ok(()) => Ok(()),
-            Err(Fault::Container(message)) => {
+            Err(ProbeError::Container(message)) => {
                 failed(&message);
                 Err(message)
             }
-            Err(Fault::Engine(message)) => {
+            Err(ProbeError::Inconclusive(message)) => {
                 debug!(container = target.id, error = message, "failed to run probe; not counted");
                 continue;
             }
@@ -179,15 +179,15 @@ pub async fn watch(
 }
 
 /// Probes once.
-async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Fault> {
+async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), ProbeError> {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
         // The limit is the program's: how long the engine takes to start it does not count.
-        let mut program = match Program::start(target, action).await {
+        let mut program = match ExecProcess::start(target, action).await {
             // An engine that answers otherwise can start nothing in this container.
             Err(RuntimeError::Timeout(_)) => {
                 target.runtime.info().await?;
-                return Err(Fault::Container(
+                return Err(ProbeError::Container(
                     "timed out starting the exec process in the container".into(),
                 ));
             }
@@ -198,7 +198,7 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Fau
         }
         // It is late only if the engine still answers: else that may be what is slow.
         target.runtime.exec_result(&program.exec).await?;
-        return Err(Fault::Container(late()));
+        return Err(ProbeError::Container(late()));
     }
     let check = async {
         if let Some(action) = &probe.http_get {
@@ -220,12 +220,12 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Fau
 /// When it fails.
 pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), String> {
     if let Some(action) = &handler.exec {
-        let run = async { Program::start(target, action).await?.end().await };
-        run.await.map_err(Fault::message)
+        let run = async { ExecProcess::start(target, action).await?.end().await };
+        run.await.map_err(ProbeError::message)
     } else if let Some(action) = &handler.http_get {
-        http(target, action).await.map_err(Fault::message)
+        http(target, action).await.map_err(ProbeError::message)
     } else if let Some(action) = &handler.tcp_socket {
-        tcp(target, action).await.map_err(Fault::message)
+        tcp(target, action).await.map_err(ProbeError::message)
     } else {
         let seconds = handler.sleep.as_ref().map_or(0, |sleep| sleep.seconds);
         tokio::time::sleep(Duration::from_secs(u64::try_from(seconds).unwrap_or(0))).await;
@@ -233,17 +233,16 @@ pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), Str
     }
 }
 
-/// A program that was started in the container. It is killed when nobody waits for its end any
-/// longer.
-struct Program {
+/// An exec process in the container. It is killed on drop unless it has exited.
+struct ExecProcess {
     runtime: Arc<dyn Runtime>,
     exec: String,
     _input: Pin<Box<dyn AsyncWrite + Send>>,
-    output: Pieces,
+    output: OutputChunks,
     ended: bool,
 }
 
-impl Drop for Program {
+impl Drop for ExecProcess {
     fn drop(&mut self) {
         if self.ended {
             return;
@@ -258,7 +257,7 @@ impl Drop for Program {
     }
 }
 
-impl Program {
+impl ExecProcess {
     async fn start(target: &Target, action: &ExecAction) -> Result<Self, RuntimeError> {
         let spec = ExecSpec {
             command: action.command.clone().unwrap_or_default(),
@@ -278,16 +277,16 @@ impl Program {
     }
 
     /// Waits for its end, which is good when its exit code is 0.
-    async fn end(&mut self) -> Result<(), Fault> {
+    async fn end(&mut self) -> Result<(), ProbeError> {
         let mut shown = Vec::new();
         while let Some(piece) = self.output.next().await {
             let (_, data) = piece?;
-            let room = SHOWN.saturating_sub(shown.len());
+            let room = MAX_OUTPUT_BYTES.saturating_sub(shown.len());
             shown.extend_from_slice(&data[..data.len().min(room)]);
         }
         loop {
             match self.runtime.exec_result(&self.exec).await? {
-                None => tokio::time::sleep(EXIT_POLL).await,
+                None => tokio::time::sleep(EXIT_POLL_INTERVAL).await,
                 Some(0) => {
                     self.ended = true;
                     return Ok(());
@@ -296,7 +295,7 @@ impl Program {
                     self.ended = true;
                     let text = String::from_utf8_lossy(&shown);
                     let failed = format!("exit code {code}: {}", text.trim());
-                    return Err(Fault::Container(failed));
+                    return Err(ProbeError::Container(failed));
                 }
             }
         }
@@ -317,7 +316,7 @@ fn port(container: &Container, port: &IntOrString) -> Result<u16, String> {
 }
 
 /// Connects; a host that the pod names may be a name.
-async fn connect(target: &Target, host: Option<&str>, port: u16) -> Result<TcpStream, Fault> {
+async fn connect(target: &Target, host: Option<&str>, port: u16) -> Result<TcpStream, ProbeError> {
     let connected = match host.filter(|host| !host.is_empty()) {
         Some(host) => TcpStream::connect((host, port)).await,
         None => TcpStream::connect((target.ip, port)).await,
@@ -327,22 +326,26 @@ async fn connect(target: &Target, host: Option<&str>, port: u16) -> Result<TcpSt
 
 /// Why there is no connection. That this machine has no more files or ports for us says nothing of
 /// the container.
-fn unconnected(port: u16, error: &(dyn Error + 'static)) -> Fault {
+fn unconnected(port: u16, error: &(dyn Error + 'static)) -> ProbeError {
     let message = format!("failed to connect to port {port}: {error}");
     let causes = std::iter::successors(Some(error), |&error| error.source());
     let mut causes = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()?.raw_os_error());
     let ours = |code| {
         matches!(Errno::from_raw(code), Errno::EMFILE | Errno::ENFILE | Errno::EADDRNOTAVAIL)
     };
-    if causes.any(ours) { Fault::Engine(message) } else { Fault::Container(message) }
+    if causes.any(ours) {
+        ProbeError::Inconclusive(message)
+    } else {
+        ProbeError::Container(message)
+    }
 }
 
-async fn tcp(target: &Target, action: &TCPSocketAction) -> Result<(), Fault> {
+async fn tcp(target: &Target, action: &TCPSocketAction) -> Result<(), ProbeError> {
     let port = port(&target.container, &action.port)?;
     connect(target, action.host.as_deref(), port).await.map(drop)
 }
 
-async fn http(target: &Target, action: &HTTPGetAction) -> Result<(), Fault> {
+async fn http(target: &Target, action: &HTTPGetAction) -> Result<(), ProbeError> {
     let port = port(&target.container, &action.port)?;
     let stream = connect(target, action.host.as_deref(), port).await?;
     let host = action.host.clone().filter(|host| !host.is_empty());
@@ -396,7 +399,7 @@ async fn request(
     }
 }
 
-async fn grpc(target: &Target, action: &GRPCAction) -> Result<(), Fault> {
+async fn grpc(target: &Target, action: &GRPCAction) -> Result<(), ProbeError> {
     let port = u16::try_from(action.port).unwrap_or_default();
     let address = std::net::SocketAddr::new(target.ip, port);
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))

@@ -44,12 +44,12 @@ async fn server(answer: &'static str) -> (u16, tokio::sync::mpsc::UnboundedRecei
     (port, receiver)
 }
 
-const LIMIT: Duration = Duration::from_secs(5);
+const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What is held against the container.
-fn bad(result: Result<(), Fault>) -> String {
+fn bad(result: Result<(), ProbeError>) -> String {
     match result {
-        Err(Fault::Container(message)) => message,
+        Err(ProbeError::Container(message)) => message,
         other => panic!("{other:?}"),
     }
 }
@@ -57,8 +57,8 @@ fn bad(result: Result<(), Fault>) -> String {
 #[test]
 fn rhythms_have_kubernetes_defaults() {
     let seconds = Duration::from_secs;
-    let plain = Rhythm::of(&probe(json!({})));
-    let defaults = Rhythm {
+    let plain = ProbeTiming::of(&probe(json!({})));
+    let defaults = ProbeTiming {
         delay: seconds(0),
         period: seconds(10),
         timeout: seconds(1),
@@ -66,7 +66,7 @@ fn rhythms_have_kubernetes_defaults() {
         failures: 3,
     };
     assert_eq!(plain, defaults);
-    let given = Rhythm::of(&probe(json!({"initialDelaySeconds": 4, "periodSeconds": 2,
+    let given = ProbeTiming::of(&probe(json!({"initialDelaySeconds": 4, "periodSeconds": 2,
         "timeoutSeconds": 3, "successThreshold": 2, "failureThreshold": 5})));
     assert_eq!((given.delay, given.period, given.timeout), (seconds(4), seconds(2), seconds(3)));
     assert_eq!((given.successes, given.failures), (2, 5));
@@ -74,8 +74,8 @@ fn rhythms_have_kubernetes_defaults() {
 
 #[test]
 fn a_verdict_needs_enough_results_in_a_row() {
-    let rhythm = Rhythm::of(&probe(json!({"successThreshold": 2, "failureThreshold": 3})));
-    let mut counter = Counter::new(rhythm);
+    let timing = ProbeTiming::of(&probe(json!({"successThreshold": 2, "failureThreshold": 3})));
+    let mut counter = Counter::new(timing);
     let results = [false, false, true, false, false, false, false, true, true];
     let verdicts: Vec<_> = results.into_iter().map(|good| counter.count(good)).collect();
     let no = Some(false);
@@ -94,9 +94,9 @@ async fn http_probes_judge_by_the_status() {
         let (_, target) = target(port);
         let probe = probe(json!({"httpGet": {"path": "ok", "port": "web",
             "httpHeaders": [{"name": "X-A", "value": "b"}]}}));
-        let result = once(&target, &probe, LIMIT).await;
+        let result = once(&target, &probe, TEST_TIMEOUT).await;
         assert_eq!(result.is_ok(), good, "{answer:?}: {result:?}");
-        assert!(!matches!(result, Err(Fault::Engine(_))), "{result:?}");
+        assert!(!matches!(result, Err(ProbeError::Inconclusive(_))), "{result:?}");
         let request = requests.recv().await.unwrap().to_lowercase();
         assert!(request.starts_with("get /ok http/1.1"), "{request}");
         assert!(request.contains("x-a: b") && request.contains("host: 127.0.0.1"), "{request}");
@@ -108,19 +108,19 @@ async fn tcp_and_exec_probes_and_what_takes_too_long() {
     let (port, _requests) = server("").await;
     let (fake, to) = target(port);
     let tcp = probe(json!({"tcpSocket": {"port": port}}));
-    assert_eq!(once(&to, &tcp, LIMIT).await, Ok(()));
+    assert_eq!(once(&to, &tcp, TEST_TIMEOUT).await, Ok(()));
     let nobody = probe(json!({"tcpSocket": {"port": "nobody"}}));
-    assert!(bad(once(&to, &nobody, LIMIT).await).contains("nobody"));
+    assert!(bad(once(&to, &nobody, TEST_TIMEOUT).await).contains("nobody"));
     let exec = probe(json!({"exec": {"command": ["true"]}}));
-    assert_eq!(once(&to, &exec, LIMIT).await, Ok(()));
+    assert_eq!(once(&to, &exec, TEST_TIMEOUT).await, Ok(()));
     fake.state.lock().exec_code = 4;
-    assert!(bad(once(&to, &exec, LIMIT).await).contains("exit code 4"));
+    assert!(bad(once(&to, &exec, TEST_TIMEOUT).await).contains("exit code 4"));
     fake.state.lock().exec_runs = true;
     let late = bad(once(&to, &exec, Duration::from_millis(50)).await);
     assert!(late.contains("timed out after"), "{late}");
     // Nothing can be started in the container; that is its own fault if all else works.
     fake.state.lock().exec_stuck = true;
-    assert!(bad(once(&to, &exec, LIMIT).await).contains("timed out starting the exec"));
+    assert!(bad(once(&to, &exec, TEST_TIMEOUT).await).contains("timed out starting the exec"));
     // Accepts and says nothing.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent = listener.local_addr().unwrap().port();
@@ -187,11 +187,14 @@ struct Outer(#[source] io::Error);
 fn want_of_files_or_ports_on_the_node_is_not_held_against_the_container() {
     let error = |code: Errno| io::Error::from_raw_os_error(code as i32);
     for code in [Errno::EMFILE, Errno::ENFILE, Errno::EADDRNOTAVAIL] {
-        assert!(matches!(unconnected(1, &error(code)), Fault::Engine(_)), "{code}");
+        assert!(matches!(unconnected(1, &error(code)), ProbeError::Inconclusive(_)), "{code}");
         let inner = Outer(error(code));
-        assert!(matches!(unconnected(1, &inner), Fault::Engine(_)), "{code}, as tonic tells it");
+        assert!(
+            matches!(unconnected(1, &inner), ProbeError::Inconclusive(_)),
+            "{code}, as tonic tells it"
+        );
     }
-    assert!(matches!(unconnected(1, &error(Errno::ECONNREFUSED)), Fault::Container(_)));
+    assert!(matches!(unconnected(1, &error(Errno::ECONNREFUSED)), ProbeError::Container(_)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -199,9 +202,9 @@ async fn an_engine_that_goes_while_a_program_runs_says_nothing_of_it() {
     let (fake, to) = target(1);
     fake.state.lock().exec_runs = true;
     let probe = probe(json!({"exec": {"command": ["x"]}}));
-    let mut probing = std::pin::pin!(once(&to, &probe, LIMIT));
-    let running = timeout(LIMIT / 2, &mut probing).await;
+    let mut probing = std::pin::pin!(once(&to, &probe, TEST_TIMEOUT));
+    let running = timeout(TEST_TIMEOUT / 2, &mut probing).await;
     assert!(running.is_err(), "{running:?}");
     fake.state.lock().down = true;
-    assert_eq!(probing.await, Err(Fault::Engine("down".into())));
+    assert_eq!(probing.await, Err(ProbeError::Inconclusive("down".into())));
 }

@@ -11,15 +11,15 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use super::results::{Probed, Results};
+use super::results::{ProbeResults, ProbeState};
 use super::{Target, watch};
 use crate::pods::events::Recorder;
 use crate::pods::plan::{is_sidecar, sandbox_ip};
-use crate::runtime::{Record, Role, RunState, Runtime};
+use crate::runtime::{ContainerInfo, Role, RunState, Runtime};
 
 /// The probes of one pod.
 pub struct Prober {
-    results: Arc<Mutex<Results>>,
+    results: Arc<Mutex<ProbeResults>>,
     tasks: HashMap<String, AbortOnDropHandle<()>>,
     /// Wakes the pod's worker.
     wake: Arc<Notify>,
@@ -34,7 +34,7 @@ impl Prober {
 
     /// What they say now.
     #[must_use]
-    pub fn results(&self) -> Results {
+    pub fn results(&self) -> ProbeResults {
         self.results.lock().clone()
     }
 
@@ -44,7 +44,7 @@ impl Prober {
         &mut self,
         runtime: &Arc<dyn Runtime>,
         pod: &Pod,
-        records: &[Record],
+        records: &[ContainerInfo],
         known: Option<&PodStatus>,
         host_ip: IpAddr,
         events: &Recorder,
@@ -83,7 +83,7 @@ impl Prober {
 }
 
 /// The container of a record, when it has probes.
-fn probed<'a>(pod: &'a Pod, record: &Record) -> Option<&'a Container> {
+fn probed<'a>(pod: &'a Pod, record: &ContainerInfo) -> Option<&'a Container> {
     let spec = pod.spec.as_ref()?;
     let container = match record.role {
         Role::App => spec.containers.iter().find(|c| c.name == record.container)?,
@@ -98,19 +98,19 @@ fn probed<'a>(pod: &'a Pod, record: &Record) -> Option<&'a Container> {
 }
 
 /// What was known of this very container.
-fn before(known: Option<&PodStatus>, record: &Record) -> Probed {
+fn before(known: Option<&PodStatus>, record: &ContainerInfo) -> ProbeState {
     let lists = known.map(|s| [&s.container_statuses, &s.init_container_statuses]);
     let mut all = lists.into_iter().flatten().flatten().flatten();
     let status = all
         .find(|status| status.container_id.as_deref().is_some_and(|id| id.ends_with(&record.id)));
-    let Some(status) = status else { return Probed::default() };
-    Probed { started: status.started == Some(true), ready: status.ready, failed: None }
+    let Some(status) = status else { return ProbeState::default() };
+    ProbeState { started: status.started == Some(true), ready: status.ready, failed: None }
 }
 
 struct Task {
     pod: String,
     target: Target,
-    results: Arc<Mutex<Results>>,
+    results: Arc<Mutex<ProbeResults>>,
     wake: Arc<Notify>,
     events: Recorder,
     role: Role,
@@ -129,7 +129,7 @@ impl Task {
                     alive = result.is_ok();
                     match result {
                         Ok(()) => self.note(|probed| probed.started = true),
-                        Err(message) => self.condemn("startup", message),
+                        Err(message) => self.mark_failed("startup", message),
                     }
                     true
                 },
@@ -147,7 +147,7 @@ impl Task {
                 |m| self.unhealthy("Liveness", m),
                 |result| {
                     let Err(message) = result else { return false };
-                    self.condemn("liveness", message);
+                    self.mark_failed("liveness", message);
                     true
                 },
             )
@@ -174,7 +174,7 @@ impl Task {
         self.events.warning(part, "Unhealthy", format!("{kind} probe failed: {message}"));
     }
 
-    fn note(&self, change: impl FnOnce(&mut Probed)) {
+    fn note(&self, change: impl FnOnce(&mut ProbeState)) {
         let mut results = self.results.lock();
         let Some(probed) = results.get_mut(&self.target.id) else { return };
         let before = probed.clone();
@@ -185,7 +185,7 @@ impl Task {
         }
     }
 
-    fn condemn(&self, kind: &str, message: String) {
+    fn mark_failed(&self, kind: &str, message: String) {
         let container = &self.target.container.name;
         info!(
             pod = self.pod,

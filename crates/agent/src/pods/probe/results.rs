@@ -3,9 +3,9 @@
 
 use std::collections::HashMap;
 
-/// What the probes of a container say.
+/// Probe results of one container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Probed {
+pub struct ProbeState {
     /// Its startup probe has succeeded.
     pub started: bool,
     /// Its readiness probe succeeds.
@@ -15,4 +15,4 @@ pub struct Probed {
 }
 
 /// Results by container id.
-pub type Results = HashMap<String, Probed>;
+pub type ProbeResults = HashMap<String, ProbeState>;

@@ -14,10 +14,11 @@ use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
+/// Accepts any server certificate.
 #[derive(Debug)]
-struct Anyone(CryptoProvider);
+struct NoCertVerifier(CryptoProvider);
 
-impl ServerCertVerifier for Anyone {
+impl ServerCertVerifier for NoCertVerifier {
     fn verify_server_cert(
         &self,
         _certificate: &CertificateDer<'_>,
@@ -62,7 +63,7 @@ pub async fn unverified(stream: TcpStream, host: &str) -> io::Result<TlsStream<T
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Anyone(provider)))
+        .with_custom_certificate_verifier(Arc::new(NoCertVerifier(provider)))
         .with_no_client_auth();
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
     let name = name.map_err(io::Error::other)?;

@@ -11,45 +11,46 @@ use quorate_objects::storage;
 use super::{disk, host_path};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup;
-use crate::pods::context::{CONFIG_ERROR, Context, StepError, WAITING};
-use crate::runtime::{Place, RuntimeError, VolumeSpec};
+use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
+use crate::runtime::{MountSource, RuntimeError, VolumeSpec};
 
 /// What a claim's volume is.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
-    Engine(VolumeSpec),
+    DockerVolume(VolumeSpec),
     Directory { path: PathBuf, kind: String },
 }
 
-/// The places of the pod's claims, by the name of its volume. Makes Docker volumes that are not
-/// there yet. `first`: nothing of the pod uses them yet, so they are given to its group.
+/// The mount sources of the pod's PVCs, by volume name. Creates missing Docker volumes. `first`:
+/// no container of the pod uses them yet, so `fsGroup` is applied.
 ///
 /// # Errors
 /// A claim is not bound (yet), or to a volume that cannot be used here.
-pub async fn places(
+pub async fn mount_sources(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
     first: bool,
-) -> Result<BTreeMap<String, Place>, StepError> {
+) -> Result<BTreeMap<String, MountSource>, StepError> {
     let lookup = SharedLookup(context.objects.clone());
     let mut places = BTreeMap::new();
     for (volume, claim) in storage::claims_of(pod) {
         let place = match source(pod, &claim, &lookup, &context.node_name)? {
-            Source::Engine(spec) => {
+            Source::DockerVolume(spec) => {
                 let name = spec.name.clone();
                 let folder = context.runtime.ensure_volume(&spec).await.map_err(failed)?;
-                Place::Volume { name, folder }
+                MountSource::Volume { name, folder }
             }
             Source::Directory { path, kind } => {
                 let made = tokio::task::spawn_blocking(move || host_path(&path, &kind)).await;
                 let made = made.unwrap_or_else(|e| Err(e.to_string()));
-                Place::Path(made.map_err(|e| config_error(format!("PVC \"{claim}\": {e}")))?)
+                MountSource::Path(made.map_err(|e| config_error(format!("PVC \"{claim}\": {e}")))?)
             }
         };
-        let ours = matches!(place, Place::Volume { .. }) && context.runtime.runs_processes();
+        let ours = matches!(place, MountSource::Volume { .. }) && context.runtime.runs_processes();
         if first && ours {
             let (owned, folder) = (pod.clone(), place.path().to_owned());
-            let given = tokio::task::spawn_blocking(move || disk::give(&owned, &folder)).await;
+            let given =
+                tokio::task::spawn_blocking(move || disk::apply_fs_group(&owned, &folder)).await;
             if let Ok(Err(error)) = given {
                 return Err(config_error(format!(
                     "failed to apply fsGroup to PVC \"{claim}\": {error}"
@@ -76,7 +77,7 @@ fn config_error(message: String) -> StepError {
 
 /// It comes by itself, soon: no failure.
 fn waiting(message: String) -> StepError {
-    StepError::Failed { reason: WAITING, message }
+    StepError::Failed { reason: CONTAINER_CREATING, message }
 }
 
 fn source(pod: &Pod, name: &str, lookup: &dyn Lookup, node: &str) -> Result<Source, StepError> {
@@ -109,7 +110,7 @@ fn of_volume(
         }
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let meta = &claim.metadata;
-        return Ok(Source::Engine(VolumeSpec {
+        return Ok(Source::DockerVolume(VolumeSpec {
             name: docker.name.to_owned(),
             claim: format!("{}/{}", text(&meta.namespace), text(&meta.name)),
         }));

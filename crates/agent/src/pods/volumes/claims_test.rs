@@ -5,7 +5,7 @@ use quorate_proto::v1;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::assignments::{Assignments, Shared};
+use crate::assignments::{Assignments, SharedAssignments};
 
 fn pod() -> Pod {
     serde_json::from_value(json!({
@@ -16,7 +16,7 @@ fn pod() -> Pod {
     .unwrap()
 }
 
-fn shared(objects: &[Value]) -> Shared {
+fn shared(objects: &[Value]) -> SharedAssignments {
     let mut all = Assignments::default();
     let set = objects.iter().map(|object| v1::Object {
         json: object.to_string().into_bytes().into(),
@@ -66,7 +66,7 @@ fn what_is_not_there_yet_is_waited_for() {
     ];
     for (objects, says) in cases {
         let (reason, message) = look(&objects).unwrap_err();
-        assert_eq!(reason, WAITING);
+        assert_eq!(reason, CONTAINER_CREATING);
         assert!(message.contains(says), "{message}");
     }
 }
@@ -78,7 +78,7 @@ fn a_claim_leads_to_its_data() {
             "volumeAttributes": {"node": node}}}))
     };
     let spec = VolumeSpec { name: "pvc-cu".into(), claim: "default/c".into() };
-    assert_eq!(look(&[claim(Some("v")), docker("n1")]).unwrap(), Source::Engine(spec));
+    assert_eq!(look(&[claim(Some("v")), docker("n1")]).unwrap(), Source::DockerVolume(spec));
     let (reason, message) = look(&[claim(Some("v")), docker("n2")]).unwrap_err();
     assert!(reason == CONFIG_ERROR && message.contains("on node n2"), "{message}");
     let host = volume(&json!({"hostPath": {"path": "/x", "type": "DirectoryOrCreate"}}));

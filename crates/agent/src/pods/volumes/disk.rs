@@ -10,8 +10,8 @@ use quorate_objects::quantity;
 
 use super::paths;
 
-/// A block of `st_blocks`, whatever the file system's own size is.
-const BLOCK: u64 = 512;
+/// Unit of `st_blocks`, independent of the file system's block size.
+const BLOCK_BYTES: u64 = 512;
 /// New files in such a directory belong to its group.
 const SETGID: u32 = 0o2000;
 
@@ -27,7 +27,7 @@ pub fn fs_group(pod: &Pod) -> Option<u32> {
 ///
 /// # Errors
 /// When the disk refuses.
-pub fn give(pod: &Pod, folder: &Path) -> io::Result<()> {
+pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
     let Some(group) = fs_group(pod) else { return Ok(()) };
     let security = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
     let policy = security.and_then(|security| security.fs_group_change_policy.as_deref());
@@ -109,7 +109,7 @@ pub fn excess(data_dir: &Path, pod: &Pod) -> Option<String> {
 fn size(path: &Path) -> u64 {
     let mut bytes = 0;
     let _ = each(path, |_, found| {
-        bytes += found.blocks() * BLOCK;
+        bytes += found.blocks() * BLOCK_BYTES;
         Ok(())
     });
     bytes
@@ -182,7 +182,7 @@ mod tests {
         fs::write(&outside, "x").unwrap();
         fs::set_permissions(&outside, fs::Permissions::from_mode(0o400)).unwrap();
         std::os::unix::fs::symlink(&outside, place.join("link")).unwrap();
-        give(&pod(&json!({"fsGroup": own}), "1"), &place).unwrap();
+        apply_fs_group(&pod(&json!({"fsGroup": own}), "1"), &place).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o7777;
         assert_eq!(mode(&place) & (SETGID | 0o770), SETGID | 0o770);
         assert_eq!(mode(&place.join("file")), 0o660);

@@ -24,8 +24,8 @@ use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
 use self::paths::{in_memory, memory_dir, pod_dir};
 use super::env::{NodeValues, field};
 use crate::assignments::lookup::Lookup;
-use crate::data_dir::PRIVATE_DIRECTORY;
-use crate::runtime::Place;
+use crate::data_dir::PRIVATE_DIR_MODE;
+use crate::runtime::MountSource;
 
 /// Mode of files from ConfigMaps when the pod names none.
 const DEFAULT_MODE: i32 = 0o644;
@@ -48,8 +48,8 @@ pub fn prepare(
     pod: &Pod,
     lookup: &dyn Lookup,
     node: &NodeValues,
-    tokens: &service_account::Files,
-) -> Result<BTreeMap<String, Place>, String> {
+    tokens: &service_account::TokenFiles,
+) -> Result<BTreeMap<String, MountSource>, String> {
     each(data_dir, Sources { pod, lookup, node, tokens }).collect()
 }
 
@@ -60,7 +60,7 @@ pub fn refresh(
     pod: &Pod,
     lookup: &dyn Lookup,
     node: &NodeValues,
-    tokens: &service_account::Files,
+    tokens: &service_account::TokenFiles,
 ) -> Vec<String> {
     each(data_dir, Sources { pod, lookup, node, tokens }).filter_map(Result::err).collect()
 }
@@ -69,14 +69,14 @@ pub fn refresh(
 fn each(
     data_dir: &Path,
     sources: Sources<'_>,
-) -> impl Iterator<Item = Result<(String, Place), String>> {
+) -> impl Iterator<Item = Result<(String, MountSource), String>> {
     let pod = sources.pod;
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let base = pod_dir(data_dir, uid).join("volumes");
     let own = |v: &&Volume| v.persistent_volume_claim.is_none() && v.ephemeral.is_none();
     let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()).filter(own);
     volumes.map(move |volume| match one(&base, uid, volume, &sources) {
-        Ok(place) => Ok((volume.name.clone(), Place::Path(place))),
+        Ok(place) => Ok((volume.name.clone(), MountSource::Path(place))),
         Err(error) => Err(format!("volume \"{}\": {error}", volume.name)),
     })
 }
@@ -103,7 +103,7 @@ fn one(base: &Path, uid: &str, volume: &Volume, sources: &Sources<'_>) -> Result
 
 /// Makes a directory, where everybody may make some, that nobody else gets into.
 fn make_private(folder: &Path) -> io::Result<()> {
-    match fs::DirBuilder::new().mode(PRIVATE_DIRECTORY).create(folder) {
+    match fs::DirBuilder::new().mode(PRIVATE_DIR_MODE).create(folder) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
@@ -113,7 +113,7 @@ fn make_private(folder: &Path) -> io::Result<()> {
             "it exists but is not a directory owned by the agent; remove it",
         ));
     }
-    fs::set_permissions(folder, fs::Permissions::from_mode(PRIVATE_DIRECTORY))
+    fs::set_permissions(folder, fs::Permissions::from_mode(PRIVATE_DIR_MODE))
 }
 
 fn make_empty_dir(pod: &Pod, place: &Path) -> io::Result<()> {
@@ -123,7 +123,7 @@ fn make_empty_dir(pod: &Pod, place: &Path) -> io::Result<()> {
     fs::create_dir_all(place)?;
     // Any user of any container may write, as Kubernetes has it.
     fs::set_permissions(place, fs::Permissions::from_mode(0o777))?;
-    disk::give(pod, place)
+    disk::apply_fs_group(pod, place)
 }
 
 /// Checks or makes what a volume of the node's own files leads to.
@@ -193,7 +193,7 @@ struct Sources<'a> {
     pod: &'a Pod,
     lookup: &'a dyn Lookup,
     node: &'a NodeValues,
-    tokens: &'a service_account::Files,
+    tokens: &'a service_account::TokenFiles,
 }
 
 impl Sources<'_> {

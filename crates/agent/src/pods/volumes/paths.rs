@@ -5,23 +5,23 @@ use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod};
 
-use crate::data_dir::PODS;
+use crate::data_dir::PODS_DIR;
 
-/// Where volumes in memory are, when the node has it.
-const MEMORY: &str = "/dev/shm";
+/// Location of memory-backed volumes, if the node has it.
+const SHM_DIR: &str = "/dev/shm";
 
 /// Where a pod's own files are.
 #[must_use]
 pub fn pod_dir(data_dir: &Path, uid: &str) -> PathBuf {
-    data_dir.join(PODS).join(uid)
+    data_dir.join(PODS_DIR).join(uid)
 }
 
 pub(super) fn memory_dir(uid: &str) -> PathBuf {
-    Path::new(MEMORY).join(format!("quorate-{uid}"))
+    Path::new(SHM_DIR).join(format!("quorate-{uid}"))
 }
 
 pub(super) fn in_memory(empty: &EmptyDirVolumeSource) -> bool {
-    empty.medium.as_deref() == Some("Memory") && Path::new(MEMORY).is_dir()
+    empty.medium.as_deref() == Some("Memory") && Path::new(SHM_DIR).is_dir()
 }
 
 /// Where the pod's emptyDir volume of that name is.

@@ -10,9 +10,8 @@ use std::path::{Component, Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-/// Of a volume's mode, what directories take over that are made in it: who may use them, and that
-/// they belong to its group.
-const TAKEN_OVER: u32 = 0o2777;
+/// Mode bits that new directories inherit from the volume: permissions and setgid.
+const INHERITED_MODE_BITS: u32 = 0o2777;
 
 fn outside() -> io::Error {
     io::Error::other("the path must stay inside its volume")
@@ -49,15 +48,15 @@ pub fn find(root: &Path, path: &Path) -> io::Result<PathBuf> {
 pub fn make(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let real = find(root, path)?;
     let root = root.canonicalize()?;
-    let mode = fs::metadata(&root)?.mode() & TAKEN_OVER;
-    let mut at = Held::open(&root)?;
+    let mode = fs::metadata(&root)?.mode() & INHERITED_MODE_BITS;
+    let mut at = PathFd::open(&root)?;
     // All links are followed by now. One that is met here was put there meanwhile, or leads nowhere.
     for part in real.strip_prefix(&root).map_err(|_| outside())? {
         let next = at.path().join(part);
-        at = match Held::open(&next) {
+        at = match PathFd::open(&next) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 fs::create_dir(&next)?;
-                let made = Held::open(&next)?;
+                let made = PathFd::open(&next)?;
                 fs::set_permissions(made.path(), Permissions::from_mode(mode))?;
                 made
             }
@@ -84,17 +83,17 @@ pub fn remove(path: &Path) -> io::Result<()> {
     if !found.is_dir() {
         return fs::remove_file(path);
     }
-    let mut at = Held::open(path)?;
+    let mut at = PathFd::open(path)?;
     let mut way = vec![Level::clear(&at, OsString::new())?];
     while let Some(level) = way.last_mut() {
         if let Some(name) = level.left.pop() {
-            at = Held::open(&at.path().join(&name))?;
+            at = PathFd::open(&at.path().join(&name))?;
             way.push(Level::clear(&at, name)?);
             continue;
         }
         let empty = way.pop().map(|level| level.name).unwrap_or_default();
         if let Some(above) = way.last() {
-            at = Held::open(&at.path().join(".."))?;
+            at = PathFd::open(&at.path().join(".."))?;
             // A directory that was moved has another one above it, perhaps not of this tree.
             if at.identity()? != above.identity {
                 return Err(io::Error::other("a directory was moved while it was being removed"));
@@ -116,7 +115,7 @@ struct Level {
 
 impl Level {
     /// Removes from a directory all that is none.
-    fn clear(folder: &Held, name: OsString) -> io::Result<Self> {
+    fn clear(folder: &PathFd, name: OsString) -> io::Result<Self> {
         let mut left = Vec::new();
         for entry in fs::read_dir(folder.path())? {
             let entry = entry?;
@@ -130,10 +129,11 @@ impl Level {
     }
 }
 
-/// Something that is held: its path leads to it, whatever is put in its place meanwhile.
-struct Held(File);
+/// An `O_PATH` descriptor: its /proc path refers to the same file even if the original path is
+/// replaced.
+struct PathFd(File);
 
-impl Held {
+impl PathFd {
     /// # Errors
     /// When it is a link, too.
     fn open(path: &Path) -> io::Result<Self> {

@@ -27,27 +27,27 @@ use tracing::warn;
 
 use super::{paths, safe_path};
 
-/// Where client libraries look.
-pub const FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// Path at which client libraries expect the volume.
+pub const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The ConfigMap with the authority's certificate, in every namespace.
 pub const ROOT_CA: &str = "kube-root-ca.crt";
-const VOLUME: &str = "kube-api-access";
-/// Kubernetes' lifetime for these tokens, and its default for others.
-const SECONDS: i64 = 3607;
-const DEFAULT_SECONDS: i64 = 3600;
+const VOLUME_NAME: &str = "kube-api-access";
+/// Kubernetes' lifetime for this volume's token, and its default for other projected tokens.
+const TOKEN_TTL_SECONDS: i64 = 3607;
+const DEFAULT_TTL_SECONDS: i64 = 3600;
 /// A token is renewed when so much of its life is over.
 const RENEW_PERCENT: u32 = 80;
-/// For one question to a master.
-const LIMIT: Duration = Duration::from_secs(5);
+/// Timeout of one token request to a master.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pod with what its object leaves out, unless it or its account does not want it.
 #[must_use]
 pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
     let Some(spec) = &pod.spec else { return Arc::clone(pod) };
     let has = |mounts: &Option<Vec<VolumeMount>>| {
-        mounts.iter().flatten().any(|mount| mount.mount_path.trim_end_matches('/') == FOLDER)
+        mounts.iter().flatten().any(|mount| mount.mount_path.trim_end_matches('/') == MOUNT_PATH)
     };
-    let taken = spec.volumes.iter().flatten().any(|volume| volume.name == VOLUME);
+    let taken = spec.volumes.iter().flatten().any(|volume| volume.name == VOLUME_NAME);
     if spec.automount_service_account_token == Some(false) || taken {
         return Arc::clone(pod);
     }
@@ -60,8 +60,8 @@ pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
     for mounts in all.chain(added.map(|container| &mut container.volume_mounts)) {
         if !has(mounts) {
             mounts.get_or_insert_default().push(VolumeMount {
-                name: VOLUME.to_owned(),
-                mount_path: FOLDER.to_owned(),
+                name: VOLUME_NAME.to_owned(),
+                mount_path: MOUNT_PATH.to_owned(),
                 read_only: Some(true),
                 ..VolumeMount::default()
             });
@@ -72,7 +72,7 @@ pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
 
 fn volume() -> Volume {
     let token = ServiceAccountTokenProjection {
-        expiration_seconds: Some(SECONDS),
+        expiration_seconds: Some(TOKEN_TTL_SECONDS),
         path: "token".to_owned(),
         ..ServiceAccountTokenProjection::default()
     };
@@ -97,7 +97,7 @@ fn volume() -> Volume {
         },
     ];
     Volume {
-        name: VOLUME.to_owned(),
+        name: VOLUME_NAME.to_owned(),
         projected: Some(ProjectedVolumeSource { sources: Some(sources), ..Default::default() }),
         ..Volume::default()
     }
@@ -107,14 +107,14 @@ fn volume() -> Volume {
 #[must_use]
 pub fn is_completed(pod: &Pod) -> bool {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.into_iter().any(|volume| volume.name == VOLUME)
+    volumes.into_iter().any(|volume| volume.name == VOLUME_NAME)
 }
 
-/// Tokens, or why there is none, by the file that they belong into: name of the volume, path in it.
-pub type Files = BTreeMap<(String, String), Result<String, String>>;
+/// Each token, or the error requesting it, by volume name and path within the volume.
+pub type TokenFiles = BTreeMap<(String, String), Result<String, String>>;
 
 #[derive(Clone)]
-struct Kept {
+struct CachedToken {
     token: String,
     /// For how long it is good.
     life: Duration,
@@ -123,7 +123,7 @@ struct Kept {
     asked: (Instant, Timestamp),
 }
 
-impl Kept {
+impl CachedToken {
     fn age(&self, now: Timestamp) -> Duration {
         let (asked, at) = self.asked;
         // A clock that was turned back says less than nothing.
@@ -132,15 +132,15 @@ impl Kept {
     }
 }
 
-/// The tokens of the node's pods: asked for when they are needed, and again in time.
-pub struct Tokens {
+/// Service account tokens of the node's pods: requested on demand and renewed before they expire.
+pub struct TokenCache {
     /// To a master; none while there is none.
     channel: watch::Receiver<Option<Channel>>,
     /// By the pod's uid, audience and lifetime.
-    kept: Mutex<HashMap<(String, String, i64), Kept>>,
+    kept: Mutex<HashMap<(String, String, i64), CachedToken>>,
 }
 
-impl Tokens {
+impl TokenCache {
     /// None yet.
     #[must_use]
     pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
@@ -149,8 +149,8 @@ impl Tokens {
 
     /// The tokens that the pod's volumes want. There is none where no master gives one, and none
     /// from before is good.
-    pub async fn of_pod(&self, data_dir: &Path, pod: &Pod) -> Files {
-        let mut files = Files::new();
+    pub async fn of_pod(&self, data_dir: &Path, pod: &Pod) -> TokenFiles {
+        let mut files = TokenFiles::new();
         for (volume, wanted) in wanted(pod) {
             let token = self.get(pod, wanted).await;
             // One that the node had before it was started again; masters say if it is good.
@@ -173,11 +173,11 @@ impl Tokens {
     ) -> Result<String, String> {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let audience = wanted.audience.clone().unwrap_or_default();
-        let seconds = wanted.expiration_seconds.unwrap_or(DEFAULT_SECONDS);
+        let seconds = wanted.expiration_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
         let key = (uid, audience, seconds);
         let now = quorate_objects::time::timestamp();
         let kept = self.kept.lock().get(&key).cloned();
-        let fresh = |kept: &&Kept| kept.age(now) < kept.life * RENEW_PERCENT / 100;
+        let fresh = |kept: &&CachedToken| kept.age(now) < kept.life * RENEW_PERCENT / 100;
         if let Some(kept) = kept.as_ref().filter(fresh) {
             return Ok(kept.token.clone());
         }
@@ -197,7 +197,7 @@ impl Tokens {
         }
     }
 
-    async fn ask(&self, pod: &Pod, audience: &str, seconds: i64) -> Result<Kept, String> {
+    async fn ask(&self, pod: &Pod, audience: &str, seconds: i64) -> Result<CachedToken, String> {
         let channel = self.channel.borrow().clone();
         let channel = channel.ok_or("failed to request token: no master is reachable")?;
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
@@ -210,13 +210,14 @@ impl Tokens {
         };
         let asked = (Instant::now(), quorate_objects::time::timestamp());
         let mut client = NodesClient::new(channel);
-        let answer = tokio::time::timeout(LIMIT, client.create_token(request)).await;
-        let answer = answer.map_err(|_| format!("token request timed out after {LIMIT:?}"))?;
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.create_token(request)).await;
+        let answer =
+            answer.map_err(|_| format!("token request timed out after {REQUEST_TIMEOUT:?}"))?;
         let answer =
             answer.map_err(|e| format!("failed to request token: {}", e.message()))?.into_inner();
         // Masters give the time that was asked for, or nothing; they name its end by their own clock.
         let life = Duration::from_secs(seconds.unsigned_abs());
-        Ok(Kept { token: answer.token, life, asked })
+        Ok(CachedToken { token: answer.token, life, asked })
     }
 }
 

@@ -21,9 +21,9 @@ fn every_container_finds_its_way_to_the_masters_unless_it_has_its_own() {
         let mounts = c.volume_mounts.iter().flatten();
         mounts.map(|mount| mount.name.clone()).collect::<Vec<_>>()
     };
-    assert_eq!(mounts(&spec.containers[0]), [VOLUME]);
+    assert_eq!(mounts(&spec.containers[0]), [VOLUME_NAME]);
     assert_eq!(mounts(&spec.containers[1]), ["own"]);
-    assert_eq!(mounts(&spec.init_containers.as_ref().unwrap()[0]), [VOLUME]);
+    assert_eq!(mounts(&spec.init_containers.as_ref().unwrap()[0]), [VOLUME_NAME]);
     assert_eq!(wanted(&completed).count(), 1);
     let declined = pod(&json!({"automountServiceAccountToken": false}));
     assert!(!is_completed(&complete(&declined)));
@@ -34,12 +34,12 @@ fn every_container_finds_its_way_to_the_masters_unless_it_has_its_own() {
 async fn without_a_master_the_token_on_the_disk_is_used() {
     let folder = tempfile::tempdir().unwrap();
     let (_sender, channel) = watch::channel(None);
-    let tokens = Tokens::new(channel);
+    let tokens = TokenCache::new(channel);
     let pod = complete(&pod(&json!({})));
-    let file = (VOLUME.to_owned(), "token".to_owned());
+    let file = (VOLUME_NAME.to_owned(), "token".to_owned());
     let error = tokens.of_pod(folder.path(), &pod).await[&file].clone().unwrap_err();
     assert!(error.contains("no master"), "{error}");
-    let place = paths::pod_dir(folder.path(), "u").join("volumes").join(VOLUME);
+    let place = paths::pod_dir(folder.path(), "u").join("volumes").join(VOLUME_NAME);
     fs::create_dir_all(&place).unwrap();
     fs::write(place.join("token"), "t1").unwrap();
     assert_eq!(tokens.of_pod(folder.path(), &pod).await[&file], Ok("t1".to_owned()));
@@ -53,7 +53,7 @@ async fn without_a_master_the_token_on_the_disk_is_used() {
 #[tokio::test(start_paused = true)]
 async fn a_token_grows_old_whatever_becomes_of_the_clock() {
     let (hour, now) = (Duration::from_secs(3600), quorate_objects::time::timestamp());
-    let kept = Kept { token: String::new(), life: hour, asked: (Instant::now(), now) };
+    let kept = CachedToken { token: String::new(), life: hour, asked: (Instant::now(), now) };
     assert_eq!(kept.age(now), Duration::ZERO);
     assert_eq!(kept.age(now - hour), Duration::ZERO);
     tokio::time::advance(hour).await;

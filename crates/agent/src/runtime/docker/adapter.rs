@@ -22,24 +22,33 @@ use bollard::query_parameters::{
 use bollard::{API_DEFAULT_VERSION, Docker};
 use bytes::Bytes;
 use futures::stream::{BoxStream, Stream, StreamExt};
+use quorate_objects::net::Ipv4Net;
 use tokio::io::AsyncWrite;
 
-use super::engine::Subnet;
 use super::spec::{self, split_reference};
 use crate::runtime::{
     Attached, Credentials, ExecSpec, LogQuery, Output, Process, RuntimeError, RuntimeInfo, Sample,
 };
 
-/// An ordinary call.
-const CALL: Duration = Duration::from_secs(30);
-/// A call that may wait for the disk: create, start, remove.
-const SLOW_CALL: Duration = Duration::from_secs(120);
-/// A pull that tells of no progress for this long has died.
-const PULL_SILENCE: Duration = Duration::from_secs(90);
-/// No pull takes longer.
-const PULL_TOTAL: Duration = Duration::from_secs(30 * 60);
-/// bollard's own limit, above all of ours.
-const CLIENT_SECONDS: u64 = 3600;
+/// Timeout of an ordinary call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of a call that may wait for the disk: create, start, remove.
+const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(120);
+/// A pull that reports no progress for this long is aborted.
+const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// Timeout of a whole pull.
+const PULL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// bollard's own timeout, longer than all of the above.
+const CLIENT_TIMEOUT_SECONDS: u64 = 3600;
+
+/// An IPv4 subnet that a Docker network occupies.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Subnet {
+    /// The network's name.
+    pub network: String,
+    /// Its CIDR.
+    pub range: Ipv4Net,
+}
 
 /// A connection to a Docker Engine. It connects anew for each call, so an engine that was
 /// restarted needs nothing from us.
@@ -56,14 +65,14 @@ impl Adapter {
     /// When it cannot be reached.
     pub async fn connect(host: &str) -> Result<Self, RuntimeError> {
         let docker = if let Some(path) = host.strip_prefix("unix://") {
-            Docker::connect_with_unix(path, CLIENT_SECONDS, API_DEFAULT_VERSION)
+            Docker::connect_with_unix(path, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
         } else if host.starts_with("tcp://") || host.starts_with("http://") {
-            Docker::connect_with_http(host, CLIENT_SECONDS, API_DEFAULT_VERSION)
+            Docker::connect_with_http(host, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
         } else {
-            Docker::connect_with_unix(host, CLIENT_SECONDS, API_DEFAULT_VERSION)
+            Docker::connect_with_unix(host, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
         };
         let docker = docker.map_err(|e| explain(host, "connect", e))?;
-        let docker = tokio::time::timeout(CALL, docker.negotiate_version())
+        let docker = tokio::time::timeout(CALL_TIMEOUT, docker.negotiate_version())
             .await
             .map_err(|_| RuntimeError::Timeout("connect"))?
             .map_err(|e| explain(host, "connect", e))?;
@@ -84,13 +93,17 @@ impl Adapter {
 
     /// Version, and proof that it answers.
     pub async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
-        let version = self.call(CALL, "version", self.docker.version()).await?;
+        let version = self.call(CALL_TIMEOUT, "version", self.docker.version()).await?;
         Ok(RuntimeInfo { name: "docker".into(), version: version.version.unwrap_or_default() })
     }
 
     /// The engine's architecture, in Docker's words ("amd64").
     pub async fn architecture(&self) -> Result<String, RuntimeError> {
-        Ok(self.call(CALL, "version", self.docker.version()).await?.arch.unwrap_or_default())
+        Ok(self
+            .call(CALL_TIMEOUT, "version", self.docker.version())
+            .await?
+            .arch
+            .unwrap_or_default())
     }
 
     /// All containers with all of the labels, running or not.
@@ -100,7 +113,7 @@ impl Adapter {
             filters: Some(HashMap::from([("label".to_owned(), labels)])),
             ..Default::default()
         };
-        self.call(CALL, "list containers", self.docker.list_containers(Some(options))).await
+        self.call(CALL_TIMEOUT, "list containers", self.docker.list_containers(Some(options))).await
     }
 
     /// Everything about one container; none when it is gone.
@@ -109,7 +122,7 @@ impl Adapter {
         id: &str,
     ) -> Result<Option<ContainerInspectResponse>, RuntimeError> {
         let call = self.docker.inspect_container(id, None);
-        absent_is_none(self.call(CALL, "inspect container", call).await)
+        absent_is_none(self.call(CALL_TIMEOUT, "inspect container", call).await)
     }
 
     /// Makes a container; answers its id.
@@ -121,12 +134,12 @@ impl Adapter {
         let options =
             CreateContainerOptions { name: Some(name.to_owned()), platform: String::new() };
         let call = self.docker.create_container(Some(options), body);
-        Ok(self.call(SLOW_CALL, "create container", call).await?.id)
+        Ok(self.call(SLOW_CALL_TIMEOUT, "create container", call).await?.id)
     }
 
     /// Starts a container.
     pub async fn start(&self, id: &str) -> Result<(), RuntimeError> {
-        self.call(SLOW_CALL, "start container", self.docker.start_container(id, None)).await
+        self.call(SLOW_CALL_TIMEOUT, "start container", self.docker.start_container(id, None)).await
     }
 
     /// Stops a container; fine when it does not run or does not exist.
@@ -134,7 +147,7 @@ impl Adapter {
         let seconds = i32::try_from(grace.as_secs()).unwrap_or(i32::MAX);
         let options = StopContainerOptions { t: Some(seconds), signal: None };
         let call = self.docker.stop_container(id, Some(options));
-        let limit = grace.saturating_add(CALL);
+        let limit = grace.saturating_add(CALL_TIMEOUT);
         absent_is_none(self.call(limit, "stop container", call).await).map(drop)
     }
 
@@ -142,7 +155,7 @@ impl Adapter {
     pub async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
         let options = RemoveContainerOptions { v: true, force: true, link: false };
         let call = self.docker.remove_container(id, Some(options));
-        match self.call(SLOW_CALL, "remove container", call).await {
+        match self.call(SLOW_CALL_TIMEOUT, "remove container", call).await {
             // Another removal of the same container is under way.
             Err(RuntimeError::Failed(m)) if m.contains("already in progress") => Ok(()),
             other => absent_is_none(other).map(drop),
@@ -152,7 +165,7 @@ impl Adapter {
     /// An image that is present; none when it is not.
     pub async fn image(&self, reference: &str) -> Result<Option<ImageInspect>, RuntimeError> {
         let call = self.docker.inspect_image(reference);
-        absent_is_none(self.call(CALL, "inspect image", call).await)
+        absent_is_none(self.call(CALL_TIMEOUT, "inspect image", call).await)
     }
 
     /// Pulls an image.
@@ -171,7 +184,7 @@ impl Adapter {
         let mut progress = Box::pin(self.docker.create_image(Some(options), None, credentials));
         let pull = async {
             loop {
-                match tokio::time::timeout(PULL_SILENCE, progress.next()).await {
+                match tokio::time::timeout(PULL_IDLE_TIMEOUT, progress.next()).await {
                     Ok(Some(Ok(info))) => {
                         if let Some(message) = info.error_detail.and_then(|d| d.message) {
                             return Err(RuntimeError::Failed(message));
@@ -183,7 +196,7 @@ impl Adapter {
                 }
             }
         };
-        tokio::time::timeout(PULL_TOTAL, pull)
+        tokio::time::timeout(PULL_TIMEOUT, pull)
             .await
             .unwrap_or(Err(RuntimeError::Timeout("pull image")))
     }
@@ -207,7 +220,7 @@ impl Adapter {
             }
             Ok(())
         };
-        tokio::time::timeout(SLOW_CALL, build)
+        tokio::time::timeout(SLOW_CALL_TIMEOUT, build)
             .await
             .unwrap_or(Err(RuntimeError::Timeout("build image")))
     }
@@ -215,7 +228,7 @@ impl Adapter {
     /// A network by name; none when there is none.
     pub async fn network(&self, name: &str) -> Result<Option<NetworkInspect>, RuntimeError> {
         let call = self.docker.inspect_network(name, None);
-        absent_is_none(self.call(CALL, "inspect network", call).await)
+        absent_is_none(self.call(CALL_TIMEOUT, "inspect network", call).await)
     }
 
     /// Names of the networks with all of the labels.
@@ -223,13 +236,14 @@ impl Adapter {
         let options =
             ListNetworksOptions { filters: Some(HashMap::from([("label".to_owned(), labels)])) };
         let call = self.docker.list_networks(Some(options));
-        let networks = self.call(CALL, "list networks", call).await?;
+        let networks = self.call(CALL_TIMEOUT, "list networks", call).await?;
         Ok(networks.into_iter().filter_map(|network| network.name).collect())
     }
 
     /// The IPv4 ranges that networks take.
     pub async fn subnets(&self) -> Result<Vec<Subnet>, RuntimeError> {
-        let networks = self.call(CALL, "list networks", self.docker.list_networks(None)).await?;
+        let networks =
+            self.call(CALL_TIMEOUT, "list networks", self.docker.list_networks(None)).await?;
         let mut all = Vec::new();
         for network in networks {
             let configs = network.ipam.and_then(|i| i.config).unwrap_or_default();
@@ -242,19 +256,21 @@ impl Adapter {
 
     /// Makes a network.
     pub async fn create_network(&self, request: NetworkCreateRequest) -> Result<(), RuntimeError> {
-        self.call(SLOW_CALL, "create network", self.docker.create_network(request)).await.map(drop)
+        self.call(SLOW_CALL_TIMEOUT, "create network", self.docker.create_network(request))
+            .await
+            .map(drop)
     }
 
     /// Removes a network.
     pub async fn remove_network(&self, name: &str) -> Result<(), RuntimeError> {
         let call = self.docker.remove_network(name);
-        absent_is_none(self.call(SLOW_CALL, "remove network", call).await).map(drop)
+        absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove network", call).await).map(drop)
     }
 
     /// A volume by name; none when there is none.
     pub async fn volume(&self, name: &str) -> Result<Option<Volume>, RuntimeError> {
         let call = self.docker.inspect_volume(name);
-        absent_is_none(self.call(CALL, "inspect volume", call).await)
+        absent_is_none(self.call(CALL_TIMEOUT, "inspect volume", call).await)
     }
 
     /// Names of the volumes with all of the labels.
@@ -262,7 +278,8 @@ impl Adapter {
         let options =
             ListVolumesOptions { filters: Some(HashMap::from([("label".to_owned(), labels)])) };
         let call = self.docker.list_volumes(Some(options));
-        let found = self.call(CALL, "list volumes", call).await?.volumes.unwrap_or_default();
+        let found =
+            self.call(CALL_TIMEOUT, "list volumes", call).await?.volumes.unwrap_or_default();
         Ok(found.into_iter().map(|volume| volume.name).collect())
     }
 
@@ -271,13 +288,13 @@ impl Adapter {
         &self,
         request: VolumeCreateRequest,
     ) -> Result<Volume, RuntimeError> {
-        self.call(SLOW_CALL, "create volume", self.docker.create_volume(request)).await
+        self.call(SLOW_CALL_TIMEOUT, "create volume", self.docker.create_volume(request)).await
     }
 
     /// Removes a volume and its data; fine when it does not exist.
     pub async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError> {
         let call = self.docker.remove_volume(name, None::<RemoveVolumeOptions>);
-        absent_is_none(self.call(SLOW_CALL, "remove volume", call).await).map(drop)
+        absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove volume", call).await).map(drop)
     }
 
     /// A container's output.
@@ -318,10 +335,10 @@ impl Adapter {
             cmd: Some(spec.command.clone()),
             ..Default::default()
         };
-        let exec = self.call(CALL, "exec", self.docker.create_exec(id, options)).await?.id;
+        let exec = self.call(CALL_TIMEOUT, "exec", self.docker.create_exec(id, options)).await?.id;
         let start = StartExecOptions { detach: false, tty: spec.tty, output_capacity: None };
         let started = self.docker.start_exec(&exec, Some(start));
-        match self.call(CALL, "exec", started).await? {
+        match self.call(CALL_TIMEOUT, "exec", started).await? {
             StartExecResults::Attached { output, input } => {
                 let process = Process::Exec(exec.clone());
                 Ok((exec, self.attached(process, input, output)))
@@ -333,7 +350,7 @@ impl Adapter {
     /// What became of a program that `exec` started: exit code when it has ended, and its
     /// process id on the engine's host.
     pub async fn exec_state(&self, exec: &str) -> Result<(Option<i32>, i64), RuntimeError> {
-        let state = self.call(CALL, "inspect exec", self.docker.inspect_exec(exec)).await?;
+        let state = self.call(CALL_TIMEOUT, "inspect exec", self.docker.inspect_exec(exec)).await?;
         let code = state.exit_code.and_then(|code| i32::try_from(code).ok());
         let ended = state.running != Some(true);
         Ok((code.filter(|_| ended), state.pid.unwrap_or(0)))
@@ -348,7 +365,8 @@ impl Adapter {
             .stream(true)
             .build();
         let call = self.docker.attach_container(id, Some(options));
-        let AttachContainerResults { output, input } = self.call(CALL, "attach", call).await?;
+        let AttachContainerResults { output, input } =
+            self.call(CALL_TIMEOUT, "attach", call).await?;
         Ok(self.attached(Process::Main(id.to_owned()), input, output))
     }
 
@@ -376,7 +394,7 @@ impl Adapter {
         let options = StatsOptionsBuilder::default().stream(false).one_shot(true).build();
         let mut stats = self.docker.stats(id, Some(options));
         let next = async { stats.next().await.transpose() };
-        let stats = self.call(CALL, "stats", next).await?;
+        let stats = self.call(CALL_TIMEOUT, "stats", next).await?;
         Ok(stats.and_then(|stats| {
             let cpu_nanos = stats.cpu_stats?.cpu_usage?.total_usage?;
             let memory = stats.memory_stats?;
@@ -397,14 +415,15 @@ impl Adapter {
         match process {
             Process::Exec(id) => {
                 let options = ResizeExecOptions { height: rows, width: columns };
-                self.call(CALL, "resize", self.docker.resize_exec(id, options)).await
+                self.call(CALL_TIMEOUT, "resize", self.docker.resize_exec(id, options)).await
             }
             Process::Main(id) => {
                 let options = ResizeContainerTTYOptionsBuilder::default()
                     .h(i32::from(rows))
                     .w(i32::from(columns))
                     .build();
-                self.call(CALL, "resize", self.docker.resize_container_tty(id, options)).await
+                self.call(CALL_TIMEOUT, "resize", self.docker.resize_container_tty(id, options))
+                    .await
             }
         }
     }

@@ -12,7 +12,7 @@ use super::spec::tests::{container_spec, sandbox_spec};
 use super::*;
 
 /// No answer takes longer, if one comes.
-const LIMIT: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// An engine that runs everything and pulls nothing from the registry "dead", which is silent.
 struct Engine {
@@ -46,7 +46,7 @@ impl Engine {
     }
 
     async fn connect(&self) -> Arc<Docker> {
-        let connecting = tokio::time::timeout(LIMIT, Docker::connect(&self.host, "c", "n"));
+        let connecting = tokio::time::timeout(TEST_TIMEOUT, Docker::connect(&self.host, "c", "n"));
         Arc::new(connecting.await.unwrap().unwrap())
     }
 
@@ -106,11 +106,11 @@ async fn pulls_that_do_not_end_keep_no_container_from_its_start() {
     for number in 0..CONCURRENT_PULLS {
         let docker = Arc::clone(&docker);
         tokio::spawn(async move { docker.pull_image(&format!("dead/{number}:1"), &[]).await });
-        tokio::time::timeout(LIMIT, pulls.recv()).await.unwrap().unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, pulls.recv()).await.unwrap().unwrap();
     }
     assert_eq!(docker.pulls.available_permits(), 0);
     let spec = container_spec();
-    let starting = tokio::time::timeout(LIMIT, docker.start_container(&spec));
+    let starting = tokio::time::timeout(TEST_TIMEOUT, docker.start_container(&spec));
     starting.await.expect("the start waits for the pulls").unwrap();
 }
 
@@ -121,7 +121,7 @@ async fn a_sandbox_image_that_somebody_has_removed_is_built_again() {
     for _ in 0..2 {
         let spec = sandbox_spec();
         let starting = docker.start_sandbox(&spec);
-        tokio::time::timeout(LIMIT, starting).await.unwrap().unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, starting).await.unwrap().unwrap();
         assert!(engine.pause.swap(false, Ordering::Relaxed), "it was built");
     }
 }
@@ -134,7 +134,7 @@ async fn a_sandbox_whose_address_is_taken_gets_another_one() {
     for (address, starts) in [(Some(Ipv4Addr::new(10, 1, 0, 9)), true), (None, false)] {
         engine.taken.store(true, Ordering::Relaxed);
         let spec = SandboxSpec { address, ..sandbox_spec() };
-        let starting = tokio::time::timeout(LIMIT, docker.start_sandbox(&spec));
+        let starting = tokio::time::timeout(TEST_TIMEOUT, docker.start_sandbox(&spec));
         assert_eq!(starting.await.unwrap().is_ok(), starts, "{address:?}");
     }
 }
@@ -151,7 +151,7 @@ async fn credentials_are_tried_until_the_registry_takes_some() {
     let docker = engine.connect().await;
     let pull = async |by: &[Credentials]| {
         let pulling = docker.pull_image("host:5000/a:1", by);
-        tokio::time::timeout(LIMIT, pulling).await.unwrap().map_err(|e| e.to_string())
+        tokio::time::timeout(TEST_TIMEOUT, pulling).await.unwrap().map_err(|e| e.to_string())
     };
     pull(&[by("wrong"), by("right"), by("never")]).await.unwrap();
     for _ in 0..2 {

@@ -1,20 +1,9 @@
 //! Docker helpers for `quorate up` and `quorate down`, which run without an agent: list the subnets
 //! in use, and remove a cluster's containers, networks and volumes.
 
-use quorate_objects::net::Ipv4Net;
-
-use super::adapter::Adapter;
+use super::adapter::{Adapter, Subnet};
 use super::spec::label;
 use crate::runtime::RuntimeError;
-
-/// A range of addresses that a network of the engine takes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subnet {
-    /// The network's name.
-    pub network: String,
-    /// Its addresses.
-    pub range: Ipv4Net,
-}
 
 /// The ranges of all networks of the engine.
 ///

@@ -6,7 +6,8 @@ mod engine;
 mod pause;
 pub mod spec;
 
-pub use engine::{Purged, Subnet, purge, subnets};
+pub use adapter::Subnet;
+pub use engine::{Purged, purge, subnets};
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,8 +25,8 @@ use tracing::{info, warn};
 use self::adapter::Adapter;
 use self::spec::{Owner, label};
 use super::{
-    Attached, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io, LogQuery, Process,
-    Record, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
+    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
+    LogQuery, Process, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
 };
 use crate::network::{iptables, netns};
 
@@ -163,7 +164,7 @@ impl Runtime for Docker {
         Ok(())
     }
 
-    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<Record>, RuntimeError> {
+    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
         let mut records = Vec::new();
         for summary in self.adapter.list(self.owner.filters(pod_uid)).await? {
             let Some(id) = summary.id else { continue };

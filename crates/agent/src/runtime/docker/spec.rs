@@ -14,8 +14,8 @@ use jiff::Timestamp;
 use quorate_objects::fnv;
 
 use crate::runtime::{
-    Bind, ContainerSpec, Credentials, PidNamespace, Place, PodRef, Record, Role, RunState,
-    SandboxSpec, VolumeSpec,
+    Bind, ContainerInfo, ContainerSpec, Credentials, MountSource, PidNamespace, PodRef, Role,
+    RunState, SandboxSpec, VolumeSpec,
 };
 
 /// Labels that we write; adoption reads them.
@@ -238,7 +238,7 @@ pub fn sandbox(owner: &Owner, spec: &SandboxSpec) -> ContainerCreateBody {
 /// A volume of the engine, mounted by its name. It is not filled with what the image has there: a
 /// pod's volume is empty at first.
 fn mount(bind: &Bind) -> Option<Mount> {
-    let Place::Volume { name, .. } = &bind.source else { return None };
+    let MountSource::Volume { name, .. } = &bind.source else { return None };
     Some(Mount {
         target: Some(bind.target.clone()),
         source: Some(name.clone()),
@@ -263,11 +263,11 @@ pub fn container(owner: &Owner, spec: &ContainerSpec) -> ContainerCreateBody {
         labels.insert(key.to_owned(), value);
     }
     let binds = spec.binds.iter().filter_map(|bind| match &bind.source {
-        Place::Path(path) => {
+        MountSource::Path(path) => {
             let mode = if bind.read_only { "ro" } else { "rw" };
             Some(format!("{}:{}:{mode}", path.display(), bind.target))
         }
-        Place::Volume { .. } => None,
+        MountSource::Volume { .. } => None,
     });
     let security = &spec.security;
     let options = [
@@ -325,7 +325,7 @@ pub fn container(owner: &Owner, spec: &ContainerSpec) -> ContainerCreateBody {
 
 /// What Docker tells of one of our containers; none when the labels are not ours.
 #[must_use]
-pub fn record(owner: &Owner, inspected: ContainerInspectResponse) -> Option<Record> {
+pub fn record(owner: &Owner, inspected: ContainerInspectResponse) -> Option<ContainerInfo> {
     let config = inspected.config.unwrap_or_default();
     let labels = config.labels.unwrap_or_default();
     let text = |key: &str| labels.get(key).cloned().unwrap_or_default();
@@ -340,7 +340,7 @@ pub fn record(owner: &Owner, inspected: ContainerInspectResponse) -> Option<Reco
     };
     let networks = inspected.network_settings.and_then(|n| n.networks).unwrap_or_default();
     let ip = networks.get(&owner.network()).and_then(|n| n.ip_address.as_deref());
-    Some(Record {
+    Some(ContainerInfo {
         id: inspected.id?,
         pod: PodRef {
             namespace: text(label::NAMESPACE),

@@ -31,7 +31,7 @@ pub(crate) fn container_spec() -> ContainerSpec {
         working_dir: String::new(),
         env: vec!["A=1".into()],
         binds: vec![Bind {
-            source: Place::Path("/d/v".into()),
+            source: MountSource::Path("/d/v".into()),
             target: "/v".into(),
             read_only: true,
         }],
@@ -92,7 +92,7 @@ fn a_container_joins_its_sandbox_with_all_its_settings() {
 
 #[test]
 fn a_volume_of_the_engine_is_mounted_by_its_name() {
-    let source = Place::Volume { name: "pvc-1".into(), folder: "/d/pvc-1".into() };
+    let source = MountSource::Volume { name: "pvc-1".into(), folder: "/d/pvc-1".into() };
     let binds = vec![Bind { source, target: "/data".into(), read_only: false }];
     let host = container(&owner(), &ContainerSpec { binds, ..container_spec() }).host_config;
     let host = host.unwrap();
