@@ -1,4 +1,5 @@
-//! Which nodes a pod spec allows: node selector and required node affinity.
+//! Node affinity matching: evaluates a pod's node selector and required node affinity against a
+//! node.
 
 use std::collections::BTreeMap;
 

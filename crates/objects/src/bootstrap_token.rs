@@ -1,5 +1,5 @@
-//! Tokens with which machines join a cluster: Secrets `bootstrap-token-ID` of kube-system, as
-//! Kubernetes has them. Whoever shows `ID.SECRET` is the user `system:bootstrap:ID`.
+//! Join tokens, stored like Kubernetes bootstrap tokens as Secrets named `bootstrap-token-ID` in
+//! `kube-system`. A client that presents `ID.SECRET` is authenticated as `system:bootstrap:ID`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Strict decoding: unknown and wrong fields are errors that say where they are.
+//! Strict decoder: reports unknown fields and wrong types as errors with their field paths.
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;

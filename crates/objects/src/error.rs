@@ -1,4 +1,4 @@
-//! Field errors in Kubernetes' words.
+//! Validation errors, formatted like the field errors of Kubernetes.
 
 use std::fmt;
 
@@ -104,7 +104,7 @@ impl FieldError {
             FieldErrorKind::NotFound => "Not found",
             FieldErrorKind::TooLong => "Too long",
             FieldErrorKind::UnknownField => return "unknown field".into(),
-            FieldErrorKind::DuplicateField => return "field given twice".into(),
+            FieldErrorKind::DuplicateField => return "duplicate field".into(),
         };
         let mut text = head.to_owned();
         for part in self.value.iter().chain(Some(&self.message).filter(|m| !m.is_empty())) {

@@ -1,4 +1,4 @@
-//! A hash that stays what it is.
+//! Stable hash (FNV-1a) for values that must be identical across processes and versions.
 
 /// FNV-1a with 64 bits: the same in every process and in every version, for names and marks that
 /// outlive both. It withstands nobody who looks for collisions.

@@ -1,4 +1,4 @@
-//! What controllers, commands and columns ask of Jobs.
+//! Job accessors and constants: well-known labels, conditions and completion index lists.
 
 use k8s_openapi::api::batch::v1::{Job, JobSpec};
 

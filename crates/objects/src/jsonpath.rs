@@ -1,5 +1,6 @@
-//! The part of kubectl's JSON path templates that people use: text, `{.a.b}`, `{.a[0]}`,
-//! `{.a[*]}`, `{.a['x.y']}`, `{.a[?(@.b=="c")]}`, `{range …}…{end}`, `{"\n"}`.
+//! JSONPath templates: the commonly used subset of kubectl's syntax. Supports literal text,
+//! `{.a.b}`, `{.a[0]}`, `{.a[*]}`, `{.a['x.y']}`, `{.a[?(@.b=="c")]}`, `{range …}…{end}` and
+//! `{"\n"}`.
 
 use std::cmp::Ordering;
 use std::str::FromStr;
@@ -156,7 +157,7 @@ impl Comparison {
             "<=" => Operator::LessOrEqual,
             ">" => Operator::Greater,
             ">=" => Operator::GreaterOrEqual,
-            other => return Err(format!("jsonpath has no operator {other:?}: {text:?}")),
+            other => return Err(format!("unknown jsonpath operator {other:?} in {text:?}")),
         };
         let literal = rest.trim();
         let literal: Value = match unquote(literal) {
@@ -231,7 +232,7 @@ fn part(action: &str, rest: &mut &str, depth: usize) -> Result<Part, String> {
     }
     if action.starts_with('"') || action.starts_with('\'') {
         let quote = &action[..1];
-        let inner = action[1..].strip_suffix(quote).ok_or("unclosed text in jsonpath")?;
+        let inner = action[1..].strip_suffix(quote).ok_or("unterminated string in jsonpath")?;
         return Ok(Part::Text(unescape(inner)));
     }
     Ok(Part::Path(steps(action, depth)?))
@@ -273,7 +274,7 @@ fn steps(path: &str, depth: usize) -> Result<Vec<Step>, String> {
         rest = after;
         match name.as_str() {
             "" if rest.starts_with('[') || rest.is_empty() => {}
-            "" => return Err(format!("jsonpath {path:?} is not understood")),
+            "" => return Err(format!("invalid jsonpath {path:?}")),
             "*" => steps.push(Step::All),
             _ => steps.push(Step::Field(name)),
         }
@@ -327,7 +328,7 @@ fn subscript(inner: &str, depth: usize) -> Result<Step, String> {
     let test = inner
         .strip_prefix("?(")
         .and_then(|text| text.strip_suffix(')'))
-        .ok_or_else(|| format!("jsonpath [{inner}] is not understood"))?;
+        .ok_or_else(|| format!("invalid or unsupported jsonpath subscript [{inner}]"))?;
     let (path, comparison) = Comparison::parse(test)?;
     Ok(Step::Where(steps(path, deeper(depth)?)?, comparison))
 }

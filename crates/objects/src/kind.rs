@@ -1,4 +1,5 @@
-//! What a kind is, and what can be asked of it.
+//! Kind descriptor: [`Kind`] holds a resource type's names and operations, and [`Typed`] is the
+//! trait that built-in types implement.
 
 mod ops;
 

@@ -1,5 +1,5 @@
-//! Which lists of built-in kinds are merged by item: the merge keys and list types of Kubernetes'
-//! API reference. Other lists are replaced as a whole.
+//! Merge keys: the table of built-in list fields that patches and server-side apply merge item by
+//! item, from the Kubernetes API reference. All other lists are replaced as a whole.
 
 use serde_json::Value;
 

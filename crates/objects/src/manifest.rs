@@ -1,4 +1,4 @@
-//! Manifests: several objects in one text, YAML or JSON.
+//! Manifest parser: multi-document YAML or JSON, with limits on nesting and alias expansion.
 
 use std::cell::Cell;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! Metadata is checked alike for every kind.
+//! `ObjectMeta` validation, common to all kinds.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Names and labels: what may be in them.
+//! Name validation: the syntax of DNS names, label keys and values, ConfigMap keys, environment
+//! variables and port names.
 
 const LABEL_MAX: usize = 63;
 const SUBDOMAIN_MAX: usize = 253;

@@ -1,4 +1,4 @@
-//! IPv4 networks.
+//! IPv4 CIDR type: parsing, containment and subnets.
 
 use std::fmt;
 use std::net::Ipv4Addr;

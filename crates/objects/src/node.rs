@@ -1,4 +1,4 @@
-//! What several parts ask of nodes.
+//! Node accessors: conditions, addresses, readiness and the unreachable taint.
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 

@@ -1,4 +1,5 @@
-//! What schedulers, controllers and agents ask of pods.
+//! Pod accessors shared by the scheduler, controllers and agents: phase, conditions, resource
+//! requests, QoS class, tolerations and owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Quantities: `100m`, `1.5`, `1Gi`, `1e3`. Exact decimal arithmetic, rounding up.
+//! Resource quantities (`100m`, `1.5`, `1Gi`, `1e3`): parsing and exact decimal arithmetic that
+//! rounds up.
 
 use std::cmp::Ordering;
 use std::fmt;

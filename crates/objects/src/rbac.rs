@@ -1,4 +1,4 @@
-//! Checks of roles and bindings, which occur with a namespace and without.
+//! RBAC defaulting, validation and table cells, shared by Roles, ClusterRoles and their bindings.
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};

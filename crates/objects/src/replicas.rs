@@ -1,4 +1,4 @@
-//! The limit on the pods of one workload.
+//! Replica limit: the maximum number of pods of one workload.
 
 use crate::error::Errors;
 

@@ -1,4 +1,4 @@
-//! Schedules of CronJobs: five fields or a name such as `@hourly`, in a time zone.
+//! Cron schedules of CronJobs: five fields or a macro such as `@hourly`, evaluated in a time zone.
 
 use croner::Cron;
 use croner::parser::{CronParser, Seconds, Year};

@@ -219,7 +219,7 @@ fn requirement(part: &str) -> Result<Requirement, String> {
     }
     if let Some(open) = part.find('(') {
         let head: Vec<&str> = part[..open].split_whitespace().collect();
-        let list = part[open + 1..].strip_suffix(')').ok_or("text after ')'")?;
+        let list = part[open + 1..].strip_suffix(')').ok_or("unexpected text after ')'")?;
         let values = list.split(',').map(|value| value.trim().to_owned()).collect();
         return match head.as_slice() {
             [key, "in"] => Requirement::checked(key, Operator::In(values)),

@@ -1,9 +1,10 @@
-//! What means the same though it is written differently, as in Kubernetes' `equality.Semantic`.
+//! Semantic equality, like `equality.Semantic` in Kubernetes: compares values that differ only in
+//! notation.
 //!
-//! Clients in Go write back what they have read in words of their own: quantities in one form
-//! (`0.5` becomes `500m`), without the fields that say no more than their absence, and with those
-//! for which Go has no absence. Nothing is brought into one form when it is written: a leader of an
-//! earlier version would take that for a change, and replace pods.
+//! Go clients re-serialise what they read: quantities become canonical (`0.5` becomes `500m`),
+//! fields with zero values are dropped, and structs that Go cannot omit are added. Objects are not
+//! normalised on write, because a leader running an older version would see that as a change and
+//! replace pods.
 
 use serde::Serialize;
 use serde_json::Value;

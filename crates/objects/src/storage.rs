@@ -1,5 +1,6 @@
-//! Claims and volumes: which volume a claim may have, what our provisioner can make, and where
-//! the data of its volumes is. Pure; provisioner, scheduler, api and agent all ask here.
+//! PVC and PersistentVolume logic: which volume can satisfy a PVC, what the built-in provisioner
+//! can create, and which Docker volume holds the data. Pure functions, shared by the provisioner,
+//! the scheduler, the API server and the agent.
 
 use std::collections::BTreeMap;
 
@@ -136,15 +137,17 @@ pub fn impossible(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option
     }
     if spec.selector.is_some() {
         return Some(format!(
-            "{PROVISIONER} cannot provide for a claim with a selector; remove it"
+            "{PROVISIONER} cannot provision a PVC that has a selector; remove the selector"
         ));
     }
     let data = spec.data_source.is_some() || spec.data_source_ref.is_some();
     if data {
-        return Some(format!("{PROVISIONER} cannot fill a volume from a dataSource; remove it"));
+        return Some(format!(
+            "{PROVISIONER} cannot populate a volume from a dataSource; remove it"
+        ));
     }
     let topologies = class.allowed_topologies.as_ref().is_some_and(|list| !list.is_empty());
-    let text = "cannot provide for a class with allowedTopologies; use node affinity of the pod";
+    let text = "does not support allowedTopologies in a StorageClass; use node affinity on the pod";
     topologies.then(|| format!("{PROVISIONER} {text}"))
 }
 

@@ -40,7 +40,7 @@ fn what_cannot_be_provided_says_what_to_do() {
     let cases: [(&str, Value, &str); 4] = [
         ("/spec/accessModes", json!(["ReadWriteMany"]), "use ReadWriteOnce"),
         ("/spec/volumeMode", json!("Block"), "use Filesystem"),
-        ("/spec/selector", json!({"matchLabels": {"a": "b"}}), "selector; remove it"),
+        ("/spec/selector", json!({"matchLabels": {"a": "b"}}), "selector; remove the selector"),
         ("/spec/dataSource", json!({"kind": "V", "name": "x"}), "dataSource; remove it"),
     ];
     for (pointer, value, says) in cases {

@@ -1,4 +1,4 @@
-//! Defaults and checks of pod specs, wherever they occur.
+//! Pod spec defaulting and validation, shared by Pods and all kinds with a pod template.
 
 use std::collections::{BTreeMap, BTreeSet};
 

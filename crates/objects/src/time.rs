@@ -1,4 +1,4 @@
-//! Times as Kubernetes writes them.
+//! Timestamps and durations in the formats of Kubernetes and kubectl.
 
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

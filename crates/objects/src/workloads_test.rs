@@ -1,4 +1,5 @@
-//! Kinds of workloads, policies and storage: defaults, rules in Kubernetes' words, columns.
+//! Tests of the workload, policy and storage kinds: defaults, validation messages and table
+//! columns.
 
 #![allow(clippy::unwrap_used)]
 

@@ -1,12 +1,13 @@
-//! Bound on the work of libyaml's scanner, checked before a text is given to it.
+//! YAML complexity check: bounds the work of libyaml's scanner before any input reaches it.
 //!
-//! The scanner reads a whole document before any limit of ours applies. It spends time on each token
-//! in proportion to the `[` and `{` that are open, and on each tag in proportion to the `%TAG`
+//! The scanner reads a whole document before any of our limits apply. Its time per token is
+//! proportional to the number of open `[` and `{`, and its time per tag to the number of `%TAG`
 //! directives.
 //!
-//! Whether a bracket opens a collection or is text depends on indentation, which only a full parser
-//! knows. Inside a collection the syntax is simple, however. So every bracket is assumed to open one,
-//! and all these readings are followed at once, keeping the greatest depth for each lexer state.
+//! Whether a bracket opens a collection or is plain text depends on indentation, which only a full
+//! parser knows. Inside a collection, however, the syntax is simple. So the check assumes that
+//! every bracket may open one, follows all these interpretations at once, and keeps the greatest
+//! depth for each lexer state.
 
 /// Sum of the depths of all tokens: 10,000 unclosed brackets, or a million tokens at depth 50.
 const MAX_WORK: usize = 50_000_000;

@@ -1,4 +1,5 @@
-//! Evictions, quotas, limit ranges, priorities and service accounts, on the store in memory.
+//! Tests of evictions, ResourceQuotas, LimitRanges, PriorityClasses and ServiceAccounts, against an
+//! in-memory store.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! What is filled in or refused when objects are created, by other objects of the cluster:
-//! service accounts, priority classes, storage classes, limit ranges. Quotas are in `quota.rs`.
+//! Built-in admission control: defaults or rejects a new object according to ServiceAccounts,
+//! PriorityClasses, StorageClasses and LimitRanges. ResourceQuotas are in `quota.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

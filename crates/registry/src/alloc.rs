@@ -1,7 +1,7 @@
-//! What Services are allotted: cluster addresses and node ports.
+//! ClusterIP and NodePort allocator for Services.
 //!
-//! Each allotment is a key of its own, taken and released in the transaction that writes the
-//! Service, so that two Services never hold the same one.
+//! Each allocation is a store key of its own, created and deleted in the transaction that writes
+//! the Service, so two Services never hold the same address or port.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -112,7 +112,7 @@ impl Allocations {
         }
         let asked = new["spec"]["clusterIP"].as_str().unwrap_or_default().to_owned();
         if asked.is_empty() {
-            let address = free_address(registry).ok_or_else(|| exhausted("cluster addresses"))?;
+            let address = free_address(registry).ok_or_else(|| exhausted("a ClusterIP"))?;
             self.take.push(Taken {
                 key: address_key(&address.to_string()),
                 asked_at: None,
@@ -159,7 +159,7 @@ impl Allocations {
             let number = match asked {
                 Some(number) => number,
                 None => {
-                    let free = free_port(&range, &used).ok_or_else(|| exhausted("node ports"))?;
+                    let free = free_port(&range, &used).ok_or_else(|| exhausted("a NodePort"))?;
                     used.insert(free);
                     port["nodePort"] = free.into();
                     free
@@ -302,7 +302,10 @@ fn port_key(protocol: &str, port: u16) -> Bytes {
 }
 
 fn exhausted(what: &str) -> RegistryError {
-    RegistryError::Unavailable { reason: format!("no {what} are left"), leader: None }
+    RegistryError::Unavailable {
+        reason: format!("failed to allocate {what}: range is full"),
+        leader: None,
+    }
 }
 
 fn free_address(registry: &Registry) -> Option<Ipv4Addr> {

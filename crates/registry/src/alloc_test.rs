@@ -1,4 +1,4 @@
-//! What becomes of addresses and node ports when Services change.
+//! Tests of ClusterIP and NodePort allocation across Service updates.
 #![allow(clippy::unwrap_used)]
 
 use quorate_objects::kinds;

@@ -1,4 +1,5 @@
-//! Many independent writes at once.
+//! Batch writes: runs many independent writes concurrently, including pod bindings and pod status
+//! updates.
 
 use std::sync::Arc;
 

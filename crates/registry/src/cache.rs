@@ -1,4 +1,5 @@
-//! The cache: every object of the applied state, decoded once, with the last changes.
+//! Watch cache: an in-memory copy of every object that this master has applied, with a ring buffer
+//! of recent changes per kind.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;

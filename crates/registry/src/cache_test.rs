@@ -1,4 +1,4 @@
-//! What a cache shows of a list that has come after others.
+//! Tests of what watchers see when the cache relists.
 #![allow(clippy::unwrap_used)]
 
 use serde_json::json;

@@ -1,4 +1,5 @@
-//! Transactions in the making, and what comes of them; the size limit.
+//! Transaction builder: compare-and-swap transactions on object keys, their outcomes, and the
+//! object size limit.
 
 use std::sync::Arc;
 

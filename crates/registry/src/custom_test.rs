@@ -1,4 +1,4 @@
-//! Custom kinds, from their definition on, through the same code as the others.
+//! Tests of CRDs and custom resources through the registry's regular read and write paths.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;

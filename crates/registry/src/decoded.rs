@@ -1,7 +1,7 @@
-//! [`Form`]: an object as its type, from when somebody asks for it until nobody has for long.
+//! Cache of decoded objects: an object's typed form is kept from its first use until it is evicted.
 //!
-//! Decoded, an object takes about five times the memory of its text. What is read again and again
-//! is kept; of the rest, only as much as [`Budget`] allows.
+//! A decoded object takes about five times the memory of its JSON, so the cache is bounded by a
+//! process-wide [`Budget`]. Eviction prefers objects that have not been read recently.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

@@ -1,4 +1,4 @@
-//! Deleting objects: grace, finalizers, propagation.
+//! Object deletion: grace periods, finalizers, propagation policies and namespace cleanup.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What can go wrong with a request for objects.
+//! Error type of registry requests, with its mapping from store errors and to Kubernetes `Status`
+//! reasons.
 
 use quorate_objects::{FieldError, Invalid, SelectorError};
 use quorate_store::StoreError;

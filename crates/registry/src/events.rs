@@ -1,4 +1,5 @@
-//! Events: what happened to objects, for people.
+//! Event recorder: queues, rate-limits, aggregates and writes Kubernetes Events, and deletes
+//! expired ones.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -276,7 +277,7 @@ pub(crate) async fn run(
                 Ok(name) => {
                     known.insert(same, name);
                 }
-                Err(error) => tracing::debug!(%error, reason, "an event was not written"),
+                Err(error) => tracing::debug!(%error, reason, "failed to write Event"),
             }
         }
     }

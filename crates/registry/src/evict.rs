@@ -1,4 +1,4 @@
-//! Evictions: deletions of pods that a disruption budget may forbid.
+//! Eviction API: deletes a pod only if its PodDisruptionBudget allows it.
 
 use std::sync::Arc;
 

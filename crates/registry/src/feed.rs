@@ -1,4 +1,4 @@
-//! The task that feeds the cache from the store.
+//! Reflector: the task that keeps the cache in sync by listing and then watching the store.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -50,7 +50,7 @@ pub(crate) async fn run(
             if matches!(error, StoreError::Compacted(_)) {
                 listed = false;
             }
-            tracing::warn!(%error, "the registry's cache was interrupted, going on");
+            tracing::warn!(%error, "failed to sync the watch cache from the store; retrying");
         }
         tokio::select! {
             () = cancel.cancelled() => return,
@@ -165,7 +165,7 @@ fn learn(key: &ObjectKey, definition: Option<&Object>) {
     match definition.map(Object::typed::<CustomResourceDefinition>) {
         None => custom::unregister(&key.name),
         Some(Ok(definition)) => custom::register(&definition),
-        Some(Err(error)) => tracing::error!(name = key.name, %error, "a definition is broken"),
+        Some(Err(error)) => tracing::error!(name = key.name, %error, "failed to decode CRD"),
     }
 }
 
@@ -239,13 +239,13 @@ fn of_seen(
 /// What cannot be decoded (a kind of a newer master, a write past the registry) is left out.
 fn decode(key: &[u8], value: &[u8], revision: u64) -> Option<(ObjectKey, Arc<Object>)> {
     let Some(parsed) = ObjectKey::parse(key) else {
-        tracing::warn!(key = %String::from_utf8_lossy(key), "a key of no kind that is served");
+        tracing::warn!(key = %String::from_utf8_lossy(key), "skipped store key of an unknown kind");
         return None;
     };
     match Object::decode(parsed.kind, value, revision) {
         Ok(object) => Some((parsed, Arc::new(object))),
         Err(error) => {
-            tracing::error!(key = %String::from_utf8_lossy(key), %error, "left out of the cache");
+            tracing::error!(key = %String::from_utf8_lossy(key), %error, "failed to decode stored object; omitted from the watch cache");
             None
         }
     }

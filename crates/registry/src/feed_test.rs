@@ -1,4 +1,4 @@
-//! What a cache knows when it starts.
+//! Tests of the cache's initial list and change history at startup.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use quorate_objects::Selector;

@@ -1,4 +1,5 @@
-//! What is being written has been looked at already when the store shows it to the cache.
+//! Pending writes: keeps the parsed metadata of in-flight writes, so that the cache need not parse
+//! it again when the store reports the change.
 
 use std::collections::HashMap;
 use std::sync::Arc;

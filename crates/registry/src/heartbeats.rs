@@ -1,4 +1,5 @@
-//! When each node was last heard. In memory only: it never goes through Raft.
+//! Node heartbeat tracker: the time of each node's last heartbeat, received by this master or
+//! reported by another. Kept in memory; not replicated through Raft.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -115,7 +116,7 @@ impl Heartbeats {
         let answers = store.ask_members(question.into(), patience).await;
         let count = |(member, answer): (MemberId, Bytes)| {
             let answer = serde_json::from_slice::<Answer>(&answer)
-                .inspect_err(|error| tracing::warn!(member, %error, "an answer is not understood"))
+                .inspect_err(|error| tracing::warn!(member, %error, "failed to decode heartbeat query response"))
                 .ok()?;
             Some((member, self.note(answer, asked, recent)))
         };
@@ -124,7 +125,7 @@ impl Heartbeats {
 
     fn answer(&self, question: &[u8]) -> Bytes {
         let Ok(Question { nodes }) = serde_json::from_slice(question) else {
-            tracing::warn!("a question about nodes is not understood");
+            tracing::warn!("failed to decode heartbeat query from another master");
             return Bytes::new();
         };
         let known = self.nodes.read();

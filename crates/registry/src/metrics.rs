@@ -1,5 +1,5 @@
-//! What nodes and containers use, as their agents measured it last. In memory only, on every
-//! master: it never goes through Raft.
+//! Resource metrics: the latest CPU and memory usage of nodes and containers, as reported by node
+//! agents. Every master keeps them in memory; they are not replicated through Raft.
 
 use std::collections::HashMap;
 use std::sync::Arc;

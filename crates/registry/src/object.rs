@@ -1,4 +1,5 @@
-//! An object as the registry hands it out, and the keys under which objects live.
+//! API object representation: [`Object`], an immutable JSON document at one revision, and
+//! [`ObjectKey`], which maps it to a store key.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -275,7 +276,11 @@ impl Object {
     /// [`RegistryError::Internal`] when it is of another kind.
     pub fn typed<T: Typed>(&self) -> Result<Arc<T>, RegistryError> {
         let wrong = || {
-            RegistryError::Internal(format!("{} was read as {}", self.kind.kind, T::kind().kind))
+            RegistryError::Internal(format!(
+                "cannot decode {} as {}",
+                self.kind.kind,
+                T::kind().kind
+            ))
         };
         if T::kind() != self.kind {
             return Err(wrong());
@@ -284,7 +289,7 @@ impl Object {
             return ready.downcast::<T>().map_err(|_| wrong());
         }
         let decoded = Arc::new(T::from_json(&self.json).map_err(|error| {
-            RegistryError::Internal(format!("{} cannot be decoded: {error}", self.kind.kind))
+            RegistryError::Internal(format!("failed to decode {}: {error}", self.kind.kind))
         })?);
         self.typed.keep(decoded).downcast::<T>().map_err(|_| wrong())
     }
@@ -359,7 +364,7 @@ fn without_metadata(kind: &Kind) -> RegistryError {
 }
 
 fn broken(kind: &Kind, error: &serde_json::Error) -> RegistryError {
-    RegistryError::Internal(format!("a stored {} cannot be decoded: {error}", kind.kind))
+    RegistryError::Internal(format!("failed to decode stored {}: {error}", kind.kind))
 }
 
 /// The text of an object as it is stored: without the resourceVersion, which is the key's

@@ -1,4 +1,4 @@
-//! Options of requests.
+//! Option types: the registry's configuration, and the options of list, write and delete requests.
 
 use bytes::Bytes;
 use std::fmt;

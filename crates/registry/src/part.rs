@@ -1,5 +1,5 @@
-//! Changes of a pod's status and node: by far the most frequent writes. The new text takes the
-//! place of the old one, and the rest of the object is neither decoded nor encoded.
+//! Fast path for pod status updates and bindings, by far the most frequent writes. The new JSON is
+//! spliced into the stored bytes; the rest of the pod is neither decoded nor re-encoded.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,5 @@
-//! Patches.
+//! PATCH handling: JSON patch, JSON merge patch and strategic merge patch, with limits on the work
+//! that one patch may cause.
 
 use std::sync::Arc;
 
@@ -42,8 +43,9 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<Arc<Object>, RegistryError> {
         let key = ObjectKey::new(kind, namespace, name);
-        let body: Value = serde_json::from_slice(body)
-            .map_err(|error| RegistryError::BadRequest(format!("the patch is no JSON: {error}")))?;
+        let body: Value = serde_json::from_slice(body).map_err(|error| {
+            RegistryError::BadRequest(format!("the patch is not valid JSON: {error}"))
+        })?;
         self.edit(&key, subresource, options, &mut |old| {
             let patched = apply(&key, patch_kind, &body, old.value())?;
             precondition::same_uid(&key, &patched, old)?;
@@ -72,7 +74,7 @@ pub fn apply(
     match patch_kind {
         PatchKind::Json => {
             let patch: Patch = serde_json::from_value(body.clone())
-                .map_err(|error| bad(format!("the body is no JSON patch: {error}")))?;
+                .map_err(|error| bad(format!("the body is not a valid JSON patch: {error}")))?;
             if patch.len() > MAX_OPERATIONS {
                 return Err(bad(format!(
                     "The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {}",
@@ -80,7 +82,7 @@ pub fn apply(
                 )));
             }
             operate(&mut value, &patch).map_err(|problem| {
-                let message = format!("the JSON patch does not apply: {problem}");
+                let message = format!("failed to apply the JSON patch: {problem}");
                 let error = FieldError::invalid("", body, message);
                 RegistryError::from(Invalid::new(key.kind, &key.name, vec![error]))
             })?;
@@ -97,7 +99,8 @@ pub fn apply(
     if value.get("metadata").is_some_and(Value::is_object) {
         return Ok(value);
     }
-    let error = FieldError::invalid("metadata", "", "the patch leaves no object with metadata");
+    let error =
+        FieldError::invalid("metadata", "", "the patch result must be an object with metadata");
     Err(Invalid::new(key.kind, &key.name, vec![error]).into())
 }
 
@@ -120,13 +123,13 @@ fn operate(value: &mut Value, patch: &[PatchOperation]) -> Result<(), String> {
         moved += shifted(value, operation);
         if moved > MAX_MOVED {
             return Err(format!(
-                "its operations move more than {MAX_MOVED} values in all; replace lists as a whole"
+                "operations move more than {MAX_MOVED} values in total; replace whole lists instead"
             ));
         }
         if let (PatchOperation::Copy(_), Some(source)) = (operation, source) {
             copied += source.to_string().len();
             if copied > MAX_COPIED {
-                return Err(format!("its copies are more than {MAX_COPIED} bytes"));
+                return Err(format!("copy operations exceed {MAX_COPIED} bytes in total"));
             }
         }
         json_patch::patch(value, std::slice::from_ref(operation))

@@ -1,4 +1,5 @@
-//! Whatever a patch is, it ends in an object or in an error, and what is stored can be read.
+//! Robustness tests for patches: any patch yields an object or an error, and whatever is stored can
+//! be read back.
 #![allow(clippy::unwrap_used)]
 
 use std::time::{Duration, Instant};
@@ -192,7 +193,7 @@ fn copies_are_bounded() {
     // Each doubles the whole.
     let bomb: Vec<Value> = (0..40).map(|number| copy(&format!("/c{number}"))).collect();
     let text = apply_to(start(), bomb.into()).unwrap_err().to_string();
-    assert!(text.contains("its copies are more than 3145728 bytes"), "{text}");
+    assert!(text.contains("copy operations exceed 3145728 bytes in total"), "{text}");
     // Each nests the whole once more; no stack is deep enough for what a body can ask for.
     let deep: Vec<Value> = (0..200).map(|number| copy(&"/a".repeat(number + 1))).collect();
     let text = apply_to(start(), deep.into()).unwrap_err().to_string();
@@ -214,7 +215,7 @@ fn moves_are_bounded() {
     let shrink = (0..10_000).map(|_| json!({"op": "remove", "path": "/x/0"}));
     for patch in [swing.collect::<Value>(), shrink.collect()] {
         let text = apply_to(start(), patch).unwrap_err().to_string();
-        assert!(text.contains("move more than 50000000 values in all"), "{text}");
+        assert!(text.contains("move more than 50000000 values in total"), "{text}");
     }
     // As many as there may be, at the end.
     let grow = (0..10_000).map(|_| json!({"op": "add", "path": "/x/-", "value": 0}));

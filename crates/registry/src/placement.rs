@@ -1,5 +1,5 @@
-//! Where a new pod goes is asked before the pod is written: so it is written once, and not once
-//! more when it is bound.
+//! Create-time scheduling: asks the scheduler for a node before a new pod is stored, which saves
+//! the second write that binding would need.
 
 use std::sync::Arc;
 use std::time::Duration;

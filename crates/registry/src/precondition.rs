@@ -1,4 +1,5 @@
-//! What an object that is to be written says of the one in its place.
+//! Write preconditions: the `resourceVersion` and `uid` that a request expects the stored object to
+//! have.
 
 use quorate_objects::{FieldError, Invalid};
 use serde_json::Value;

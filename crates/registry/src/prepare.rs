@@ -1,4 +1,5 @@
-//! What the system adds to objects before they are written, and takes from what is there.
+//! Write preparation: sets server-managed fields on create, and preserves the fields that an update
+//! may not change.
 
 use quorate_objects::{FieldError, Invalid, Kind, kinds, semantic};
 use serde_json::{Map, Value};

@@ -1,5 +1,5 @@
-//! Proposing transactions: those that wait at the same time travel as one command; retries that
-//! are safe; deadlines.
+//! Transaction proposer: batches concurrent transactions into one Raft command, and retries it
+//! idempotently until a deadline.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,9 +89,9 @@ impl Proposer {
             let look_again = deadline.min(Instant::now() + STUCK);
             match tokio::time::timeout_at(look_again, &mut answer).await {
                 Ok(Ok(answer)) => return answer,
-                Ok(Err(_)) => return lost("the proposal was given up"),
+                Ok(Err(_)) => return lost("the proposal was dropped before it completed"),
                 Err(_) if Instant::now() >= deadline => {
-                    return lost("no answer before the deadline");
+                    return lost("timed out waiting for the store to respond");
                 }
                 Err(_) => start = self.waiting.lock().start_another(),
             }
@@ -176,7 +176,9 @@ impl Proposer {
                 let mut results = response.responses.into_iter();
                 let answer = |_| match results.next().and_then(|response| response.result) {
                     Some(OpResult::Txn(response)) => Ok(response),
-                    _ => Err(RegistryError::Internal("a batch without all answers".into())),
+                    _ => Err(RegistryError::Internal(
+                        "batch response is missing a transaction result".into(),
+                    )),
                 };
                 (0..count).map(answer).collect()
             }
@@ -204,13 +206,13 @@ impl Proposer {
             let error = match tokio::time::timeout_at(deadline, attempt).await {
                 Ok(Ok(result)) => {
                     return result.txn.ok_or_else(|| {
-                        let text = "a transaction without an answer".to_owned();
+                        let text = "store response is missing the transaction result".to_owned();
                         Failure::Other(RegistryError::Internal(text))
                     });
                 }
                 Ok(Err(error)) => error,
                 Err(_) => {
-                    let text = "no answer before the deadline".to_owned();
+                    let text = "timed out waiting for the store to respond".to_owned();
                     let error = unknown.unwrap_or(RegistryError::OutcomeUnknown(text));
                     return Err(Failure::Other(error));
                 }

@@ -1,8 +1,8 @@
-//! Resource quotas: what objects use of them, and who may be created.
+//! ResourceQuota admission: computes what an object uses, and rejects writes that exceed a quota.
 //!
-//! Invariant: an object that a quota counts is created in one transaction with the quota's new
-//! `status.used`, which compares the quota's revision. So concurrent creations on different
-//! masters never exceed it together.
+//! Invariant: an object is created in the same transaction as the quota's new `status.used`, and
+//! that transaction compares the quota's revision. Concurrent creates on different masters
+//! therefore cannot exceed the quota together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! [`Registry`]: reads and watches. Writes are in the modules beside this one.
+//! [`Registry`] handle: its shared state and the read path (get, list, watch).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -250,7 +250,7 @@ impl Registry {
         check_fields(options.kind, &options.fields)?;
         if !self.inner.cache.synced() {
             return Err(RegistryError::Unavailable {
-                reason: "this master is still reading its state".into(),
+                reason: "this master's watch cache is not synced yet; retry".into(),
                 leader: None,
             });
         }
@@ -298,7 +298,7 @@ impl Page {
             })
         };
         parse().ok_or_else(|| {
-            RegistryError::BadRequest("continue key is not valid: it is not one of ours".into())
+            RegistryError::BadRequest("continue key is not valid: unrecognized token format".into())
         })
     }
 

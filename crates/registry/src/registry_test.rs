@@ -1,4 +1,4 @@
-//! The registry's rules, on the store in memory.
+//! Tests of the registry's read, write and watch semantics, against an in-memory store.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
-//! Reading stored JSON in one pass, without building a tree: the metadata, the fields that
-//! selectors name, and the place where the resourceVersion goes.
+//! Partial JSON decoder: extracts an object's metadata, its selectable fields and the byte offset
+//! for its resourceVersion in one pass, without building a tree.
 //!
-//! Each write is read this way on every master, so what this costs is paid once for each.
+//! This is a hot path: every master runs it for every write.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -1,7 +1,6 @@
-//! Strategic merge patch: Kubernetes' merge that knows the keys of lists.
+//! Strategic merge patch: the Kubernetes patch format that merges list items by key.
 //!
-//! Rules from Kubernetes' documentation of the patch format; [`lists`] says which lists are merged
-//! by item.
+//! The rules follow the Kubernetes documentation of the format; [`lists`] has the merge keys.
 
 use std::collections::{HashMap, HashSet};
 
@@ -172,7 +171,7 @@ fn merge_items(
         let object = item.as_object().ok_or_else(|| format!("items of {name} must be objects"))?;
         let id = object
             .get(key)
-            .ok_or_else(|| format!("an item of {name} has no {key}, which identifies it"))?;
+            .ok_or_else(|| format!("an item of {name} is missing its merge key {key}"))?;
         let known = places.entry(id.to_string()).or_default();
         if directive(object)? == "delete" {
             for place in known.drain(..) {

@@ -1,4 +1,5 @@
-//! Objects that every cluster has.
+//! Cluster bootstrap: creates the system namespaces, the default StorageClass and the default RBAC
+//! policy.
 
 pub(crate) mod cidrs;
 

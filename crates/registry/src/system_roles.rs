@@ -1,4 +1,5 @@
-//! The roles and bindings that every cluster has, as users of Kubernetes know them.
+//! Default RBAC policy: the ClusterRoles and ClusterRoleBindings of every cluster, modelled on
+//! those of Kubernetes.
 
 use quorate_objects::bootstrap_token;
 use serde_json::{Value, json};

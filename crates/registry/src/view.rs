@@ -1,4 +1,4 @@
-//! The objects of the cache, and by what they are found.
+//! Indexer: the cached objects at one revision, indexed by kind, namespace, owner and node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -101,7 +101,9 @@ impl View {
         for object in old.into_iter().filter(|object| !std::ptr::eq(object.kind, kind)) {
             match object.as_kind(kind) {
                 Ok(renewed) => drop(self.replace(&renewed.key(), Some(Arc::new(renewed)))),
-                Err(error) => tracing::error!(?object, %error, "is shown as it was"),
+                Err(error) => {
+                    tracing::error!(?object, %error, "failed to re-decode custom resource after CRD update; serving the previous version")
+                }
             }
         }
     }

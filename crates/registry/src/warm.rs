@@ -1,7 +1,8 @@
-//! Decodes pods and nodes ahead, on every master, when they have not changed for a moment.
+//! Prefetcher: decodes pods and nodes in the background on every master, once they have been
+//! unchanged for a short time.
 //!
-//! A new leader's scheduler and sessions read all of them at once before the first binding, and
-//! to decode a hundred thousand pods then would take longer than the election.
+//! A new leader's scheduler and node sessions read all of them before the first pod is bound.
+//! Decoding 100,000 pods at that point would take longer than the election.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Watching objects.
+//! Object watches: event streams served from the cache's change history, filtered by selectors.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Creating and changing objects.
+//! Write path: create and update, retried when a concurrent writer changes the same keys.
 
 use std::sync::Arc;
 
@@ -483,7 +483,11 @@ fn typed_key<T: Typed>(
     name: &str,
 ) -> Result<ObjectKey, RegistryError> {
     if T::kind() != kind {
-        return Err(RegistryError::BadRequest(format!("{} is not {}", T::kind().kind, kind.kind)));
+        return Err(RegistryError::BadRequest(format!(
+            "kind mismatch: got {}, expected {}",
+            T::kind().kind,
+            kind.kind
+        )));
     }
     Ok(ObjectKey::new(kind, namespace, name))
 }
@@ -526,7 +530,7 @@ fn already_exists(key: &ObjectKey) -> RegistryError {
 
 pub(crate) fn busy() -> RegistryError {
     RegistryError::Unavailable {
-        reason: "too many writers change the same objects; try again".into(),
+        reason: "too many concurrent writes to the same objects; try again".into(),
         leader: None,
     }
 }

@@ -1,14 +1,14 @@
-//! Custom kinds: kinds that a CustomResourceDefinition makes while the cluster runs.
+//! Custom resource kinds: a process-wide table of the kinds that CRDs define at run time.
 //!
-//! A [`Kind`] lives for as long as the process: it is referred to from everywhere. So each
-//! distinct head of a definition (names, scope, columns) is leaked once, some hundred bytes, and
-//! found again when the same definition comes back; applying a definition again, or removing and
-//! making it again, costs nothing. Schemas, which are large and change, are not part of it: they
-//! are replaced inside. A kind whose definition is removed is no longer found by name; objects of
-//! it are gone by then (the definition's finalizer sees to that).
+//! A [`Kind`] is referenced as `&'static` everywhere, so each distinct CRD identity (names, scope,
+//! columns) is leaked once, at a few hundred bytes, and reused when the same CRD returns.
+//! Reapplying or recreating a CRD therefore leaks nothing more. Schemas are large and change, so
+//! they are not part of the identity and are replaced in place. After its CRD is deleted, a kind
+//! can no longer be looked up by name; the CRD's finalizer ensures that its objects are gone by
+//! then.
 //!
-//! Objects are stored in one version. The others differ in their name, their columns and the
-//! schema that clients are shown; what is written is checked by the stored version's.
+//! Objects are stored in one version. Other versions differ only in their name, their columns and
+//! the schema published to clients; writes are validated against the storage version's schema.
 
 mod pattern;
 mod schema;

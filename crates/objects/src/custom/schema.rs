@@ -1,6 +1,6 @@
-//! Structural schemas of custom resources: pruning and defaults.
+//! Schema-driven pruning and defaulting of custom resources.
 //!
-//! A schema is kept as the JSON that the CustomResourceDefinition holds.
+//! The schema is kept as the JSON that the CRD contains.
 
 use std::sync::Arc;
 

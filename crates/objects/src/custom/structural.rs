@@ -1,7 +1,7 @@
-//! Which schemas are taken: structural ones, as apiextensions.k8s.io/v1 demands them.
+//! CRD schema validation: accepts only structural schemas, as `apiextensions.k8s.io/v1` requires.
 //!
-//! A schema is structural when every field has one type, said outside of allOf, anyOf, oneOf and
-//! not, so that pruning and defaults have one meaning.
+//! A schema is structural if every field has one type, declared outside `allOf`, `anyOf`, `oneOf`
+//! and `not`. That makes pruning and defaulting unambiguous.
 
 use std::collections::HashSet;
 
@@ -83,7 +83,7 @@ impl Check<'_> {
         self.count += 1;
         if self.count > MAX_SCHEMAS {
             if self.count == MAX_SCHEMAS + 1 {
-                let text = format!("has more than {MAX_SCHEMAS} schemas inside");
+                let text = format!("has more than {MAX_SCHEMAS} nested schemas");
                 self.errors.push(FieldError::new(FieldErrorKind::TooLong, place, None, text));
             }
             return;
@@ -204,7 +204,7 @@ impl Check<'_> {
             if schema[field].is_object() {
                 self.visit(&schema[field], &format!("{place}.{field}"), in_junctor, depth + 1);
             } else if schema[field].is_array() {
-                let text = "must be one schema";
+                let text = "must be a single schema, not a list";
                 self.errors.push(FieldError::forbidden(format!("{place}.{field}"), text));
             }
         }
@@ -246,7 +246,7 @@ fn check_patterns(
     depth: usize,
 ) -> Result<(), (String, String)> {
     if depth > MAX_DEPTH {
-        let text = format!("schemas may be nested {MAX_DEPTH} deep");
+        let text = format!("schemas may be nested at most {MAX_DEPTH} levels deep");
         return Err((path.to_owned(), text));
     }
     if let Some(pattern) = schema["pattern"].as_str()

@@ -112,12 +112,12 @@ fn limits_are_said() {
     for _ in 0..100 {
         deep = json!({"type": "object", "properties": {"x": deep}});
     }
-    assert!(wrong(json!({"a": deep}))[0].ends_with("schemas may be nested 64 deep"));
+    assert!(wrong(json!({"a": deep}))[0].ends_with("schemas may be nested at most 64 levels deep"));
     let many: serde_json::Map<String, Value> =
         (0..25_000).map(|n| (format!("f{n}"), json!({"type": "string"}))).collect();
     assert_eq!(
         wrong(many.into()).last().unwrap().split(": ").last(),
-        Some("has more than 20000 schemas inside")
+        Some("has more than 20000 nested schemas")
     );
     let long = "x".repeat(1024 * 1024);
     assert!(wrong(json!({"a": {"type": "string", "description": long}}))[0].contains("Too long"));

@@ -1,4 +1,5 @@
-//! What a kind does with its objects, over JSON.
+//! Type-erased operations of a kind: a function table that decodes, defaults, validates and prints
+//! objects given as JSON.
 
 use std::any::Any;
 use std::sync::Arc;

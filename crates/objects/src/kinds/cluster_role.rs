@@ -1,4 +1,4 @@
-//! ClusterRole.
+//! ClusterRole kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::ClusterRole;

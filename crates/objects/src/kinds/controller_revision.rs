@@ -1,4 +1,4 @@
-//! ControllerRevision.
+//! ControllerRevision kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ControllerRevision;

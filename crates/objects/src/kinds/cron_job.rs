@@ -1,4 +1,4 @@
-//! CronJob.
+//! CronJob kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::CronJob;

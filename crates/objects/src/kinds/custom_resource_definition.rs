@@ -1,4 +1,5 @@
-//! CustomResourceDefinition: makes a kind, when the controller has accepted its names.
+//! CustomResourceDefinition (CRD) kind: defaults, validation and table columns. Its custom
+//! resources are served once the CRD controller has accepted its names.
 
 use std::collections::BTreeSet;
 

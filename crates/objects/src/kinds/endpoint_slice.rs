@@ -1,4 +1,4 @@
-//! EndpointSlice.
+//! EndpointSlice kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;

@@ -1,4 +1,4 @@
-//! Endpoints.
+//! Endpoints kind: defaults, validation and table columns.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler.
+//! HorizontalPodAutoscaler kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
@@ -175,7 +175,7 @@ fn validate_metric(metric: &MetricSpec, path: &str, errors: &mut Errors) {
         }
         ("Utilization" | "AverageValue", ..) => errors.required(
             format!("{path}.target"),
-            "must set either averageUtilization or averageValue, as the type says",
+            "must set either averageUtilization or averageValue, matching the target type",
         ),
         (other, ..) => {
             let known = ["Utilization", "AverageValue"];

@@ -1,4 +1,5 @@
-//! Ingress: kept and validated for controllers that users bring; nothing here routes by it.
+//! Ingress kind: validation and table columns. Objects are stored for third-party ingress
+//! controllers; none is built in.
 
 use std::net::IpAddr;
 

@@ -1,4 +1,4 @@
-//! IngressClass.
+//! IngressClass kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::IngressClass;

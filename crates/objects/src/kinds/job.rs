@@ -1,4 +1,4 @@
-//! Job.
+//! Job kind: defaults, validation and table columns.
 
 use std::collections::BTreeMap;
 

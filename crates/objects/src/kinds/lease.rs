@@ -1,4 +1,5 @@
-//! Lease (coordination): what controllers of users elect their leaders by.
+//! Lease kind (`coordination.k8s.io`), which third-party controllers use for leader election:
+//! validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;

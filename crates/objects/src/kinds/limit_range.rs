@@ -1,4 +1,4 @@
-//! LimitRange.
+//! LimitRange kind: defaults, validation and table columns.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The table of kinds. A new kind is a file here and a line in this one.
+//! Table of built-in kinds. To add a kind, add a file to this directory and a line below.
 
 use crate::kind::Kind;
 

@@ -1,4 +1,4 @@
-//! Namespace.
+//! Namespace kind: defaults and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;

@@ -1,4 +1,5 @@
-//! NetworkPolicy: kept and validated; whether it is enforced is the network's business.
+//! NetworkPolicy kind: defaults, validation and table columns. Policies are stored but not
+//! enforced.
 
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};

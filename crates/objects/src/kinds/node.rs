@@ -1,4 +1,4 @@
-//! Node.
+//! Node kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;

@@ -1,4 +1,4 @@
-//! PersistentVolume.
+//! PersistentVolume kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolume;

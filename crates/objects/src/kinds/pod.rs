@@ -1,4 +1,4 @@
-//! Pod.
+//! Pod kind: defaults, validation and table columns.
 
 use std::collections::HashSet;
 
@@ -102,8 +102,8 @@ impl Typed for Pod {
                 "pod updates may not change fields other than `spec.containers[*].image`, \
                  `spec.initContainers[*].image`, `spec.activeDeadlineSeconds`, \
                  `spec.schedulingGates` (only removals) or `spec.tolerations` (only additions to \
-                 existing tolerations); of a pod with scheduling gates also `spec.nodeSelector` \
-                 and `spec.affinity.nodeAffinity` (only additions to what is required)",
+                 existing tolerations); for a pod with scheduling gates, also `spec.nodeSelector` \
+                 and `spec.affinity.nodeAffinity` (only additional constraints)",
             ));
         }
     }

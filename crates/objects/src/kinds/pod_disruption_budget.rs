@@ -1,4 +1,4 @@
-//! PodDisruptionBudget.
+//! PodDisruptionBudget kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;

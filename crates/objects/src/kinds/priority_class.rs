@@ -1,4 +1,4 @@
-//! PriorityClass.
+//! PriorityClass kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::scheduling::v1::PriorityClass;

@@ -1,4 +1,4 @@
-//! ReplicaSet.
+//! ReplicaSet kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;

@@ -1,5 +1,7 @@
-//! ReplicationController: can be kept and looked at (`kubectl get all` asks for them), but no
-//! controller acts on it. ReplicaSets took its place.
+//! ReplicationController kind: defaults, validation and table columns.
+//!
+//! Objects are stored and served, because `kubectl get all` lists them, but no controller acts on
+//! them. ReplicaSets supersede them.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ReplicationController;
@@ -36,7 +38,7 @@ pub static KIND: Kind = Kind {
 
 impl Typed for ReplicationController {
     const IDLE: Option<&'static str> = Some(
-        "replicationcontrollers are stored, but not acted on: no pods are made; use a Deployment",
+        "replicationcontrollers are stored, but not acted on: no pods are created; use a Deployment",
     );
 
     fn kind() -> &'static Kind {

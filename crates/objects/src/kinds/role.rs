@@ -1,4 +1,4 @@
-//! Role.
+//! Role kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::Role;

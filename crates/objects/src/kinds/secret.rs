@@ -1,4 +1,4 @@
-//! Secret.
+//! Secret kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::ByteString;

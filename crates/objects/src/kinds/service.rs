@@ -1,4 +1,4 @@
-//! Service.
+//! Service kind: defaults, validation and table columns.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;

@@ -1,4 +1,4 @@
-//! ServiceAccount.
+//! ServiceAccount kind: API names and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServiceAccount;

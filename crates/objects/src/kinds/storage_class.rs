@@ -1,4 +1,4 @@
-//! StorageClass.
+//! StorageClass kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::StorageClass;

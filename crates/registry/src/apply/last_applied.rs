@@ -1,6 +1,8 @@
-//! The way from `kubectl apply` to `kubectl apply --server-side`. The first keeps what it has
-//! applied in an annotation; who comes by the second takes over from there. Kubernetes'
-//! `lastappliedmanager.go` and `lastappliedupdater.go`.
+//! Migration from client-side `kubectl apply` to `kubectl apply --server-side`.
+//!
+//! Client-side apply records its configuration in an annotation; server-side apply takes over the
+//! fields listed there without conflicts. Follows `lastappliedmanager.go` and
+//! `lastappliedupdater.go` of Kubernetes.
 
 use serde_json::Value;
 

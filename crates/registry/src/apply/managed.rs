@@ -1,4 +1,5 @@
-//! `metadata.managedFields`: who owns which field, through updates and through apply.
+//! Field ownership: maintains `metadata.managedFields` on updates and applies, and detects
+//! conflicts between field managers.
 
 use serde_json::{Map, Value, json};
 

@@ -1,4 +1,5 @@
-//! The pure core: which fields a configuration has, merging, comparing, removing.
+//! Structured merge and diff: pure functions that list a configuration's fields, and merge, compare
+//! and prune objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 

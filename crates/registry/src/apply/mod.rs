@@ -1,13 +1,14 @@
-//! Server-side apply: a manager says what it wants, and owns what it has said.
+//! Server-side apply: merges a field manager's configuration into the live object, and records that
+//! the manager owns those fields.
 //!
 //! ```text
-//!  live object ─┐
-//!  configuration ┼─ merge ─ prune what is applied no longer ─ decode ─ conflicts? ─ new owners
-//!  managedFields ┘
+//!  live object ───┐
+//!  configuration ─┼─ merge ─ prune dropped fields ─ decode ─ check conflicts ─ record owners
+//!  managedFields ─┘
 //! ```
 //!
-//! `set.rs`, `shape.rs` and `merge.rs` are pure; `managed.rs` knows managedFields and
-//! `last_applied.rs` what kubectl has applied before; this file makes writes of it.
+//! `set.rs`, `shape.rs` and `merge.rs` are pure algorithms, `managed.rs` maintains managedFields,
+//! and `last_applied.rs` handles migration from client-side apply. This file performs the write.
 
 mod last_applied;
 mod managed;

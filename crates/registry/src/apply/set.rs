@@ -1,4 +1,4 @@
-//! Sets of fields, as `metadata.managedFields` holds them (`FieldsV1`).
+//! Field sets: the `FieldsV1` trees of `metadata.managedFields`, with set operations.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

@@ -1,8 +1,8 @@
-//! Which lists are sets, which are maps by key, and which values are one whole: what merging
-//! needs to know about a kind.
+//! Merge topology for server-side apply: which lists are sets, which are keyed maps, and which
+//! values are atomic.
 //!
-//! Built-in kinds: the table of [`lists`], and of objects that are one whole the one here. Custom
-//! kinds: the `x-kubernetes-list-type` and its like in their schemas.
+//! Built-in kinds use the [`lists`] table and this file's list of atomic objects. Custom resources
+//! use `x-kubernetes-list-type` and the related extensions in their schemas.
 
 use quorate_objects::lists;
 use serde_json::{Map, Value};

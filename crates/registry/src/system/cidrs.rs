@@ -1,6 +1,8 @@
-//! The cluster's CIDRs as replicated state. The first master to need one stores its own flag's value,
-//! and from then on all masters use that: with two values they would hand out addresses that clash
-//! or that nodes do not route.
+//! Cluster-wide pod and Service CIDRs, kept in the replicated store.
+//!
+//! The first master that needs a CIDR stores the value of its own flag, and all masters use that
+//! value from then on. With different values they would allocate addresses that conflict, or that
+//! nodes do not route.
 
 use std::sync::OnceLock;
 
