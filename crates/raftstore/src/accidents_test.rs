@@ -1,4 +1,5 @@
-//! One bad master is never worse than a dead one, and a cluster is founded once.
+//! Tests that one faulty master does no more harm than a dead one, and that a cluster is
+//! bootstrapped only once.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::path::Path;
@@ -117,7 +118,7 @@ async fn a_transfer_to_a_dead_voter_is_refused_and_one_that_hangs_is_undone() {
     let refused =
         cluster.on(leader, move |store| async move { store.transfer_leadership(Some(id)).await });
     let refused = refused.await.unwrap_err();
-    assert!(refused.to_string().contains("does not answer"), "{refused}");
+    assert!(refused.to_string().contains("is unreachable"), "{refused}");
     cluster.put(leader, "k", "v").await.unwrap();
     assert_eq!(cluster.leader().await, (leader, term));
 

@@ -1,13 +1,14 @@
-//! A master with an empty directory: is it new, or has it lost its disk?
+//! Cluster bootstrap and join: decides whether a master with an empty data directory is new or has
+//! lost its disk. Also detects that this member was removed.
 //!
-//! A member that has lost its disk has forgotten its votes and entries that it acknowledged; if
-//! it took part again under its old id, a term could get two leaders, and acknowledged writes
-//! could be lost. So every member registers, in the replicated state, a number that it chose
-//! when its directory was new. A master with an empty directory neither votes nor takes entries
-//! before it has heard from enough others that no data of its id has ever registered.
+//! A member that lost its disk has forgotten its votes and the entries it acknowledged. If it
+//! rejoined under its old ID, a term could get two leaders and acknowledged writes could be lost.
+//! So every member registers a random instance ID, chosen when its directory was created, in the
+//! replicated state. A master with an empty directory neither votes nor accepts entries until
+//! enough peers confirm that its member ID was never registered.
 //!
-//! A cluster is founded only when *every* initial member says that it has no data: a majority of
-//! empty disks proves nothing about the rest.
+//! A cluster is bootstrapped only when *every* initial member reports that it has no data: a
+//! majority of empty disks proves nothing about the rest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -159,7 +160,7 @@ pub(crate) async fn find_id(
         }
         if !heard && !told {
             told = true;
-            tracing::warn!("no member of the cluster answers yet; this master waits to join it");
+            tracing::warn!("no cluster member is reachable yet; waiting to join");
         }
         tokio::time::sleep(LONG_PAUSE).await;
     }
@@ -211,8 +212,8 @@ pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, Membe
                 told = true;
                 tracing::warn!(
                     answers = answers.len(),
-                    "this master has no data and waits for the other masters: founding a cluster \
-                     needs all of --initial-masters, joining one needs a quorum"
+                    "data directory is empty; waiting for the other masters (bootstrapping a \
+                     cluster needs all of --initial-masters, joining one needs a quorum)"
                 );
             }
             Verdict::Open => {}
@@ -229,8 +230,8 @@ async fn form(store: &RaftStore, nodes: Option<BTreeMap<MemberId, MemberNode>>) 
     store.admitted.send_replace(true);
     let Some(nodes) = nodes else { return };
     match store.raft.initialize(nodes).await {
-        Ok(()) => tracing::info!("formed the cluster"),
-        Err(error) => tracing::warn!(%error, "did not form the cluster"),
+        Ok(()) => tracing::info!("bootstrapped the cluster"),
+        Err(error) => tracing::warn!(%error, "failed to bootstrap the cluster"),
     }
 }
 
@@ -249,7 +250,7 @@ pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) 
                 let name = store.name.clone();
                 return store.fatal.signal(RaftStoreError::LostData { name }.to_string());
             }
-            Err(error) => tracing::debug!(%error, "not registered yet"),
+            Err(error) => tracing::debug!(%error, "failed to register this member; retrying"),
         }
         tokio::time::sleep(LONG_PAUSE).await;
     }
@@ -259,7 +260,7 @@ pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) 
         if store.is_named().is_some()
             && let Err(error) = store.member_add(named.clone()).await
         {
-            tracing::warn!(%error, "the other members do not know this one by its name yet");
+            tracing::warn!(%error, "failed to publish this member's name; retrying");
         }
         tokio::time::sleep(LONG_PAUSE).await;
     }
@@ -290,7 +291,7 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         missed = if removed * 2 > voters && !store.raft.is_leader() { missed + 1 } else { 0 };
         if given_up || missed == 2 {
             if let Err(error) = std::fs::write(store.data_dir.join(crate::identity::REMOVED), "") {
-                tracing::warn!(%error, "the next start has to find out anew that it was removed");
+                tracing::warn!(%error, "failed to write the member-removed marker");
             }
             return store.fatal.signal(RaftStoreError::Removed { name }.to_string());
         }

@@ -1,4 +1,5 @@
-//! How this member answers what the code above the store asks of other members' memory.
+//! Peer query handler: lets code above the store answer queries from other masters out of local
+//! memory, without going through the Raft log.
 
 use std::sync::Arc;
 
@@ -18,7 +19,7 @@ impl Answers {
 
     pub(crate) fn handle(&self, request: pb::AskRequest) -> Result<pb::AskReply, Status> {
         let answerer = self.0.read().clone();
-        let nobody = || Status::unavailable("this master does not answer questions yet");
+        let nobody = || Status::unavailable("this master is not ready to serve peer queries");
         let answer = answerer.ok_or_else(nobody)?(request.question);
         Ok(pb::AskReply { answer })
     }

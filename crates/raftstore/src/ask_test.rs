@@ -1,4 +1,4 @@
-//! Questions to the other members' memory.
+//! Tests of peer queries, which other members answer from memory.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! The cluster's incarnation and version: choosing them, raising the version, and keeping a copy in
-//! `identity.json`.
+//! Cluster version and incarnation ID (a random number that tells apart clusters with the same
+//! name): sets both at bootstrap, raises the version when an upgrade is finalized, and keeps a copy
+//! in `identity.json`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +81,9 @@ pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
             let (file, directory) = (identity.clone(), store.data_dir.clone());
             match tokio::task::spawn_blocking(move || file.write_to(&directory)).await {
                 Ok(Err(error)) => return store.fatal.signal(error.to_string()),
-                Err(error) => return store.fatal.signal(format!("writing identity.json: {error}")),
+                Err(error) => {
+                    return store.fatal.signal(format!("failed to write identity.json: {error}"));
+                }
                 Ok(Ok(())) => stored = identity,
             }
         }
@@ -107,7 +110,7 @@ pub(crate) async fn finalize(
     let obstacles: Vec<_> = others
         .iter()
         .filter_map(|(id, info)| match states.iter().find(|(other, _)| other == id) {
-            None => Some(format!("master {} does not answer: start it or remove it", info.name)),
+            None => Some(format!("master {} is unreachable: start it or remove it", info.name)),
             Some((_, state)) if newest_version(state) < NEWEST_VERSION => {
                 Some(format!("master {} runs an older release: upgrade it", info.name))
             }

@@ -1,5 +1,5 @@
-//! Clusters of three in one process, over real sockets. Each member has a runtime of its own:
-//! dropping that runtime closes its sockets as the death of a process would.
+//! Test harness and tests for three-member clusters in one process, over real sockets. Each member
+//! has its own runtime; dropping it closes the member's sockets as a process crash would.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::net::{SocketAddr, TcpListener};
@@ -575,7 +575,7 @@ async fn masters_speak_tls_and_refuse_strangers() {
     client.state(StateRequest {}).await.unwrap_err();
     let refused = state(&peers(node), &info).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused}");
-    assert!(refused.message().contains("is no master"), "{refused}");
+    assert!(refused.message().contains("is not a master"), "{refused}");
     // And a dead leader is noticed as without TLS.
     cluster.kill(leader);
     until("a write", async || cluster.put(follower, "k", "w").await.ok()).await;

@@ -1,4 +1,5 @@
-//! Between openraft's types and the messages of `peer.proto`, which also encode the log on disk.
+//! Conversions between openraft's types and the messages of `peer.proto`, which are also the
+//! on-disk encoding of the Raft log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,10 @@
-//! A member whose state is corrupt serves nobody until it is rebuilt from the other members
-//! ([`crate::rebuild`]). Its log is intact and may be the only copy of a committed entry, without
-//! which nobody else can be elected. So it stands for election as a last resort, and leads only until
-//! another member has caught up.
+//! Corruption handling: the periodic scrub of the local state, and this member's response to its
+//! CORRUPT alarm.
+//!
+//! A corrupt member refuses requests until it is rebuilt from a peer ([`crate::rebuild()`]). Its
+//! log is intact and may hold the only copy of a committed entry, in which case no other member can
+//! be elected. So it campaigns as a last resort, and stays leader only until another member has
+//! caught up.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,7 +49,7 @@ async fn lift(store: &RaftStore, own: Alarm) {
     loop {
         match store.set_alarm(own, false).await {
             Ok(()) => return rebuild::forget_rebuilt(&store.data_dir),
-            Err(error) => tracing::debug!(%error, "the CORRUPT alarm is not lifted yet"),
+            Err(error) => tracing::debug!(%error, "failed to clear the CORRUPT alarm; retrying"),
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -58,7 +61,7 @@ fn obey(store: &RaftStore, corrupt: bool) {
     }
     store.raft.runtime_config().elect(!corrupt);
     if !corrupt {
-        tracing::info!("this member's data counts as sound again");
+        tracing::info!("CORRUPT alarm cleared; serving requests again");
         return;
     }
     tracing::error!(
@@ -81,14 +84,16 @@ async fn pass_log_on(store: &RaftStore, election: Duration) {
 /// Reads everything and compares it with the hash that was kept while it was applied.
 async fn scrub(store: &RaftStore, own: Alarm) {
     match store.scrub().await {
-        Ok(true) => tracing::debug!("the whole state was read and is as it was written"),
+        Ok(true) => tracing::debug!("scrub passed: state matches its content hash"),
         Ok(false) => {
-            tracing::error!("the state on disk is not what was written");
+            tracing::error!(
+                "scrub found corruption: state on disk does not match its content hash"
+            );
             if let Err(error) = store.set_alarm(own, true).await {
-                tracing::warn!(%error, "the CORRUPT alarm could not be raised");
+                tracing::warn!(%error, "failed to raise the CORRUPT alarm");
             }
         }
         // What RocksDB's own checksums find ends here.
-        Err(error) => store.fatal.signal(format!("reading the state failed: {error}")),
+        Err(error) => store.fatal.signal(format!("failed to read the state during scrub: {error}")),
     }
 }

@@ -1,7 +1,7 @@
-//! A process that dies by SIGKILL at a named place loses nothing that it has acknowledged.
+//! Crash tests: a process killed by SIGKILL at a failpoint loses no acknowledged write.
 //!
-//! The test starts itself again as a child, which writes until it dies; then it opens what the
-//! child has left.
+//! Each test re-executes the test binary as a child that writes until it is killed, then opens the
+//! data directory that the child left behind.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::HashSet;

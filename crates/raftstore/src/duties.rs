@@ -1,5 +1,5 @@
-//! What the leader does now and then: votes for learners that have caught up, compaction, and the
-//! comparison of the members' states.
+//! Periodic maintenance on the leader: promotes learners that have caught up, clears stale alarms,
+//! compacts history, and compares the members' state hashes to detect corruption.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -77,7 +77,9 @@ impl Duties {
         for alarm in alarms {
             let member = alarm.member;
             match self.store.set_alarm(alarm, false).await {
-                Ok(()) => tracing::info!(member, "cleared the alarm of a member that is gone"),
+                Ok(()) => {
+                    tracing::info!(member, "cleared the alarm of a removed or unreachable member")
+                }
                 Err(error) => tracing::debug!(%error, member, "failed to clear an alarm"),
             }
         }
@@ -87,7 +89,7 @@ impl Duties {
         let kind = CommandKind::Compact(CompactRequest { revision });
         match self.store.propose(Command { fence, ..kind.into() }).await {
             Ok(_) => tracing::info!(revision, "compacted the history"),
-            Err(error) => tracing::debug!(%error, revision, "did not compact the history"),
+            Err(error) => tracing::debug!(%error, revision, "failed to compact the history"),
         }
     }
 }
@@ -156,9 +158,9 @@ pub(crate) async fn compare(store: &RaftStore) {
         if store.alarms().borrow().contains(&alarm) {
             continue;
         }
-        tracing::error!(member = id, "this member's state differs from the others'");
+        tracing::error!(member = id, "member state diverged from the majority; raising CORRUPT");
         if let Err(error) = store.set_alarm(alarm, true).await {
-            tracing::warn!(%error, "the CORRUPT alarm could not be raised yet");
+            tracing::warn!(%error, "failed to raise the CORRUPT alarm");
         }
     }
 }
@@ -174,7 +176,7 @@ fn wrong(answers: &[(MemberId, bool)], leader: MemberId, majority: bool) -> Vec<
         return vec![leader];
     }
     if !differ.is_empty() {
-        tracing::error!("the members' states differ, and it cannot be told which are right");
+        tracing::error!("member states diverged, with no majority to identify the corrupt member");
     }
     Vec::new()
 }

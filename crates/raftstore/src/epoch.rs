@@ -1,9 +1,10 @@
-//! Epochs: what keeps masters from before a recovery ([`crate::recover()`]) apart from those after it.
+//! Recovery epochs: fence off the members from before a quorum-loss recovery
+//! ([`crate::recover()`]). The epoch is encoded in the member ID.
 //!
-//! Two masters that were given up for lost are still a majority of the voters that they know. Raft
-//! would let them elect a leader, whose entries the survivor would take. So the survivor gets an id
-//! of the next epoch, a leader gives new members ids of its own epoch, and masters of different epochs
-//! do not hear each other.
+//! Two masters that were written off as lost still form a majority of the voters they know. If they
+//! came back, Raft would let them elect a leader, whose entries the survivor would accept. So the
+//! survivor gets an ID in the next epoch, a leader assigns new members IDs in its own epoch, and
+//! masters of different epochs reject each other's Raft messages.
 
 use quorate_store::MemberId;
 

@@ -1,4 +1,4 @@
-//! What can go wrong when a master's store starts.
+//! Error type for starting, restoring and recovering a master's store.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ pub enum RaftStoreError {
     /// The directory belongs to another cluster.
     #[error(
         "data directory {} belongs to cluster {found:?}, not to {expected:?}; \
-         give this master a directory of its own, or start it with the id of that cluster",
+         use a different data directory, or start this master with that cluster's ID",
         path.display()
     )]
     OtherCluster {
@@ -26,7 +26,7 @@ pub enum RaftStoreError {
     /// The directory belongs to another member.
     #[error(
         "data directory {} belongs to master {found:?}, not to {expected:?}; \
-         each master needs a directory of its own",
+         each master needs its own data directory",
         path.display()
     )]
     OtherMember {
@@ -49,7 +49,7 @@ pub enum RaftStoreError {
         pid: String,
     },
     /// The peer port is taken or not ours.
-    #[error("cannot listen for other masters on {address}: {source}{}", hint(source))]
+    #[error("failed to listen for peer connections on {address}: {source}{}", hint(source))]
     Listen {
         /// The address.
         address: SocketAddr,
@@ -67,7 +67,10 @@ pub enum RaftStoreError {
         source: std::io::Error,
     },
     /// A file says something impossible.
-    #[error("{} is damaged: {reason}; restore the directory, or remove this member and add it anew", path.display())]
+    #[error(
+        "{} is corrupt: {reason}; restore the directory, or remove this member and add it again",
+        path.display()
+    )]
     Damaged {
         /// The file or directory.
         path: PathBuf,
@@ -92,10 +95,10 @@ pub enum RaftStoreError {
     },
     /// The directory is empty, and this master has founded its cluster before.
     #[error(
-        "data directory {} is empty, but the cluster of master {name:?} was founded already, and \
-         it will not found a second one. If the disk is not mounted, mount it. If the data is lost, \
-         remove this master on another one (`quorate members remove {name}`) and join again under \
-         a new name; if it was the only master, use `quorate snapshot restore`",
+        "data directory {} is empty, but the cluster of master {name:?} was already bootstrapped; \
+         refusing to bootstrap a second one. If the disk is not mounted, mount it. If the data is \
+         lost, run `quorate members remove {name}` against another master and rejoin under a new \
+         name; if it was the only master, use `quorate snapshot restore`",
         path.display()
     )]
     AlreadyFounded {
@@ -114,10 +117,10 @@ pub enum RaftStoreError {
     },
     /// This member's data is gone while the cluster exists.
     #[error(
-        "master {name:?} has been part of its cluster, but not with this data directory: its \
-         data was lost, and with it votes and entries that it has acknowledged. If the disk is not \
-         mounted, mount it; else remove this master on another one (`quorate members remove \
-         {name}`) and join again under a new name"
+        "master {name:?} is registered in its cluster with a different data directory: its data \
+         was lost, including Raft votes and acknowledged log entries. If the disk is not mounted, \
+         mount it; otherwise run `quorate members remove {name}` against another master and \
+         rejoin under a new name"
     )]
     LostData {
         /// This member.
@@ -133,7 +136,9 @@ pub enum RaftStoreError {
         name: String,
     },
     /// This member was removed.
-    #[error("master {name:?} was removed from its cluster; its data directory is of no use now")]
+    #[error(
+        "master {name:?} was removed from its cluster; its data directory can no longer be used"
+    )]
     Removed {
         /// This master.
         name: String,
@@ -145,10 +150,10 @@ pub enum RaftStoreError {
         path: PathBuf,
     },
     /// The cluster must not go on from this master alone.
-    #[error("nothing was recovered: {0}")]
+    #[error("recovery refused: {0}")]
     NoRecovery(String),
     /// No other member has sent its state.
-    #[error("the state cannot be fetched from another master: {0}")]
+    #[error("failed to fetch the state from another master: {0}")]
     Fetch(String),
     /// Raft stopped.
     #[error("raft stopped: {0}")]

@@ -1,6 +1,5 @@
-//! Named places where a test can make an operation stop as if the process had died there, or let
-//! the process really die; and defects that a whole master can be given, to prove that the chaos
-//! harness finds them.
+//! Fault injection: named failpoints at which a test makes an operation fail or kills the process,
+//! and deliberate defects that prove that the chaos harness detects such bugs.
 
 use std::sync::OnceLock;
 

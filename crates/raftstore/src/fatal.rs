@@ -1,4 +1,5 @@
-//! A failure after which the process must exit: the supervisor restarts it, and recovery runs.
+//! Fatal error signal: records a failure after which the process must exit, so that the supervisor
+//! restarts it and crash recovery runs.
 
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ impl Fatal {
             if first.is_some() {
                 return false;
             }
-            tracing::error!(%reason, "fatal failure of the store, the process must stop");
+            tracing::error!(%reason, "fatal store error; the process must exit");
             *first = Some(reason);
             true
         });

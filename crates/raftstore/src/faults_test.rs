@@ -1,4 +1,4 @@
-//! Faults that need a look inside.
+//! Fault tests that need access to a member's internals.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Writes: proposed here when this master leads, else passed on to the leader.
+//! Write routing: proposes a write locally if this master is the leader, and otherwise forwards it
+//! to the leader. Also limits the number of writes in flight.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
@@ -172,7 +173,7 @@ impl Forwarded {
         let mut outcomes = self.propose_all(good, deadline).await.into_iter();
         let results = checked.into_iter().map(|checked| {
             // As many outcomes as good commands.
-            let none = || Err(Refusal::Unknown("a write without an outcome".into()));
+            let none = || Err(Refusal::Unknown("the proposal returned no result".into()));
             encode_outcome(checked.and_then(|()| outcomes.next().unwrap_or_else(none)))
         });
         pb::ForwardReply { results: results.collect(), ..Default::default() }
@@ -201,7 +202,9 @@ fn decode_outcome(result: pb::ForwardResult) -> Result<Applied, Refusal> {
     match result.outcome() {
         Outcome::Applied => match CommandResult::decode(result.result) {
             Ok(applied) => Ok((applied, result.index)),
-            Err(error) => Err(Refusal::Unknown(format!("the leader's answer: {error}"))),
+            Err(error) => {
+                Err(Refusal::Unknown(format!("failed to decode the leader's response: {error}")))
+            }
         },
         Outcome::NotLeader => Err(Refusal::NotLeader),
         Outcome::Overloaded => Err(Refusal::Overloaded(result.reason)),
@@ -216,7 +219,7 @@ fn check(bytes: &Bytes) -> Result<(), Refusal> {
         Ok(command) if command.encoded_len() == bytes.len() => {
             check_known(&command).map_err(|error| Refusal::Invalid(error.to_string()))
         }
-        Ok(_) => Err(Refusal::Invalid("the leader does not know this command".into())),
+        Ok(_) => Err(Refusal::Invalid("the leader does not support this command".into())),
         Err(error) => Err(Refusal::Invalid(error.to_string())),
     }
 }
@@ -279,8 +282,8 @@ impl Forwarder {
         // The leader gives up first and then says what it knows.
         match tokio::time::timeout_at(deadline + self.grace, answer).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => Err(Refusal::Unknown("this master is stopping".into())),
-            Err(_) => Err(Refusal::Unknown("the leader did not answer in time".into())),
+            Ok(Err(_)) => Err(Refusal::Unknown("this master is shutting down".into())),
+            Err(_) => Err(Refusal::Unknown("timed out waiting for the leader".into())),
         }
     }
 
@@ -362,10 +365,10 @@ async fn forward_to(
         let replaced = async {
             replaced(raft, leader.id).await;
             tokio::time::sleep(*last_words).await;
-            "another master leads now, and the one before has not answered"
+            "the leader changed and the previous leader did not respond"
         };
         let late = tokio::time::timeout_at(deadline + *grace, replaced).await;
-        late.unwrap_or("the leader did not answer in time")
+        late.unwrap_or("timed out waiting for the leader")
     };
     let reply = tokio::select! {
         biased;
@@ -373,9 +376,11 @@ async fn forward_to(
         reason = in_vain => Err(reason),
     };
     let (mut results, reason) = match reply {
-        Ok(Ok(reply)) => (reply.results, "the leader's answer is incomplete".into()),
+        Ok(Ok(reply)) => (reply.results, "the leader's response is incomplete".into()),
         Ok(Err(Unanswered::NotTaken)) => return refuse(group, answered),
-        Ok(Err(Unanswered::Broken(why))) => (Vec::new(), format!("the leader went away: {why}")),
+        Ok(Err(Unanswered::Broken(why))) => {
+            (Vec::new(), format!("lost the connection to the leader: {why}"))
+        }
         Err(reason) => (Vec::new(), reason.to_owned()),
     };
     results.reverse();

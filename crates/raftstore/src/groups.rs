@@ -1,5 +1,5 @@
-//! Group commit: commands that wait at the same time become one entry of the log. What an entry
-//! costs (its way through Raft, its record, its places in two followers' queues) is then shared.
+//! Group commit: concurrent commands are proposed as one Raft log entry, so that they share the
+//! per-entry cost of consensus, the log record and replication.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -93,14 +93,14 @@ impl Groups {
             let look_again = deadline.min(Instant::now() + STUCK);
             match tokio::time::timeout_at(look_again, &mut answer).await {
                 Ok(Ok(outcome)) => return outcome,
-                Ok(Err(_)) => return Err(Refusal::Unknown("raft has ended".into())),
+                Ok(Err(_)) => return Err(Refusal::Unknown("raft has stopped".into())),
                 Err(_) if Instant::now() < deadline => start = self.waiting.lock().start_another(),
                 Err(_) => break,
             }
         }
         // What is still here was never proposed.
         let here = self.waiting.lock().withdraw(|parcel| parcel.number == number).is_some();
-        let late = || Refusal::Unknown("no quorum confirmed the write in time".into());
+        let late = || Refusal::Unknown("timed out waiting for a quorum to commit the write".into());
         Err(if here { Refusal::NotLeader } else { late() })
     }
 
@@ -184,7 +184,7 @@ impl Groups {
 type Waiting = (usize, Waiter<Outcome>);
 
 fn too_few() -> Refusal {
-    Refusal::Unknown("raft answered too few writes".into())
+    Refusal::Unknown("raft returned fewer results than commands".into())
 }
 
 fn size(commands: &[Bytes]) -> usize {

@@ -1,4 +1,5 @@
-//! Whose data directory it is, and that only one process uses it.
+//! Data directory identity and lock: `identity.json` records which cluster and member own the
+//! directory, and a lock file keeps a second process out.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, Permissions, TryLockError};
@@ -76,7 +77,7 @@ impl DirectoryLock {
     /// Locks the directory of a master that has run before, and says whose it is.
     pub(crate) fn of_master(directory: &Path) -> Result<(Self, Identity), RaftStoreError> {
         let empty = || {
-            let text = "belongs to no master: it is empty, or its disk is not mounted";
+            let text = "is not a master's data directory: it is empty, or its disk is not mounted";
             RaftStoreError::Options(format!("{} {text}", directory.display()))
         };
         Identity::read(directory)?.ok_or_else(empty)?;
@@ -191,7 +192,7 @@ impl Identity {
             return Ok((found, false));
         }
         if directory.join("log").exists() {
-            let reason = "it is missing, but there is a log".into();
+            let reason = "the file is missing, but a Raft log exists".into();
             return Err(RaftStoreError::Damaged { path, reason });
         }
         self.write(&path)?;

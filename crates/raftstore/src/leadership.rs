@@ -1,4 +1,5 @@
-//! Who leads, and whether leader work may run here.
+//! Leadership tracking: publishes who the leader is and whether the controller manager and
+//! scheduler may run on this master, and paces retries while there is no leader.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -106,7 +107,7 @@ impl LeadershipTask {
                     term = current.term,
                     leader = current.leader.as_ref().map(|leader| leader.name.as_str()),
                     ready = current.ready.is_some(),
-                    "leadership"
+                    "leadership changed"
                 );
                 *published = current;
                 true

@@ -1,4 +1,5 @@
-//! Leases on the leader: their times are in its memory, their ends go through the log.
+//! Lease renewal and expiry on the leader. TTLs are tracked in its memory; revocations go through
+//! the Raft log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ pub(crate) struct Leases {
 impl Leases {
     /// Renews a lease, or says what it has left.
     pub(crate) async fn handle(&self, request: pb::LeaseRequest) -> Result<pb::LeaseReply, Status> {
-        let not_leading = |NotLeading| Status::unavailable("this master does not lead");
+        let not_leading = |NotLeading| Status::unavailable("this master is not the leader");
         if request.renew {
             self.lessor.renew(request.id).await.map_err(not_leading)?;
         }
@@ -57,7 +58,11 @@ pub(crate) async fn expire(lessor: Arc<Lessor>, forwarded: Arc<Forwarded>, timeo
                 Ok(_) => Revocation::Done,
                 Err(Refusal::NotLeader) => Revocation::NotProposed,
                 Err(error) => {
-                    tracing::warn!(lease = id, ?error, "a lease has not ended yet");
+                    tracing::warn!(
+                        lease = id,
+                        ?error,
+                        "failed to revoke an expired lease; retrying"
+                    );
                     match error {
                         Refusal::Unknown(_) => Revocation::Unknown,
                         _ => Revocation::NotProposed,

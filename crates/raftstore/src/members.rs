@@ -1,4 +1,5 @@
-//! Changing the members and the leader. The leader does it; others pass the wish on.
+//! Membership changes: adding, promoting and removing members. The leader executes them; followers
+//! forward the request.
 
 mod transfer;
 
@@ -48,7 +49,7 @@ pub(crate) enum AdminError {
 }
 
 /// What is said of [`AdminError::UnderWay`].
-const TRY_AGAIN: &str = "another change is under way; try again in a moment";
+const TRY_AGAIN: &str = "another change is in progress; try again in a moment";
 
 impl AdminError {
     /// For the caller, who knows where the leader is.
@@ -235,7 +236,7 @@ impl Members {
     async fn name(&self, id: MemberId, info: MemberNode) -> Result<Member, AdminError> {
         let nodes = ChangeMembers::SetNodes([(id, info.clone())].into());
         self.raft.change_membership(nodes, true).await?;
-        tracing::info!(id, name = info.name, "a member has named itself");
+        tracing::info!(id, name = info.name, "member published its name");
         Ok(member(id, &info, self.metrics().membership_config.membership()))
     }
 
@@ -246,7 +247,7 @@ impl Members {
             return Err(AdminError::NotFound(id));
         }
         if membership.voter_ids().any(|voter| voter == id) {
-            return Err(AdminError::Membership(format!("member {id} has a vote already")));
+            return Err(AdminError::Membership(format!("member {id} is already a voter")));
         }
         let lag = lag(&metrics, id);
         if lag.is_none_or(|lag| lag > CAUGHT_UP) {
@@ -257,7 +258,7 @@ impl Members {
         self.raft
             .change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([id])), false)
             .await?;
-        tracing::info!(id, "a learner has got its vote");
+        tracing::info!(id, "promoted a learner to voter");
         Ok(())
     }
 
@@ -277,8 +278,8 @@ impl Members {
         let answering = self.count_answering(&left).await;
         if answering <= left.len() / 2 {
             let reason = format!(
-                "without member {id} there are {} voters, of which {answering} can be reached: \
-                 that is no majority; bring one back first",
+                "removing member {id} would leave {} voters, of which {answering} can be reached: \
+                 no quorum; bring an unreachable voter back first",
                 left.len()
             );
             return Err(AdminError::Membership(reason));
@@ -332,8 +333,10 @@ impl Members {
         }
         let rest = ChangeMembers::AddVoterIds(BTreeSet::new());
         match self.raft.change_membership(rest, false).await {
-            Ok(_) => tracing::info!("finished a change of the members that was abandoned"),
-            Err(error) => tracing::debug!(%error, "a change of the members is not finished yet"),
+            Ok(_) => tracing::info!("completed an interrupted membership change"),
+            Err(error) => {
+                tracing::debug!(%error, "failed to complete an interrupted membership change")
+            }
         }
     }
 
@@ -350,7 +353,7 @@ impl Members {
                 && self.reachable(&metrics, *id)
                 && let Err(error) = self.promote(*id).await
             {
-                tracing::warn!(id, ?error, "a learner has not got its vote yet");
+                tracing::warn!(id, ?error, "failed to promote a learner to voter");
             }
         }
     }

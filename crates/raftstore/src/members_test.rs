@@ -1,4 +1,4 @@
-//! Leases, members, snapshots: what the store does beyond reading and writing.
+//! Cluster tests of leases, membership changes and snapshots.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::HashSet;

@@ -1,4 +1,4 @@
-//! What is counted and timed in the store, for Prometheus.
+//! Prometheus metrics of the Raft store.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -39,40 +39,52 @@ impl Metrics {
     /// Adds everything that the status does not say. Names are etcd's where the meaning is.
     pub(crate) fn write(&self, text: &mut Text, now: &Now) {
         text.gauge("etcd_server_proposals_pending", "Proposals in flight.", now.in_flight);
-        let help = "Last index known to be committed.";
+        let help = "Highest Raft log index known to be committed.";
         text.gauge("etcd_server_proposals_committed_total", help, now.committed);
-        text.gauge(WATCHERS, "Watchers.", now.watchers);
-        text.gauge("quorate_leases", "Leases.", now.leases);
+        text.gauge(WATCHERS, "Number of active watchers.", now.watchers);
+        text.gauge("quorate_leases", "Number of active leases.", now.leases);
         for (name, help, value) in [
             ("etcd_server_proposals_failed_total", "Failed proposals.", &self.failed),
-            ("etcd_server_leader_changes_seen_total", "Leaders seen.", &self.leader_changes),
-            ("quorate_log_groups_total", "Groups written to the log.", &self.log_groups),
-            ("quorate_log_entries_total", "Entries written to the log.", &self.log_entries),
+            (
+                "etcd_server_leader_changes_seen_total",
+                "Leader changes seen by this member.",
+                &self.leader_changes,
+            ),
+            (
+                "quorate_log_groups_total",
+                "Batches written to the Raft log, one fsync each.",
+                &self.log_groups,
+            ),
+            ("quorate_log_entries_total", "Entries written to the Raft log.", &self.log_entries),
         ] {
             text.counter(name, help, value.load(Relaxed));
         }
         for (name, help, histogram) in [
             (
                 "etcd_disk_wal_fsync_duration_seconds",
-                "Writing and syncing one group of the log.",
+                "Latency of writing and fsyncing one batch of the Raft log.",
                 &self.log_sync,
             ),
             (
                 "etcd_disk_backend_commit_duration_seconds",
-                "Applying one group of entries.",
+                "Latency of applying one batch of log entries.",
                 &self.apply,
             ),
             (
                 "etcd_debugging_snap_save_total_duration_seconds",
-                "Making a snapshot.",
+                "Time taken to build a snapshot.",
                 &self.snapshot_build,
             ),
             (
                 "quorate_snapshot_install_duration_seconds",
-                "Installing a snapshot.",
+                "Time taken to install a received snapshot.",
                 &self.snapshot_install,
             ),
-            ("quorate_sweep_duration_seconds", "Removing compacted history.", &self.sweep),
+            (
+                "quorate_sweep_duration_seconds",
+                "Time taken to garbage-collect compacted history.",
+                &self.sweep,
+            ),
         ] {
             histogram.write(text, name, help);
         }

@@ -1,4 +1,4 @@
-//! Options of a [`crate::RaftStore`].
+//! Configuration of a [`crate::RaftStore`], with its defaults and validation.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;

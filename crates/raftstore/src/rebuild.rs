@@ -1,4 +1,5 @@
-//! Replaces the corrupt state of a master that does not run by a copy of another member's.
+//! Member rebuild (`--rebuild`): replaces the corrupt state of a stopped master with a copy fetched
+//! from another member.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
@@ -38,7 +39,7 @@ pub async fn rebuild(options: &Options) -> Result<Restored, RaftStoreError> {
     let log = with_log(data_dir, async |log| log.get_log_state().await).await?;
     if log.last_purged_log_id.is_some_and(|purged| purged.index > restored.index) {
         remove(&image)?;
-        let reason = "the masters that answer lag behind this one's log; start the others";
+        let reason = "the reachable masters are behind this master's log; start the other masters";
         return Err(RaftStoreError::Fetch(reason.into()));
     }
     let (new, old, present) =
@@ -46,7 +47,7 @@ pub async fn rebuild(options: &Options) -> Result<Restored, RaftStoreError> {
     remove(&new)?;
     remove(&old)?;
     fill(&image, &new, None)?;
-    let failed = |error| RaftStoreError::io("cannot exchange the state in", data_dir, error);
+    let failed = |error| RaftStoreError::io("cannot replace the state in", data_dir, error);
     // Snapshots first: none of them may ever be newer than the state, or wrong as it was.
     remove(&data_dir.join("snapshots"))?;
     match std::fs::rename(&present, &old) {
@@ -67,7 +68,7 @@ pub(crate) fn is_rebuilt(data_dir: &Path) -> bool {
 
 pub(crate) fn forget_rebuilt(data_dir: &Path) {
     if let Err(error) = std::fs::remove_file(data_dir.join(REBUILT)) {
-        tracing::warn!(%error, "cannot remove the mark of the rebuilt state");
+        tracing::warn!(%error, "failed to remove the rebuilt marker file");
     }
 }
 
@@ -80,8 +81,8 @@ async fn fetch(
 ) -> Result<(), RaftStoreError> {
     let nodes = identity.others(options);
     if nodes.is_empty() {
-        let reason = "this master knows of no other; if there is one, start this master once \
-                      without --rebuild, so that it records the members";
+        let reason = "this master has no known peers; if there are any, start it once without \
+                      --rebuild so that it records the membership";
         return Err(RaftStoreError::Fetch(reason.into()));
     }
     let (mut reasons, mut there) = (Vec::new(), Vec::new());
@@ -95,7 +96,7 @@ async fn fetch(
         };
         let mut client = peer.urgent();
         let asked = tokio::time::timeout(FETCH_TIMEOUT, client.state(pb::StateRequest {})).await;
-        match asked.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("no answer"))) {
+        match asked.unwrap_or_else(|_| Err(tonic::Status::deadline_exceeded("request timed out"))) {
             Ok(reply) => there.push((reply.into_inner().revision, info.name.clone(), peer)),
             Err(status) => reasons.push(format!("{}: {}", info.name, status.message())),
         }
@@ -119,7 +120,7 @@ async fn copy(mut from: Client, image: &Path) -> Result<(), RaftStoreError> {
     let mut file = new.open(image).map_err(failed)?;
     loop {
         let next = tokio::time::timeout(FETCH_TIMEOUT, chunks.message()).await;
-        let late = |_| RaftStoreError::Fetch("it sends nothing any more".into());
+        let late = |_| RaftStoreError::Fetch("the transfer has stalled".into());
         let Some(chunk) = next.map_err(late)?.map_err(gone)? else { break };
         file.write_all(&chunk.data).map_err(failed)?;
     }

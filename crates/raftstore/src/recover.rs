@@ -1,8 +1,9 @@
-//! A cluster that has lost the majority of its masters for good goes on from one that is left, as with
-//! etcd's `--force-new-cluster`. It stays the same cluster, so its nodes keep their containers.
+//! Quorum-loss recovery (`quorate recover`): turns one surviving master into a single-member
+//! cluster, like etcd's `--force-new-cluster`. The cluster keeps its identity, so nodes keep their
+//! containers.
 //!
-//! The lost ones may have come further than the survivor, and have told agents and clients so. Term
-//! and revision therefore jump beyond anything that those can have heard.
+//! The lost masters may have been ahead of the survivor, and agents and clients may have seen their
+//! terms and revisions. Both therefore jump past any value that those masters can have reached.
 
 use std::fs::File;
 use std::io;
@@ -93,13 +94,15 @@ async fn examine(
     let (own, others): (Vec<_>, Vec<_>) =
         membership.nodes().partition(|(id, info)| **id == identity.member_id || info.name == name);
     let Some((_, own)) = own.first() else {
-        return refuse(format!("{name} has not got the cluster's state; take another master"));
+        return refuse(format!(
+            "{name} has not received the cluster's state; recover from another master"
+        ));
     };
     let probes = others.iter().map(async |(_, info)| listens(info).await.then_some(*info));
     if let Some(alive) = join_all(probes).await.into_iter().flatten().next() {
         return refuse(format!(
-            "{} still listens at {}. If most masters can run, start them: then nothing needs to be \
-             recovered. If not, stop all of them first",
+            "{} is still listening at {}. If a quorum of masters can run, start them; no recovery \
+             is needed. Otherwise stop all masters first",
             alive.name, alive.peer_url
         ));
     }
@@ -107,7 +110,9 @@ async fn examine(
     let applied = *storage.state.applied().borrow();
     let hole = log.last_purged_log_id.is_some_and(|purged| purged.index >= applied.next_index);
     if hole || !is_sound(&storage.state, identity.member_id).map_err(unreadable)? {
-        return refuse(format!("the data of {name} is wrong; take another master, or a snapshot"));
+        return refuse(format!(
+            "the data of {name} is corrupt; recover from another master, or restore a snapshot"
+        ));
     }
     let (term, index) = (applied.term, applied.next_index.saturating_sub(1))
         .max(log.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)));

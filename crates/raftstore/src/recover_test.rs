@@ -104,7 +104,7 @@ async fn a_refusal_and_a_dry_run_leave_the_cluster_as_it_was() {
     let other = (survivor + 1) % 3;
     cluster.restart(other).await;
     let refused = attempt(&cluster, survivor, false).await.unwrap_err().to_string();
-    assert!(refused.contains(&format!("m{} still listens", other + 1)), "{refused}");
+    assert!(refused.contains(&format!("m{} is still listening", other + 1)), "{refused}");
     cluster.restart(survivor).await;
     assert_eq!(cluster.get(other, "last").await.as_deref(), Some("acknowledged"));
     assert_eq!(cluster.store(survivor).status().members.len(), 3);
@@ -141,5 +141,5 @@ async fn a_state_that_does_not_reach_its_log_is_refused() {
     storage.log.purge(log_id(2 * TERMS, found.index + 2)).await.unwrap();
     drop(storage);
     let refused = attempt(&cluster, survivor, false).await.unwrap_err().to_string();
-    assert!(refused.contains("is wrong"), "{refused}");
+    assert!(refused.contains("is corrupt"), "{refused}");
 }

@@ -1,4 +1,5 @@
-//! Snapshot files: verifying one, and making the directory of a new cluster's master from it.
+//! Snapshot restore: verifies a snapshot file, and creates from it the data directory of a master
+//! of a new cluster.
 
 use std::fs::File;
 use std::io::{self, BufReader};
@@ -54,7 +55,7 @@ pub async fn restore(
     let _lock = DirectoryLock::acquire(data_dir)?;
     if Identity::read(data_dir)?.is_some() || data_dir.join("state").exists() {
         return Err(RaftStoreError::Options(format!(
-            "{} belongs to a master already; restore into an empty directory",
+            "{} already belongs to a master; restore into an empty directory",
             data_dir.display()
         )));
     }
@@ -72,8 +73,9 @@ pub async fn restore(
         remove(&new)?;
     }
     filled?;
-    std::fs::rename(&new, data_dir.join("state"))
-        .map_err(|error| RaftStoreError::io("cannot name the state in", data_dir, error))?;
+    std::fs::rename(&new, data_dir.join("state")).map_err(|error| {
+        RaftStoreError::io("cannot rename the restored state in", data_dir, error)
+    })?;
     with_log(data_dir, async |log| begin_log_after(log, id, applied).await).await?;
     // Last: without it nothing of this counts.
     Identity::new(options, id).write_to(data_dir)?;
@@ -96,7 +98,7 @@ pub fn verify(image: &Path) -> Result<Restored, RaftStoreError> {
             Ok(Restored { revision, index: id.index, term: id.leader_id.term })
         }
         (Ok(_), None) => {
-            Err(RaftStoreError::Snapshot { path, reason: "it was not made by a master".into() })
+            Err(RaftStoreError::Snapshot { path, reason: "it was not created by a master".into() })
         }
         (Err(error), _) if error.kind() == io::ErrorKind::Unsupported => {
             Err(RaftStoreError::TooNew { path, reason: error.to_string() })

@@ -1,5 +1,5 @@
-//! RocksDB settings that both databases share. Small on purpose: an idle master must fit in
-//! 50 MB together with everything else.
+//! RocksDB options shared by the log and state databases. Buffers are deliberately small: an idle
+//! master must fit in 50 MB of memory in total.
 
 use std::path::Path;
 
@@ -23,7 +23,8 @@ pub(crate) struct Sizes {
 pub(crate) fn prepare(directory: &Path) -> Result<(), RaftStoreError> {
     private_directory(directory)
         .map_err(|error| RaftStoreError::io("cannot create", directory, error))?;
-    torn::mend(directory).map_err(|error| RaftStoreError::io("cannot mend", directory, error))
+    torn::mend(directory)
+        .map_err(|error| RaftStoreError::io("cannot repair the WAL in", directory, error))
 }
 
 /// Adds the options of a database to those of its default column family: they are one type.

@@ -1,9 +1,9 @@
-//! The masters' Raft configuration and state machine on a simulated network, disk and clock: a
-//! minute of a cluster's life takes milliseconds, and the same seed lives the same life again.
+//! Deterministic simulation of the masters' Raft configuration and state machine on a virtual
+//! network, disk and clock. A simulated minute takes milliseconds, and a seed reproduces its run.
 //!
-//! What is simulated is below openraft: messages that are late, lost or cut off, syncs that take
-//! time, crashes that lose what was not synced. What is real is openraft with the options of
-//! [`Options`](crate::Options), and `quorate_store`'s state machine.
+//! Everything below openraft is simulated: delayed and lost messages, partitions, slow fsyncs, and
+//! crashes that lose unsynced writes. openraft itself, configured from [`Options`](crate::Options),
+//! and `quorate_store`'s state machine are real.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

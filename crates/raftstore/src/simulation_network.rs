@@ -1,4 +1,4 @@
-//! Messages between simulated masters.
+//! Simulated network: delivers Raft RPCs between masters with latency, loss and partitions.
 
 use std::future::Future;
 use std::sync::Arc;

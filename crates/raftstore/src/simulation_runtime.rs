@@ -1,6 +1,6 @@
-//! The runtime of the simulation: tokio on one thread with a clock that stands still while
-//! anybody works, dice that the seed decides, and waiters that are woken in order. (Tokio's own
-//! watch channel wakes in an order of chance that no seed decides.)
+//! Deterministic async runtime for the simulation: single-threaded tokio with a virtual clock, a
+//! seeded RNG, and a watch channel that wakes waiters in FIFO order. (Tokio's own watch channel
+//! wakes them in a random order that cannot be seeded.)
 
 use std::future::Future;
 use std::sync::Arc;

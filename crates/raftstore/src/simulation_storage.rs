@@ -1,4 +1,5 @@
-//! A simulated disk with the log on it, and the state machine in memory.
+//! Simulated storage: a Raft log on a disk that loses unsynced writes in a crash, and an in-memory
+//! state machine.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

@@ -1,6 +1,6 @@
-//! Lives of simulated clusters: clients, faults by chance, and in the end what must hold.
+//! Simulation tests: run clients against a cluster under random faults, then check the invariants.
 //!
-//! `QUORATE_SIMULATION_SEEDS=FIRST..END` runs others than the few of every build.
+//! `QUORATE_SIMULATION_SEEDS=FIRST..END` runs that range of seeds instead of the default few.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

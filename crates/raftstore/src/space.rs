@@ -1,11 +1,11 @@
-//! The storage quota and free disk space.
+//! Storage quota and free disk space enforcement (the NOSPACE alarm).
 //!
-//! The cluster is full when no quorum of members has space. Then event objects are refused first, and
-//! at the quota everything that stores something, by the NOSPACE alarm on all members. Deletions,
-//! compaction and [essential](Command::essential) writes go on.
+//! The cluster is full when no quorum of members has space. Kubernetes Events are rejected first;
+//! at the quota, the NOSPACE alarm makes all members reject every write that stores data. Deletes,
+//! compaction and [essential](Command::essential) writes still succeed.
 //!
-//! One member alone never makes the cluster full. If its quota is smaller than the others' it ignores
-//! it; if its disk is nearly full it steps aside, and is as good as dead until there is space again.
+//! A single member never makes the cluster full. If its quota is smaller than the others', it
+//! ignores its quota; if its disk is nearly full, it goes offline until space is freed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -117,11 +117,11 @@ impl Room {
         let pressure = self.pressure.load(Relaxed);
         let limit = if command.essential { Pressure::Exhausted } else { Pressure::Full };
         if pressure >= limit as u32 && needs_space(command) {
-            let reason = "the storage quota or the disk of this master is used up";
+            let reason = "this master's storage quota is exceeded or its disk is full";
             return Err(StoreError::NoSpace(reason.into()));
         }
         if pressure >= Pressure::Events as u32 && stores_events(command) {
-            let reason = "more than 90 % of the size budget are used, events are refused first";
+            let reason = "more than 90 % of the storage quota is used, so Events are rejected";
             return Err(StoreError::NoSpace(reason.into()));
         }
         Ok(())
@@ -144,7 +144,7 @@ pub(crate) fn free_bytes(path: &Path) -> u64 {
     match nix::sys::statvfs::statvfs(path) {
         Ok(stat) => stat.blocks_available() * stat.fragment_size(),
         Err(error) => {
-            tracing::debug!(%error, path = %path.display(), "cannot ask for free space");
+            tracing::debug!(%error, path = %path.display(), "failed to query free disk space");
             u64::MAX
         }
     }
@@ -157,7 +157,7 @@ pub(crate) fn room_to_rewrite(bytes: u64, free: u64) -> Result<(), StoreError> {
     }
     let mib = |bytes: u64| bytes >> 20;
     let reason = format!(
-        "rewriting the files of this member may take {} MiB beside the old ones, and {} MiB are free",
+        "defragmenting this member may need {} MiB of additional disk space, and {} MiB are free",
         mib(bytes.saturating_add(REWRITE_RESERVE)),
         mib(free),
     );
@@ -182,7 +182,7 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
         let voters: Vec<_> = members.voter_ids().filter(|id| *id != store.id).collect();
         let is_changing = members.get_joint_config().len() > 1;
         if free < reserve && !is_changing && is_spare(&voters, &others) {
-            tracing::error!(free, reserve, "disk nearly full; stepping aside until there is space");
+            tracing::error!(free, reserve, "disk nearly full; going offline until space is freed");
             store.step_aside.cancel();
             // Whether the cluster is full is for the others to say.
             pressure = Pressure::Low;
@@ -239,7 +239,7 @@ impl SpaceWatch {
             tick.tick().await;
             let (own, pressure) = measure(&self.store).await;
             if let Err(error) = self.alarm(pressure).await {
-                tracing::warn!(%error, "failed to switch the NOSPACE alarm");
+                tracing::warn!(%error, "failed to update the NOSPACE alarm");
             }
             if own >= Pressure::Events {
                 self.rewrite().await;
@@ -273,9 +273,9 @@ impl SpaceWatch {
         match self.store.defragment().await {
             // The disk may get room without another compaction.
             Err(StoreError::NoSpace(reason)) => {
-                return tracing::debug!(reason, "not rewritten yet");
+                return tracing::debug!(reason, "postponed defragmentation");
             }
-            Err(error) => tracing::warn!(%error, "the files could not be rewritten"),
+            Err(error) => tracing::warn!(%error, "failed to defragment the state database"),
             Ok(()) => {}
         }
         self.rewritten = compacted;

@@ -1,4 +1,5 @@
-//! Starting a [`RaftStore`], and forming the cluster the first time.
+//! Store startup: opens the data directory, starts Raft and the peer server, and spawns the
+//! background tasks.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -163,7 +164,7 @@ impl RaftStore {
         let fatal = self.fatal.clone();
         self.tasks.spawn(async move {
             if let Err(error) = PeerServer::run(handlers, tls, listener).await {
-                fatal.signal(format!("the peer service has ended: {error}"));
+                fatal.signal(format!("the peer gRPC server failed: {error}"));
             }
         });
     }
@@ -250,7 +251,7 @@ impl RaftStore {
                 Err(openraft::errors::Fatal::Stopped) => {}
                 Err(_) if cancel.is_cancelled() => {}
                 Err(error) => fatal.signal(format!("raft: {error}")),
-                Ok(()) => fatal.signal("raft has ended".into()),
+                Ok(()) => fatal.signal("raft stopped unexpectedly".into()),
             }
         });
     }

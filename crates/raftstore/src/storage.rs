@@ -1,4 +1,5 @@
-//! Opens the two databases of a data directory, and makes the log agree with the state.
+//! Storage initialization: opens the log and state databases of a data directory, and reconciles
+//! the log with the applied state.
 
 use std::fs::File;
 use std::io;
@@ -45,7 +46,7 @@ pub(crate) async fn open_storage(
             // that is older.
             let built = state.snapshots.build(&state.backend);
             built.map_err(|error| {
-                RaftStoreError::io("cannot make a snapshot in", &snapshots, error)
+                RaftStoreError::io("cannot build a snapshot in", &snapshots, error)
             })?;
         }
         sync_names(&data_dir)?;
@@ -53,7 +54,7 @@ pub(crate) async fn open_storage(
     };
     let opened: Result<Storage, RaftStoreError> = tokio::task::spawn_blocking(open)
         .await
-        .map_err(|error| RaftStoreError::Raft(format!("opening the databases: {error}")))?;
+        .map_err(|error| RaftStoreError::Raft(format!("failed to open the databases: {error}")))?;
     let mut storage = opened?;
     let dropped = drop_contradicted_entries(&mut storage).await;
     dropped.map_err(|error| RaftStoreError::io("cannot repair the log in", directory, error))?;
@@ -70,7 +71,7 @@ async fn drop_contradicted_entries(storage: &mut Storage) -> io::Result<()> {
     if own.first().is_none_or(|entry| entry.log_id == applied) {
         return Ok(());
     }
-    tracing::warn!(index, "dropping log entries that contradict the state");
+    tracing::warn!(index, "dropping log entries that conflict with the applied state");
     let state = Arc::clone(&storage.state);
     let build = move || state.snapshots.build(&state.backend);
     tokio::task::spawn_blocking(build).await.map_err(io::Error::other)??;

@@ -1,4 +1,5 @@
-//! [`RaftStore`]: the parts put together. `contract.rs` is what the rest of the master sees of it.
+//! The [`RaftStore`] type: owns the components of one member, routes requests to the leader with
+//! retries, and shuts down gracefully.
 
 mod contract;
 
@@ -159,20 +160,20 @@ impl RaftStore {
             && self.raft.voter_ids().count() > 1
             && let Err(error) = self.hand_over().await
         {
-            tracing::warn!(%error, "stopping without a successor");
+            tracing::warn!(%error, "failed to transfer leadership before shutdown");
         }
         self.forwarded.end().await;
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end in order");
+            tracing::warn!(%error, "failed to shut down raft gracefully");
         }
         self.cancel.cancel();
         self.state.machine.hub().close();
         self.tasks.close();
         if tokio::time::timeout(TASKS_END, self.tasks.wait()).await.is_err() {
-            tracing::warn!("some tasks of the store did not end in time");
+            tracing::warn!("timed out waiting for store tasks to exit");
         }
         if tokio::time::timeout(TASKS_END, self.state.settle()).await.is_err() {
-            tracing::warn!("the last entries were not applied in time");
+            tracing::warn!("timed out waiting for the last entries to be applied");
         }
         let writer = self.writer.lock().take();
         let state = Arc::clone(&self.state);
@@ -184,8 +185,8 @@ impl RaftStore {
         });
         match flushed.await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "the state was not flushed"),
-            Err(error) => tracing::warn!(%error, "the state was not flushed"),
+            Ok(Err(error)) => tracing::warn!(%error, "failed to flush the state"),
+            Err(error) => tracing::warn!(%error, "failed to flush the state"),
         }
         self.lock.lock().take();
     }
@@ -238,7 +239,7 @@ impl RaftStore {
                                 reply.map(tonic::Response::into_inner)
                             }
                             () = leadership::replaced(&self.raft, peer.id) => {
-                                Err(tonic::Status::unavailable("another master leads now"))
+                                Err(tonic::Status::unavailable("the leader changed"))
                             }
                         }
                     }
@@ -248,7 +249,7 @@ impl RaftStore {
             let reason = match tokio::time::timeout_at(search.deadline, ask).await {
                 Ok(Ok(reply)) => return Ok(reply),
                 Ok(Err(reason)) => reason,
-                Err(_) => "no quorum has answered in time".into(),
+                Err(_) => "timed out waiting for a quorum".into(),
             };
             if !search.again().await {
                 return Err(self.unavailable(Some(reason)));
@@ -284,7 +285,7 @@ impl RaftStore {
                 Ok(Err(AdminError::NotFound(_))) if known && again => return Ok(None),
                 Ok(Err(error)) => return Err(error.into_store(self.leader_url())),
                 Err(_) => {
-                    let reason = "no quorum has confirmed the change in time";
+                    let reason = "timed out waiting for a quorum to commit the change";
                     return Err(StoreError::OutcomeUnknown(reason.into()));
                 }
             }
@@ -404,7 +405,7 @@ impl RaftStore {
             let reason = match tokio::time::timeout_at(search.deadline, asked).await {
                 Ok(Ok(_)) => return Ok(()),
                 Ok(Err(reason)) => reason,
-                Err(_) => "no quorum has answered in time, or this master lags behind".into(),
+                Err(_) => "timed out waiting for a quorum, or for this master to catch up".into(),
             };
             if !search.again().await {
                 return Err(self.unavailable(Some(reason)));

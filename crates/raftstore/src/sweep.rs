@@ -1,5 +1,5 @@
-//! Removes what a compaction has made unreadable, beside Raft and at a pace that leaves writers the
-//! processors.
+//! MVCC garbage collection task: deletes compacted history on a background thread, throttled while
+//! clients are writing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ pub(crate) async fn run(state: Arc<State>, fatal: Fatal, cancel: CancellationTok
             Ok(Err(error)) => error.to_string(),
             Err(panic) => panic.to_string(),
         };
-        return fatal.signal(format!("removing compacted history failed: {reason}"));
+        return fatal.signal(format!("failed to remove compacted history: {reason}"));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Timeouts between masters, derived from the configured heartbeat interval.
+//! Peer timeouts, scaled by the configured heartbeat interval, and the task that sends heartbeats.
 
 use std::time::Duration;
 

@@ -1,11 +1,12 @@
-//! The end of a write-ahead log that a power cut has torn.
+//! Torn write repair: truncates a partly written last record of a RocksDB write-ahead log (WAL)
+//! after a power loss.
 //!
-//! RocksDB forgives a last record that the end of the file cuts short, but not one of which some
-//! sectors read as zeros: a disk writes the file's length and its sectors in any order. Nothing in
-//! such a record was ever reported as durable, and refusing it would keep a whole cluster down
-//! after all of its machines lost power at once. So it is cut off before the database is opened.
-//! etcd does the same with its log (`isTornEntry`). A record is synced before the next one is
-//! written, so damage before a later record is no torn write; that is left to RocksDB, which refuses.
+//! RocksDB tolerates a last record that is cut short by the end of the file, but not one in which
+//! some sectors read as zeros; a disk may persist the file length and the sectors in any order.
+//! Nothing in such a record was reported as durable, and refusing to open the database would keep a
+//! cluster down after all its machines lost power at once. So the record is truncated first, as
+//! etcd does (`isTornEntry`). Each record is synced before the next is written, so damage followed
+//! by a later record is real corruption; it is left in place, and RocksDB refuses to open.
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -32,7 +33,7 @@ pub(crate) fn mend(database: &Path) -> io::Result<()> {
         file = %path.display(),
         length,
         was = bytes.len(),
-        "the last write before a power cut was torn, and is cut off"
+        "truncating a torn write at the end of the WAL (power loss)"
     );
     let file = OpenOptions::new().write(true).open(&path)?;
     file.set_len(length as u64)?;

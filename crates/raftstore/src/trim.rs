@@ -1,6 +1,7 @@
-//! Log purging. openraft counts entries, of which one may hold hundreds of commands: by their number
-//! alone, the log would grow to gigabytes between two snapshots. And it would purge the entries that a
-//! member needs after the snapshot that it is just receiving.
+//! Raft log purging, by size as well as by entry count. openraft's own policy only counts entries,
+//! and one entry may hold hundreds of commands, so the log could grow to gigabytes between
+//! snapshots. It would also purge the entries that a member needs after the snapshot it is still
+//! receiving.
 
 use std::path::PathBuf;
 use std::sync::Arc;

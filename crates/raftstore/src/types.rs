@@ -1,4 +1,4 @@
-//! What openraft is told about our types.
+//! Type configuration for openraft: the log entry payload, member addresses, and type aliases.
 
 use std::fmt;
 use std::sync::Arc;

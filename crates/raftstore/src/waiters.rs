@@ -1,4 +1,5 @@
-//! [`Waiter`]: who waits for an answer, and on which runtime it goes on.
+//! Reply channels that know their caller's tokio runtime, so that many callers on another runtime
+//! can be woken with a single cross-thread wake-up.
 
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;

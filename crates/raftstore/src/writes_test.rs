@@ -1,4 +1,4 @@
-//! What becomes of writes: planned changes of the leader, overload, transactions that only read.
+//! Cluster tests of the write path: leadership transfer, overload and read-only transactions.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;

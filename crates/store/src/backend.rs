@@ -1,4 +1,5 @@
-//! [`Backend`]: the ordered key spaces that a state machine lives in.
+//! Storage backend interface: the ordered keyspaces, consistent views and atomic write batches that
+//! the state machine needs from a database.
 
 use std::fmt::Display;
 use std::ops::ControlFlow;

@@ -1,4 +1,4 @@
-//! Commands, the entries of the Raft log, and what comes of them. Encoded like [`crate::types`].
+//! Raft log commands and their results, as protobuf messages like those in [`crate::types`].
 
 use bytes::Bytes;
 
@@ -239,14 +239,14 @@ impl CommandResult {
     /// # Errors
     /// When there is none, or it lacks ranges because of [`MAX_TXN_READ_BYTES`].
     pub fn into_txn(self) -> Result<TxnResponse, StoreError> {
-        let missing = || StoreError::Internal("a transaction without a response".into());
+        let missing = || StoreError::Internal("transaction result has no response".into());
         let response = self.txn.ok_or_else(missing)?;
         if response.is_complete() {
             return Ok(response);
         }
         Err(StoreError::OutcomeUnknown(format!(
-            "the transaction was applied, but its ranges read more than {} MiB, so there is no \
-             response; read large ranges in requests of their own",
+            "the transaction was applied, but its ranges read more than {} MiB, so the response \
+             was dropped; read large ranges in separate requests",
             MAX_TXN_READ_BYTES >> 20
         )))
     }

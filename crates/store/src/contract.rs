@@ -1,4 +1,5 @@
-//! [`Store`]: all that the rest of a master knows of its key-value store.
+//! The [`Store`] trait: the etcd-like key-value interface that the rest of a master is written
+//! against, with its status and membership types.
 
 use std::sync::Arc;
 use std::time::Duration;

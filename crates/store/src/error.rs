@@ -1,4 +1,4 @@
-//! What can go wrong between a caller and the store.
+//! Error type for store requests.
 
 use crate::command::Rejection;
 use crate::types::{LeaseId, MemberId, Revision, Term};
@@ -20,7 +20,7 @@ pub enum StoreError {
     )]
     OutcomeUnknown(String),
     /// The fence is older than the newest term.
-    #[error("refused: the writer's term is over, the store is in term {0}")]
+    #[error("write rejected by fencing: the writer lost leadership, the store is now in term {0}")]
     Fenced(Term),
     /// The revision asked for is compacted; this is the compaction revision.
     #[error("the required revision has been compacted (history starts after {0})")]
@@ -35,7 +35,7 @@ pub enum StoreError {
     #[error("lease not found: {0:x}")]
     LeaseNotFound(LeaseId),
     /// There is a lease with this id already.
-    #[error("lease {0:x} exists already")]
+    #[error("lease {0:x} already exists")]
     LeaseExists(LeaseId),
     /// A size budget or a disk is used up. Deletions and compaction are still accepted.
     #[error(
@@ -46,16 +46,16 @@ pub enum StoreError {
     #[error("this member's data is corrupt: {0}; rebuild it from the other members")]
     Corrupt(String),
     /// There is no such member.
-    #[error("there is no member {0:x}")]
+    #[error("member {0:x} not found")]
     MemberNotFound(MemberId),
     /// Another member has this name or this peer address.
-    #[error("a member with {0} exists already")]
+    #[error("a member with {0} already exists")]
     MemberExists(String),
     /// The change of members would cost the quorum, or comes too early.
-    #[error("the members cannot be changed like this: {0}")]
+    #[error("membership change rejected: {0}")]
     Membership(String),
     /// This kind of store cannot do it.
-    #[error("a store in memory cannot {0}")]
+    #[error("the in-memory store cannot {0}")]
     Unsupported(&'static str),
     /// The request is larger than the store takes.
     #[error("request is too large: {what} is {size}, at most {limit} allowed")]
@@ -74,7 +74,7 @@ pub enum StoreError {
     #[error("invalid request: {0}")]
     Invalid(String),
     /// A bug or a broken disk.
-    #[error("internal error of the store: {0}")]
+    #[error("internal store error: {0}")]
     Internal(String),
 }
 
@@ -106,7 +106,7 @@ impl From<Rejection> for StoreError {
             Rejection::LeaseNotFound(lease) => Self::LeaseNotFound(lease),
             Rejection::LeaseExists(lease) => Self::LeaseExists(lease),
             Rejection::Registered(_) => Self::Membership(
-                "this member has registered with other data: its directory was lost".into(),
+                "this member is registered with another data directory: its data was lost".into(),
             ),
             Rejection::NoSpace(member) => {
                 Self::NoSpace(format!("member {member:x} has raised the NOSPACE alarm"))

@@ -1,4 +1,5 @@
-//! [`Gather`]: what waits at the same time travels together.
+//! Request batcher: queues concurrent requests and releases them in batches, with a bounded number
+//! of batches in flight. Under load it can linger briefly to fill the next batch.
 
 use std::collections::VecDeque;
 use std::time::Duration;

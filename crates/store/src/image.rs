@@ -1,8 +1,9 @@
-//! Images: a whole state as one stream of bytes, to be kept in a file and restored from it.
+//! Snapshot file format: the whole store state as one checksummed byte stream, for backup, restore
+//! and rebuilding a member.
 //!
-//! `QUORATE1`, then records (the number of the space, the lengths of key and value as 4 bytes
-//! each, little endian, key, value), then the byte 0xff and zeros up to a multiple of 512 bytes,
-//! then the SHA-256 of all that. The last part is what etcd's tools expect of a snapshot.
+//! Layout: the magic `QUORATE1`; records (keyspace number, key length and value length as 4
+//! little-endian bytes each, key, value); the byte 0xff; zero padding to a multiple of 512 bytes;
+//! the SHA-256 of everything before it. etcd's tools expect that padding and trailing hash.
 
 use std::io::{self, Read};
 use std::ops::ControlFlow;
@@ -86,7 +87,7 @@ pub(crate) fn write_image(
 }
 
 fn damaged(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("this is no intact snapshot: {what}"))
+    io::Error::new(io::ErrorKind::InvalidData, format!("not a valid snapshot file: {what}"))
 }
 
 /// Counts and hashes what is read through it.
@@ -100,7 +101,7 @@ impl<R: Read> Hashed<R> {
     fn exact<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.from.read_exact(&mut bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => damaged("it ends too early"),
+            io::ErrorKind::UnexpectedEof => damaged("unexpected end of file"),
             _ => error,
         })?;
         self.hash.update(bytes);
@@ -113,7 +114,7 @@ impl<R: Read> Hashed<R> {
         // `take` bounds the allocation by what is really there.
         let read = self.from.by_ref().take(u64::from(length)).read_to_end(&mut bytes)?;
         if read < length as usize {
-            return Err(damaged("it ends too early"));
+            return Err(damaged("unexpected end of file"));
         }
         self.hash.update(&bytes);
         self.read += u64::from(length);
@@ -137,14 +138,15 @@ pub fn read_image(
             let reason = "it has a newer snapshot format; use a newer release of quorate";
             return Err(io::Error::new(io::ErrorKind::Unsupported, reason));
         }
-        _ => return Err(damaged("it does not begin as one")),
+        _ => return Err(damaged("unrecognized file header")),
     }
     loop {
         let [number] = image.exact()?;
         if number == END {
             break;
         }
-        let space = Space::ALL.get(usize::from(number)).ok_or_else(|| damaged("unknown space"))?;
+        let space =
+            Space::ALL.get(usize::from(number)).ok_or_else(|| damaged("unknown keyspace"))?;
         let key = u32::from_le_bytes(image.exact()?);
         let value = u32::from_le_bytes(image.exact()?);
         let (key, value) = (image.bytes(key)?, image.bytes(value)?);
@@ -155,11 +157,11 @@ pub fn read_image(
     }
     let expected = image.hash.clone().finalize();
     if image.exact::<32>()? != *expected {
-        return Err(damaged("its checksum is wrong"));
+        return Err(damaged("checksum mismatch"));
     }
     match image.from.read(&mut [0])? {
         0 => Ok(()),
-        _ => Err(damaged("something follows its end")),
+        _ => Err(damaged("trailing data after the checksum")),
     }
 }
 

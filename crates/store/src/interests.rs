@@ -1,6 +1,6 @@
-//! [`Interests`]: which readers a change wakes, and what they need not look at. With ten thousand
-//! watchers of keys of their own, a write is no concern of nearly all of them, and to have each of them
-//! look took three times as long as the write.
+//! Watcher index: maps a changed key to the watchers whose range contains it, and records which
+//! revisions touched each range so that watchers can skip the others. Without it, every write would
+//! wake every watcher, which with thousands of watchers costs more than the write itself.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::atomic::AtomicBool;

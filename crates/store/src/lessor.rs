@@ -1,4 +1,5 @@
-//! [`Lessor`]: how long leases have left. Only the leader's memory knows; the state does not.
+//! Lease expiry tracker (etcd's lessor). Remaining TTLs live only in the leader's memory; they are
+//! not part of the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

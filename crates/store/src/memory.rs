@@ -1,4 +1,4 @@
-//! [`MemoryBackend`] and [`MemoryStore`]: the same state machine without Raft and disk.
+//! In-memory backend and single-member store: the same state machine without Raft or a disk.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -225,7 +225,7 @@ impl MemoryStore {
         let mut results = self.machine.apply(&[Entry { term, index, command }], Vec::new())?;
         *last_index = index;
         while self.machine.sweep()? != Sweep::Done {}
-        results.pop().ok_or_else(|| BackendError::new("an entry without a result"))
+        results.pop().ok_or_else(|| BackendError::new("applied entry has no result"))
     }
 }
 
@@ -359,7 +359,7 @@ impl Store for MemoryStore {
     }
 
     async fn transfer_leadership(&self, _to: Option<MemberId>) -> Result<(), StoreError> {
-        Err(StoreError::Unsupported("hand leadership over"))
+        Err(StoreError::Unsupported("transfer leadership"))
     }
 
     async fn hash_kv(&self, revision: Revision) -> Result<HashKv, StoreError> {
@@ -387,7 +387,7 @@ impl Store for MemoryStore {
     }
 
     fn write_metrics(&self, text: &mut metrics::Text) {
-        text.gauge(metrics::WATCHERS, "Watchers.", self.machine.hub().watchers());
+        text.gauge(metrics::WATCHERS, "Number of active watchers.", self.machine.hub().watchers());
     }
 
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>> {

@@ -1,5 +1,5 @@
-//! Metrics in Prometheus' text format, without a registry: each part keeps its own numbers in
-//! atomics, or knows them anyway, and writes them when it is asked.
+//! Prometheus text format encoder and latency histogram. There is no metrics registry: each
+//! component keeps its own counters and writes them out when scraped.
 
 use std::fmt::{Display, Write as _};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,10 +1,10 @@
-//! The data that travels: keys and values, requests and their results. Commands, which carry them
-//! through the log, are in [`crate::command`].
+//! Key-value request and response types, modelled on etcd's. The commands that carry them through
+//! the Raft log are in [`crate::command`].
 //!
-//! These are `prost` messages so that one definition serves as Rust type, as the encoding
-//! of the Raft log and of forwarded writes, and so that a newer field or operation is seen
-//! as such by an older master (protobuf skips unknown fields; an unknown operation decodes
-//! to `None`, which `apply` treats as fatal instead of diverging).
+//! They are `prost` messages, so one definition serves as the Rust type and as the encoding of the
+//! Raft log and of forwarded writes. It also lets an older master detect input from a newer one:
+//! protobuf skips unknown fields, and an unknown operation decodes to `None`, which `apply` treats
+//! as fatal instead of diverging.
 
 use bytes::Bytes;
 

@@ -1,8 +1,10 @@
-//! Cluster versions: which commands, fields and `apply` semantics the members may use.
+//! Cluster version: the feature gate for the commands, fields and `apply` semantics that members
+//! may use.
 //!
-//! The version is replicated state. It only rises, by [`crate::CommandKind::Upgrade`], and only when
-//! every member supports the new one. Until then a newer binary writes and sends nothing that an
-//! older one would misread, so the operator can go back. `docs/upgrades.md` lists the versions.
+//! The version is replicated state. It only increases, through [`crate::CommandKind::Upgrade`], and
+//! only once every member supports the new one. Until then a newer binary writes and sends nothing
+//! that an older one would misread, so the operator can roll back. `docs/upgrades.md` lists the
+//! versions.
 
 /// The version of a cluster, and with it of its peer protocol, data directories and snapshots.
 pub type ClusterVersion = u32;

@@ -1,9 +1,9 @@
-//! [`WatchHub`] and [`Watcher`]: changes, delivered in order, whole revisions at a time.
+//! Watch delivery: streams change events in revision order, and never splits a revision.
 //!
-//! The hub keeps a bounded ring of recent revisions. A watcher owns nothing but a cursor: it
-//! reads from the ring, and from [`History`] when the ring has moved past it. A watcher that
-//! does not read therefore costs nothing and delays nobody. It is woken by changes of its range
-//! only, and looks at nothing before them.
+//! The [`WatchHub`] keeps a bounded ring buffer of recent revisions. A [`Watcher`] is only a
+//! cursor: it reads from the ring, or from [`History`] once it has fallen behind the ring. A slow
+//! watcher therefore buffers nothing and blocks nobody. It is woken only by changes in its key
+//! range, and skips the revisions in between.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -389,9 +389,7 @@ impl Watcher {
         let WatchRequest { range, prev_kv, .. } = &self.request;
         let chunks = self.hub.history.events(range, self.next, now, BATCH_EVENTS, *prev_kv)?;
         if chunks.is_empty() {
-            return Err(
-                BackendError::new("history answered nothing for an applied revision").into()
-            );
+            return Err(BackendError::new("watch history is missing an applied revision").into());
         }
         Ok(chunks.into_iter().map(|(revision, events)| Change::new(revision, events)).collect())
     }

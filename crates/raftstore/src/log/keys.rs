@@ -1,4 +1,4 @@
-//! Keys of the log's database: `e` + index (big endian) for entries, `m...` for the rest.
+//! Key layout of the Raft log database: `e` + big-endian index for entries, `m...` for metadata.
 
 pub(super) const VOTE: &[u8] = b"mvote";
 pub(super) const COMMITTED: &[u8] = b"mcommitted";

@@ -1,7 +1,7 @@
-//! The Raft log and the vote, on disk: openraft's `RaftLogStorage` over a RocksDB of its own.
+//! Raft log storage: openraft's `RaftLogStorage` (entries and the vote) on a dedicated RocksDB.
 //!
-//! Invariant: what was reported as done survives a crash of the machine. One thread
-//! ([`writer`]) writes; each of its writes carries everything that is queued and is synced once.
+//! Invariant: a write that was reported as complete survives a machine crash. A single thread
+//! ([`writer`]) writes everything queued as one batch with one fsync.
 
 mod keys;
 mod sizes;
@@ -104,7 +104,9 @@ impl LogStore {
                 let shared = Arc::clone(&shared);
                 move || writer::run(&shared, jobs, &fatal)
             })
-            .map_err(|error| RaftStoreError::io("cannot start the writer of", directory, error))?;
+            .map_err(|error| {
+                RaftStoreError::io("cannot start the log writer thread for", directory, error)
+            })?;
         Ok((Self { shared, queue }, WriterThread(thread)))
     }
 
@@ -200,7 +202,7 @@ impl LogReader {
             let (key, value) = item.map_err(io::Error::other)?;
             let Some(index) = keys::index(&key).filter(|index| *index < end) else { break };
             if entries.last().is_some_and(|before| before.log_id.index + 1 != index) {
-                let reason = format!("the log has a hole before index {index}");
+                let reason = format!("the log has a gap before index {index}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
             size += value.len();

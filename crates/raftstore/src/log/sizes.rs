@@ -1,5 +1,5 @@
-//! How much the log holds after an index, roughly: entries differ by a factor of ten thousand, so
-//! their number does not say it.
+//! Log size estimate: the approximate number of bytes after a given index. Entry sizes vary by four
+//! orders of magnitude, so an entry count is not a usable measure.
 
 use std::collections::VecDeque;
 

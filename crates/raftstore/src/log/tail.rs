@@ -1,4 +1,5 @@
-//! What is known of the log without reading the disk, with its most recent entries.
+//! In-memory cache of the Raft log's most recent entries and of its metadata (vote, commit index,
+//! purge point).
 
 use std::collections::VecDeque;
 use std::io;
@@ -93,7 +94,7 @@ impl Tail {
         // The first entry of an empty log may have any index (tests of openraft start anywhere).
         if self.last.is_some() && entry.log_id.index != expected {
             return Err(io::Error::other(format!(
-                "append of index {} leaves a hole, {expected} is next",
+                "appending index {} would leave a gap in the log; expected index {expected}",
                 entry.log_id.index
             )));
         }

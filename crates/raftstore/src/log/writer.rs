@@ -1,5 +1,5 @@
-//! The one thread that writes the log: it takes everything that is queued, writes it as one
-//! batch, syncs once, and only then reports.
+//! Raft log writer thread: drains its queue into one write batch, fsyncs once, and only then
+//! reports the writes as durable.
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -98,7 +98,7 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
     if put_committed(shared, &mut batch)
         && let Err(error) = shared.db.write_opt(batch, &synced)
     {
-        tracing::warn!(%error, "the committed index was not saved; the next start replays more");
+        tracing::warn!(%error, "failed to save the commit index; the next start replays more");
     }
 }
 
@@ -149,7 +149,7 @@ fn report(shared: &Shared, group: std::vec::Drain<'_, Job>) {
 /// A failed write or sync leaves the disk in an unknown state: a retry could report data as
 /// durable that is not. So nothing is written any more and the process must end.
 fn fail(group: Vec<Job>, jobs: mpsc::Receiver<Job>, fatal: &Fatal, error: &io::Error) {
-    let reason = format!("writing the raft log failed: {error}");
+    let reason = format!("failed to write the raft log: {error}");
     fatal.signal(reason.clone());
     for job in group {
         job.done.io_completed(Err(io::Error::other(reason.clone())));

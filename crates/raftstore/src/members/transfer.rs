@@ -1,5 +1,5 @@
-//! Leadership transfer. From its start on the leader takes no writes and sends no heartbeats, so the
-//! successor is checked first, and a transfer that does not complete is undone.
+//! Leadership transfer. Once it starts, the leader accepts no writes and sends no heartbeats, so
+//! the target is health-checked first, and a transfer that times out is rolled back.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Members {
                 return Ok(id);
             }
         }
-        Err(AdminError::Unavailable("no other voter is ready to lead".into()))
+        Err(AdminError::Unavailable("no other voter is ready to become leader".into()))
     }
 
     /// Could this voter take over right now?
@@ -68,7 +68,7 @@ impl Members {
         let last = metrics.last_log_index.unwrap_or(0);
         let problem = match self.peers.states([(id, node)], ASK_TIMEOUT).await.pop() {
             _ if is_corrupt => "its data is corrupt; rebuild it first",
-            None => "it does not answer",
+            None => "it is unreachable",
             Some((_, state)) if state.ends => "it is shutting down",
             Some((_, state)) if !state.admitted => "it has no data",
             Some((_, state)) if state.last.map_or(0, |id| id.index) + MAX_LAG < last => {
@@ -76,7 +76,7 @@ impl Members {
             }
             Some(_) => return Ok(()),
         };
-        Err(AdminError::Membership(format!("{} cannot lead: {problem}", node.name)))
+        Err(AdminError::Membership(format!("{} cannot become leader: {problem}", node.name)))
     }
 
     pub(crate) async fn transfer_to(&self, target: MemberId) -> Result<(), AdminError> {
@@ -96,7 +96,7 @@ impl Members {
             return Ok(());
         }
         self.undo_transfer(vote, target).await;
-        Err(AdminError::Unavailable("no other master has taken over in time".into()))
+        Err(AdminError::Unavailable("leadership transfer timed out".into()))
     }
 
     /// openraft keeps a leader in its transfer for the rest of its term, and lets no leader stand for
@@ -109,7 +109,7 @@ impl Members {
         if now != vote {
             return;
         }
-        tracing::warn!("leadership transfer timed out; standing for election again");
+        tracing::warn!("leadership transfer timed out; starting a new election");
         let vote = Vote::new(vote.leader_id.term + 1, target);
         let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
         // Both fail only when Raft has ended.

@@ -1,4 +1,5 @@
-//! The metadata that identifies a caller, and the check that the receiver makes of it.
+//! Peer request metadata: each call carries the caller's cluster ID, incarnation, member ID and
+//! protocol versions, and the receiver rejects a mismatch.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -33,7 +34,9 @@ pub(crate) struct Credentials {
 impl Credentials {
     pub(crate) fn new(cluster_id: &str) -> Result<Self, RaftStoreError> {
         let cluster_id = MetadataValue::try_from(cluster_id).map_err(|_| {
-            RaftStoreError::Options(format!("cluster id {cluster_id:?} has unusual characters"))
+            RaftStoreError::Options(format!(
+                "cluster id {cluster_id:?} contains invalid characters"
+            ))
         })?;
         Ok(Self { cluster_id, member: Arc::default(), cluster: Arc::default() })
     }
@@ -72,8 +75,8 @@ impl Credentials {
         let newest = number(PROTOCOL_MAX_HEADER).unwrap_or(oldest);
         if oldest > NEWEST_VERSION.into() || newest < ours.version.into() {
             return refuse(format!(
-                "this master speaks versions {} to {NEWEST_VERSION}, the caller {oldest} to \
-                 {newest}: upgrade the older one",
+                "this master supports protocol versions {} to {NEWEST_VERSION}, the caller \
+                 {oldest} to {newest}: upgrade the older one",
                 ours.version
             ));
         }

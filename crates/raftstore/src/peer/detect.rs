@@ -1,13 +1,15 @@
-//! Notices that the leader is gone before the election timeout does.
+//! Leader failure detector: starts an election early, without waiting for the election timeout.
 //!
-//! A killed process resets its connections, and its port refuses new ones; one that is there again
-//! already gives itself away by its number. A machine without power or network only falls silent, as a
-//! busy process does. But a kernel takes connections however busy its processes are: when none is
-//! taken, and a quorum misses the leader, its machine is gone.
+//! A killed process resets its connections and its port refuses new ones; a process that has
+//! already restarted is recognised by its new random process ID. A host that lost power or network
+//! just stops responding, as a busy process does. But the kernel completes TCP handshakes however
+//! busy the process is, so if handshakes time out and a quorum has had no heartbeat, the host is
+//! down.
 //!
-//! A firewall refuses or drops connections in the same way, so either finding counts only when a quorum
-//! shares it. Then a follower asks for votes in spite of the leader's lease: safety never rests on
-//! leases here, and a wrong guess costs one election. Silence alone is left to the election timeout.
+//! A firewall rejects or drops connections in the same way, so either signal counts only when a
+//! quorum of voters sees it. A follower then requests votes despite the leader lease. Safety never
+//! depends on leases here, so a false positive costs one election. Missing heartbeats alone are
+//! left to the election timeout.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -108,11 +110,11 @@ impl LeaderWatch {
         };
         let others = tokio::select! {
             others = self.process_gone(vote, &peer) => {
-                tracing::info!(leader, "the leader's process is gone");
+                tracing::info!(leader, "detected that the leader's process exited");
                 others
             }
             Some(others) = self.machine_gone(vote, &peer) => {
-                tracing::info!(leader, "the leader's machine does not answer");
+                tracing::info!(leader, "detected that the leader's host is unreachable");
                 others
             }
         };
@@ -182,7 +184,7 @@ impl LeaderWatch {
             if metrics.borrow_watched().vote == vote {
                 self.peers.leader_gone(vote.leader_id.term);
                 if let Err(error) = self.raft.trigger().elect(false).await {
-                    tracing::warn!(%error, "cannot stand for election");
+                    tracing::warn!(%error, "failed to start an election");
                     return;
                 }
             }

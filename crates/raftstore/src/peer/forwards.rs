@@ -1,5 +1,6 @@
-//! Both ends of the stream on which a follower passes writes on. It stays open: a call for each
-//! request cost a tenth of the puts, and answers that are due together now leave together.
+//! Write forwarding stream: client and server side of the gRPC stream on which a follower sends
+//! writes to the leader. It stays open, which avoids the cost of one RPC per request and lets
+//! replies that are ready together be sent together.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -77,7 +78,7 @@ async fn deliver(
             Some(Ok(reply)) => reply,
             Some(Err(status)) => break Unanswered::Broken(status.message().to_owned()),
             // A stream that is reset may look like this, too.
-            None => break Unanswered::Broken("the stream has ended".into()),
+            None => break Unanswered::Broken("the stream was closed".into()),
         };
         let caller = callers.lock().as_mut().and_then(|callers| callers.remove(&reply.number));
         if let Some(caller) = caller {
@@ -112,7 +113,7 @@ impl Peer {
                 }
             }
             Err(status) => {
-                tracing::debug!(member = self.id, %status, "writes cannot be passed on");
+                tracing::debug!(member = self.id, %status, "failed to open the forwarding stream");
                 Err(Unanswered::NotTaken)
             }
         }

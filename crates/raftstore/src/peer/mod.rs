@@ -1,8 +1,8 @@
-//! Transport between masters, on a port of its own.
+//! Peer transport: gRPC between masters, on a dedicated port.
 //!
-//! Two connections per peer: one for replication, which may carry megabytes, and one for
-//! everything small and urgent (heartbeats, votes, forwarded writes, read indexes). Snapshots
-//! open a third one while they run. So no heartbeat or vote waits behind bulk data.
+//! There are two connections per peer: one for log replication, which may carry megabytes, and one
+//! for small latency-sensitive messages (heartbeats, votes, forwarded writes, ReadIndex). A
+//! snapshot transfer opens a third. Heartbeats and votes therefore never queue behind bulk data.
 
 mod credentials;
 mod detect;
@@ -167,7 +167,7 @@ impl Peers {
                 let reply =
                     tokio::time::timeout(self.timers.scale(timeout), answer.ok()?).await.ok()?;
                 let known = reply.inspect_err(|status| {
-                    tracing::debug!(member = id, %status, "a question has no answer");
+                    tracing::debug!(member = id, %status, "peer request failed");
                 });
                 Some((id, known.ok()?.into_inner()))
             }

@@ -1,4 +1,5 @@
-//! openraft's outgoing calls.
+//! Raft RPC client: openraft's network traits (AppendEntries, votes, snapshots, leadership
+//! transfer) over the peer connections.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -213,7 +214,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
                     return Some(match reply {
                         Ok(Ok(Some(reply))) => codec::append_reply_from(reply).map_err(malformed),
                         Ok(Ok(None)) => {
-                            Err(rpc_error(&Status::unavailable("the append stream has ended")))
+                            Err(rpc_error(&Status::unavailable("the append stream was closed")))
                         }
                         Ok(Err(status)) => Err(rpc_error(&status)),
                         Err(_) => Err(self.network.timeout(RPCTypes::AppendEntries, self.limit)),
@@ -226,7 +227,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
                     };
                     let request = codec::append_request_to(request);
                     if stream.requests.send(request).await.is_err() {
-                        let status = Status::unavailable("the append stream has ended");
+                        let status = Status::unavailable("the append stream was closed");
                         return Some(Err(rpc_error(&status)));
                     }
                     self.outstanding += 1;
@@ -246,10 +247,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let input = futures::stream::once(std::future::ready(request));
         let mut replies = self.stream_append(input, option).await?;
-        let reply = replies
-            .next()
-            .await
-            .unwrap_or_else(|| Err(rpc_error(&Status::unavailable("the append stream has ended"))));
+        let reply = replies.next().await.unwrap_or_else(|| {
+            Err(rpc_error(&Status::unavailable("the append stream was closed")))
+        });
         reply.map(AppendEntriesResponse::from)
     }
 
@@ -332,7 +332,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         if self.corrupt.load(Relaxed) {
-            let reason = "a corrupt member sends no snapshot";
+            let reason = "refusing to send a snapshot: this member is corrupt";
             return Err(RPCError::Unreachable(Unreachable::from_string(reason)).into());
         }
         let peer = self.peer().map_err(StreamingError::from)?;

@@ -1,4 +1,4 @@
-//! The peer service: incoming calls of the other masters.
+//! Peer gRPC server: authenticates and handles calls from the other masters.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -108,7 +108,7 @@ fn check_master(request: &Request<()>) -> Result<(), Status> {
     }
     let name = subject.map(|subject| subject.common_name).unwrap_or_default();
     Err(Status::permission_denied(format!(
-        "{name:?} is no master: its certificate must have the organisation {MASTERS}"
+        "{name:?} is not a master: its certificate must have the organisation {MASTERS}"
     )))
 }
 
@@ -135,12 +135,12 @@ impl Peer for Handlers {
                 Ok(request) => match codec::append_request_from(request) {
                     Ok(request) => Some(request),
                     Err(error) => {
-                        tracing::error!(%error, "refusing an append");
+                        tracing::error!(%error, "rejected a malformed AppendEntries request");
                         None
                     }
                 },
                 Err(status) => {
-                    tracing::debug!(%status, "append stream has ended");
+                    tracing::debug!(%status, "append stream closed");
                     None
                 }
             })
@@ -181,7 +181,7 @@ impl Peer for Handlers {
         let request = request.into_inner();
         // The others hear of it too: they may vote for the successor at once.
         if request.to == self.members.id && self.state.corrupt.load(Relaxed) {
-            return Err(Status::failed_precondition("this member's data is wrong"));
+            return Err(Status::failed_precondition("this member's data is corrupt"));
         }
         let from = codec::vote_from(request.from)?;
         let last = request.last.map(codec::log_id_from);
@@ -276,7 +276,7 @@ impl Peer for Handlers {
         let answer = self.leases.handle(request.into_inner());
         match tokio::time::timeout(LEASE_TIMEOUT, answer).await {
             Ok(answer) => answer.map(Response::new),
-            Err(_) => Err(Status::unavailable("the lease is just being revoked")),
+            Err(_) => Err(Status::unavailable("timed out waiting for a pending lease revocation")),
         }
     }
 
@@ -285,7 +285,7 @@ impl Peer for Handlers {
         request: Request<pb::AdminRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let change = request.into_inner().change;
-        let change = change.ok_or_else(|| Status::invalid_argument("an unknown change"))?;
+        let change = change.ok_or_else(|| Status::invalid_argument("unknown membership change"))?;
         Ok(Response::new(members::encode(self.members.change(change).await)))
     }
 
@@ -332,7 +332,7 @@ impl Peer for Handlers {
         _request: Request<pb::ImageRequest>,
     ) -> Result<Response<Self::ImageStream>, Status> {
         if self.state.corrupt.load(Relaxed) {
-            return Err(Status::failed_precondition("the data of this member is wrong itself"));
+            return Err(Status::failed_precondition("this member's data is corrupt too"));
         }
         let snapshot = self
             .state
@@ -377,6 +377,8 @@ impl Handlers {
         if *self.admitted.borrow() {
             return Ok(());
         }
-        Err(Status::unavailable("this master does not know yet whether it has lost its data"))
+        Err(Status::unavailable(
+            "this master has an empty data directory and has not joined the cluster yet",
+        ))
     }
 }

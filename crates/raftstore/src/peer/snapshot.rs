@@ -1,6 +1,6 @@
-//! The transfer of a snapshot to a member that lags behind the log.
+//! Snapshot transfer to a member that needs log entries that were already purged.
 //!
-//! A transfer may take any time as long as it makes progress.
+//! There is no overall deadline: a transfer times out only when it stops making progress.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -67,7 +67,7 @@ pub(super) async fn send(
     let mut client = peer.separate();
     // A member that is down holds no log back, and fills no log file.
     let answer = timeout(STALL_TIMEOUT, client.state(pb::StateRequest {})).await;
-    answer.map_err(|_| Status::deadline_exceeded("the member does not answer"))??;
+    answer.map_err(|_| Status::deadline_exceeded("the member is unreachable"))??;
     let (_transfer, begin) = (Transfer::begin(peers), Instant::now());
     tracing::info!(member, index, "snapshot transfer started");
     let compress = Feature::CompressedSnapshots.is_enabled(peers.credentials.cluster().version);
@@ -144,7 +144,7 @@ async fn stalled(mut progress: watch::Receiver<Progress>) -> Status {
     }
     let installation = Duration::from_secs(progress.borrow().bytes / INSTALL_RATE);
     tokio::time::sleep(STALL_TIMEOUT + installation).await;
-    Status::deadline_exceeded("the member has not installed the snapshot in time")
+    Status::deadline_exceeded("timed out waiting for the member to install the snapshot")
 }
 
 /// Stores the stream in a file; nothing of the state is touched before it is complete.
@@ -152,7 +152,7 @@ pub(super) async fn receive(
     state: &State,
     mut chunks: Streaming<pb::SnapshotChunk>,
 ) -> Result<(Vote, Snapshot), Status> {
-    let cut = || Status::invalid_argument("the snapshot stream was cut");
+    let cut = || Status::invalid_argument("the snapshot stream is truncated");
     let mut next = async || {
         let chunk = timeout(STALL_TIMEOUT, chunks.message()).await;
         let chunk = chunk.map_err(|_| Status::deadline_exceeded("the transfer has stalled"))??;
@@ -178,13 +178,13 @@ pub(super) async fn receive(
         file.write_all(&data).map_err(disk)?;
     };
     if trailer.checksum != digest.checksum {
-        return Err(Status::data_loss("the snapshot's checksum is wrong"));
+        return Err(Status::data_loss("snapshot checksum mismatch"));
     }
     Ok((vote, Snapshot { meta, snapshot: SnapshotData::Received(received) }))
 }
 
 fn decompress(chunk: &[u8]) -> Result<Bytes, Status> {
-    let damaged = || Status::data_loss("a chunk of the snapshot does not decompress");
+    let damaged = || Status::data_loss("failed to decompress a snapshot chunk");
     let (size, block) = lz4_flex::block::uncompressed_size(chunk).map_err(|_| damaged())?;
     if size > MAX_CHUNK_BYTES {
         return Err(damaged());

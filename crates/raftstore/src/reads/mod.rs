@@ -1,7 +1,8 @@
-//! ReadIndex: how far a reader must have applied to see every acknowledged write.
+//! Linearizable reads with Raft's ReadIndex: finds the log index that a member must have applied
+//! for a read to see every acknowledged write.
 //!
-//! Readers that arrive while a round is under way share the next one, and wait for its index
-//! together, so the cost does not grow with their number.
+//! Reads that arrive during a ReadIndex round share the next one and wait for its index together,
+//! so the cost does not grow with the number of readers.
 
 mod questions;
 pub(crate) mod quorum;

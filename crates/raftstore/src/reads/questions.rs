@@ -1,5 +1,5 @@
-//! [`Questions`]: a stream to another master that stays open. A call for each question would cost
-//! twice as much.
+//! Long-lived gRPC request/response stream to another master, used for ReadIndex rounds. One RPC
+//! per request would cost twice as much.
 
 use parking_lot::Mutex;
 use quorate_store::MemberId;
@@ -48,7 +48,7 @@ impl<Q, A> Questions<Q, A> {
         };
         // When nobody takes it any more, the answers say why.
         let _ = stream.questions.send(question).await;
-        let ended = || Status::unavailable("the other master has ended the stream");
+        let ended = || Status::unavailable("the peer closed the stream");
         let answer = stream.answers.message().await?.ok_or_else(ended)?;
         *self.0.lock() = Some(stream);
         Ok(answer)

@@ -1,10 +1,10 @@
-//! When two members are enough to give readers an index.
+//! ReadIndex fast path for clusters in which the leader and one follower form a quorum.
 //!
-//! A reader must see what was acknowledged before it came. The leader's commit index covers that,
-//! unless a later leader had been elected by then (Ongaro, "Consensus: Bridging Theory and Practice",
-//! 6.4). None had, if a quorum is still in the leader's term *after* the reader came. Nobody has to
-//! be asked by the leader for that: of three members, the leader and a follower that brings its term
-//! along are a quorum. No clock is involved.
+//! A read must see every write acknowledged before it arrived. The leader's commit index covers
+//! those, unless a newer leader had been elected by then (Ongaro, "Consensus: Bridging Theory and
+//! Practice", 6.4). That is ruled out if a quorum is still in the leader's term *after* the read
+//! arrived. The leader need not send heartbeats to learn this: of three members, the leader and a
+//! follower that sends its term with its request are a quorum. No clock is involved.
 
 use std::collections::BTreeSet;
 

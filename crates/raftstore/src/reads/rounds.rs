@@ -1,4 +1,4 @@
-//! [`Rounds`]: readers that wait at the same time share one.
+//! ReadIndex batching: concurrent reads share one round of leadership confirmation.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +62,9 @@ impl Rounds {
         while let Some(readers) = self.take() {
             let round = tokio::time::timeout(ROUND_TIMEOUT, (self.round)(readers.len()));
             let answer = match self.cancel.run_until_cancelled(round).await {
-                Some(answer) => answer.unwrap_or_else(|_| Err("no quorum answered in time".into())),
+                Some(answer) => {
+                    answer.unwrap_or_else(|_| Err("timed out waiting for a quorum".into()))
+                }
                 None => Err(stopping()),
             };
             // First, or those who are back at once would count twice.
@@ -91,7 +93,7 @@ impl Rounds {
 }
 
 fn stopping() -> String {
-    "this master is stopping".into()
+    "this master is shutting down".into()
 }
 
 async fn answer_applied(state: Arc<State>, index: u64, readers: Vec<Reader>) {

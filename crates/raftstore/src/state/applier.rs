@@ -1,7 +1,8 @@
-//! [`Applier`]: the thread that applies what would hold Raft's own up.
+//! Apply thread: applies large batches of log entries, which would otherwise block the Raft thread.
 //!
-//! Always the same one, and not any of tokio's pool: records and events outlive the group that made
-//! them, and what another thread frees costs the allocator more, and stays with each thread's heap.
+//! It is a dedicated thread rather than tokio's blocking pool. Records and events outlive the batch
+//! that allocated them; freeing them from another thread is slower and leaves memory in every
+//! thread's heap.
 
 use std::io;
 
@@ -32,6 +33,6 @@ impl Applier {
         let (done, outcome) = oneshot::channel();
         // Without a thread `done` is dropped.
         let _ = self.0.send(Box::new(move || drop(done.send(work())))).await;
-        outcome.await.map_err(|_| io::Error::other("the thread that applies has ended"))?
+        outcome.await.map_err(|_| io::Error::other("the apply thread has exited"))?
     }
 }

@@ -1,9 +1,9 @@
-//! The state machine's key spaces as column families of one RocksDB.
+//! RocksDB backend of the state machine, with one column family per keyspace.
 //!
-//! There may be two generations of the families, `a.*` and `b.*`; one key in the default family
-//! says which one is live. Installing a snapshot fills the other generation and then flips that
-//! key: the only step that counts is one synced write. Whatever a crash leaves of the other
-//! generation is dropped at the next start.
+//! There can be two generations of column families, `a.*` and `b.*`; a key in the default family
+//! names the live one. Installing a snapshot fills the other generation and then flips that key, so
+//! one synced write is the commit point. If a crash leaves part of the other generation behind, it
+//! is dropped at the next start.
 
 use std::io;
 use std::ops::ControlFlow;

@@ -1,4 +1,5 @@
-//! Entries of the log that are applied together.
+//! Apply batch: decodes the committed log entries that are applied together, and estimates whether
+//! they are too slow to apply on the Raft thread.
 
 use std::io;
 
@@ -50,7 +51,7 @@ fn store_entries(entry: &Entry, entries: &mut Vec<quorate_store::Entry>) -> io::
         entries.push(quorate_store::Entry { term, index, command: None });
         return Ok(1);
     };
-    let commands = proposal.commands().map_err(|_| Malformed("entry of the log"))?;
+    let commands = proposal.commands().map_err(|_| Malformed("log entry"))?;
     let count = commands.len();
     entries.reserve(count);
     for command in commands {

@@ -1,4 +1,5 @@
-//! What the state knows of Raft: kept in the same batches as the data.
+//! Raft metadata in the state database: the last applied log ID and the membership, written
+//! atomically with the data.
 
 use std::io;
 use std::sync::Arc;

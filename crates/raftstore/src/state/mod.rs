@@ -1,4 +1,4 @@
-//! The replicated state: `quorate_store`'s state machine on RocksDB, driven by openraft.
+//! Raft state machine: openraft's `RaftStateMachine` over `quorate_store`'s MVCC store on RocksDB.
 
 mod applier;
 mod backend;
@@ -130,7 +130,7 @@ impl State {
                 let _ = sender.blocking_send(Err(error.into()));
             }
         });
-        let failed = |_| StoreError::Internal("the state cannot be read".into());
+        let failed = |_| StoreError::Internal("failed to read the state".into());
         let revision = begun.await.map_err(failed)?;
         Ok(quorate_store::Snapshot { revision, bytes: self.backend.live_bytes(), chunks })
     }
@@ -265,7 +265,7 @@ fn trace_fences(
                 committed_in = entry.term,
                 index = entry.index,
                 effective,
-                "leader work"
+                "applied a fenced command"
             );
         }
     }
@@ -306,7 +306,7 @@ impl RaftStateMachine<TypeConfig> for ReplicatedState {
                 items.push(item);
             }
             let applied = self.0.apply(items, bytes).await;
-            applied.map_err(|error| self.0.fatal("applying the log failed", error))?;
+            applied.map_err(|error| self.0.fatal("failed to apply the log", error))?;
         }
         Ok(())
     }
@@ -323,7 +323,7 @@ impl RaftStateMachine<TypeConfig> for ReplicatedState {
         let (state, meta) = (Arc::clone(&self.0), meta.clone());
         blocking(move || state.install(&meta, &snapshot))
             .await
-            .map_err(|error| self.0.fatal("installing a snapshot failed", error))
+            .map_err(|error| self.0.fatal("failed to install a snapshot", error))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -348,7 +348,7 @@ impl RaftSnapshotBuilder<TypeConfig> for ReplicatedState {
         };
         let (meta, dir) = blocking(build)
             .await
-            .map_err(|error| self.0.fatal("building a snapshot failed", error))?;
+            .map_err(|error| self.0.fatal("failed to build a snapshot", error))?;
         Ok(Snapshot { meta, snapshot: SnapshotData::Checkpoint(dir) })
     }
 }

@@ -1,4 +1,5 @@
-//! Snapshots: a RocksDB checkpoint (hard links) here, a stream of records on the way.
+//! Raft snapshots: stored locally as a RocksDB checkpoint (hard links), and sent to peers as a
+//! stream of records.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
@@ -66,7 +67,7 @@ impl Drop for ReceivedFile {
 /// Best effort: what stays is removed at the next start.
 fn remove(path: &Path) {
     if let Err(error) = identity::remove(path) {
-        tracing::warn!(path = %path.display(), %error, "cannot remove an old snapshot");
+        tracing::warn!(path = %path.display(), %error, "failed to remove an old snapshot");
     }
 }
 
@@ -230,7 +231,7 @@ impl SnapshotData {
     /// Cuts the content into chunks and hands them to `send` until it returns false. Blocking.
     pub(crate) fn send(&self, mut send: impl FnMut(Vec<u8>) -> bool) -> io::Result<Option<Digest>> {
         let Self::Checkpoint(dir) = self else {
-            return Err(io::Error::other("only a snapshot made here can be sent"));
+            return Err(io::Error::other("only a locally built snapshot can be sent"));
         };
         let checkpoint = Checkpoint::open(&dir.path).map_err(io::Error::other)?;
         let mut digest = Digest::new();

@@ -1,5 +1,6 @@
-//! Fills empty column families with records that come in order, as finished tables: nothing is
-//! buffered, sorted or compacted, which is several times as fast as writes.
+//! SST bulk loader for snapshot installation: writes sorted records straight to SST files and
+//! ingests them into empty column families. Skipping memtables and compaction makes this several
+//! times faster than ordinary writes.
 
 use std::io;
 use std::path::PathBuf;
@@ -87,7 +88,7 @@ impl<'a> Tables<'a> {
 impl Drop for Tables<'_> {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.directory) {
-            tracing::warn!(path = %self.directory.display(), %error, "cannot remove tables");
+            tracing::warn!(path = %self.directory.display(), %error, "failed to remove SST files");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! [`Store`] on this member: here where it can, else at the leader.
+//! Implementation of the [`Store`] trait for [`RaftStore`]: serves a request locally where
+//! possible, and otherwise through the leader.
 
 use std::time::Duration;
 
@@ -182,7 +183,9 @@ impl Store for RaftStore {
 
     async fn member_add(&self, member: NewMember) -> Result<Member, StoreError> {
         let added = self.admin(members::add_request(member)).await?;
-        added.ok_or_else(|| StoreError::Internal("a member was added without an answer".into()))
+        added.ok_or_else(|| {
+            StoreError::Internal("the add-member response contains no member".into())
+        })
     }
 
     async fn member_promote(&self, id: MemberId) -> Result<(), StoreError> {

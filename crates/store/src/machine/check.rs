@@ -1,4 +1,4 @@
-//! What can be said of a command without looking at the state.
+//! Stateless command validation: size and nesting limits, unknown operations, conflicting writes.
 
 use std::collections::BTreeSet;
 

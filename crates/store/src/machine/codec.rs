@@ -1,4 +1,4 @@
-//! How records and keys look in the backend's spaces.
+//! On-disk encoding of keys, records and counters in the backend's keyspaces.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -37,9 +37,10 @@ impl Moment {
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, BackendError> {
-        let (revision, sub) = bytes.split_at_checked(8).ok_or_else(|| corrupt("moment"))?;
-        let revision = u64::from_be_bytes(revision.try_into().map_err(|_| corrupt("moment"))?);
-        let sub = u32::from_be_bytes(sub.try_into().map_err(|_| corrupt("moment"))?);
+        let (revision, sub) = bytes.split_at_checked(8).ok_or_else(|| corrupt("sub-revision"))?;
+        let revision =
+            u64::from_be_bytes(revision.try_into().map_err(|_| corrupt("sub-revision"))?);
+        let sub = u32::from_be_bytes(sub.try_into().map_err(|_| corrupt("sub-revision"))?);
         Ok(Self { revision, sub })
     }
 }
@@ -236,7 +237,7 @@ pub(super) fn unescape(prefix: &[u8]) -> Result<Bytes, BackendError> {
 }
 
 pub(super) fn corrupt(what: &str) -> BackendError {
-    BackendError::new(format_args!("a damaged {what}"))
+    BackendError::new(format_args!("corrupt {what}"))
 }
 
 /// The state format of a cluster version. A binary refuses formats that it does not know.
@@ -284,7 +285,7 @@ impl Counters {
 
     /// Decodes them, and refuses a format that this binary does not know.
     pub fn parse(bytes: Bytes) -> Result<Self, BackendError> {
-        let counters = Self::decode(bytes).map_err(|_| corrupt("set of counters"))?;
+        let counters = Self::decode(bytes).map_err(|_| corrupt("counters record"))?;
         match counters.version() {
             OLDEST_VERSION..=NEWEST_VERSION => Ok(counters),
             version if version > NEWEST_VERSION => Err(BackendError::new(format_args!(

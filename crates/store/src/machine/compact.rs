@@ -1,11 +1,12 @@
-//! Compaction: at once for readers, and for the storage in a *sweep* beside `apply`.
+//! MVCC history compaction. It takes effect for readers immediately; a background *sweep* deletes
+//! the obsolete records later, concurrently with `apply`.
 //!
-//! Only the compaction revision is replicated. What nobody can read any more each replica removes when
-//! it finds the time, so no write waits for that. A sweep reads the index in order, where a key's changes
-//! lie side by side: to look up each change's predecessor instead means a search in every table of the backend.
+//! Only the compaction revision is replicated. Each replica sweeps at its own pace, so no write
+//! waits for it. A sweep scans the index in key order, where all versions of a key are adjacent;
+//! looking up each version's predecessor instead would search every SST file of the backend.
 //!
-//! Changes *of* the compaction revision stay until the next compaction, because that revision can still
-//! be watched from: a deletion at it must not be lost (etcd #18089, #19179).
+//! Changes made *at* the compaction revision are kept until the next compaction, because a watch
+//! can still start there and must not miss a deletion (etcd #18089, #19179).
 
 use std::ops::ControlFlow;
 

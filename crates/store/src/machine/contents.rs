@@ -1,4 +1,5 @@
-//! What the content's hash was at the last revisions: members compare theirs at one that all have.
+//! Ring buffer of state hashes for recent revisions. The corruption check uses it to compare
+//! members at a revision that all of them have applied.
 
 use std::collections::VecDeque;
 

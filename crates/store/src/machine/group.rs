@@ -1,4 +1,5 @@
-//! What the entries of a group do, one after the other.
+//! Command execution: applies a batch of log entries in order, and collects their writes, watch
+//! events and lease changes.
 
 use super::check::{self, needs_space};
 use super::codec::Counters;

@@ -1,4 +1,4 @@
-//! Hashes over the state, to compare replicas. XXH3 is the same on every machine and version.
+//! State hashes for comparing replicas. XXH3 is stable across platforms and releases.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;

@@ -1,4 +1,5 @@
-//! What readers beside `apply` see: [`Published`] counters, and past events for watchers.
+//! Read path that runs concurrently with `apply`: lock-free access to the current and compacted
+//! revisions ([`Published`]), and replay of past events for watchers.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Which instance of its data each member has registered: whoever comes back under the same id
-//! with another one has lost its disk.
+//! Member registrations: the random instance ID of each member's data directory, and the cluster's
+//! incarnation ID. A member that comes back with a different instance ID has lost its disk.
 
 use std::ops::ControlFlow;
 
@@ -24,7 +24,7 @@ fn key(member: MemberId) -> Bytes {
 }
 
 fn number(bytes: &[u8]) -> Result<u64, BackendError> {
-    Ok(u64::from_be_bytes(bytes.try_into().map_err(|_| corrupt("member's instance"))?))
+    Ok(u64::from_be_bytes(bytes.try_into().map_err(|_| corrupt("member instance ID"))?))
 }
 
 /// The registrations of the members.

@@ -1,7 +1,7 @@
-//! Leases in the state: which there are, and which keys are attached to them.
+//! Lease storage: the granted leases and the keys attached to them.
 //!
-//! When a lease ends is not decided here: the state knows no time. The leader's [`crate::Lessor`]
-//! decides, and proposes the revocation.
+//! The state machine has no clock, so it never expires a lease. The leader's [`crate::Lessor`]
+//! tracks TTLs and proposes the revocation.
 
 use std::ops::ControlFlow;
 

@@ -1,4 +1,4 @@
-//! Leases and alarms, through the public face of the state machine.
+//! Tests of leases and alarms through the state machine's public API.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use super::semantics_test::Rig;

@@ -1,7 +1,7 @@
-//! [`StateMachine`]: the one place where the store's state changes.
+//! MVCC state machine: the only code that modifies the store's state.
 //!
 //! [`StateMachine::apply`] is a pure function of the state and the log entries: no clock, no
-//! randomness, no unordered map. How entries are grouped makes no difference to the outcome.
+//! randomness, no unordered map. The outcome does not depend on how entries are batched.
 
 mod check;
 mod codec;
@@ -222,14 +222,14 @@ impl<B: Backend> StateMachine<B> {
     pub fn read(&self, command: &Command) -> Result<TxnResponse, StoreError> {
         let Some(CommandKind::Txn(request)) = command.kind.as_ref().filter(|_| reads_only(command))
         else {
-            return Err(StoreError::Invalid("not a transaction that only reads".into()));
+            return Err(StoreError::Invalid("not a read-only transaction".into()));
         };
         let (view, at) = self.published.view(&*self.backend)?;
         let done = txn::execute(&mut Overlay::new(&view), request, at, MAX_TXN_READ_BYTES)?;
         if !done.response.is_complete() {
             return Err(StoreError::Invalid(format!(
-                "the transaction's ranges read more than {} MiB; read large ranges in requests of \
-                 their own",
+                "the transaction's ranges read more than {} MiB; read large ranges in separate \
+                 requests",
                 MAX_TXN_READ_BYTES >> 20
             )));
         }

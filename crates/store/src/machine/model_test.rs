@@ -1,5 +1,5 @@
-//! Random logs against a model that is too simple to be wrong: it keeps a full copy of all keys
-//! for every revision.
+//! Property tests: random logs are checked against a reference model that keeps a full copy of all
+//! keys for every revision.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};

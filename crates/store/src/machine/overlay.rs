@@ -1,4 +1,5 @@
-//! [`Overlay`]: changes not yet committed, on top of a view.
+//! Write buffer: uncommitted changes layered over a backend view, so that later commands in a batch
+//! read the writes of earlier ones.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};

@@ -1,4 +1,4 @@
-//! Reading ranges, at the latest revision and at older ones.
+//! Range queries at the latest or a past revision, with etcd's filters, sorting and limits.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;

@@ -1,5 +1,5 @@
-//! [`Recent`]: records as they are, of keys that were looked at lately. Whoever changes a key has
-//! mostly read or written it a moment before.
+//! Record cache for `apply`: the current records of recently used keys. Most writes go to a key
+//! that was read or written shortly before, so this saves a database lookup.
 
 use bytes::Bytes;
 use parking_lot::Mutex;

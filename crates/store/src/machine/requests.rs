@@ -1,4 +1,5 @@
-//! Request ids: a retry gets the first result, the oldest ids are forgotten first.
+//! Request deduplication: stores each result under its request ID, so that a retry returns the
+//! original result instead of running again. The oldest IDs are evicted first.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -20,7 +21,7 @@ const TIMED: u8 = b't';
 /// The result of the command that came first with this id, if it is still remembered.
 pub(super) fn recall(view: &impl View, id: &[u8]) -> Result<Option<CommandResult>, BackendError> {
     let Some(bytes) = view.get(Space::Requests, &id_key(id))? else { return Ok(None) };
-    CommandResult::decode(bytes).map(Some).map_err(|_| corrupt("remembered result"))
+    CommandResult::decode(bytes).map(Some).map_err(|_| corrupt("cached request result"))
 }
 
 /// Remembers a result, and forgets the oldest ones that have expired.
@@ -69,7 +70,7 @@ struct Queued {
 
 impl Queued {
     fn load(view: &impl View, sequence: u64) -> Result<Self, BackendError> {
-        let damaged = || corrupt("queue of request ids");
+        let damaged = || corrupt("request ID queue");
         let key = queue_key(TIMED, sequence);
         if let Some(entry) = view.get(Space::Requests, &key)? {
             let time_ms = u64::from_be_bytes(*entry.first_chunk().ok_or_else(damaged)?);

@@ -1,4 +1,4 @@
-//! One test per rule, through the public face of the state machine.
+//! Tests of the state machine's semantics through its public API, one test per rule.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Transactions: look, check, then do.
+//! Transaction execution: evaluates the comparisons, validates the chosen branch, then applies it.
 
 use std::ops::ControlFlow;
 

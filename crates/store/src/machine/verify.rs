@@ -1,4 +1,4 @@
-//! Verification of a snapshot file in one pass, without a database.
+//! Snapshot file verification in a single pass, without opening a database.
 
 use std::io::{self, Read};
 
@@ -28,12 +28,12 @@ pub fn verify_image(from: impl Read, mut meta: impl FnMut(Bytes, Bytes)) -> io::
         Ok(())
     })?;
     let damaged = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
-    let counters = counters.ok_or_else(|| damaged("it holds no state"))?;
+    let counters = counters.ok_or_else(|| damaged("the file contains no store state"))?;
     // The checksum is right, so counters that do not parse are another release's.
     let counters = Counters::parse(counters)
         .map_err(|error| io::Error::new(io::ErrorKind::Unsupported, error.to_string()))?;
     if counters.content != content {
-        return Err(damaged("its content does not match its own hash"));
+        return Err(damaged("content hash mismatch"));
     }
     Ok(counters.revision)
 }

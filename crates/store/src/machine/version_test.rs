@@ -1,4 +1,4 @@
-//! What the cluster version gates, and the cost of reads in transactions.
+//! Tests of cluster version gates, and of the limit on reads within a transaction.
 #![allow(clippy::unwrap_used)]
 
 use prost::Message as _;
