@@ -18,10 +18,10 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_objects::kinds;
 use quorate_registry::{Object, ObjectEvent, RegistryError};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The ConfigMap, as clients and Kubernetes' projected volumes know it.
 const ROOT_CA: &str = "kube-root-ca.crt";

@@ -12,10 +12,10 @@ use quorate_objects::kinds::{self, CLEANUP_FINALIZER, CUSTOM_RESOURCE_DEFINITION
 use quorate_objects::time;
 use quorate_registry::{DeleteOptions, ObjectEvent, WriteOptions};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// How often a terminating CRD is checked while its custom resources wait for finalizers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::fake::{Cluster, options};
-use crate::leader::ControllerManager;
+use crate::manager::ControllerManager;
 
 fn definition(group: &str, plural: &str, kind: &str) -> Value {
     json!({

@@ -18,11 +18,11 @@ use quorate_objects::{Kind, Selector, kinds, pod};
 use quorate_registry::{Object, ObjectEvent};
 use serde_json::Value;
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
-use crate::workload::{self, count, share};
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+use crate::workloads::pod_control::{self, count, share};
 
 /// An approved eviction stops counting against the budget if the pod is not deleted in this time.
 const EVICTION_TIMEOUT: Duration = Duration::from_secs(120);
@@ -80,7 +80,7 @@ impl DisruptionBudgets {
         let budgets = self.context.list::<PodDisruptionBudget>(Some(namespace));
         let matching =
             budgets.iter().filter(|budget| selector_of(budget).is_some_and(|s| selects(&s)));
-        matching.map(|budget| workload::key(&**budget)).collect()
+        matching.map(|budget| pod_control::key(&**budget)).collect()
     }
 }
 

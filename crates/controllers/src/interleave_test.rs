@@ -20,11 +20,11 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::context::Context;
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
 use crate::fake::{self, Cluster};
-use crate::queue::Key;
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 const CASES: u64 = 40;
 /// Steps after the user's last change within which the end must be reached.
@@ -104,7 +104,8 @@ impl Simulation {
         self.restarts += 1;
         let mut options = fake::options();
         options.job_back_off = std::time::Duration::ZERO;
-        let all = crate::leader::controllers(&self.cluster.registry, self.cluster.term(), &options);
+        let all =
+            crate::manager::controllers(&self.cluster.registry, self.cluster.term(), &options);
         // Those that go by the clock are tested elsewhere.
         let clocked =
             ["node-lifecycle", "taint-eviction", "pod-collector", "horizontalpodautoscaler"];

@@ -8,10 +8,10 @@ use async_trait::async_trait;
 use quorate_objects::kinds;
 use quorate_registry::{EventKind, ObjectEvent};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// How often a terminating namespace is checked while its pods shut down.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -9,10 +9,10 @@ use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
 use quorate_objects::kinds;
 use quorate_registry::{EventKind, Object, ObjectEvent, quota};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// Delay before a new quota is recounted. Masters whose cache does not show it yet admit objects
 /// without charging them.

@@ -205,7 +205,7 @@ fn measure(workload: Workload, nodes: usize) -> Measurement {
             figure.placed += 1;
         }
         if let Some(preemption) = &decision.preemption {
-            snapshot.preempt(&key, &waiting.class, preemption);
+            snapshot.preempt(&key, &waiting.class, &preemption.node, &preemption.victims);
             figure.preempting += 1;
         }
         queue.remove(&key);

@@ -10,11 +10,11 @@ use quorate_registry::{
 };
 use quorate_store::Term;
 
-use crate::claims;
 use crate::decide::Outcome;
-use crate::filter::FilterSet;
 use crate::preempt::Preemption;
+use crate::reason::FilterSet;
 use crate::snapshot::{ClaimBinding, PodKey};
+use crate::volume_binding;
 
 const COMPONENT: &str = "default-scheduler";
 /// Why a pod is marked as disrupted when another one gets its place.
@@ -63,8 +63,10 @@ pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt
     let mut writes = Vec::new();
     let mut written = Vec::new();
     for attempt in attempts {
+        let (namespace, claims) = (&attempt.key.namespace, &attempt.claims);
         if let Outcome::Node(node) = &attempt.outcome
-            && let Err(error) = claims::select(&registry, term, &attempt, node).await
+            && let Err(error) =
+                volume_binding::select(&registry, term, namespace, claims, node).await
         {
             let verdict = verdict(&attempt, Some(&error));
             settled.verdicts.push((attempt.key, verdict));

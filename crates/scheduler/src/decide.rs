@@ -7,9 +7,10 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::filter::{self, Filter, FilterSet, NodeView, PodRules, Reason};
-use crate::needs::PodRequirements;
+use crate::filter::{self, NodeView, PodRules};
 use crate::preempt::{self, Preemption};
+use crate::reason::{Filter, FilterSet, Reason};
+use crate::requirements::PodRequirements;
 use crate::score::{self, NodeScore, Weights};
 use crate::snapshot::{Class, ClusterSnapshot, FilterCache, PodKey, VolumeRule};
 

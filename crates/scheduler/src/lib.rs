@@ -3,16 +3,17 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod bind;
-mod claims;
 pub mod decide;
 pub mod filter;
-pub mod needs;
 pub mod preempt;
 pub mod queue;
+pub mod reason;
+pub mod requirements;
 mod run;
 pub mod score;
 pub mod snapshot;
 pub mod trace;
+mod volume_binding;
 
 pub use decide::{Decision, Outcome, Policy, Unschedulable, decide};
 pub use run::{SchedulerOptions, Standby, run};

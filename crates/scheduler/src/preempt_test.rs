@@ -108,7 +108,7 @@ fn room_that_is_being_made_is_kept_and_made_once() {
     let preemption = decided(&mut snapshot, &urgent("2")).preemption.expect("possible");
     let class = snapshot.class_of(&first);
     let key = crate::snapshot::PodKey::of(&first);
-    snapshot.preempt(&key, &class, &preemption);
+    snapshot.preempt(&key, &class, &preemption.node, &preemption.victims);
     // Asked again, the pod waits for who leaves already.
     let again = decided(&mut snapshot, &urgent("2")).preemption.expect("it still waits");
     assert_eq!((again.node.as_str(), again.victims.len()), ("n1", 0));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
 
-use crate::filter::FilterSet;
+use crate::reason::FilterSet;
 use crate::snapshot::{Class, PodKey};
 
 /// A pending pod and its scheduling state.

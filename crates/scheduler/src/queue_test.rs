@@ -1,8 +1,8 @@
 use serde_json::json;
 
 use super::*;
-use crate::filter::Filter;
 use crate::fixtures::{as_pod, pod};
+use crate::reason::Filter;
 use crate::snapshot::ClusterSnapshot;
 
 const FIRST: Duration = Duration::from_secs(1);

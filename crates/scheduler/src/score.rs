@@ -11,9 +11,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Taint;
 use quorate_objects::pod::tolerates;
 
-use crate::filter::matches_term;
-use crate::needs::PodRequirements;
-use crate::snapshot::{Class, ClassState, ClusterSnapshot, NO_DOMAIN, NodeInfo, Term};
+use crate::requirements::PodRequirements;
+use crate::snapshot::{
+    Class, ClassState, ClusterSnapshot, NO_DOMAIN, NodeInfo, Term, matches_term,
+};
 
 /// How much each part of the score counts. The defaults put wishes of users (taints, then
 /// affinity and topology) before the even spread of replicas, and that before resources.

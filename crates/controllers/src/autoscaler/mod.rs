@@ -23,10 +23,10 @@ use quorate_registry::metrics::{PodUsage, Usage};
 use quorate_registry::{EventType, Object, ObjectEvent};
 use serde_json::Value;
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 use behavior::ScalingHistory;
 use proposal::{Proposal, Sample, Target};
 

@@ -18,10 +18,10 @@ use parking_lot::Mutex;
 use quorate_objects::{Selector, kinds, node, pod};
 use quorate_registry::{ObjectEvent, Propagation};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The label by which readers find a Service's slices.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";

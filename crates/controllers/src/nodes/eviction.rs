@@ -11,10 +11,10 @@ use quorate_objects::{kinds, pod};
 use quorate_registry::{EventKind, EventType, ObjectEvent};
 
 use super::{NOT_READY, disrupt};
-use crate::context::{Context, controller_key, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, controller_key, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The minimum eviction delay (Kubernetes' default) where evicting sooner gains nothing. On a
 /// reachable node whose container runtime is down, containers keep running. A StatefulSet pod

@@ -17,10 +17,10 @@ use quorate_registry::{EventKind, EventType, Heartbeats, ObjectEvent};
 use quorate_store::MemberId;
 
 use super::{NO_NETWORK, NOT_READY, has_taint};
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// With at least this many nodes, and more than [`MASS_OUTAGE_PERCENT`] of them unreachable, the
 /// masters' own network is the likely fault, and no pod is evicted.

@@ -1,22 +1,22 @@
 //! Node controllers: node lifecycle, pod CIDR allocation, taint-based eviction and pod garbage
 //! collection.
 
-mod address;
 mod eviction;
 mod lifecycle;
+mod pod_cidr;
 mod pod_gc;
 
-pub use address::NodeCidrAllocator;
 pub use eviction::TaintEviction;
 pub use lifecycle::NodeLifecycle;
+pub use pod_cidr::NodeCidrAllocator;
 pub use pod_gc::PodCollector;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::{kinds, pod};
 use quorate_registry::{Propagation, WriteOptions};
 
-use crate::context::Context;
-use crate::error::ControllerError;
+use crate::framework::context::Context;
+use crate::framework::error::ControllerError;
 
 /// The taint of a node that answers and says it is not ready.
 pub(crate) const NOT_READY: &str = "node.kubernetes.io/not-ready";

@@ -15,11 +15,11 @@ use quorate_objects::{kinds, node, pod};
 use quorate_registry::{EventKind, Object, ObjectEvent, Propagation};
 
 use super::{OUT_OF_SERVICE, disrupt, has_taint};
-use crate::context::{Context, controller_key, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
-use crate::workload::BURST;
+use crate::framework::context::{Context, controller_key, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+use crate::workloads::pod_control::BURST;
 
 /// How many terminated pods are kept for inspection (Kubernetes' default).
 const MAX_TERMINATED_PODS: usize = 12_500;

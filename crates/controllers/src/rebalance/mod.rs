@@ -13,10 +13,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::{kinds, node, pod};
 use quorate_registry::{Code, DeleteOptions, EventType, ObjectEvent};
 
-use crate::context::Context;
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 use plan::{Move, State};
 
 /// Settings of the rebalance; the same on all masters.

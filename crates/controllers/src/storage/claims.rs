@@ -11,10 +11,10 @@ use quorate_objects::{kinds, node, pod};
 use quorate_registry::{EventType, ObjectEvent};
 
 use super::release;
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// Of nodes on which containers only pretend to run.
 const HOLLOW: &str = "quorate.dev/hollow";

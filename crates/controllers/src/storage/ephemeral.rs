@@ -9,10 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{kinds, pod};
 use quorate_registry::{EventKind, EventType, Object, ObjectEvent};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The controller of `volumes[].ephemeral` of pods; its keys are pods.
 pub struct EphemeralClaims {

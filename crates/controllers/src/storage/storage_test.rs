@@ -5,7 +5,7 @@ use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
 use crate::fake::{Cluster, options};
-use crate::leader::ControllerManager;
+use crate::manager::ControllerManager;
 
 async fn start(cluster: &Cluster) -> ControllerManager {
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());

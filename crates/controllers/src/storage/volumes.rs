@@ -10,10 +10,10 @@ use quorate_objects::storage::{self, DATA_FINALIZER, VOLUME_PROTECTION};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
 use super::release;
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The controller of PersistentVolumes.
 pub struct Volumes {

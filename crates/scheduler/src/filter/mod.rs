@@ -2,18 +2,18 @@
 //! messages as kube-scheduler.
 
 mod pods;
-mod reason;
 
 use std::sync::LazyLock;
 
-use k8s_openapi::api::core::v1::{NodeSelector, NodeSelectorTerm, Taint, Toleration};
-use quorate_objects::affinity;
+use k8s_openapi::api::core::v1::{Taint, Toleration};
 use quorate_objects::pod::{Resources, tolerates};
 
 pub(crate) use self::pods::{PodRules, staying};
-pub use self::reason::{Filter, FilterSet, InsufficientResource, Reason};
-use crate::needs::PodRequirements;
-use crate::snapshot::{ClusterSnapshot, NodeInfo, PodId, PodKey, VolumeRule, assign};
+use crate::reason::{InsufficientResource, Reason};
+use crate::requirements::PodRequirements;
+use crate::snapshot::{
+    ClusterSnapshot, NodeInfo, PodId, PodKey, VolumeRule, assign, matches_selector,
+};
 
 /// The taint of a node that does not answer, and of one that says it is not ready.
 static NOT_READY: LazyLock<Taint> = LazyLock::new(|| no_schedule("node.kubernetes.io/not-ready"));
@@ -175,16 +175,6 @@ pub(crate) fn matches_affinity(needs: &PodRequirements, node: &NodeInfo) -> bool
     selected && needs.required.as_ref().is_none_or(|selector| matches_selector(selector, node))
 }
 
-/// Does the node match one of the selector's terms?
-pub(crate) fn matches_selector(selector: &NodeSelector, node: &NodeInfo) -> bool {
-    selector.node_selector_terms.iter().any(|term| matches_term(term, node))
-}
-
-/// Does the node match the term?
-pub(crate) fn matches_term(term: &NodeSelectorTerm, node: &NodeInfo) -> bool {
-    affinity::matches_term(term, &node.name, &node.labels)
-}
-
 #[cfg(test)]
-#[path = "../filter_test.rs"]
+#[path = "filter_test.rs"]
 mod tests;

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
-use super::{NodeView, Reason, matches_affinity, untolerated};
-use crate::needs::{PodRequirements, Spread};
+use super::{NodeView, matches_affinity, untolerated};
+use crate::reason::Reason;
+use crate::requirements::{PodRequirements, Spread};
 use crate::snapshot::{
     Class, ClassState, ClusterSnapshot, Counts, Domain, FilterCache, NO_DOMAIN, Term,
 };

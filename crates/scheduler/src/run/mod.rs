@@ -1,7 +1,7 @@
 //! Scheduler main loop: consumes watch events, schedules pending pods and commits the bindings in
 //! batches.
 
-mod follow;
+mod cluster_cache;
 mod new_pods;
 mod observe;
 
@@ -15,8 +15,8 @@ use quorate_store::Term;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use self::follow::ClusterCache;
-pub use self::follow::Standby;
+use self::cluster_cache::ClusterCache;
+pub use self::cluster_cache::Standby;
 use self::new_pods::AssumedPods;
 use self::observe::ClusterChanges;
 use crate::bind::{self, Attempt, BatchResult, CommitResult};
@@ -249,7 +249,7 @@ impl Scheduler {
                 self.cluster.snapshot.assume(key.clone(), &class, node);
             }
             (Outcome::Unschedulable(_), Some(preemption)) => {
-                self.cluster.snapshot.preempt(&key, &class, preemption);
+                self.cluster.snapshot.preempt(&key, &class, &preemption.node, &preemption.victims);
                 self.note_victims(&key, preemption);
             }
             (Outcome::Unschedulable(_), None) => self.cluster.snapshot.nominate(&key, None),
@@ -359,5 +359,5 @@ async fn sleep_until(due: Option<tokio::time::Instant>) {
 }
 
 #[cfg(test)]
-#[path = "../run_test.rs"]
+#[path = "run_test.rs"]
 mod tests;

@@ -11,9 +11,9 @@ use quorate_objects::{kinds, pod};
 use quorate_registry::{EventKind, Object, ObjectEvent};
 use serde::de::DeserializeOwned;
 
-use super::follow::ClusterCache;
+use super::cluster_cache::ClusterCache;
 use crate::bind::PREEMPTED;
-use crate::filter::{Filter, FilterSet};
+use crate::reason::{Filter, FilterSet};
 use crate::snapshot::PodKey;
 
 /// Above this many changed nodes in one batch, they are no longer checked individually.

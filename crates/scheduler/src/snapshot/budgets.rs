@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use quorate_objects::Selector;
 
-use crate::needs::PodRequirements;
+use crate::requirements::PodRequirements;
 
 #[derive(Clone, Debug)]
 struct Budget {

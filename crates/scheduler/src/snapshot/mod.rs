@@ -2,7 +2,7 @@
 //! updated incrementally.
 
 mod budgets;
-mod memory;
+mod filter_cache;
 mod node;
 mod pods;
 mod topology;
@@ -16,18 +16,17 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::pod;
 
 pub(crate) use self::budgets::Budgets;
-pub(crate) use self::memory::FilterCache;
+pub(crate) use self::filter_cache::FilterCache;
 pub use self::node::NodeInfo;
-pub(crate) use self::node::Nominated;
+pub(crate) use self::node::{Nominated, matches_selector, matches_term};
 use self::pods::since;
 pub(crate) use self::pods::{AssignedPod, PodId};
 pub use self::pods::{Class, PodKey};
 use self::topology::ClusterView;
 pub(crate) use self::topology::{ClassState, Counts, Domain, NO_DOMAIN, Term, Topology};
 pub(crate) use self::volumes::{ClaimBinding, VolumeIndex, VolumeRule, assign};
-use crate::filter::{Filter, FilterSet};
-use crate::needs::PodRequirements;
-use crate::preempt::Preemption;
+use crate::reason::{Filter, FilterSet};
+use crate::requirements::PodRequirements;
 
 /// Nodes and placed pods, as the cache shows them, plus the scheduler's own decisions that the
 /// cache does not show yet ("assumed" pods).
@@ -315,20 +314,20 @@ impl ClusterSnapshot {
 
     /// Pods have been asked to leave for the pod; the cache will show it later. The room is kept
     /// for it, and no more for less important pods that were to have it.
-    pub fn preempt(&mut self, key: &PodKey, class: &Class, preemption: &Preemption) {
-        for victim in &preemption.victims {
+    pub fn preempt(&mut self, key: &PodKey, class: &Class, node: &str, victims: &[PodKey]) {
+        for victim in victims {
             if let Some(needs) = self.placed(victim).map(|pod| Arc::clone(&pod.class.needs)) {
                 self.budgets.spend(&needs);
             }
             self.mark_deleting(victim);
         }
-        if let Some(slot) = self.slot_of(&preemption.node) {
+        if let Some(slot) = self.slot_of(node) {
             let lower = |n: &&Nominated| n.class.needs.priority < class.needs.priority;
             let displaced = self.nodes[slot].nominated.iter().filter(lower);
             let displaced: Vec<PodKey> = displaced.map(|n| n.key.clone()).collect();
             displaced.iter().for_each(|key| self.nominate(key, None));
         }
-        self.nominate(key, Some((&preemption.node, class)));
+        self.nominate(key, Some((node, class)));
     }
 
     /// The pod has been asked to leave; the cache will show it later.
@@ -486,5 +485,5 @@ pub(crate) const UNBLOCKED_BY_POD_REMOVAL: [Filter; 4] = [
 const UNBLOCKED_BY_POD_ARRIVAL: [Filter; 2] = [Filter::InterPodAffinity, Filter::PodTopologySpread];
 
 #[cfg(test)]
-#[path = "../snapshot_test.rs"]
+#[path = "snapshot_test.rs"]
 mod tests;

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorTerm, Taint};
 use quorate_objects::pod::{Resources, is_extended};
-use quorate_objects::{node, quantity};
+use quorate_objects::{affinity, node, quantity};
 use rustc_hash::FxHashMap;
 
 use super::{Class, PodId, PodKey};
-use crate::filter::{Filter, FilterSet};
-use crate::needs::{Group, HostPort, PodRequirements, tagged};
+use crate::reason::{Filter, FilterSet};
+use crate::requirements::{Group, HostPort, PodRequirements, tagged};
 
 /// A pod for which others have been asked to leave the node. Its room is kept.
 #[derive(Clone, Debug)]
@@ -196,4 +196,14 @@ fn images(node: &Node) -> BTreeMap<String, i64> {
         names.into_iter().map(move |name| (tagged(&name), size))
     };
     images.flat_map(named).collect()
+}
+
+/// Does the node match one of the selector's terms?
+pub(crate) fn matches_selector(selector: &NodeSelector, node: &NodeInfo) -> bool {
+    selector.node_selector_terms.iter().any(|term| matches_term(term, node))
+}
+
+/// Does the node match the term?
+pub(crate) fn matches_term(term: &NodeSelectorTerm, node: &NodeInfo) -> bool {
+    affinity::matches_term(term, &node.name, &node.labels)
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 
 use super::topology::ClassId;
-use crate::needs::PodRequirements;
+use crate::requirements::PodRequirements;
 
 /// `namespace/name` of a pod, with its uid: a later pod of the same name is another one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]

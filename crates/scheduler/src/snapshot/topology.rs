@@ -10,9 +10,9 @@ use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
 
-use super::memory::FilterCache;
+use super::filter_cache::FilterCache;
 use super::{AssignedPod, Class};
-use crate::needs::{PodRequirements, PodTerm};
+use crate::requirements::{PodRequirements, PodTerm};
 
 pub(crate) type TermId = u32;
 pub(crate) type ClassId = u32;

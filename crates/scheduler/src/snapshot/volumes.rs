@@ -7,9 +7,9 @@ use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolum
 use k8s_openapi::api::storage::v1::StorageClass;
 use quorate_objects::storage::{self, SELECTED_NODE};
 
-use super::{NodeInfo, PodKey};
-use crate::filter::{Reason, matches_selector};
-use crate::needs::PodRequirements;
+use super::{NodeInfo, PodKey, matches_selector};
+use crate::reason::Reason;
+use crate::requirements::PodRequirements;
 
 /// A constraint that a pod's PVCs put on its node.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::decide::{Outcome, Policy, decide};
-use crate::filter::Filter;
 use crate::fixtures::{as_node, as_pod, node, pod};
+use crate::reason::Filter;
 use crate::snapshot::ClusterSnapshot;
 
 const HOST: &str = "kubernetes.io/hostname";

@@ -1,0 +1,120 @@
+//! Service account token controller: populates each Secret of type
+//! `kubernetes.io/service-account-token` with a token for the account that it names. These tokens
+//! do not expire and are meant for clients outside the cluster.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::Secret;
+use quorate_objects::kinds;
+use quorate_registry::{Object, ObjectEvent, Propagation};
+
+use crate::api_access::ApiAccess;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+
+const TYPE: &str = "kubernetes.io/service-account-token";
+/// Annotations: the account, by the user; and its uid, once the Secret holds a token.
+const ACCOUNT: &str = "kubernetes.io/service-account.name";
+const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
+
+/// Fills the Secrets; keys are these.
+pub struct AccountTokens {
+    context: Arc<Context>,
+    access: ApiAccess,
+}
+
+impl AccountTokens {
+    /// The controller, over its context.
+    #[must_use]
+    pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
+        Self { context, access }
+    }
+
+    fn keys(&self, namespace: Option<&str>) -> Vec<Key> {
+        let secrets = self.context.registry().cache().list(&kinds::SECRET, namespace);
+        secrets.iter().filter(|secret| is_ours(secret)).map(|secret| key_of(secret)).collect()
+    }
+
+    async fn fill(&self, object: Arc<Object>, account: &Object) -> Result<(), ControllerError> {
+        let present = object.typed::<Secret>()?;
+        let mut secret = Secret::clone(&present);
+        let annotations = secret.metadata.annotations.get_or_insert_default();
+        annotations.insert(ACCOUNT_UID.to_owned(), account.uid().to_owned());
+        let data = secret.data.get_or_insert_default();
+        let mut put = |field: &str, text: &str| {
+            data.insert(field.to_owned(), ByteString(text.as_bytes().to_vec()));
+        };
+        put("namespace", object.namespace());
+        // Without TLS there is none.
+        if !self.access.ca_certificate.is_empty() {
+            put("ca.crt", &self.access.ca_certificate);
+        }
+        if data.get("token").is_none_or(|token| token.0.is_empty()) {
+            let made = (self.access.token)(Arc::clone(&object), account.name().to_owned());
+            data.insert("token".to_owned(), ByteString(made.await?.into_bytes()));
+        }
+        if secret != *present {
+            self.context.update(&secret).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Controller for AccountTokens {
+    fn name(&self) -> &'static str {
+        "accounttokens"
+    }
+
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        match &event.object {
+            Some(object) if is_ours(object) => vec![key_of(object)],
+            Some(object) if *object.kind == kinds::SERVICE_ACCOUNT => {
+                self.keys(Some(object.namespace()))
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    fn all_keys(&self) -> Vec<Key> {
+        self.keys(None)
+    }
+
+    async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
+        let cache = self.context.registry().cache();
+        let secret = cache.get(&kinds::SECRET, &key.namespace, &key.name);
+        let Some(secret) = secret.filter(|secret| is_ours(secret) && !secret.is_deleting()) else {
+            return Ok(Requeue::Done);
+        };
+        let annotation = |name: &str| {
+            let all = secret.meta.annotations.as_ref();
+            all.and_then(|all| all.get(name)).cloned().unwrap_or_default()
+        };
+        let (name, uid) = (annotation(ACCOUNT), annotation(ACCOUNT_UID));
+        match cache.get(&kinds::SERVICE_ACCOUNT, &key.namespace, &name) {
+            Some(account) if uid.is_empty() || uid == account.uid() => {
+                self.fill(Arc::clone(&secret), &account).await?;
+            }
+            // The account may be applied after its Secret.
+            None if uid.is_empty() => {}
+            // What it holds was of an account that is gone.
+            _ => {
+                let meta = &secret.meta;
+                self.context.delete(&kinds::SECRET, meta, None, Propagation::Background).await?;
+            }
+        }
+        Ok(Requeue::Done)
+    }
+}
+
+fn is_ours(object: &Object) -> bool {
+    *object.kind == kinds::SECRET && object.field("type") == Some(TYPE)
+}
+
+#[cfg(test)]
+#[path = "account_tokens_test.rs"]
+mod tests;

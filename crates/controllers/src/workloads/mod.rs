@@ -1,0 +1,17 @@
+//! Workload controllers (Deployment, ReplicaSet, StatefulSet, DaemonSet, Job and CronJob) and the
+//! helpers that they share.
+
+pub(crate) mod cron_job;
+pub(crate) mod daemon_set;
+pub(crate) mod deployment;
+pub(crate) mod job;
+pub(crate) mod pod_control;
+pub(crate) mod replica_set;
+pub(crate) mod revisions;
+pub(crate) mod stateful_set;
+pub(crate) mod template;
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+#[path = "workloads_test.rs"]
+mod tests;
