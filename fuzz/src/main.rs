@@ -89,8 +89,8 @@ fn spdy(input: &[u8]) {
 fn hpack(input: &[u8]) {
     fn read(connection: impl AsyncRead + Unpin) -> Vec<u8> {
         let mut output = Vec::new();
-        let mut lenient = h2_authority::Lenient::new(connection, Arc::default());
-        lenient.read_to_end(&mut output).now_or_never().expect("never blocks").expect("no error");
+        let mut rewrite = h2_authority::AuthorityRewrite::new(connection, Arc::default());
+        rewrite.read_to_end(&mut output).now_or_never().expect("never blocks").expect("no error");
         output
     }
     let whole = read(input);

@@ -8,21 +8,21 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use crate::auth::{MASTERS, User};
 use crate::limits::{MAX_IN_FLIGHT, MAX_STREAMS};
 
-/// Of all places one user may have a quarter, so that others always find some. Administrators and
-/// masters may have them all.
-pub(crate) const SHARE: usize = 4;
-/// Counters for the places of single users. Those whose names meet in one have a share together.
-const COUNTERS: usize = 1024;
+/// One user may hold a quarter of the permits, so that some remain for others. `system:masters` is
+/// exempt.
+pub(crate) const USER_SHARE_DIVISOR: usize = 4;
+/// Number of per-user counters. Users whose names hash to one bucket share its limit.
+const USER_BUCKETS: usize = 1024;
 
-/// Requests of one sort that are being carried out.
+/// Requests of one class (unary or streaming) that are in flight.
 #[derive(Debug)]
-struct Gauge {
+struct InFlight {
     all: AtomicUsize,
     most: usize,
-    by_user: [AtomicUsize; COUNTERS],
+    by_user: [AtomicUsize; USER_BUCKETS],
 }
 
-impl Gauge {
+impl InFlight {
     fn new(most: usize) -> Self {
         let by_user = std::array::from_fn(|_| AtomicUsize::new(0));
         Self { all: AtomicUsize::new(0), most, by_user }
@@ -38,8 +38,8 @@ pub struct Metrics {
     pub shed: AtomicU64,
     /// Requests answered at once with an error.
     pub failed: AtomicU64,
-    unary: Gauge,
-    streams: Gauge,
+    unary: InFlight,
+    streams: InFlight,
     /// Nobody can choose a name that meets another one's.
     names: RandomState,
 }
@@ -47,7 +47,7 @@ pub struct Metrics {
 impl Default for Metrics {
     fn default() -> Self {
         let (requests, shed, failed) = Default::default();
-        let (unary, streams) = (Gauge::new(MAX_IN_FLIGHT), Gauge::new(MAX_STREAMS));
+        let (unary, streams) = (InFlight::new(MAX_IN_FLIGHT), InFlight::new(MAX_STREAMS));
         Self { requests, shed, failed, unary, streams, names: RandomState::new() }
     }
 }
@@ -65,44 +65,45 @@ impl Metrics {
         self.streams.all.load(Ordering::Relaxed)
     }
 
-    fn gauge(&self, stream: bool) -> &Gauge {
+    fn gauge(&self, stream: bool) -> &InFlight {
         if stream { &self.streams } else { &self.unary }
     }
 
     /// The counter of a user who may have a share only.
     fn counter(&self, user: &User) -> Option<usize> {
-        let hash = || self.names.hash_one(&user.name) % COUNTERS as u64;
+        let hash = || self.names.hash_one(&user.name) % USER_BUCKETS as u64;
         (!user.is_in(MASTERS)).then(|| usize::try_from(hash()).unwrap_or(0))
     }
 }
 
-/// Counts one request for as long as it lives.
-pub(crate) struct Ticket {
+/// Counts one request against the limits until it is dropped.
+pub(crate) struct Permit {
     metrics: Arc<Metrics>,
     stream: bool,
     counter: Option<usize>,
 }
 
-/// All places are taken, or the user's share of them.
+/// The overall limit, or the user's share of it, is reached.
 pub(crate) struct Overloaded;
 
-impl Ticket {
+impl Permit {
     pub(crate) fn take(
         metrics: &Arc<Metrics>,
         stream: bool,
         user: &User,
     ) -> Result<Self, Overloaded> {
         let (gauge, counter) = (metrics.gauge(stream), metrics.counter(user));
-        let ticket = Self { metrics: Arc::clone(metrics), stream, counter };
+        let permit = Self { metrics: Arc::clone(metrics), stream, counter };
         let before = gauge.all.fetch_add(1, Ordering::Relaxed);
         let own = counter.map(|own| gauge.by_user[own].fetch_add(1, Ordering::Relaxed));
-        let free = before < gauge.most && own.is_none_or(|own| own < gauge.most / SHARE);
-        // Dropping the ticket takes it off again.
-        if free { Ok(ticket) } else { Err(Overloaded) }
+        let free =
+            before < gauge.most && own.is_none_or(|own| own < gauge.most / USER_SHARE_DIVISOR);
+        // Dropping the permit undoes both increments.
+        if free { Ok(permit) } else { Err(Overloaded) }
     }
 }
 
-impl Drop for Ticket {
+impl Drop for Permit {
     fn drop(&mut self) {
         let gauge = self.metrics.gauge(self.stream);
         gauge.all.fetch_sub(1, Ordering::Relaxed);

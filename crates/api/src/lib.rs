@@ -25,7 +25,7 @@ mod ui;
 pub use auth::secret_token;
 pub use concurrency::Metrics;
 pub use error::{ApiError, DOMAIN, internal, registry_status};
-pub use grpc::cluster::Joining;
+pub use grpc::cluster::JoinOptions;
 pub use grpc::scheduler::Explain;
 pub use limits::{MAX_REQUEST_BYTES, REQUEST_TIMEOUT};
 pub use server::{ApiOptions, Server};

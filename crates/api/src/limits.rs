@@ -22,21 +22,21 @@ pub(crate) const MAX_STREAMS: usize = 16 * 1024;
 pub(crate) const MAX_SESSIONS: usize = 1024;
 /// Connections open at once, if the system lets us have so many files.
 const MAX_CONNECTIONS: usize = 16 * 1024;
-/// Files that are left to everything else: the store, which cannot go on when it gets none, other
-/// masters, and the connections that sessions have taken over.
-const OTHER_FILES: usize = 2 * 1024;
-/// Files that a process may have open when nothing else was said.
-const USUAL_FILES: u64 = 1024;
+/// File descriptors kept for the store (which cannot run without them), peer connections and
+/// upgraded connections.
+const RESERVED_FDS: usize = 2 * 1024;
+/// Assumed `RLIMIT_NOFILE` if it cannot be read.
+const DEFAULT_FD_LIMIT: u64 = 1024;
 
 /// How many connections may be open at once.
 pub(crate) fn max_connections() -> usize {
-    let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(USUAL_FILES, |(soft, _)| soft);
+    let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_FD_LIMIT, |(soft, _)| soft);
     connections_among(usize::try_from(files).unwrap_or(usize::MAX))
 }
 
 /// When there are few files, half of them are for connections.
 fn connections_among(files: usize) -> usize {
-    (files - OTHER_FILES.min(files / 2)).min(MAX_CONNECTIONS)
+    (files - RESERVED_FDS.min(files / 2)).min(MAX_CONNECTIONS)
 }
 
 /// What a request that ran out of time may have done.

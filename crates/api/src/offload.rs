@@ -21,7 +21,7 @@ const PERMIT_BYTES: usize = 256 << 10;
 /// Time that a write waits for its permits.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
-static RUNNING: Semaphore = Semaphore::const_new(PERMITS as usize);
+static WRITE_PERMITS: Semaphore = Semaphore::const_new(PERMITS as usize);
 
 /// The write was not started.
 #[derive(Debug, thiserror::Error)]
@@ -33,8 +33,8 @@ pub(crate) struct Overloaded;
 pub(crate) struct Cost(u32);
 
 impl Cost {
-    /// Of the cheapest write that counts as expensive.
-    pub const LEAST: Self = Self(1);
+    /// Cost of the cheapest write that counts as expensive.
+    pub const MIN_EXPENSIVE: Self = Self(1);
 
     /// Of working on so many bytes.
     pub fn of_bytes(bytes: usize) -> Self {
@@ -70,7 +70,7 @@ impl Cost {
         if self.0 == 0 {
             return Ok(work.await);
         }
-        let permits = tokio::time::timeout(QUEUE_TIMEOUT, RUNNING.acquire_many(self.0)).await;
+        let permits = tokio::time::timeout(QUEUE_TIMEOUT, WRITE_PERMITS.acquire_many(self.0)).await;
         let _permits = permits.map_err(|_| Overloaded)?;
         if Handle::current().runtime_flavor() != RuntimeFlavor::MultiThread {
             return Ok(work.await);
@@ -86,7 +86,7 @@ mod tests {
     /// On the only worker thread the write would wait forever for the task that it has spawned.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn other_tasks_run_while_an_expensive_write_computes() {
-        let write = Cost::LEAST.run(async {
+        let write = Cost::MIN_EXPENSIVE.run(async {
             let (sender, receiver) = std::sync::mpsc::channel();
             tokio::spawn(async move { sender.send(()) });
             receiver.recv_timeout(Duration::from_secs(20))

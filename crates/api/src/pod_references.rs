@@ -1,5 +1,5 @@
-//! Pod dependencies: the ConfigMaps, Secrets and PVCs that a pod references. They determine both what
-//! a node's agent is sent and which ConfigMaps and Secrets the node authorizer lets it read.
+//! Pod dependencies: the ConfigMaps, Secrets and PVCs that a pod references. They determine what a
+//! node's agent is sent, and which ConfigMaps and Secrets the node authorizer lets it read.
 
 use std::collections::BTreeSet;
 
@@ -10,9 +10,8 @@ use quorate_registry::{Object, ObjectKey};
 /// The authority's certificate, which nodes give to every pod that may want to reach the masters.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
-/// Members of which a pod has at least one when it refers to anything else than the authority's
-/// certificate, or does not want that one.
-const REFERRING: [&str; 5] =
+/// A pod whose JSON has none of these fields references only the CA certificate's ConfigMap.
+const REFERENCE_FIELDS: [&str; 5] =
     ["volumes", "imagePullSecrets", "envFrom", "valueFrom", "automountServiceAccountToken"];
 
 /// The ConfigMaps, Secrets and claims that a pod needs on its node. `hollow`: on a node whose pods
@@ -26,7 +25,7 @@ pub(crate) fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
     };
     let certificate = ROOT_CA.to_owned();
     // A new leader looks at all pods, and most are not worth decoding.
-    if !REFERRING.iter().any(|member| object.mentions(member)) {
+    if !REFERENCE_FIELDS.iter().any(|member| object.mentions(member)) {
         if !hollow {
             add(&kinds::CONFIG_MAP, Some(&certificate));
         }

@@ -14,17 +14,20 @@ pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy)]
 pub(crate) struct Chunked;
 
-/// Keeps something as long as the body.
-pub(crate) fn hold<T: Send + Unpin + 'static>(response: Response<Body>, kept: T) -> Response<Body> {
-    response.map(|body| Body::new(Held { body, _kept: kept }))
+/// Keeps a guard alive until the response body is dropped.
+pub(crate) fn attach_guard<T: Send + Unpin + 'static>(
+    response: Response<Body>,
+    kept: T,
+) -> Response<Body> {
+    response.map(|body| Body::new(GuardedBody { body, _kept: kept }))
 }
 
-struct Held<T> {
+struct GuardedBody<T> {
     body: Body,
     _kept: T,
 }
 
-impl<T: Unpin> http_body::Body for Held<T> {
+impl<T: Unpin> http_body::Body for GuardedBody<T> {
     type Data = bytes::Bytes;
     type Error = axum::Error;
 

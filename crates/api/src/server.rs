@@ -28,12 +28,12 @@ use crate::concurrency::Metrics;
 use crate::connections;
 use crate::error::ApiError;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
-use crate::grpc::cluster::{ClusterService, Joining};
+use crate::grpc::cluster::{ClusterService, JoinOptions};
 use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
 use crate::grpc::scheduler::{Explain, SchedulerService};
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
-use crate::middleware::GateLayer;
+use crate::middleware::RequestFilterLayer;
 use crate::nodes::NodesService;
 use crate::prometheus;
 use crate::rest::Rest;
@@ -62,7 +62,7 @@ pub struct ApiOptions {
     /// Every client of the etcd API is a cluster admin; has no effect with TLS.
     pub etcd_admin: bool,
     /// How other machines join; `None`: not by way of this master.
-    pub joining: Option<Arc<Joining>>,
+    pub joining: Option<Arc<JoinOptions>>,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
 }
@@ -138,8 +138,8 @@ impl Server {
         let health = report_health(&reporter, &self.registry, &cancel);
         let roles = Arc::clone(&auth);
         let beside = async { tokio::join!(health, roles.catch_up()).0 };
-        let gate = GateLayer { metrics: Arc::clone(&self.metrics), auth };
-        let service = GatewayLayer.layer(gate.layer(routes));
+        let filter = RequestFilterLayer { metrics: Arc::clone(&self.metrics), auth };
+        let service = GatewayLayer.layer(filter.layer(routes));
         // Itself, not a copy: when it is dropped nobody may listen any more, or clients that come
         // then wait for a master that is going away.
         self.options.listen.set_nonblocking(true)?;

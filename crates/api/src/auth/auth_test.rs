@@ -17,7 +17,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::*;
 use crate::grpc::objects::ObjectsService;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 const RBAC: &str = "rbac.authorization.k8s.io/v1";
 
 struct Fixture {
@@ -29,7 +29,7 @@ struct Fixture {
 async fn fixture() -> Fixture {
     let cancel = CancellationToken::new();
     let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
     registry.ensure_system_roles(None).await.unwrap();
     let f = Fixture {
@@ -342,11 +342,11 @@ async fn tokens_of_service_accounts() {
     let f = fixture().await;
     f.create(account("robot")).await;
     let pod = f.create(pod("web", "n1")).await;
-    let wanted = Wanted {
+    let wanted = TokenRequest {
         namespace: "default".into(),
         account: "robot".into(),
         pod: Some(("web".into(), pod.uid().into())),
-        ..Wanted::default()
+        ..TokenRequest::default()
     };
     let issued = f.auth.tokens.issue(&wanted, None).await.unwrap();
     f.caught_up().await;
@@ -364,16 +364,16 @@ async fn tokens_of_service_accounts() {
     let middle = broken.len() / 2;
     broken[middle] = if broken[middle] == b'A' { b'B' } else { b'A' };
     assert!(f.auth.tokens.authenticate(&String::from_utf8(broken).unwrap()).is_err());
-    let other = Wanted { audiences: vec!["vault".into()], ..wanted.clone() };
+    let other = TokenRequest { audiences: vec!["vault".into()], ..wanted.clone() };
     let foreign = f.auth.tokens.issue(&other, None).await.unwrap();
     assert!(f.auth.tokens.authenticate(&foreign.token).is_err(), "it is for somebody else");
-    let short = Wanted { seconds: Some(10), ..wanted.clone() };
+    let short = TokenRequest { seconds: Some(10), ..wanted.clone() };
     let text = f.auth.tokens.issue(&short, None).await.unwrap_err().to_string();
     assert!(text.contains("may not specify a duration less than 10 minutes"), "{text}");
     // Agents get tokens for pods of their own node only.
     let agent = |node: &str| self::user(&format!("system:node:{node}"), &["system:nodes"]);
     f.auth.issue(&agent("n1"), &wanted).await.unwrap();
-    let unbound = Wanted { pod: None, ..wanted.clone() };
+    let unbound = TokenRequest { pod: None, ..wanted.clone() };
     for (node, wanted, words) in [
         ("n1", &unbound, "node requested token not bound to a pod"),
         ("n2", &wanted, "scheduled on a different node"),
@@ -382,7 +382,7 @@ async fn tokens_of_service_accounts() {
         assert!(text.contains(words), "{text}");
     }
     f.create(account("other")).await;
-    let other = Wanted { account: "other".into(), ..wanted.clone() };
+    let other = TokenRequest { account: "other".into(), ..wanted.clone() };
     let text = f.auth.tokens.issue(&other, None).await.unwrap_err().to_string();
     assert!(text.contains("different serviceaccount name"), "{text}");
     // It ends with its pod.
@@ -390,7 +390,8 @@ async fn tokens_of_service_accounts() {
     f.registry.delete(&kinds::POD, "default", "web", &now).await.unwrap();
     f.caught_up().await;
     assert!(f.auth.tokens.authenticate(&issued.token).is_err());
-    let gone = f.auth.tokens.issue(&Wanted { account: "nobody".into(), ..wanted }, None).await;
+    let gone =
+        f.auth.tokens.issue(&TokenRequest { account: "nobody".into(), ..wanted }, None).await;
     assert!(gone.is_err());
 }
 
@@ -479,7 +480,10 @@ async fn who_a_caller_is() {
     let root = || Arc::new(user("root", &[MASTERS]));
     headers.insert("impersonate-extra-a%2fb", HeaderValue::from_static("c"));
     let caller = f.auth.impersonate(root(), &headers).unwrap();
-    assert_eq!((caller.shown().name.as_str(), caller.acting_as()), ("root", Some("joe")));
+    assert_eq!(
+        (caller.authenticated_user().name.as_str(), caller.acting_as()),
+        ("root", Some("joe"))
+    );
     let joe = caller.user;
     assert_eq!(joe.extra["a/b"], ["c"]);
     assert_eq!(joe.name, "joe");
@@ -532,8 +536,11 @@ async fn what_a_decision_costs() {
         assert!(!f.may(&jane_, "list nodes"));
     }
     eprintln!("a decision among 200 bindings: {:?}", started.elapsed() / (2 * ROUNDS));
-    let wanted =
-        Wanted { namespace: "default".into(), account: "robot".into(), ..Wanted::default() };
+    let wanted = TokenRequest {
+        namespace: "default".into(),
+        account: "robot".into(),
+        ..TokenRequest::default()
+    };
     let token = f.auth.tokens.issue(&wanted, None).await.unwrap().token;
     f.caught_up().await;
     let started = std::time::Instant::now();

@@ -37,13 +37,13 @@ pub(crate) use peer::Peer;
 pub(crate) use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
 pub(crate) use review::Review;
 pub use token::secret_token;
-pub(crate) use token::{Issued, TokenError, Wanted, account_of};
+pub(crate) use token::{IssuedToken, TokenError, TokenRequest, account_of};
 
 /// Names of service accounts: `system:serviceaccount:NAMESPACE:NAME`.
 pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 const AUTHENTICATED: &str = "system:authenticated";
-/// Pause between questions for what is new, while nobody answers them.
-const RETRY: Duration = Duration::from_millis(500);
+/// Delay between attempts at the initial cache sync.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Somebody who has shown who they are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,18 +95,18 @@ pub(crate) struct Caller {
     /// For whom it counts.
     pub user: Arc<User>,
     /// Who acts as that user, when it is somebody else.
-    behind: Option<Arc<User>>,
+    impersonator: Option<Arc<User>>,
 }
 
 impl Caller {
     /// Who has shown who they are.
-    pub(crate) fn shown(&self) -> &User {
-        self.behind.as_ref().unwrap_or(&self.user)
+    pub(crate) fn authenticated_user(&self) -> &User {
+        self.impersonator.as_ref().unwrap_or(&self.user)
     }
 
     /// The name that they have taken on instead of their own.
     pub(crate) fn acting_as(&self) -> Option<&str> {
-        self.behind.as_ref().map(|_| self.user.name.as_str())
+        self.impersonator.as_ref().map(|_| self.user.name.as_str())
     }
 }
 
@@ -150,9 +150,9 @@ impl Attributes {
     }
 }
 
-/// The namespace in which a request for an object is judged. A namespace is in itself, as in
-/// Kubernetes: whoever has a role there may see it.
-pub(crate) fn judged_in<'a>(
+/// The namespace in which a request is authorized. As in Kubernetes, a Namespace counts as being in
+/// itself, so a role there can grant access to it.
+pub(crate) fn authorization_namespace<'a>(
     group: &str,
     resource: &str,
     namespace: &'a str,
@@ -203,10 +203,10 @@ impl Auth {
         headers: &HeaderMap,
     ) -> Result<Caller, String> {
         match impersonate::wanted(headers)? {
-            None => Ok(Caller { user, behind: None }),
+            None => Ok(Caller { user, impersonator: None }),
             Some(other) => {
                 impersonate::needs(&other).iter().try_for_each(|need| self.require(&user, need))?;
-                Ok(Caller { user: Arc::new(other.complete()), behind: Some(user) })
+                Ok(Caller { user: Arc::new(other.complete()), impersonator: Some(user) })
             }
         }
     }
@@ -216,7 +216,7 @@ impl Auth {
     pub(crate) async fn catch_up(&self) {
         while let Err(error) = self.registry.freshen(Consistency::Linearizable).await {
             tracing::debug!(%error, "failed to sync RBAC and service account cache; retrying");
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         self.caught_up.store(true, Ordering::Relaxed);
     }
@@ -252,7 +252,11 @@ impl Auth {
     ///
     /// # Errors
     /// When the account or the pod is not there, or is not the caller's to ask for.
-    pub(crate) async fn issue(&self, user: &User, wanted: &Wanted) -> Result<Issued, TokenError> {
+    pub(crate) async fn issue(
+        &self,
+        user: &User,
+        wanted: &TokenRequest,
+    ) -> Result<IssuedToken, TokenError> {
         self.tokens.issue(wanted, user.node().filter(|_| user.is_agent())).await
     }
 

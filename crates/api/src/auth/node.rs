@@ -8,9 +8,9 @@ use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, ObjectKey, Registry};
 use super::Attributes;
 use crate::pod_references::references;
 
-const READ: &[&str] = &["get", "list", "watch"];
-/// What every agent may read: services and their endpoints, for its proxy; nodes; classes.
-const SHARED: &[(&str, &str)] = &[
+const READ_VERBS: &[&str] = &["get", "list", "watch"];
+/// Resources that every agent may read, such as Services and EndpointSlices for its proxy.
+const READABLE_BY_ALL_NODES: &[(&str, &str)] = &[
     ("", "services"),
     ("", "nodes"),
     ("", "namespaces"),
@@ -22,8 +22,11 @@ const SHARED: &[(&str, &str)] = &[
 
 pub(crate) fn allows(registry: &Registry, node: &str, wanted: &Attributes) -> bool {
     let Attributes { verb, group, resource, subresource, name, .. } = wanted;
-    let read = READ.contains(&verb.as_str());
-    if read && subresource.is_empty() && SHARED.contains(&(group.as_str(), resource.as_str())) {
+    let read = READ_VERBS.contains(&verb.as_str());
+    if read
+        && subresource.is_empty()
+        && READABLE_BY_ALL_NODES.contains(&(group.as_str(), resource.as_str()))
+    {
         return true;
     }
     match (group.as_str(), resource.as_str(), subresource.as_str()) {

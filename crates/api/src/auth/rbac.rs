@@ -33,8 +33,8 @@ impl fmt::Display for Source<'_> {
     }
 }
 
-/// Takes rules until it breaks.
-type Take<'a> = &'a mut dyn FnMut(&PolicyRule, &Source<'_>) -> ControlFlow<()>;
+/// Called for each rule until it returns `Break`.
+type RuleVisitor<'a> = &'a mut dyn FnMut(&PolicyRule, &Source<'_>) -> ControlFlow<()>;
 
 /// Does any role that is bound to the user allow this?
 pub(crate) fn decide(registry: &Registry, user: &User, wanted: &Attributes) -> Decision {
@@ -61,7 +61,7 @@ pub(crate) fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<PolicyR
     rules
 }
 
-fn visit(view: &View, user: &User, namespace: &str, take: Take<'_>) -> ControlFlow<()> {
+fn visit(view: &View, user: &User, namespace: &str, take: RuleVisitor<'_>) -> ControlFlow<()> {
     for object in view.iter(&kinds::CLUSTER_ROLE_BINDING, None) {
         let Ok(binding) = object.typed::<ClusterRoleBinding>() else { continue };
         let subjects = binding.subjects.iter().flatten();

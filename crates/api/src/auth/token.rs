@@ -29,8 +29,8 @@ const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
 /// Seconds by which clocks of masters may differ.
 const LEEWAY: i64 = 5;
-/// Verified tokens that are remembered: so many workloads use the API at once.
-const MAX_KNOWN: usize = 4096;
+/// Size of the cache of verified tokens: the number of workloads expected to use the API at once.
+const MAX_CACHED_TOKENS: usize = 4096;
 /// Where the key is kept: the same for all masters, and replicated like everything else.
 const KEY_NAMESPACE: &str = "kube-system";
 const KEY_SECRET: &str = "service-account-key";
@@ -99,9 +99,9 @@ impl Reference {
     }
 }
 
-/// A request for a token.
+/// A request for a service account token.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct TokenRequest {
     pub namespace: String,
     pub account: String,
     pub audiences: Vec<String>,
@@ -112,9 +112,9 @@ pub(crate) struct Wanted {
     pub secret: Option<(String, String)>,
 }
 
-/// A token, and when it is over.
+/// A token and its expiry.
 #[derive(Clone, Debug)]
-pub(crate) struct Issued {
+pub(crate) struct IssuedToken {
     pub token: String,
     pub expires: Timestamp,
     pub audiences: Vec<String>,
@@ -159,12 +159,12 @@ pub fn secret_token(
     move |secret, account| {
         let tokens = Arc::clone(&tokens);
         Box::pin(async move {
-            let wanted = Wanted {
+            let wanted = TokenRequest {
                 namespace: secret.namespace().to_owned(),
                 account,
                 seconds: Some(MAX_SECONDS),
                 secret: Some((secret.name().to_owned(), secret.uid().to_owned())),
-                ..Wanted::default()
+                ..TokenRequest::default()
             };
             match tokens.issue(&wanted, None).await {
                 Ok(issued) => Ok(issued.token),
@@ -230,7 +230,7 @@ impl Tokens {
             .map_err(|error| invalid(error.to_string()))?;
         let claims = Arc::new(data.claims);
         let mut known = keys.known.lock();
-        if known.len() >= MAX_KNOWN {
+        if known.len() >= MAX_CACHED_TOKENS {
             known.clear();
         }
         known.insert(digest, Arc::clone(&claims));
@@ -291,9 +291,9 @@ impl Tokens {
     /// Makes a token; for the agent of `node`, when that is given.
     pub(super) async fn issue(
         &self,
-        wanted: &Wanted,
+        wanted: &TokenRequest,
         node: Option<&str>,
-    ) -> Result<Issued, TokenError> {
+    ) -> Result<IssuedToken, TokenError> {
         let seconds = wanted.seconds.unwrap_or(DEFAULT_SECONDS);
         let wrong = |message: &str| TokenError::Request {
             field: "spec.expirationSeconds",
@@ -343,13 +343,13 @@ impl Tokens {
             .map_err(|error| TokenError::Key(error.to_string()))?;
         let expires = Timestamp::from_second(claims.exp)
             .map_err(|error| TokenError::Key(error.to_string()))?;
-        Ok(Issued { token, expires, audiences, seconds })
+        Ok(IssuedToken { token, expires, audiences, seconds })
     }
 
     /// The pod with which a token is to end.
     async fn pod(
         &self,
-        wanted: &Wanted,
+        wanted: &TokenRequest,
         node: Option<&str>,
     ) -> Result<Option<Reference>, TokenError> {
         let Some((name, uid)) = &wanted.pod else {
@@ -444,7 +444,7 @@ pub(crate) fn account_of(pod: &Object) -> Result<String, RegistryError> {
     Ok(account.unwrap_or_else(|| DEFAULT_SERVICE_ACCOUNT.to_owned()))
 }
 
-fn forbidden(wanted: &Wanted, text: &str) -> TokenError {
+fn forbidden(wanted: &TokenRequest, text: &str) -> TokenError {
     let text = format!("serviceaccounts {:?} is forbidden: {text}", wanted.account);
     TokenError::Registry(RegistryError::Forbidden(text))
 }

@@ -7,7 +7,7 @@ use tokio::task::JoinHandle;
 use super::*;
 
 /// A connection that is served, seen from its client.
-fn connected() -> (DuplexStream, JoinHandle<Result<(), Failure>>) {
+fn connected() -> (DuplexStream, JoinHandle<Result<(), ConnectionError>>) {
     let (client, server) = tokio::io::duplex(64 * 1024);
     let service = tower::service_fn(|_: Request<Incoming>| async {
         Ok::<_, Infallible>(Response::new(Body::empty()))
@@ -21,7 +21,7 @@ async fn a_client_that_says_nothing_is_not_waited_for() {
     for said in [&b""[..], b"PRI * HTTP/2.0\r\n"] {
         let (mut client, served) = connected();
         client.write_all(said).await.unwrap();
-        let ended = tokio::time::timeout(2 * HANDSHAKE, served).await;
+        let ended = tokio::time::timeout(2 * HANDSHAKE_TIMEOUT, served).await;
         assert!(ended.expect("it has ended").unwrap().is_err());
     }
 }
@@ -33,7 +33,7 @@ async fn a_connection_may_be_opened_in_advance() {
     let (mut requests, connection) = opened.unwrap();
     // Task "client": ends with the connection.
     tokio::spawn(connection);
-    tokio::time::sleep(10 * HANDSHAKE).await;
+    tokio::time::sleep(10 * HANDSHAKE_TIMEOUT).await;
     let request = Request::get("http://localhost/").body(Body::empty()).unwrap();
     let response = requests.send_request(request).await.unwrap();
     assert_eq!(response.status(), StatusCode::OK);

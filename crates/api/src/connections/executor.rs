@@ -16,20 +16,20 @@ use futures::stream::FuturesUnordered;
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 
-/// Of one turn: the connection reads, its calls answer, it writes. Then others have theirs.
-const ROUNDS: usize = 2;
+/// Rounds of reading, handling and writing before the task yields to others.
+const ROUNDS_PER_POLL: usize = 2;
 
 /// hyper's executor for one connection. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Calls(Arc<Mutex<New>>);
+pub(super) struct InlineExecutor(Arc<Mutex<NewCalls>>);
 
 #[derive(Default)]
-struct New {
+struct NewCalls {
     next_is_light: bool,
     light: Vec<BoxFuture<'static, ()>>,
 }
 
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Calls {
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for InlineExecutor {
     fn execute(&self, call: F) {
         let mut new = self.0.lock();
         if std::mem::take(&mut new.next_is_light) {
@@ -41,7 +41,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Calls {
     }
 }
 
-impl Calls {
+impl InlineExecutor {
     /// The request that hyper is just showing to the service, and executes next, never keeps its thread
     /// for long.
     pub fn next_is_light(&self) {
@@ -53,11 +53,11 @@ impl Calls {
         let mut connection = pin!(connection);
         let mut light = FuturesUnordered::new();
         let task = Arc::new(Task::default());
-        let ((io, io_waker), (calls, calls_waker)) = (Part::of(&task), Part::of(&task));
+        let ((io, io_waker), (calls, calls_waker)) = (SubTask::of(&task), SubTask::of(&task));
         let turn = |context: &mut Context<'_>| {
             task.waker.register(context.waker());
             task.running.store(true, SeqCst);
-            for _ in 0..ROUNDS {
+            for _ in 0..ROUNDS_PER_POLL {
                 // Twice: `FuturesUnordered` wakes itself when it has looked at all that it has.
                 for _ in (0..2).take_while(|_| calls.woken.swap(false, SeqCst)) {
                     // The budget of one task is too small for hundreds; their number is limited.
@@ -95,21 +95,21 @@ struct Task {
     running: AtomicBool,
 }
 
-/// The connection, or its calls. They wake each other without the runtime, which would wake another
-/// thread for a task that is woken while it runs.
-struct Part {
+/// The connection, or its set of inline calls. They wake each other directly, because Tokio would
+/// wake another thread for a task that is woken while it runs.
+struct SubTask {
     task: Arc<Task>,
     woken: AtomicBool,
 }
 
-impl Part {
+impl SubTask {
     fn of(task: &Arc<Task>) -> (Arc<Self>, Waker) {
         let part = Arc::new(Self { task: Arc::clone(task), woken: AtomicBool::new(true) });
         (Arc::clone(&part), part.into())
     }
 }
 
-impl Wake for Part {
+impl Wake for SubTask {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }

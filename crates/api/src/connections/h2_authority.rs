@@ -25,8 +25,8 @@ const MAX_FRAME: usize = 16_384;
 const AUTHORITY: usize = 1;
 /// What stands in for the URL: an HPACK string of 9 bytes, not Huffman coded.
 const REPLACEMENT: &[u8] = b"\x09localhost";
-/// Bytes read at once while a connection is looked at.
-const CHUNK: usize = 8 * 1024;
+/// Read size while a connection is being scanned.
+const READ_CHUNK_BYTES: usize = 8 * 1024;
 
 /// What is known of a connection.
 enum Mode {
@@ -38,8 +38,8 @@ enum Mode {
     Pass,
 }
 
-/// A connection, read through what this module does.
-pub(crate) struct Lenient<I> {
+/// A connection whose incoming `:authority` headers are rewritten if they contain a URL.
+pub(crate) struct AuthorityRewrite<I> {
     inner: I,
     mode: Mode,
     known: Arc<Notify>,
@@ -49,7 +49,7 @@ pub(crate) struct Lenient<I> {
     output: BytesMut,
 }
 
-impl<I> Lenient<I> {
+impl<I> AuthorityRewrite<I> {
     /// `known` is told when it is clear which version of HTTP the client speaks.
     pub(crate) fn new(inner: I, known: Arc<Notify>) -> Self {
         let (input, output) = (BytesMut::new(), BytesMut::new());
@@ -57,9 +57,9 @@ impl<I> Lenient<I> {
     }
 
     /// Moves what can be judged from the input to the output.
-    fn look(&mut self) {
+    fn scan(&mut self) {
         let new = matches!(self.mode, Mode::Preface);
-        while let Some(length) = self.judge() {
+        while let Some(length) = self.scan_step() {
             let judged = self.input.split_to(length);
             self.output.unsplit(judged);
         }
@@ -69,7 +69,7 @@ impl<I> Lenient<I> {
     }
 
     /// How many bytes of the input are done; `None` when more must come first.
-    fn judge(&mut self) -> Option<usize> {
+    fn scan_step(&mut self) -> Option<usize> {
         let available = self.input.len();
         if available == 0 {
             return None;
@@ -120,7 +120,7 @@ impl<I> Lenient<I> {
     }
 }
 
-impl<I: AsyncRead + Unpin> AsyncRead for Lenient<I> {
+impl<I: AsyncRead + Unpin> AsyncRead for AuthorityRewrite<I> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -137,7 +137,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for Lenient<I> {
             if matches!(this.mode, Mode::Pass) && this.input.is_empty() {
                 return Pin::new(&mut this.inner).poll_read(context, buffer);
             }
-            let mut chunk = [0; CHUNK];
+            let mut chunk = [0; READ_CHUNK_BYTES];
             let mut read = ReadBuf::new(&mut chunk);
             ready!(Pin::new(&mut this.inner).poll_read(context, &mut read))?;
             if read.filled().is_empty() {
@@ -148,12 +148,12 @@ impl<I: AsyncRead + Unpin> AsyncRead for Lenient<I> {
                 }
             }
             this.input.extend_from_slice(read.filled());
-            this.look();
+            this.scan();
         }
     }
 }
 
-impl<I: AsyncWrite + Unpin> AsyncWrite for Lenient<I> {
+impl<I: AsyncWrite + Unpin> AsyncWrite for AuthorityRewrite<I> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

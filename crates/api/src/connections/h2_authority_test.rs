@@ -31,13 +31,13 @@ async fn read(bytes: &[u8], piece: usize) -> Vec<u8> {
     all
 }
 
-fn tokio_test_io(bytes: &[u8], piece: usize) -> Lenient<impl AsyncRead + Unpin + use<>> {
+fn tokio_test_io(bytes: &[u8], piece: usize) -> AuthorityRewrite<impl AsyncRead + Unpin + use<>> {
     let pieces: Vec<_> = bytes
         .chunks(piece)
         .map(|chunk| Ok::<_, io::Error>(bytes::Bytes::copy_from_slice(chunk)))
         .collect();
     let input = tokio_util::io::StreamReader::new(futures::stream::iter(pieces));
-    Lenient::new(input, Arc::default())
+    AuthorityRewrite::new(input, Arc::default())
 }
 
 fn connection(frames: &[Vec<u8>]) -> Vec<u8> {

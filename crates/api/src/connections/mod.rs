@@ -38,33 +38,32 @@ use crate::concurrency::Metrics;
 use crate::error::ApiError;
 use crate::etcd;
 use cork::Corked;
-use executor::Calls;
-use h2_authority::Lenient;
+use executor::InlineExecutor;
+use h2_authority::AuthorityRewrite;
 pub(crate) use slots::Connection;
 use slots::{Slot, Slots};
-use yield_first::Patient;
+use yield_first::YieldBeforePoll;
 
-/// HTTP/2 connections that are half dead are found after at most twice this.
-const KEEPALIVE: Duration = Duration::from_secs(2);
+/// HTTP/2 ping interval and timeout: a dead connection is detected within twice this.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// The same for HTTP/1.1, which has no pings: TCP's own.
 const TCP_IDLE: Duration = Duration::from_secs(10);
 const TCP_INTERVAL: Duration = Duration::from_secs(5);
-/// What was sent must be acknowledged within this time.
-const TCP_UNACKNOWLEDGED: Duration = Duration::from_secs(30);
-/// Time for a TLS handshake, and then for the client to show which version of HTTP it speaks. One
-/// that has done so may wait with its requests.
-const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Time between two requests of an HTTP/1.1 connection.
-const IDLE: Duration = Duration::from_secs(180);
-/// Requests that are being carried out get this long when the master shuts down.
-const DRAIN: Duration = Duration::from_secs(3);
-/// A new connection's first request comes within this time, or it is waited for no longer when the
-/// master shuts down.
-const FIRST_REQUEST: Duration = Duration::from_millis(200);
-/// Pause when the system has no more file descriptors for us.
-const EXHAUSTED: Duration = Duration::from_millis(100);
-/// Requests in flight from which on connections wait for others' answers too: see [`Patient`].
-const MANY: usize = 4;
+/// Sent data must be acknowledged within this time.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the TLS handshake, and again for the first bytes that reveal the HTTP version. After
+/// that a client may stay idle.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest gap between two requests on an HTTP/1.1 connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
+/// How long in-flight requests may take to finish at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// At shutdown, a new connection has this long from its start to send its first request.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(200);
+/// Delay after a failed accept, typically for lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Requests in flight at which connections start to batch responses; see [`YieldBeforePoll`].
+const BATCHING_THRESHOLD: usize = 4;
 /// Open requests on one connection.
 const MAX_CALLS_PER_CONNECTION: u32 = 4096;
 
@@ -136,7 +135,9 @@ pub(crate) async fn serve<S>(
             drop(slot);
         };
         let metrics = Arc::clone(&metrics);
-        tasks.spawn(Patient::new(connection, move || metrics.in_flight() >= MANY));
+        tasks.spawn(YieldBeforePoll::new(connection, move || {
+            metrics.in_flight() >= BATCHING_THRESHOLD
+        }));
     };
     loop {
         let accepted = tokio::select! {
@@ -148,7 +149,7 @@ pub(crate) async fn serve<S>(
             Ok(accepted) => start(accepted, slots.take().await, service.clone()),
             Err(error) => {
                 tracing::warn!(%error, "failed to accept connection");
-                tokio::time::sleep(EXHAUSTED).await;
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
             }
         }
     }
@@ -157,7 +158,7 @@ pub(crate) async fn serve<S>(
         start(accepted, slots.take().await, service.clone());
     }
     tasks.close();
-    if tokio::time::timeout(DRAIN, tasks.wait()).await.is_err() {
+    if tokio::time::timeout(DRAIN_TIMEOUT, tasks.wait()).await.is_err() {
         tracing::warn!("API server shut down with requests still in flight");
     }
 }
@@ -175,14 +176,14 @@ fn waiting(listener: TcpListener, most: usize) -> Vec<(TcpStream, SocketAddr)> {
     std::iter::from_fn(accept).take(most).collect()
 }
 
-type Failure = Box<dyn std::error::Error + Send + Sync>;
+type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 async fn connection<S>(
     stream: TcpStream,
     tls: Option<TlsAcceptor>,
     service: S,
     cancel: CancellationToken,
-) -> Result<(), Failure>
+) -> Result<(), ConnectionError>
 where
     S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>
         + Clone
@@ -191,7 +192,7 @@ where
     S::Future: Send + 'static,
 {
     prepare(&stream)?;
-    let first_request = Instant::now() + FIRST_REQUEST;
+    let first_request = Instant::now() + FIRST_REQUEST_GRACE;
     let end = async move {
         cancel.cancelled().await;
         first_request
@@ -199,7 +200,7 @@ where
     let Some(tls) = tls else {
         return http(stream, Peer::plain(), service, end).await;
     };
-    let stream = tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await??;
+    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
     let certificates = stream.get_ref().1.peer_certificates();
     let peer = Peer::secure(certificates.and_then(<[_]>::first));
     http(stream, peer, service, end).await
@@ -210,7 +211,7 @@ fn prepare(stream: &TcpStream) -> std::io::Result<()> {
     let socket = SockRef::from(stream);
     socket
         .set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_IDLE).with_interval(TCP_INTERVAL))?;
-    socket.set_tcp_user_timeout(Some(TCP_UNACKNOWLEDGED))
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
 /// `end` says when the connection is to end, and until when a first request is waited for.
@@ -219,7 +220,7 @@ async fn http<I, S>(
     peer: Peer,
     service: S,
     end: impl Future<Output = Instant>,
-) -> Result<(), Failure>
+) -> Result<(), ConnectionError>
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>
@@ -229,7 +230,7 @@ where
     S::Future: Send + 'static,
 {
     let (peer, begun, known) = (Arc::new(peer), Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (stream, calls) = (Corked::new(stream), Calls::default());
+    let (stream, calls) = (Corked::new(stream), InlineExecutor::default());
     let (heard, socket, executor) = (Arc::clone(&begun), stream.clone(), calls.clone());
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         heard.notify_one();
@@ -243,18 +244,18 @@ where
         service.clone().oneshot(request)
     });
     let mut builder = Builder::new(calls.clone());
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE);
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
     builder
         .http2()
         .timer(TokioTimer::new())
-        .keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_INTERVAL)
         .max_concurrent_streams(MAX_CALLS_PER_CONNECTION);
-    let io = TokioIo::new(Lenient::new(stream.clone(), Arc::clone(&known)));
+    let io = TokioIo::new(AuthorityRewrite::new(stream.clone(), Arc::clone(&known)));
     let connection = builder.serve_connection_with_upgrades(io, service);
     tokio::pin!(connection);
     let silent = async {
-        if tokio::time::timeout(HANDSHAKE, known.notified()).await.is_ok() {
+        if tokio::time::timeout(HANDSHAKE_TIMEOUT, known.notified()).await.is_ok() {
             std::future::pending::<()>().await;
         }
     };

@@ -5,29 +5,27 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-/// Polls a future, each time that it is woken while much is going on, after all tasks that can go on
-/// at that moment.
+/// Under load, polls a future only after all other runnable tasks have run.
 ///
-/// A connection is woken by each of its answers, and tokio runs next what a task has woken: it would
-/// send each answer by itself, with a system call here, and another one at the client that receives
-/// it. After the others it sends together what they have answered. (A quarter of the calls for
-/// writes of 512 clients on 12 connections.) Who is alone would only wait.
+/// Each response wakes its connection, and Tokio runs a just-woken task next, so every response
+/// would cost one system call here and one at the client. Yielding first batches them (a quarter of
+/// the write calls with 512 clients on 12 connections). Without load it would only add latency.
 #[derive(Debug)]
-pub(crate) struct Patient<F, B> {
+pub(crate) struct YieldBeforePoll<F, B> {
     inner: Pin<Box<F>>,
     busy: B,
     /// Have the others had their turn?
     waited: bool,
 }
 
-impl<F: Future, B: Fn() -> bool> Patient<F, B> {
+impl<F: Future, B: Fn() -> bool> YieldBeforePoll<F, B> {
     /// `busy` says whether others are likely to answer soon.
     pub fn new(inner: F, busy: B) -> Self {
         Self { inner: Box::pin(inner), busy, waited: false }
     }
 }
 
-impl<F: Future, B: Fn() -> bool + Unpin> Future for Patient<F, B> {
+impl<F: Future, B: Fn() -> bool + Unpin> Future for YieldBeforePoll<F, B> {
     type Output = F::Output;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {

@@ -17,7 +17,7 @@ async fn seen_together(busy: bool) -> usize {
         wake.notified().await;
         seen.load(SeqCst)
     };
-    let connection = tokio::spawn(Patient::new(connection, move || busy));
+    let connection = tokio::spawn(YieldBeforePoll::new(connection, move || busy));
     is_waiting.await.unwrap();
     // tokio runs next what a task has woken, but only a few in a row: begin anew.
     tokio::task::yield_now().await;

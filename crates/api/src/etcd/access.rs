@@ -15,27 +15,28 @@ use super::error::{no_leader, permission_denied, user_empty};
 use crate::auth::{MASTERS, User};
 use crate::limits::deadline;
 
-/// Quorate's own objects, and what Services have been allotted: to be changed by cluster admins
-/// only, and by everybody else through the API that knows their rules.
-const CLUSTERS: [&[u8]; 2] = [b"/registry/", b"/registry-alloc/"];
+/// Key prefixes of Kubernetes objects and Service allocations. Only cluster administrators may
+/// write them directly; everyone else must use the Kubernetes API.
+const CLUSTER_PREFIXES: [&[u8]; 2] = [b"/registry/", b"/registry-alloc/"];
 /// Keys from here on can be reached; before it lie those that the API keeps for itself. etcd has
 /// no such limit, but keys that begin with a zero byte are not in use anywhere that we know of.
 const FIRST_KEY: &[u8] = &[1];
-/// As long as the store looks for a leader: then the client has time left to ask another master.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// Timeout for the initial sync of etcd users. It equals the store's leader search, and leaves the
+/// client time to try another master.
+const AUTH_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 /// Where clients put tokens: etcd's own, and those that speak to its gateway.
 const TOKEN_KEYS: [&str; 2] = ["token", "authorization"];
 
-/// What a caller may do. Two questions are asked, and both must be answered with yes: what is the
-/// caller to the cluster, and what do the users and roles of the etcd API say?
-pub(crate) struct Guard {
-    standing: Standing,
+/// A caller's permissions. Both its cluster privilege and the etcd API's users and roles must allow
+/// a request.
+pub(crate) struct AccessGuard {
+    privilege: Privilege,
     rights: Rights,
 }
 
-/// What a caller is to the cluster.
+/// The caller's privilege level in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum Privilege {
     /// May change the cluster's objects and its members: in `system:masters`, or plain HTTP and
     /// the master's option says so.
     Admin,
@@ -45,16 +46,16 @@ enum Standing {
     Tenant,
 }
 
-/// Who calls, as far as the request says. Streams keep it: what the caller may do changes while they
-/// are open.
-pub(crate) struct Caller {
+/// The credentials of a request. Streams keep them and check again, because permissions can change
+/// while they are open.
+pub(crate) struct EtcdCaller {
     /// Names a user of the etcd API.
     token: Option<String>,
     /// Whom the cluster knows; without TLS nobody looks.
     user: Option<Arc<User>>,
 }
 
-impl Caller {
+impl EtcdCaller {
     pub(crate) fn of<T>(request: &Request<T>) -> Self {
         Self {
             token: token(request.metadata()).map(str::to_owned),
@@ -68,10 +69,10 @@ impl Etcd {
     /// become of users while it was down.
     ///
     /// # Errors
-    /// As [`Self::judge`], and when that cannot be known for want of a leader.
-    pub(crate) async fn guard<T>(&self, request: &Request<T>) -> Result<Guard, Status> {
+    /// As [`Self::guard_for`], and when that cannot be known for want of a leader.
+    pub(crate) async fn guard<T>(&self, request: &Request<T>) -> Result<AccessGuard, Status> {
         if !self.auth.has_caught_up() {
-            let known = tokio::time::timeout(PATIENCE, self.auth.caught_up());
+            let known = tokio::time::timeout(AUTH_SYNC_TIMEOUT, self.auth.caught_up());
             let known = Box::pin(deadline(request.metadata(), known)).await;
             known.ok().and_then(Result::ok).ok_or_else(no_leader)?;
         }
@@ -82,9 +83,9 @@ impl Etcd {
     /// without a majority.
     ///
     /// # Errors
-    /// As [`Self::judge`].
-    pub(crate) fn guard_stale<T>(&self, request: &Request<T>) -> Result<Guard, Status> {
-        self.judge(&Caller::of(request))
+    /// As [`Self::guard_for`].
+    pub(crate) fn guard_stale<T>(&self, request: &Request<T>) -> Result<AccessGuard, Status> {
+        self.guard_for(&EtcdCaller::of(request))
     }
 
     /// The one place where the etcd API decides who a caller is.
@@ -93,24 +94,24 @@ impl Etcd {
     /// When the caller shows a token that is no good, or is nobody who may use the store: while
     /// the etcd API's own authentication is off, that takes the verb `use` on the resource
     /// `stores` of the group `quorate.dev`.
-    pub(crate) fn judge(&self, caller: &Caller) -> Result<Guard, Status> {
+    pub(crate) fn guard_for(&self, caller: &EtcdCaller) -> Result<AccessGuard, Status> {
         let rights = self.rights(caller.token.as_deref())?;
-        let standing = match &self.options.auth {
-            None if self.options.all_admins => Standing::Admin,
-            None => Standing::Local,
+        let privilege = match &self.options.auth {
+            None if self.options.all_admins => Privilege::Admin,
+            None => Privilege::Local,
             Some(auth) => {
                 let user = caller.user.as_ref().ok_or_else(permission_denied)?;
                 let own_rules = !matches!(rights, Rights::All);
                 if user.is_in(MASTERS) {
-                    Standing::Admin
+                    Privilege::Admin
                 } else if own_rules || auth.may_use_store(user) {
-                    Standing::Tenant
+                    Privilege::Tenant
                 } else {
                     return Err(permission_denied());
                 }
             }
         };
-        Ok(Guard { standing, rights })
+        Ok(AccessGuard { privilege, rights })
     }
 }
 
@@ -120,23 +121,23 @@ fn token(metadata: &MetadataMap) -> Option<&str> {
     all.into_iter().find(|text| !text.starts_with("Bearer "))
 }
 
-impl Guard {
+impl AccessGuard {
     /// May the caller change the cluster itself?
     pub(crate) fn admin(&self) -> Result<(), Status> {
         self.manage()?;
-        if self.standing == Standing::Admin { Ok(()) } else { Err(permission_denied()) }
+        if self.privilege == Privilege::Admin { Ok(()) } else { Err(permission_denied()) }
     }
 
     /// May the caller do what concerns the store as a whole, such as taking a snapshot?
     pub(crate) fn operate(&self) -> Result<(), Status> {
         self.manage()?;
-        if self.standing == Standing::Tenant { Err(permission_denied()) } else { Ok(()) }
+        if self.privilege == Privilege::Tenant { Err(permission_denied()) } else { Ok(()) }
     }
 
     /// May the caller manage users and alarms?
     pub(crate) fn manage(&self) -> Result<(), Status> {
         match &self.rights {
-            Rights::All if self.standing != Standing::Tenant => Ok(()),
+            Rights::All if self.privilege != Privilege::Tenant => Ok(()),
             Rights::User(permissions) if permissions.root => Ok(()),
             Rights::All | Rights::User(_) => Err(permission_denied()),
             Rights::Nobody => Err(user_empty()),
@@ -166,7 +167,7 @@ impl Guard {
     /// The part of a range that the caller may read.
     pub(crate) fn read(&self, range: KeyRange) -> Result<KeyRange, Status> {
         let range = reachable(range);
-        if self.standing == Standing::Tenant && overlaps_clusters(&range) {
+        if self.privilege == Privilege::Tenant && overlaps_clusters(&range) {
             return Err(permission_denied());
         }
         match &self.rights {
@@ -188,7 +189,7 @@ impl Guard {
     /// The part of a range that the caller may delete.
     pub(crate) fn delete(&self, range: KeyRange) -> Result<KeyRange, Status> {
         let range = reachable(range);
-        if self.standing != Standing::Admin && overlaps_clusters(&range) {
+        if self.privilege != Privilege::Admin && overlaps_clusters(&range) {
             return Err(permission_denied());
         }
         match &self.rights {
@@ -201,8 +202,8 @@ impl Guard {
 
     /// May the caller write this key?
     pub(crate) fn write(&self, key: &[u8]) -> Result<(), Status> {
-        let clusters = CLUSTERS.iter().any(|prefix| key.starts_with(prefix));
-        if key < FIRST_KEY || (clusters && self.standing != Standing::Admin) {
+        let clusters = CLUSTER_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
+        if key < FIRST_KEY || (clusters && self.privilege != Privilege::Admin) {
             return Err(permission_denied());
         }
         match &self.rights {
@@ -232,7 +233,7 @@ fn reachable(mut range: KeyRange) -> KeyRange {
 
 /// Does a range hold keys of the cluster?
 fn overlaps_clusters(range: &KeyRange) -> bool {
-    CLUSTERS.iter().any(|prefix| overlaps(range, prefix))
+    CLUSTER_PREFIXES.iter().any(|prefix| overlaps(range, prefix))
 }
 
 /// Does a range hold keys that start with `prefix`?

@@ -2,10 +2,10 @@
 
 use quorate_store::KeyRange;
 
-use super::{Guard, Rights, Standing};
+use super::{AccessGuard, Privilege, Rights};
 
-fn guard(standing: Standing) -> Guard {
-    Guard { standing, rights: Rights::All }
+fn guard(privilege: Privilege) -> AccessGuard {
+    AccessGuard { privilege, rights: Rights::All }
 }
 
 fn range(key: &'static [u8], end: &'static [u8]) -> KeyRange {
@@ -14,7 +14,7 @@ fn range(key: &'static [u8], end: &'static [u8]) -> KeyRange {
 
 #[test]
 fn objects_are_written_by_admins_only() {
-    let (user, admin) = (guard(Standing::Local), guard(Standing::Admin));
+    let (user, admin) = (guard(Privilege::Local), guard(Privilege::Admin));
     for key in [&b"/registry/pods/a"[..], b"/registry/", b"/registry-alloc/a"] {
         assert!(user.write(key).is_err());
         admin.write(key).unwrap();
@@ -46,7 +46,7 @@ fn objects_are_written_by_admins_only() {
 
 #[test]
 fn tenants_do_not_see_the_clusters_objects() {
-    let tenant = guard(Standing::Tenant);
+    let tenant = guard(Privilege::Tenant);
     for range in [
         KeyRange::single(&b"/registry/secrets/default/a"[..]),
         KeyRange::prefix("/registry/secrets/"),
@@ -65,7 +65,7 @@ fn tenants_do_not_see_the_clusters_objects() {
 
 #[test]
 fn reserved_keys_are_out_of_reach_of_everybody() {
-    let admin = guard(Standing::Admin);
+    let admin = guard(Privilege::Admin);
     assert!(admin.write(b"\0").is_err());
     assert!(admin.write(b"\0quorate/auth/users/root").is_err());
     assert!(admin.read_key(&"\0quorate/auth".into()).is_err());

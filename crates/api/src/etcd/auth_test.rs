@@ -24,10 +24,10 @@ use tonic::{Code, Request, Status};
 
 use crate::auth::User;
 use crate::etcd::Etcd;
-use crate::etcd::access::Caller;
-use crate::etcd::require_leader::Contact;
+use crate::etcd::access::EtcdCaller;
+use crate::etcd::require_leader::LeaderLossSignal;
 use crate::etcd::testing::{etcd, on, put_of, said, soon};
-use crate::testing::faulty_store::Ailing;
+use crate::testing::faulty_store::FaultyStore;
 
 /// A request with a token.
 fn by<T>(token: &str, message: T) -> Request<T> {
@@ -225,8 +225,9 @@ async fn each_watch_on_a_stream_is_judged_anew() {
     let etcd = etcd().await;
     let (root, alice) = enabled(&etcd).await;
     let (requests, inbound) = mpsc::channel(1);
-    let caller = Caller::of(&by(&alice, ()));
-    let mut responses = etcd.watch_stream(caller, Contact::default(), ReceiverStream::new(inbound));
+    let caller = EtcdCaller::of(&by(&alice, ()));
+    let mut responses =
+        etcd.watch_stream(caller, LeaderLossSignal::default(), ReceiverStream::new(inbound));
     let mut refusal = async || {
         let create = pb::WatchCreateRequest { key: "ab".into(), ..Default::default() };
         let union = pb::watch_request::RequestUnion::CreateRequest(create);
@@ -331,7 +332,7 @@ async fn every_master_knows_and_a_new_one_too() {
 async fn a_master_that_was_down_learns_first_what_became_of_users() {
     let store = MemoryStore::new();
     let (root, _) = enabled(&on(store.clone(), |_| {}).await).await;
-    let returned = Ailing::new(store);
+    let returned = FaultyStore::new(store);
     returned.behind.store(true, Ordering::Relaxed);
     returned.cut_off.store(true, Ordering::Relaxed);
     let etcd = on(returned.clone(), |_| {}).await;

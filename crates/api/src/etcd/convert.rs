@@ -15,7 +15,7 @@ use quorate_store::{
 use tonic::Status;
 
 use super::Etcd;
-use super::access::Guard;
+use super::access::AccessGuard;
 use super::error;
 
 /// Counters travel as signed numbers. Ours do not come near the limit.
@@ -39,7 +39,10 @@ pub(crate) fn consistency(request: &pb::RangeRequest) -> Consistency {
     if request.serializable { Consistency::Serializable } else { Consistency::Linearizable }
 }
 
-pub(crate) fn range_request(r: pb::RangeRequest, guard: &Guard) -> Result<RangeRequest, Status> {
+pub(crate) fn range_request(
+    r: pb::RangeRequest,
+    guard: &AccessGuard,
+) -> Result<RangeRequest, Status> {
     let range = guard.read(key_range(r.key, r.range_end)?)?;
     let known =
         SortOrder::try_from(r.sort_order).is_ok() && SortTarget::try_from(r.sort_target).is_ok();
@@ -68,7 +71,7 @@ pub(crate) fn range_request(r: pb::RangeRequest, guard: &Guard) -> Result<RangeR
     })
 }
 
-pub(crate) fn put_request(r: pb::PutRequest, guard: &Guard) -> Result<PutRequest, Status> {
+pub(crate) fn put_request(r: pb::PutRequest, guard: &AccessGuard) -> Result<PutRequest, Status> {
     if r.key.is_empty() {
         return Err(error::empty_key());
     }
@@ -94,7 +97,7 @@ pub(crate) fn put_request(r: pb::PutRequest, guard: &Guard) -> Result<PutRequest
 
 pub(crate) fn delete_request(
     r: pb::DeleteRangeRequest,
-    guard: &Guard,
+    guard: &AccessGuard,
 ) -> Result<DeleteRangeRequest, Status> {
     let mut range = guard.delete(key_range(r.key, r.range_end)?)?;
     if r.prev_kv {
@@ -103,12 +106,12 @@ pub(crate) fn delete_request(
     Ok(DeleteRangeRequest { range, prev_kv: r.prev_kv })
 }
 
-pub(crate) fn txn_request(r: pb::TxnRequest, guard: &Guard) -> Result<TxnRequest, Status> {
+pub(crate) fn txn_request(r: pb::TxnRequest, guard: &AccessGuard) -> Result<TxnRequest, Status> {
     nested_txn(r, guard, MAX_TXN_OPS)
 }
 
 /// `room`: how many operations are still allowed; each level takes its longest list.
-fn nested_txn(r: pb::TxnRequest, guard: &Guard, room: usize) -> Result<TxnRequest, Status> {
+fn nested_txn(r: pb::TxnRequest, guard: &AccessGuard, room: usize) -> Result<TxnRequest, Status> {
     let longest = r.compare.len().max(r.success.len()).max(r.failure.len());
     let room = room.checked_sub(longest).ok_or_else(error::too_many_operations)?;
     let ops = |ops: Vec<pb::RequestOp>| -> Result<Vec<RequestOp>, Status> {
@@ -121,7 +124,7 @@ fn nested_txn(r: pb::TxnRequest, guard: &Guard, room: usize) -> Result<TxnReques
     })
 }
 
-fn operation(op: pb::RequestOp, guard: &Guard, room: usize) -> Result<RequestOp, Status> {
+fn operation(op: pb::RequestOp, guard: &AccessGuard, room: usize) -> Result<RequestOp, Status> {
     Ok(match op.request {
         Some(PbRequest::RequestRange(r)) => Op::Range(range_request(r, guard)?),
         Some(PbRequest::RequestPut(r)) => Op::Put(put_request(r, guard)?),
@@ -133,7 +136,7 @@ fn operation(op: pb::RequestOp, guard: &Guard, room: usize) -> Result<RequestOp,
     .into())
 }
 
-fn compare(c: pb::Compare, guard: &Guard) -> Result<Compare, Status> {
+fn compare(c: pb::Compare, guard: &AccessGuard) -> Result<Compare, Status> {
     use pb::compare::{CompareTarget as Target, TargetUnion as Operand};
     let range = guard.read(key_range(c.key, c.range_end)?)?;
     let unknown = |_| Status::invalid_argument("etcdserver: unknown comparison in txn request");

@@ -13,21 +13,21 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::access::Guard;
+use super::access::AccessGuard;
 use super::convert::{key_value, signed, unsigned};
 use super::error::store_status;
 use super::queue::{created_at, prefix};
-use super::require_leader::Contact;
+use super::require_leader::LeaderLossSignal;
 use super::{Etcd, error};
 
-/// Leaders that wait for an observer that reads slowly.
-const QUEUE: usize = 8;
+/// Responses buffered for a slow observer.
+const OBSERVE_BUFFER: usize = 8;
 
-type Leaders = Pin<Box<dyn Stream<Item = Result<pb::LeaderResponse, Status>> + Send>>;
+type LeaderStream = Pin<Box<dyn Stream<Item = Result<pb::LeaderResponse, Status>> + Send>>;
 
 #[tonic::async_trait]
 impl Election for Etcd {
-    type ObserveStream = Leaders;
+    type ObserveStream = LeaderStream;
 
     async fn campaign(
         &self,
@@ -35,18 +35,18 @@ impl Election for Etcd {
     ) -> Result<Response<pb::CampaignResponse>, Status> {
         let guard = self.guard(&request).await?;
         let r = request.into_inner();
-        let (place, existing) = self.enqueue(&guard, &r.name, r.lease, r.value.clone()).await?;
+        let (waiter, existing) = self.enqueue(&guard, &r.name, r.lease, r.value.clone()).await?;
         let leader = pb::LeaderKey {
             name: r.name,
-            key: place.key.clone(),
-            rev: signed(place.revision),
-            lease: place.lease,
+            key: waiter.key.clone(),
+            rev: signed(waiter.revision),
+            lease: waiter.lease,
         };
         let changed = match existing {
             Some(kv) if kv.value != r.value => self.change_value(&guard, &leader, r.value).await?,
             _ => 0,
         };
-        let revision = self.wait_turn(&place).await?.max(changed);
+        let revision = self.wait_turn(&waiter).await?.max(changed);
         Ok(Response::new(pb::CampaignResponse {
             header: self.header(revision),
             leader: Some(leader),
@@ -81,14 +81,14 @@ impl Election for Etcd {
     async fn observe(
         &self,
         request: Request<pb::LeaderRequest>,
-    ) -> Result<Response<Leaders>, Status> {
+    ) -> Result<Response<LeaderStream>, Status> {
         let guard = self.guard(&request).await?;
-        let contact = self.contact(request.metadata()).await?;
+        let leader_loss = self.leader_loss(request.metadata()).await?;
         let allowed = guard.read(KeyRange::prefix(prefix(&request.into_inner().name)))?;
-        let (sender, receiver) = mpsc::channel(QUEUE);
+        let (sender, receiver) = mpsc::channel(OBSERVE_BUFFER);
         let observer = Observer { etcd: self.clone(), allowed, out: sender };
         // Task "etcd observe": ends with the stream; its failure is the stream's.
-        tokio::spawn(observer.run(contact));
+        tokio::spawn(observer.run(leader_loss));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 
@@ -112,7 +112,7 @@ impl Election for Etcd {
 impl Etcd {
     async fn change_value(
         &self,
-        guard: &Guard,
+        guard: &AccessGuard,
         leader: &pb::LeaderKey,
         value: Bytes,
     ) -> Result<Revision, Status> {
@@ -160,12 +160,12 @@ enum Stop {
 }
 
 impl Observer {
-    async fn run(self, mut contact: Contact) {
+    async fn run(self, mut leader_loss: LeaderLossSignal) {
         let (cancel, out) = (self.etcd.cancel.clone(), self.out.clone());
         let stop = tokio::select! {
             stop = self.observe() => stop,
             () = out.closed() => Stop::Gone,
-            () = contact.lost() => Stop::Failed(error::no_leader()),
+            () = leader_loss.lost() => Stop::Failed(error::no_leader()),
             () = cancel.cancelled() => Stop::Failed(error::stopped()),
         };
         if let Stop::Failed(status) = stop {
@@ -193,7 +193,7 @@ impl Observer {
         };
         let led = leader.is_some();
         if let Some(leader) = leader {
-            self.tell(leader, found.revision).await?;
+            self.send_leader(leader, found.revision).await?;
         }
         let request = WatchRequest { range, start_revision: from, ..WatchRequest::default() };
         let watcher = self.etcd.store.watch(request);
@@ -209,7 +209,7 @@ impl Observer {
             for event in batch.events {
                 match event.kind {
                     EventType::Delete if led => return Ok(()),
-                    EventType::Put if led => self.tell(event.kv, batch.revision).await?,
+                    EventType::Put if led => self.send_leader(event.kv, batch.revision).await?,
                     EventType::Delete => {}
                     EventType::Put => return Ok(()),
                 }
@@ -217,7 +217,7 @@ impl Observer {
         }
     }
 
-    async fn tell(&self, leader: KeyValue, revision: Revision) -> Result<(), Stop> {
+    async fn send_leader(&self, leader: KeyValue, revision: Revision) -> Result<(), Stop> {
         let response = self.etcd.leader_response(leader, revision);
         self.out.send(Ok(response)).await.map_err(|_| Stop::Gone)
     }

@@ -33,8 +33,8 @@ use tower::{Layer, Service, ServiceExt as _};
 use super::error::too_large;
 use crate::limits::MAX_REQUEST_BYTES;
 
-/// Of text for a message of the largest size: bytes are written in base64.
-const MAX_TEXT: usize = 2 * MAX_REQUEST_BYTES;
+/// Size limit of a JSON body, allowing for the base64 encoding of bytes.
+const MAX_JSON_BYTES: usize = 2 * MAX_REQUEST_BYTES;
 const JSON: &str = "application/json";
 /// Where etcd has had its gateway.
 const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
@@ -47,8 +47,8 @@ const HEADERS: [HeaderName; 5] = [
     HeaderName::from_static("grpc-timeout"),
 ];
 
-/// What follows the prefix, and the call that it stands for.
-const CALLS: &[(&str, &str)] = &[
+/// Path after the prefix, and the gRPC method it maps to.
+const ROUTES: &[(&str, &str)] = &[
     ("kv/range", "/etcdserverpb.KV/Range"),
     ("kv/put", "/etcdserverpb.KV/Put"),
     ("kv/deleterange", "/etcdserverpb.KV/DeleteRange"),
@@ -108,7 +108,7 @@ static DESCRIPTORS: LazyLock<DescriptorPool> =
 /// The call of a path, `None` when it is none of the gateway's.
 fn call_of(path: &str) -> Option<&'static str> {
     let rest = PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))?;
-    CALLS.iter().find(|(name, _)| *name == rest).map(|(_, call)| *call)
+    ROUTES.iter().find(|(name, _)| *name == rest).map(|(_, call)| *call)
 }
 
 /// `/package.Service/Method` in the descriptors.
@@ -182,10 +182,10 @@ async fn translate(
     let problem = Arc::new(OnceLock::new());
     let messages = messages(body, method.input(), Arc::clone(&problem));
     let service = tower::service_fn(move |request: Request<tonic::body::Body>| {
-        inner.clone().oneshot(dress(request, &parts))
+        inner.clone().oneshot(with_caller_identity(request, &parts))
     });
     let mut client = tonic::client::Grpc::new(service).max_decoding_message_size(usize::MAX);
-    let (codec, path) = (Dynamic(method.output()), PathAndQuery::from_static(call));
+    let (codec, path) = (DynamicCodec(method.output()), PathAndQuery::from_static(call));
     // What the caller has sent wrongly is the reason for whatever the service says of it.
     let explain = move |status| problem.get().cloned().unwrap_or(status);
     let messages = tonic::Request::new(messages);
@@ -209,8 +209,8 @@ async fn translate(
     json(Body::from_stream(lines))
 }
 
-/// The call bears what the request has shown about its caller.
-fn dress(request: Request<tonic::body::Body>, original: &Parts) -> Request<Body> {
+/// Copies the original request's credentials and connection data to the gRPC call.
+fn with_caller_identity(request: Request<tonic::body::Body>, original: &Parts) -> Request<Body> {
     let mut request = request.map(Body::new);
     // By it the middleware knows what a browser may have sent.
     *request.version_mut() = original.version;
@@ -231,7 +231,7 @@ fn messages(
     problem: Arc<OnceLock<Status>>,
 ) -> impl Stream<Item = DynamicMessage> + Send + 'static {
     let read = async move {
-        let text = Limited::new(body, MAX_TEXT).collect().await.map_err(|_| too_large())?;
+        let text = Limited::new(body, MAX_JSON_BYTES).collect().await.map_err(|_| too_large())?;
         parse(&text.to_bytes(), &kind).map_err(|error| Status::invalid_argument(error.to_string()))
     };
     futures::stream::once(read).flat_map(move |messages| {
@@ -298,10 +298,10 @@ fn http_code(code: Code) -> StatusCode {
     }
 }
 
-/// Messages whose types are known by their descriptors only; that of the answers.
-struct Dynamic(MessageDescriptor);
+/// Codec for messages known only by descriptor. Holds the response's descriptor.
+struct DynamicCodec(MessageDescriptor);
 
-impl Codec for Dynamic {
+impl Codec for DynamicCodec {
     type Encode = DynamicMessage;
     type Decode = DynamicMessage;
     type Encoder = Self;
@@ -316,7 +316,7 @@ impl Codec for Dynamic {
     }
 }
 
-impl Encoder for Dynamic {
+impl Encoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 
@@ -325,7 +325,7 @@ impl Encoder for Dynamic {
     }
 }
 
-impl Decoder for Dynamic {
+impl Decoder for DynamicCodec {
     type Item = DynamicMessage;
     type Error = Status;
 

@@ -92,7 +92,7 @@ async fn a_lease_is_renewed_once_for_each_object() {
 
 #[test]
 fn each_path_has_its_call_and_each_call_a_path() {
-    for (path, call) in CALLS {
+    for (path, call) in ROUTES {
         assert!(method(call).is_some(), "{path}");
     }
     let packages = ["etcdserverpb", "v3electionpb", "v3lockpb"];
@@ -103,7 +103,7 @@ fn each_path_has_its_call_and_each_call_a_path() {
             .map(|m| format!("/{}/{}", service.full_name(), m.name()))
             .collect::<Vec<_>>()
     });
-    let without = all.filter(|call| !CALLS.iter().any(|(_, known)| known == call));
+    let without = all.filter(|call| !ROUTES.iter().any(|(_, known)| known == call));
     // etcd has none for it either.
     assert_eq!(without.collect::<Vec<_>>(), ["/etcdserverpb.Maintenance/Hash"]);
 }

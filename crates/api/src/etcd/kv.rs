@@ -8,7 +8,7 @@ use quorate_store::{LeaseId, Op, OpResult, RequestOp, TxnRequest, TxnResponse};
 use tonic::{Request, Response, Status};
 
 use super::Etcd;
-use super::access::Guard;
+use super::access::AccessGuard;
 use super::convert::{
     consistency, delete_request, put_request, range_request, txn_request, unsigned,
 };
@@ -87,7 +87,7 @@ impl Etcd {
     /// otherwise nobody else could do that any more (etcd: `checkLeasePuts`).
     pub(crate) async fn transact_for(
         &self,
-        guard: &Guard,
+        guard: &AccessGuard,
         txn: TxnRequest,
     ) -> Result<TxnResponse, Status> {
         if guard.is_limited() {
@@ -99,7 +99,7 @@ impl Etcd {
     }
 
     /// A transaction of one operation: the revision after it, and its result.
-    async fn single(&self, guard: &Guard, op: Op) -> Result<(u64, OpResult), Status> {
+    async fn single(&self, guard: &AccessGuard, op: Op) -> Result<(u64, OpResult), Status> {
         let txn = TxnRequest { success: vec![op.into()], ..TxnRequest::default() };
         let mut done = self.transact_for(guard, txn).await?;
         let result = done.responses.pop().and_then(|response| response.result);

@@ -13,21 +13,21 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Etcd;
-use super::access::Guard;
+use super::access::AccessGuard;
 use super::error::{lease_ttl_too_large, stopped, store_status};
 
 /// The longest time to live, in seconds (etcd's limit).
 const MAX_TTL: i64 = 9_000_000_000;
-/// Renewals of one stream that are under way at once, and answers that wait for its client. Each is
-/// confirmed by a quorum: one after the other, a client with thousands of leases would lose them.
-const TOGETHER: usize = 128;
+/// Renewals in flight per stream, and responses buffered for its client. Each needs a quorum round
+/// trip; done serially, a client with thousands of leases would lose them.
+const MAX_CONCURRENT_RENEWALS: usize = 128;
 
-type Answer = Result<pb::LeaseKeepAliveResponse, Status>;
-type Answers = Pin<Box<dyn Stream<Item = Answer> + Send>>;
+type KeepAliveResult = Result<pb::LeaseKeepAliveResponse, Status>;
+type KeepAliveStream = Pin<Box<dyn Stream<Item = KeepAliveResult> + Send>>;
 
 #[tonic::async_trait]
 impl Lease for Etcd {
-    type LeaseKeepAliveStream = Answers;
+    type LeaseKeepAliveStream = KeepAliveStream;
 
     async fn lease_grant(
         &self,
@@ -67,9 +67,9 @@ impl Lease for Etcd {
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Answers>, Status> {
+    ) -> Result<Response<KeepAliveStream>, Status> {
         self.guard(&request).await?.authenticated()?;
-        let (out, receiver) = mpsc::channel(TOGETHER);
+        let (out, receiver) = mpsc::channel(MAX_CONCURRENT_RENEWALS);
         let (etcd, inbound) = (self.clone(), request.into_inner());
         // Task "etcd keep alive": ends with the stream; its failure is the stream's.
         tokio::spawn(async move {
@@ -131,7 +131,7 @@ impl Lease for Etcd {
 
 impl Etcd {
     /// May the caller end this lease? Its keys are deleted with it.
-    pub(crate) async fn may_revoke(&self, guard: &Guard, id: LeaseId) -> Result<(), Status> {
+    pub(crate) async fn may_revoke(&self, guard: &AccessGuard, id: LeaseId) -> Result<(), Status> {
         let lease = self.store.lease_time_to_live(id, true).await.map_err(store_status)?;
         let mut keys = lease.into_iter().flat_map(|lease| lease.keys);
         keys.try_for_each(|key| guard.write(&key))
@@ -141,10 +141,10 @@ impl Etcd {
     async fn keep_alive(
         &self,
         inbound: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>>,
-        out: &mpsc::Sender<Answer>,
+        out: &mpsc::Sender<KeepAliveResult>,
     ) {
         let ids = inbound.scan((), |(), request| ready(request.ok().map(|request| request.id)));
-        let mut groups = pin!(ids.ready_chunks(TOGETHER));
+        let mut groups = pin!(ids.ready_chunks(MAX_CONCURRENT_RENEWALS));
         while let Some(ids) = groups.next().await {
             for answer in join_all(ids.into_iter().map(|id| self.renew(id))).await {
                 let last = answer.is_err();
@@ -155,7 +155,7 @@ impl Etcd {
         }
     }
 
-    async fn renew(&self, id: LeaseId) -> Answer {
+    async fn renew(&self, id: LeaseId) -> KeepAliveResult {
         let ttl = self.store.lease_keep_alive(id).await.map_err(store_status)?;
         Ok(pb::LeaseKeepAliveResponse { header: self.header_now(), id, ttl: ttl.max(0) })
     }

@@ -10,7 +10,7 @@ use tonic::{Code, Request};
 
 use crate::etcd::Etcd;
 use crate::etcd::testing::{etcd, on, put_of, said, soon};
-use crate::testing::faulty_store::{Ailing, RENEWAL};
+use crate::testing::faulty_store::{FaultyStore, RENEWAL_LATENCY};
 
 async fn grant(etcd: &Etcd, id: i64, ttl: i64) -> pb::LeaseGrantResponse {
     let request = pb::LeaseGrantRequest { ttl, id };
@@ -88,8 +88,8 @@ async fn keep_alives_are_answered_in_order() {
 #[tokio::test(start_paused = true)]
 async fn one_stream_keeps_more_leases_alive_than_it_could_one_after_the_other() {
     const LEASES: i64 = 1000;
-    let etcd = on(Ailing::new(MemoryStore::new()), |_| {}).await;
-    let ttl = (RENEWAL * LEASES as u32 / 2).as_secs().cast_signed();
+    let etcd = on(FaultyStore::new(MemoryStore::new()), |_| {}).await;
+    let ttl = (RENEWAL_LATENCY * LEASES as u32 / 2).as_secs().cast_signed();
     for id in 1..=LEASES {
         grant(&etcd, id, ttl).await;
     }

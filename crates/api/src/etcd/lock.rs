@@ -15,9 +15,9 @@ impl Lock for Etcd {
     ) -> Result<Response<pb::LockResponse>, Status> {
         let guard = self.guard(&request).await?;
         let r = request.into_inner();
-        let (place, _) = self.enqueue(&guard, &r.name, r.lease, bytes::Bytes::new()).await?;
-        let revision = self.wait_turn(&place).await?;
-        Ok(Response::new(pb::LockResponse { header: self.header(revision), key: place.key }))
+        let (waiter, _) = self.enqueue(&guard, &r.name, r.lease, bytes::Bytes::new()).await?;
+        let revision = self.wait_turn(&waiter).await?;
+        Ok(Response::new(pb::LockResponse { header: self.header(revision), key: waiter.key }))
     }
 
     async fn unlock(

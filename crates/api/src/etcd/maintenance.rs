@@ -19,8 +19,8 @@ use super::{Etcd, has_leader};
 
 /// The version of etcd whose API this is. Clients decide by it what they may ask for.
 pub(crate) const ETCD_VERSION: &str = "3.5.21";
-/// Chunks of a snapshot that wait for a client that reads slowly.
-const QUEUE: usize = 2;
+/// Snapshot chunks buffered for a slow client.
+const SNAPSHOT_BUFFER: usize = 2;
 
 type Chunk = Result<pb::SnapshotResponse, Status>;
 type Chunks = Pin<Box<dyn Stream<Item = Chunk> + Send>>;
@@ -115,7 +115,7 @@ impl Maintenance for Etcd {
     ) -> Result<Response<Chunks>, Status> {
         self.guard_stale(&request)?.operate()?;
         let snapshot = self.store.snapshot().await.map_err(store_status)?;
-        let (out, receiver) = mpsc::channel(QUEUE);
+        let (out, receiver) = mpsc::channel(SNAPSHOT_BUFFER);
         let etcd = self.clone();
         // Task "etcd snapshot": ends with the stream; its failure is the stream's.
         tokio::spawn(async move {

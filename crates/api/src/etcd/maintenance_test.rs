@@ -14,7 +14,7 @@ use tonic::{Code, Request};
 
 use crate::etcd::Etcd;
 use crate::etcd::testing::{etcd, etcd_with, on, put_of, said, soon};
-use crate::testing::faulty_store::Ailing;
+use crate::testing::faulty_store::FaultyStore;
 
 async fn alarm(etcd: &Etcd, action: AlarmAction, kind: pb::AlarmType) -> Vec<pb::AlarmMember> {
     let request = pb::AlarmRequest { action: action.into(), member_id: 0, alarm: kind.into() };
@@ -80,7 +80,7 @@ async fn status_hashes_and_members() {
 /// It goes on naming the last leader to itself.
 #[tokio::test]
 async fn a_master_that_is_cut_off_says_that_it_has_no_leader() {
-    let store = Ailing::new(MemoryStore::new());
+    let store = FaultyStore::new(MemoryStore::new());
     let etcd = on(store.clone(), |_| {}).await;
     store.cut_off.store(true, Ordering::Relaxed);
     let status = etcd.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();

@@ -146,8 +146,8 @@ impl Etcd {
             cancel,
         };
         etcd.read_users().await?;
-        tokio::spawn(etcd.clone().follow_users());
-        tokio::spawn(etcd.clone().follow_leader());
+        tokio::spawn(etcd.clone().watch_users());
+        tokio::spawn(etcd.clone().monitor_leader());
         Ok(etcd)
     }
 

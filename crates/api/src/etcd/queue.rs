@@ -13,17 +13,17 @@ use quorate_store::{
 use tonic::Status;
 
 use super::Etcd;
-use super::access::Guard;
+use super::access::AccessGuard;
 use super::error::store_status;
 
 /// Time to live, in seconds, of leases granted to those who bring none: clientv3's default.
 const SESSION_TTL: i64 = 60;
-/// Leases are kept alive this often in their time to live.
-const KEEP_ALIVES: u32 = 3;
+/// How often a waiter's lease is renewed per TTL.
+const RENEWALS_PER_TTL: u32 = 3;
 
-/// A place in a queue.
+/// An entry in a lock or election queue.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Waiter {
     pub prefix: Bytes,
     pub key: Bytes,
     /// Creation revision of the key.
@@ -64,11 +64,11 @@ impl Etcd {
     /// what its key holds, which is returned.
     pub(crate) async fn enqueue(
         &self,
-        guard: &Guard,
+        guard: &AccessGuard,
         name: &[u8],
         lease: LeaseId,
         value: Bytes,
-    ) -> Result<(Place, Option<KeyValue>), Status> {
+    ) -> Result<(Waiter, Option<KeyValue>), Status> {
         let prefix = prefix(name);
         let (lease, ttl) = self.session(lease).await?;
         let key: Bytes = [prefix.as_ref(), format!("{lease:x}").as_bytes()].concat().into();
@@ -88,7 +88,7 @@ impl Etcd {
         let revision = existing.as_ref().map_or(done.revision, |kv| kv.create_revision);
         let has_turn = found(&done, 1).is_some_and(|first| first.create_revision == revision);
         let turn = has_turn.then_some(done.revision);
-        Ok((Place { prefix, key, revision, lease, ttl, turn }, existing))
+        Ok((Waiter { prefix, key, revision, lease, ttl, turn }, existing))
     }
 
     /// The lease to wait on, and its time to live.
@@ -108,33 +108,38 @@ impl Etcd {
     /// Waits until nobody is before this place, keeping the lease alive meanwhile. When the wait
     /// is given up (the future is dropped), so is the place; but not one that had the turn already,
     /// for its holder may only have asked again.
-    pub(crate) async fn wait_turn(&self, place: &Place) -> Result<Revision, Status> {
-        if let Some(revision) = place.turn {
+    pub(crate) async fn wait_turn(&self, waiter: &Waiter) -> Result<Revision, Status> {
+        if let Some(revision) = waiter.turn {
             return Ok(revision);
         }
-        let mut leave = Leave { etcd: self.clone(), place: Some(place.clone()) };
+        let mut dequeue = DequeueGuard { etcd: self.clone(), waiter: Some(waiter.clone()) };
         let revision = loop {
             let request = RangeRequest {
-                max_create_revision: place.revision.saturating_sub(1),
+                max_create_revision: waiter.revision.saturating_sub(1),
                 sort_order: SortOrder::Descend.into(),
                 sort_target: SortTarget::Create.into(),
                 limit: 1,
                 keys_only: true,
-                ..RangeRequest::new(KeyRange::prefix(place.prefix.clone()))
+                ..RangeRequest::new(KeyRange::prefix(waiter.prefix.clone()))
             };
             let before = self.read(request).await?;
             let Some(ahead) = before.kvs.into_iter().next() else { break before.revision };
-            self.wait_deleted(&ahead.key, before.revision + 1, place).await?;
+            self.wait_deleted(&ahead.key, before.revision + 1, waiter).await?;
         };
-        let own = self.read(RangeRequest::key(place.key.clone())).await?;
-        if own.kvs.first().is_none_or(|kv| kv.create_revision != place.revision) {
+        let own = self.read(RangeRequest::key(waiter.key.clone())).await?;
+        if own.kvs.first().is_none_or(|kv| kv.create_revision != waiter.revision) {
             return Err(Status::unknown("mutex: session is expired"));
         }
-        leave.place = None;
+        dequeue.waiter = None;
         Ok(revision)
     }
 
-    async fn wait_deleted(&self, key: &Bytes, from: Revision, place: &Place) -> Result<(), Status> {
+    async fn wait_deleted(
+        &self,
+        key: &Bytes,
+        from: Revision,
+        waiter: &Waiter,
+    ) -> Result<(), Status> {
         let range = KeyRange::single(key.clone());
         let request = WatchRequest { range, start_revision: from, ..WatchRequest::default() };
         let mut watcher = match self.store.watch(request) {
@@ -143,7 +148,7 @@ impl Etcd {
             Err(StoreError::Compacted(_)) => return Ok(()),
             Err(other) => return Err(store_status(other)),
         };
-        let mut alive = tokio::time::interval(place.ttl / KEEP_ALIVES);
+        let mut alive = tokio::time::interval(waiter.ttl / RENEWALS_PER_TTL);
         loop {
             tokio::select! {
                 batch = watcher.next() => match batch {
@@ -156,7 +161,7 @@ impl Etcd {
                 },
                 _ = alive.tick() => {
                     // A failure is not the end of the lease; its end is noticed at the turn.
-                    if let Err(error) = self.store.lease_keep_alive(place.lease).await {
+                    if let Err(error) = self.store.lease_keep_alive(waiter.lease).await {
                         tracing::debug!(%error, "failed to renew the lease of a lock waiter");
                     }
                 }
@@ -182,21 +187,21 @@ fn found(done: &TxnResponse, operation: usize) -> Option<KeyValue> {
     }
 }
 
-/// Gives up a place unless told otherwise.
-struct Leave {
+/// Deletes the waiter's key on drop, unless disarmed.
+struct DequeueGuard {
     etcd: Etcd,
-    place: Option<Place>,
+    waiter: Option<Waiter>,
 }
 
-impl Drop for Leave {
+impl Drop for DequeueGuard {
     fn drop(&mut self) {
-        let Some(place) = self.place.take() else { return };
+        let Some(waiter) = self.waiter.take() else { return };
         let etcd = self.etcd.clone();
         // Task "leave queue": when it fails, the key goes with its lease.
         tokio::spawn(async move {
             let txn = TxnRequest {
-                compare: vec![created_at(&place.key, place.revision)],
-                ..TxnRequest::delete(KeyRange::single(place.key))
+                compare: vec![created_at(&waiter.key, waiter.revision)],
+                ..TxnRequest::delete(KeyRange::single(waiter.key))
             };
             if let Err(status) = etcd.transact(txn).await {
                 tracing::debug!(%status, "failed to delete waiter key; its lease will expire it");

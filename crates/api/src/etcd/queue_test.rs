@@ -16,7 +16,7 @@ use tonic::{Code, Request, Status};
 
 use crate::etcd::Etcd;
 use crate::etcd::testing::{etcd, on, said, soon};
-use crate::testing::faulty_store::Ailing;
+use crate::testing::faulty_store::FaultyStore;
 
 async fn lease(etcd: &Etcd, id: i64) -> i64 {
     let request = pb::LeaseGrantRequest { ttl: 60, id };
@@ -68,7 +68,7 @@ async fn a_lock_has_one_holder_and_passes_in_order() {
 /// As when the time of the second call is up before it has an answer.
 #[tokio::test]
 async fn who_asks_again_for_what_it_holds_does_not_lose_it() {
-    let store = Ailing::new(MemoryStore::new());
+    let store = FaultyStore::new(MemoryStore::new());
     let etcd = on(store.clone(), |_| {}).await;
     lease(&etcd, 1).await;
     let held = lock(&etcd, 1).await.unwrap();

@@ -11,26 +11,27 @@ use tonic::metadata::MetadataMap;
 
 use super::{Etcd, error};
 
-/// Sent, with the value "true", by clients that want an error rather than silence when there is no
-/// leader (etcd: `rpctypes.MetadataRequireLeaderKey`).
-const LEADER_WANTED: &str = "hasleader";
-/// Longest wait for an answer, and the time between two questions.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// So many questions in a row without an answer end the streams of those clients. As in etcd that
-/// takes longer than an election: to open all streams elsewhere costs more than a short silence.
-const FAILURES: u32 = 3;
+/// Metadata key, set to "true" by clients that want an error when there is no leader (etcd:
+/// `rpctypes.MetadataRequireLeaderKey`).
+const REQUIRE_LEADER_KEY: &str = "hasleader";
+/// Timeout of one leader check, and the interval between checks.
+const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Consecutive failed checks that close the streams that require a leader. As in etcd this outlasts
+/// an election, because reopening all streams elsewhere costs more than a short stall.
+const MAX_FAILED_CHECKS: u32 = 3;
 
-/// Does the store reach a leader now? Takes [`PATIENCE`] at most.
+/// Does the store reach a leader now? Takes [`LEADER_CHECK_TIMEOUT`] at most.
 pub(crate) async fn has_leader(store: &dyn Store) -> bool {
-    let asked = timeout(PATIENCE, store.read_revision()).await;
+    let asked = timeout(LEADER_CHECK_TIMEOUT, store.read_revision()).await;
     !matches!(asked, Err(_) | Ok(Err(StoreError::Unavailable { .. })))
 }
 
-/// Tells a stream that the leader is lost. The default, for clients that do not mind, never does.
+/// Notifies a stream that the leader is lost. The default, for clients that do not require a
+/// leader, never fires.
 #[derive(Debug, Default)]
-pub(crate) struct Contact(Option<Receiver<()>>);
+pub(crate) struct LeaderLossSignal(Option<Receiver<()>>);
 
-impl Contact {
+impl LeaderLossSignal {
     /// Waits until the leader is lost. Cancel-safe.
     pub(crate) async fn lost(&mut self) {
         let lost = match &mut self.0 {
@@ -48,26 +49,32 @@ impl Etcd {
     ///
     /// # Errors
     /// When its client wants a leader, and there is none.
-    pub(crate) async fn contact(&self, metadata: &MetadataMap) -> Result<Contact, Status> {
-        if metadata.get(LEADER_WANTED).is_none_or(|wanted| wanted.as_encoded_bytes() != b"true") {
-            return Ok(Contact::default());
+    pub(crate) async fn leader_loss(
+        &self,
+        metadata: &MetadataMap,
+    ) -> Result<LeaderLossSignal, Status> {
+        if metadata
+            .get(REQUIRE_LEADER_KEY)
+            .is_none_or(|wanted| wanted.as_encoded_bytes() != b"true")
+        {
+            return Ok(LeaderLossSignal::default());
         }
         if !has_leader(&*self.store).await {
             return Err(error::no_leader());
         }
-        Ok(Contact(Some(self.leader_lost.subscribe())))
+        Ok(LeaderLossSignal(Some(self.leader_lost.subscribe())))
     }
 
-    /// Task "etcd contact": asks for a leader as long as streams want one, until the master ends.
-    pub(crate) async fn follow_leader(self) {
-        let (mut failures, mut turns) = (0, interval(PATIENCE));
+    /// Task "etcd leader monitor": asks for a leader as long as streams want one, until the master ends.
+    pub(crate) async fn monitor_leader(self) {
+        let (mut failures, mut turns) = (0, interval(LEADER_CHECK_TIMEOUT));
         while self.cancel.run_until_cancelled(turns.tick()).await.is_some() {
             if self.leader_lost.receiver_count() == 0 || has_leader(&*self.store).await {
                 failures = 0;
                 continue;
             }
             failures += 1;
-            if failures == FAILURES {
+            if failures == MAX_FAILED_CHECKS {
                 failures = 0;
                 self.leader_lost.send_replace(());
             }

@@ -13,7 +13,7 @@ use super::auth::Hasher;
 use super::{Etcd, EtcdOptions};
 
 /// Nothing here takes longer unless it is broken.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn etcd() -> Etcd {
     etcd_with(|_| {}).await
@@ -35,7 +35,7 @@ pub(crate) async fn on(store: SharedStore, change: impl FnOnce(&mut EtcdOptions)
 
 /// Fails the test instead of hanging it.
 pub(crate) async fn soon<T>(work: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, work).await.expect("a response within the test timeout")
+    tokio::time::timeout(TEST_TIMEOUT, work).await.expect("a response within the test timeout")
 }
 
 pub(crate) fn put_of(key: &str, value: &str) -> pb::PutRequest {

@@ -21,13 +21,13 @@ use tokio::sync::watch::Receiver;
 use tokio::time::Interval;
 use tonic::{Code, Request, Response, Status, Streaming};
 
-use super::access::Caller;
+use super::access::EtcdCaller;
 use super::convert::{signed, unsigned};
-use super::require_leader::Contact;
+use super::require_leader::LeaderLossSignal;
 use super::{Etcd, error};
 
-/// Responses that are made ahead of the connection; a little more when a batch makes several.
-const AHEAD: usize = 64;
+/// Responses prepared ahead of the connection; slightly more if one batch yields several.
+const MAX_BUFFERED_RESPONSES: usize = 64;
 /// A response is cut after the revision that brings it to this size, and within a revision
 /// when the client takes fragments. Many clients take 4 MiB at most. Nothing is made ahead beyond
 /// this either.
@@ -54,9 +54,9 @@ impl Watch for Etcd {
         {
             return Err(refused);
         }
-        let contact = self.contact(request.metadata()).await?;
-        let caller = Caller::of(&request);
-        Ok(Response::new(self.watch_stream(caller, contact, request.into_inner())))
+        let leader_loss = self.leader_loss(request.metadata()).await?;
+        let caller = EtcdCaller::of(&request);
+        Ok(Response::new(self.watch_stream(caller, leader_loss, request.into_inner())))
     }
 }
 
@@ -64,8 +64,8 @@ impl Etcd {
     /// What the caller may do is looked up for each watch that is created on the stream.
     pub(super) fn watch_stream(
         &self,
-        caller: Caller,
-        contact: Contact,
+        caller: EtcdCaller,
+        leader_loss: LeaderLossSignal,
         inbound: impl Stream<Item = Inbound> + Send + Unpin + 'static,
     ) -> Responses {
         let mut notify = tokio::time::interval(self.options.progress_notify);
@@ -74,7 +74,7 @@ impl Etcd {
             applied: self.store.applied(),
             etcd: self.clone(),
             caller,
-            contact,
+            leader_loss,
             inbound,
             asking: true,
             notify,
@@ -99,8 +99,8 @@ impl Etcd {
 /// One stream.
 struct Session<I> {
     etcd: Etcd,
-    caller: Caller,
-    contact: Contact,
+    caller: EtcdCaller,
+    leader_loss: LeaderLossSignal,
     inbound: I,
     /// Until the client has closed its side. It still wants to hear of what it watches.
     asking: bool,
@@ -110,8 +110,8 @@ struct Session<I> {
     out: VecDeque<pb::WatchResponse>,
     out_bytes: usize,
     /// After `out` comes nothing but this.
-    last: Option<Last>,
-    watches: BTreeMap<i64, Watched>,
+    last: Option<StreamEnd>,
+    watches: BTreeMap<i64, ActiveWatch>,
     /// Rung, with its id, for each watch that may have something.
     bell: Arc<Bell>,
     /// The watches to be looked at; the one that was last.
@@ -125,13 +125,13 @@ struct Session<I> {
 }
 
 /// How a stream ends.
-enum Last {
+enum StreamEnd {
     /// There is nobody to tell, or nothing more to be told.
     Done,
     Status(Status),
 }
 
-struct Watched {
+struct ActiveWatch {
     watcher: Watcher,
     fragment: bool,
     progress_notify: bool,
@@ -146,10 +146,10 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
                 return Some(Ok(response));
             }
             match &self.last {
-                Some(Last::Done) => return None,
-                Some(Last::Status(status)) => {
+                Some(StreamEnd::Done) => return None,
+                Some(StreamEnd::Status(status)) => {
                     let status = status.clone();
-                    self.last = Some(Last::Done);
+                    self.last = Some(StreamEnd::Done);
                     return Some(Err(status));
                 }
                 None => self.step().await,
@@ -170,7 +170,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
                 self.notify_progress();
             }
             if !self.asking && self.watches.is_empty() {
-                self.last = Some(Last::Done);
+                self.last = Some(StreamEnd::Done);
                 return;
             }
         }
@@ -178,12 +178,12 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         tokio::select! {
             biased;
             () = self.etcd.cancel.cancelled() => self.end(error::stopped()),
-            () = self.contact.lost() => self.end(error::no_leader()),
+            () = self.leader_loss.lost() => self.end(error::no_leader()),
             request = self.inbound.next(), if self.asking => match request {
                 Some(Ok(request)) => self.request(request),
                 None => self.asking = false,
                 // A broken stream has nobody to tell.
-                Some(Err(_)) => self.last = Some(Last::Done),
+                Some(Err(_)) => self.last = Some(StreamEnd::Done),
             },
             _ = self.notify.tick() => {
                 self.round_is_over = true;
@@ -200,7 +200,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     fn pump(&mut self, now: Revision) {
         let mut again = Vec::new();
         let header = self.etcd.header(now);
-        while self.out.len() < AHEAD
+        while self.out.len() < MAX_BUFFERED_RESPONSES
             && self.out_bytes < RESPONSE_BYTES
             && let Some(id) = self.next_due()
         {
@@ -273,7 +273,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
             ..session.canceled(NO_WATCH, reason)
         };
         let range = range(r.key, r.range_end);
-        let range = match self.etcd.judge(&self.caller).and_then(|guard| guard.read(range)) {
+        let range = match self.etcd.guard_for(&self.caller).and_then(|guard| guard.read(range)) {
             Ok(range) => range,
             Err(status) => {
                 // The text of a Go client's error, as etcd sends it: clients compare it.
@@ -308,7 +308,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
             Ok(mut watcher) => {
                 watcher.rings(&self.bell, id.cast_unsigned());
                 self.due.insert(id);
-                let watched = Watched {
+                let watched = ActiveWatch {
                     watcher,
                     fragment: r.fragment,
                     progress_notify: r.progress_notify,
@@ -379,7 +379,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
 
     /// The last word on the stream.
     fn end(&mut self, status: Status) {
-        self.last = Some(Last::Status(status));
+        self.last = Some(StreamEnd::Status(status));
     }
 }
 
@@ -388,7 +388,7 @@ fn range(key: Bytes, end: Bytes) -> KeyRange {
     KeyRange { key: if key.is_empty() { Bytes::from_static(&[0]) } else { key }, end }
 }
 
-impl Watched {
+impl ActiveWatch {
     /// Adds a batch as responses of bearable size, and says about how many bytes that is. Only the
     /// last fragment of a revision is not marked as one.
     fn respond(

@@ -15,10 +15,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Status};
 
-use super::{Caller, Contact};
+use super::{EtcdCaller, LeaderLossSignal};
 use crate::etcd::Etcd;
 use crate::etcd::testing::{self, etcd, etcd_with, put_of, said, soon};
-use crate::testing::faulty_store::Ailing;
+use crate::testing::faulty_store::FaultyStore;
 
 /// A client's end of a watch stream.
 struct Client {
@@ -28,13 +28,13 @@ struct Client {
 
 impl Client {
     fn of(etcd: &Etcd) -> Self {
-        Self::with(etcd, Contact::default())
+        Self::with(etcd, LeaderLossSignal::default())
     }
 
-    fn with(etcd: &Etcd, contact: Contact) -> Self {
+    fn with(etcd: &Etcd, leader_loss: LeaderLossSignal) -> Self {
         let (requests, inbound) = mpsc::channel(64);
-        let caller = Caller::of(&Request::new(()));
-        let responses = etcd.watch_stream(caller, contact, ReceiverStream::new(inbound));
+        let caller = EtcdCaller::of(&Request::new(()));
+        let responses = etcd.watch_stream(caller, leader_loss, ReceiverStream::new(inbound));
         Self { requests, responses }
     }
 
@@ -259,12 +259,12 @@ async fn who_has_no_more_to_ask_still_hears() {
 /// The clock stands still unless somebody waits for it.
 #[tokio::test(start_paused = true)]
 async fn who_wants_a_leader_hears_when_there_is_none_any_more() {
-    let store = Ailing::new(MemoryStore::new());
+    let store = FaultyStore::new(MemoryStore::new());
     let etcd = testing::on(store.clone(), |_| {}).await;
     let mut metadata = MetadataMap::new();
     metadata.insert("hasleader", "true".parse().unwrap());
-    let contact = etcd.contact(&metadata).await.unwrap();
-    let (mut careful, mut patient) = (Client::with(&etcd, contact), Client::of(&etcd));
+    let leader_loss = etcd.leader_loss(&metadata).await.unwrap();
+    let (mut careful, mut patient) = (Client::with(&etcd, leader_loss), Client::of(&etcd));
     for client in [&mut careful, &mut patient] {
         client.create(on("a")).await;
     }
@@ -278,7 +278,7 @@ async fn who_wants_a_leader_hears_when_there_is_none_any_more() {
     let status = soon(careful.responses.next()).await.unwrap().unwrap_err();
     assert_eq!(said(&status), no_leader);
     assert!(soon(careful.responses.next()).await.is_none());
-    assert_eq!(said(&etcd.contact(&metadata).await.unwrap_err()), no_leader);
+    assert_eq!(said(&etcd.leader_loss(&metadata).await.unwrap_err()), no_leader);
     etcd.must_put("a", "").await;
     assert_eq!(patient.events(1).await, ["0:+a"], "who did not ask for a leader goes on");
 }

@@ -26,20 +26,20 @@ use crate::etcd::alarm_name;
 use crate::grpc::caller;
 use crate::limits::{Effect, within};
 
-/// The leader has a quorum when a majority has answered within this time.
-const QUORUM_FRESH_MS: u64 = 2_000;
-/// How long a probe waits for its read: several round trips between distant masters.
-const PROBE_READ: Duration = Duration::from_millis(1_500);
-/// How long it waits for each other master.
-const PROBE_PEER: Duration = Duration::from_millis(750);
+/// The leader counts as having a quorum if a majority acknowledged it within this time.
+const MAX_QUORUM_ACK_AGE_MS: u64 = 2_000;
+/// Timeout of a probe's read: several round trips between distant masters.
+const PROBE_READ_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Timeout of a probe's request to each other master.
+const PROBE_PEER_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long a compaction may take. It rewrites the whole state.
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
 /// Linux' page size on the machines that we run on.
 const PAGE_BYTES: u64 = 4096;
 
-/// What a master needs to let others join.
+/// What a master needs in order to let other machines join.
 #[derive(Debug)]
-pub struct Joining {
+pub struct JoinOptions {
     /// Signs their certificates.
     pub authority: Authority,
     /// Address of the Service `kubernetes`, at which masters serve, too.
@@ -53,7 +53,7 @@ pub(crate) struct ClusterService {
     pub cluster_id: String,
     pub version: String,
     /// `None`: others cannot join by way of this master.
-    pub joining: Option<Arc<Joining>>,
+    pub joining: Option<Arc<JoinOptions>>,
     /// See [`crate::ApiOptions::master_options`].
     pub master_options: Vec<String>,
 }
@@ -79,7 +79,7 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::JoinResponse>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        within(&metadata, Effect::Write, self.admit(caller, r)).await.map(Response::new)
+        within(&metadata, Effect::Write, self.handle_join(caller, r)).await.map(Response::new)
     }
 
     async fn promote_member(
@@ -137,8 +137,9 @@ impl Cluster for ClusterService {
         &self,
         _: Request<v1::ProbeRequest>,
     ) -> Result<Response<v1::ProbeResponse>, Status> {
-        let read = tokio::time::timeout(PROBE_READ, self.store.read_revision());
-        let (read, unreachable) = tokio::join!(read, self.store.unreachable_members(PROBE_PEER));
+        let read = tokio::time::timeout(PROBE_READ_TIMEOUT, self.store.read_revision());
+        let (read, unreachable) =
+            tokio::join!(read, self.store.unreachable_members(PROBE_PEER_TIMEOUT));
         let read_error = match read {
             Ok(Ok(_)) => String::new(),
             Ok(Err(error)) => error.to_string(),
@@ -195,7 +196,7 @@ impl Cluster for ClusterService {
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
         let (metadata, _, r) = request.into_parts();
-        within(&metadata, Effect::Write, self.hand_over(r.to)).await.map(Response::new)
+        within(&metadata, Effect::Write, self.transfer_leadership(r.to)).await.map(Response::new)
     }
 }
 
@@ -243,7 +244,7 @@ impl ClusterService {
             revision: s.revision,
             last_index: s.last_index,
             applied_index: s.applied_index,
-            has_quorum: s.quorum_ack_ms.is_some_and(|ms| ms <= QUORUM_FRESH_MS),
+            has_quorum: s.quorum_ack_ms.is_some_and(|ms| ms <= MAX_QUORUM_ACK_AGE_MS),
             members: members(s),
             nodes_ready: u32::try_from(ready).unwrap_or(u32::MAX),
             nodes_total: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
@@ -279,7 +280,7 @@ impl ClusterService {
         )))
     }
 
-    async fn hand_over(&self, to: String) -> Result<v1::TransferLeaderResponse, Status> {
+    async fn transfer_leadership(&self, to: String) -> Result<v1::TransferLeaderResponse, Status> {
         let mut leadership = self.store.leadership();
         let now = leadership.borrow().clone();
         if now.ready.is_none() {

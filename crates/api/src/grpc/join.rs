@@ -20,7 +20,7 @@ use crate::grpc::require;
 const JOIN_BINDINGS: [&str; 2] = ["system:quorate:join-as-master", "system:quorate:join-as-node"];
 
 impl ClusterService {
-    pub(crate) async fn admit(
+    pub(crate) async fn handle_join(
         &self,
         caller: Option<Arc<User>>,
         request: v1::JoinRequest,

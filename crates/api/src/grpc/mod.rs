@@ -1,5 +1,5 @@
-//! Quorate's own gRPC services (`quorate.v1`), and the authorization helpers they share. The `Nodes`
-//! service is in [`crate::nodes`], because the REST API uses its sessions too.
+//! Quorate's own gRPC services (`quorate.v1`), and the authorization helpers they share. The
+//! `Nodes` service is in [`crate::nodes`], because the REST API uses its sessions too.
 
 pub(crate) mod cluster;
 pub(crate) mod convert;

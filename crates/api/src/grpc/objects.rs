@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
 
 use super::{caller, require};
-use crate::auth::{Attributes, Auth, User, judged_in};
+use crate::auth::{Attributes, Auth, User, authorization_namespace};
 use crate::error::{bad_request, registry_status, status, unavailable};
 use crate::grpc::convert::{
     consistency, field_validation, fields, json, kind, labels, object, some, some_revision,
@@ -204,22 +204,24 @@ impl ObjectsService {
     fn cost_of_object(&self, json: &[u8]) -> Cost {
         #[derive(Default, serde::Deserialize)]
         #[serde(default, rename_all = "camelCase")]
-        struct Head {
+        struct ObjectHeader {
             api_version: String,
             kind: String,
-            metadata: Names,
+            metadata: ObjectNames,
         }
         #[derive(Default, serde::Deserialize)]
         #[serde(default)]
-        struct Names {
+        struct ObjectNames {
             namespace: Option<String>,
             name: Option<String>,
         }
         let by_size = Cost::of_bytes(json.len());
-        if by_size >= Cost::LEAST {
+        if by_size >= Cost::MIN_EXPENSIVE {
             return by_size;
         }
-        let Ok(head) = serde_json::from_slice::<Head>(json) else { return Cost::LEAST };
+        let Ok(head) = serde_json::from_slice::<ObjectHeader>(json) else {
+            return Cost::MIN_EXPENSIVE;
+        };
         let Some(kind) = Kind::by_gvk(&head.api_version, &head.kind) else { return by_size };
         let [namespace, name] =
             [head.metadata.namespace, head.metadata.name].map(Option::unwrap_or_default);
@@ -235,7 +237,7 @@ impl ObjectsService {
             group: kind.group.to_owned(),
             resource: kind.plural.to_owned(),
             subresource: subresource.to_owned(),
-            namespace: judged_in(kind.group, kind.plural, namespace, name).to_owned(),
+            namespace: authorization_namespace(kind.group, kind.plural, namespace, name).to_owned(),
             name: name.to_owned(),
             path: String::new(),
         };

@@ -20,9 +20,9 @@ use crate::error::status;
 use crate::grpc::convert::object;
 use crate::response_body::{CHUNK_BYTES, Chunked};
 
-/// Response extension: the message that [`encode`] puts in the place of the empty one.
+/// Response extension: the real message, which [`encode`] substitutes for the empty one.
 #[derive(Clone)]
-struct Deferred {
+struct DeferredList {
     /// gRPC's frame header, and the fields other than the items.
     head: Vec<u8>,
     items: Vec<Arc<Object>>,
@@ -53,13 +53,13 @@ pub(crate) fn response(list: List) -> Result<tonic::Response<ListResponse>, Stat
     let uncompressed = [0];
     let head = [&uncompressed[..], &length.to_be_bytes(), &message.encode_to_vec()].concat();
     let mut response = tonic::Response::new(ListResponse::default());
-    response.extensions_mut().insert(Deferred { head, items: list.items });
+    response.extensions_mut().insert(DeferredList { head, items: list.items });
     Ok(response)
 }
 
 /// Gives a response of [`response`] its real body; others pass unchanged.
 pub(crate) fn encode(mut response: Response<Body>) -> Response<Body> {
-    let Some(Deferred { head, items: objects }) = response.extensions_mut().remove() else {
+    let Some(DeferredList { head, items: objects }) = response.extensions_mut().remove() else {
         return response;
     };
     let mut objects = objects.into_iter();

@@ -5,9 +5,9 @@ use axum::http::{Method, Request};
 use crate::auth::Caller;
 use crate::rest;
 
-/// How the paths of gRPC's methods begin that change nothing, or only what agents and applications
-/// keep to themselves. What is forgotten here is written down.
-const UNWRITTEN: &[&str] = &[
+/// Path prefixes of gRPC methods that are not audited: reads, agent traffic and etcd application
+/// data. Any method not listed here is audited.
+const UNAUDITED_PREFIXES: &[&str] = &[
     "/etcdserverpb.KV/",
     "/quorate.v1.Objects/Get",
     "/quorate.v1.Objects/List",
@@ -31,9 +31,9 @@ const UNWRITTEN: &[&str] = &[
     "/grpc.",
 ];
 
-/// A request while it is carried out. It is written down when this is dropped, so that nobody gets
-/// around that by not waiting for the answer.
-pub(crate) struct Entry {
+/// One audited request. It is logged on drop, so a client cannot evade the log by disconnecting
+/// early.
+pub(crate) struct AuditEntry {
     caller: Option<Caller>,
     pub method: Method,
     pub path: String,
@@ -42,12 +42,12 @@ pub(crate) struct Entry {
     answer: Option<(u16, bool)>,
 }
 
-impl Entry {
+impl AuditEntry {
     /// `grpc`: the path is a method's.
     pub fn new<B>(request: &Request<B>, caller: Option<Caller>, grpc: bool) -> Self {
         let (method, uri) = (request.method(), request.uri());
         let changes = match grpc {
-            true => !UNWRITTEN.iter().any(|known| uri.path().starts_with(known)),
+            true => !UNAUDITED_PREFIXES.iter().any(|known| uri.path().starts_with(known)),
             false => {
                 !matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS)
                     || rest::connects(method, uri)
@@ -62,13 +62,13 @@ impl Entry {
     }
 }
 
-impl Drop for Entry {
+impl Drop for AuditEntry {
     fn drop(&mut self) {
         if !self.changes {
             return;
         }
         let Self { caller, method, path, answer, .. } = &*self;
-        let user = caller.as_ref().map(|caller| caller.shown().name.as_str());
+        let user = caller.as_ref().map(|caller| caller.authenticated_user().name.as_str());
         let acting_as = caller.as_ref().and_then(Caller::acting_as);
         let code = answer.map(|(code, _)| code);
         let outcome = match answer {

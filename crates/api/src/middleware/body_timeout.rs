@@ -12,21 +12,21 @@ use tower::BoxError;
 use crate::error::status;
 use crate::limits::REQUEST_TIMEOUT;
 
-/// Ends with an error when all of a body is not there in the time that a request has. What is made
-/// of the body has a limit of its own, which begins only then.
-pub(crate) struct Prompt<B> {
+/// A request body that fails unless it arrives completely within [`REQUEST_TIMEOUT`]. The handler's
+/// own deadline starts only afterwards.
+pub(crate) struct DeadlineBody<B> {
     body: B,
     /// Most bodies are there when they are asked for, and have none.
     late: Option<Pin<Box<Sleep>>>,
 }
 
-impl<B> Prompt<B> {
+impl<B> DeadlineBody<B> {
     pub fn new(body: B) -> Self {
         Self { body, late: None }
     }
 }
 
-impl<B> Body for Prompt<B>
+impl<B> Body for DeadlineBody<B>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<BoxError>,

@@ -14,7 +14,7 @@ use tracing::{Event, Metadata, Subscriber};
 
 use super::*;
 use crate::auth::User;
-use crate::concurrency::SHARE;
+use crate::concurrency::USER_SHARE_DIVISOR;
 use crate::limits::{MAX_IN_FLIGHT, REQUEST_TIMEOUT};
 
 const GRPC: (&str, &str) = ("content-type", "application/grpc");
@@ -44,7 +44,7 @@ async fn a_header_opens_no_path() {
     let admitted = |path: &str, content_type: &str| {
         let request = by(&somebody("jane")).uri(path).header(CONTENT_TYPE, content_type);
         let request = request.body(Body::empty()).unwrap();
-        admit(&auth, &Shape::of(&request), &request).is_ok()
+        authenticate(&auth, &RequestClass::of(&request), &request).is_ok()
     };
     for path in ["/metrics", "/openapi/v3", "/nowhere"] {
         for content_type in ["application/json", "application/grpc", "application/grpc+proto"] {
@@ -62,9 +62,10 @@ async fn a_master_that_has_not_caught_up_refuses_nobody_for_good() {
     let (auth, _stop) = auth();
     // As where objects are known.
     let service = tower::service_fn(|_: Request<Body>| async {
-        Ok::<_, Infallible>(rest::Failure::forbidden("no role allows it").into_response())
+        Ok::<_, Infallible>(rest::StatusError::forbidden("no role allows it").into_response())
     });
-    let gate = GateLayer { metrics: Arc::default(), auth: Arc::clone(&auth) }.layer(service);
+    let filter =
+        RequestFilterLayer { metrics: Arc::default(), auth: Arc::clone(&auth) }.layer(service);
     let codes = async || {
         let mut codes = Vec::new();
         let unknown = || Request::builder().uri(PODS);
@@ -72,7 +73,7 @@ async fn a_master_that_has_not_caught_up_refuses_nobody_for_good() {
         let admin = by(&User::trusted()).uri(PODS);
         for request in [unknown(), jane("/metrics"), jane(PODS), admin] {
             let request = request.body(Body::empty()).unwrap();
-            codes.push(gate.clone().call(request).await.unwrap().status().as_u16());
+            codes.push(filter.clone().call(request).await.unwrap().status().as_u16());
         }
         codes
     };
@@ -91,11 +92,11 @@ async fn a_call_whose_message_does_not_come_ends() {
         let status = read.map_or_else(|error| Status::from_error(error.into()), |_| Status::ok(""));
         Ok::<Response<Body>, Infallible>(status.into_http())
     });
-    let mut gate = GateLayer { metrics: Arc::default(), auth }.layer(service);
+    let mut filter = RequestFilterLayer { metrics: Arc::default(), auth }.layer(service);
     let mut ask = |path: &str| {
         let nothing = futures::stream::pending::<Result<Bytes, Infallible>>();
         let request = by(&User::trusted()).uri(path).header(GRPC.0, GRPC.1);
-        let answer = gate.call(request.body(Body::from_stream(nothing)).unwrap());
+        let answer = filter.call(request.body(Body::from_stream(nothing)).unwrap());
         tokio::time::timeout(10 * REQUEST_TIMEOUT, answer)
     };
     let answer = ask("/quorate.v1.Objects/Get").await.expect("an answer").unwrap();
@@ -110,16 +111,16 @@ async fn nobody_takes_all_places() {
     let service = tower::service_fn(|_: Request<Body>| {
         std::future::pending::<Result<Response<Body>, Infallible>>()
     });
-    let mut gate = GateLayer { metrics: Arc::default(), auth }.layer(service);
+    let mut filter = RequestFilterLayer { metrics: Arc::default(), auth }.layer(service);
     let mut open = Vec::new();
     let mut is_taken = |name: &str, path: &str| {
         let request = by(&somebody(name)).uri(path).body(Body::empty()).unwrap();
-        let mut answer = gate.call(request);
+        let mut answer = filter.call(request);
         let refused = answer.as_mut().now_or_never().is_some();
         open.push(answer);
         !refused
     };
-    for _ in 0..MAX_IN_FLIGHT / SHARE {
+    for _ in 0..MAX_IN_FLIGHT / USER_SHARE_DIVISOR {
         assert!(is_taken("jane", PODS));
     }
     assert!(!is_taken("jane", PODS));
@@ -163,10 +164,10 @@ async fn changes_are_written_down_whoever_makes_them_and_waits_for_them() {
     let service = tower::service_fn(|_: Request<Body>| async {
         Ok::<_, Infallible>(Response::new(Body::empty()))
     });
-    let mut gate = GateLayer { metrics: Arc::default(), auth }.layer(service);
+    let mut filter = RequestFilterLayer { metrics: Arc::default(), auth }.layer(service);
     let mut call = |method: &str, path: &str, (name, value): (&str, &str)| {
         let request = by(&User::trusted()).method(method).uri(path).header(name, value);
-        gate.call(request.body(Body::empty()).unwrap())
+        filter.call(request.body(Body::empty()).unwrap())
     };
     let line = || {
         let mut all = std::mem::take(&mut *lines.0.lock());

@@ -21,15 +21,15 @@ use tonic::{Code, Status};
 use tower::{BoxError, Layer, Service};
 
 use crate::auth::{Attributes, Auth, Caller, MASTERS, Peer};
-use crate::concurrency::{Metrics, Ticket};
+use crate::concurrency::{Metrics, Permit};
 use crate::connections::Connection;
 use crate::error::{status, unavailable};
 use crate::etcd;
 use crate::limits::MAX_REQUEST_BYTES;
-use crate::response_body::hold;
+use crate::response_body::attach_guard;
 use crate::rest;
-use audit::Entry;
-use body_timeout::Prompt;
+use audit::AuditEntry;
+use body_timeout::DeadlineBody;
 
 /// Calls that stay open as long as the client likes.
 const STREAMS: &[&str] = &[
@@ -56,8 +56,8 @@ fn is_stream(path: &str) -> bool {
     STREAMS.contains(&path) || etcd::STREAMS.contains(&path)
 }
 
-/// What a request is, as far as the gate is concerned.
-struct Shape {
+/// How the middleware treats a request.
+struct RequestClass {
     /// By its path as well: what its header says opens no other.
     grpc: bool,
     /// Does it stay open as long as the client likes?
@@ -66,7 +66,7 @@ struct Shape {
     public: bool,
 }
 
-impl Shape {
+impl RequestClass {
     fn of<B>(request: &Request<B>) -> Self {
         let path = request.uri().path();
         let kind = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
@@ -82,14 +82,15 @@ impl Shape {
         B: http_body::Body<Data = bytes::Bytes> + Send + Unpin + 'static,
         B::Error: Into<BoxError>,
     {
-        if self.grpc && !self.stream { Body::new(Prompt::new(body)) } else { Body::new(body) }
+        if self.grpc && !self.stream { Body::new(DeadlineBody::new(body)) } else { Body::new(body) }
     }
 
     fn unknown_caller(&self) -> Response<Body> {
         if self.grpc {
             return status(Code::Unauthenticated, "Unauthorized", "Unauthorized").into_http();
         }
-        rest::Failure::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized").into_response()
+        rest::StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized")
+            .into_response()
     }
 
     /// Is it that the caller may not?
@@ -108,7 +109,7 @@ impl Shape {
         if self.grpc {
             return unavailable(text).into_http();
         }
-        rest::Failure::unavailable(text).into_response()
+        rest::StatusError::unavailable(text).into_response()
     }
 
     /// The caller is known and may not do this.
@@ -116,7 +117,7 @@ impl Shape {
         if self.grpc {
             return status(Code::PermissionDenied, "Forbidden", text).into_http();
         }
-        rest::Failure::forbidden(text).into_response()
+        rest::StatusError::forbidden(text).into_response()
     }
 
     fn overloaded(&self, path: &str) -> Response<Body> {
@@ -124,7 +125,7 @@ impl Shape {
         match (self.grpc, etcd::is_etcd(path)) {
             (true, true) => etcd::too_many_requests().into_http(),
             (true, false) => status(Code::ResourceExhausted, "Overloaded", text).into_http(),
-            (false, _) => rest::Failure::too_many(text).into_response(),
+            (false, _) => rest::StatusError::too_many(text).into_response(),
         }
     }
 
@@ -138,27 +139,27 @@ impl Shape {
 }
 
 #[derive(Clone)]
-pub(crate) struct GateLayer {
+pub(crate) struct RequestFilterLayer {
     pub metrics: Arc<Metrics>,
     pub auth: Arc<Auth>,
 }
 
-impl<S> Layer<S> for GateLayer {
-    type Service = Gate<S>;
+impl<S> Layer<S> for RequestFilterLayer {
+    type Service = RequestFilter<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        Gate { inner, metrics: Arc::clone(&self.metrics), auth: Arc::clone(&self.auth) }
+        RequestFilter { inner, metrics: Arc::clone(&self.metrics), auth: Arc::clone(&self.auth) }
     }
 }
 
 #[derive(Clone)]
-pub(crate) struct Gate<S> {
+pub(crate) struct RequestFilter<S> {
     inner: S,
     metrics: Arc<Metrics>,
     auth: Arc<Auth>,
 }
 
-impl<S, B> Service<Request<B>> for Gate<S>
+impl<S, B> Service<Request<B>> for RequestFilter<S>
 where
     S: Service<Request<Body>, Response = Response<Body>>,
     S::Future: Send + 'static,
@@ -175,10 +176,10 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        let shape = Shape::of(&request);
+        let class = RequestClass::of(&request);
         let metrics = Arc::clone(&self.metrics);
         metrics.requests.fetch_add(1, Ordering::Relaxed);
-        let caller = match admit(&self.auth, &shape, &request) {
+        let caller = match authenticate(&self.auth, &class, &request) {
             Ok(caller) => caller,
             Err(refused) => {
                 metrics.failed.fetch_add(1, Ordering::Relaxed);
@@ -186,15 +187,16 @@ where
             }
         };
         // Whoever asks whether this master lives hears it, however many others there are.
-        let counted = caller.as_ref().filter(|_| !shape.public);
-        let ticket = counted.map(|caller| Ticket::take(&metrics, shape.stream, caller.shown()));
-        let Ok(ticket) = ticket.transpose() else {
+        let counted = caller.as_ref().filter(|_| !class.public);
+        let permit =
+            counted.map(|caller| Permit::take(&metrics, class.stream, caller.authenticated_user()));
+        let Ok(permit) = permit.transpose() else {
             metrics.shed.fetch_add(1, Ordering::Relaxed);
-            let refused = shape.overloaded(request.uri().path());
+            let refused = class.overloaded(request.uri().path());
             return Box::pin(async move { Ok(refused) });
         };
         let connection = request.extensions_mut().remove::<Arc<Connection>>();
-        if let Some(connection) = connection.as_ref().filter(|_| ticket.is_some()) {
+        if let Some(connection) = connection.as_ref().filter(|_| permit.is_some()) {
             connection.establish();
         }
         if let Some(caller) = &caller {
@@ -202,15 +204,15 @@ where
         }
         let needs_role = |caller: &Caller| !caller.user.is_in(MASTERS);
         let unsure = !self.auth.has_caught_up() && caller.as_ref().is_some_and(needs_role);
-        let mut entry = Entry::new(&request, caller, shape.grpc);
+        let mut entry = AuditEntry::new(&request, caller, class.grpc);
         let start = Instant::now();
-        let answer = self.inner.call(request.map(|body| shape.body(body)));
+        let answer = self.inner.call(request.map(|body| class.body(body)));
         Box::pin(async move {
             let mut response = answer.await?;
-            if unsure && shape.refuses(&response) {
-                response = shape.not_ready();
+            if unsure && class.refuses(&response) {
+                response = class.not_ready();
             }
-            let failed = shape.failed(&response);
+            let failed = class.failed(&response);
             if failed {
                 metrics.failed.fetch_add(1, Ordering::Relaxed);
             }
@@ -220,10 +222,10 @@ where
             let response = if failed { reword(response, path) } else { response };
             entry.answered(code, failed);
             // A stream is open until its body is dropped, not until its headers are sent.
-            Ok(if shape.stream && !failed {
-                hold(response, ticket)
+            Ok(if class.stream && !failed {
+                attach_guard(response, permit)
             } else if write_timeout::is_large(&response) {
-                write_timeout::with_timeout(response, connection, ticket)
+                write_timeout::with_timeout(response, connection, permit)
             } else {
                 response
             })
@@ -233,28 +235,28 @@ where
 
 /// Who the caller is; `None` for those who show nothing and ask for what everybody may see. gRPC's
 /// methods and plain paths are judged here, resources where they are known.
-fn admit<B>(
+fn authenticate<B>(
     auth: &Auth,
-    shape: &Shape,
+    class: &RequestClass,
     request: &Request<B>,
 ) -> Result<Option<Caller>, Box<Response<Body>>> {
     let peer = request.extensions().get::<Arc<Peer>>();
-    if !shape.public && peer.is_some_and(|peer| peer.plain) {
-        origin_check::check(request).map_err(|text| Box::new(shape.forbidden(&text)))?;
+    if !class.public && peer.is_some_and(|peer| peer.plain) {
+        origin_check::check(request).map_err(|text| Box::new(class.forbidden(&text)))?;
     }
     let refuse = |refusal: Response<Body>| {
-        Box::new(if auth.has_caught_up() { refusal } else { shape.not_ready() })
+        Box::new(if auth.has_caught_up() { refusal } else { class.not_ready() })
     };
-    let refused = |text: String| refuse(shape.forbidden(&text));
+    let refused = |text: String| refuse(class.forbidden(&text));
     let known = peer.and_then(|peer| auth.authenticate(peer, request.headers()));
     let Some(user) = known else {
-        return if shape.public { Ok(None) } else { Err(refuse(shape.unknown_caller())) };
+        return if class.public { Ok(None) } else { Err(refuse(class.unknown_caller())) };
     };
     let path = request.uri().path();
     let caller = auth.impersonate(user, request.headers()).map_err(refused)?;
     // Whatever the body is said to be: what counts is which service will answer.
     auth.require_call(&caller.user, path).map_err(refused)?;
-    if !shape.grpc && !shape.public && !path.starts_with("/api") {
+    if !class.grpc && !class.public && !path.starts_with("/api") {
         let verb = request.method().as_str().to_ascii_lowercase();
         auth.require(&caller.user, &Attributes::path(&verb, path)).map_err(refused)?;
     }

@@ -15,28 +15,28 @@ use quorate_registry::{Consistency, EventRecord, EventType};
 use tonic::{Code, Status};
 
 use super::Shared;
-use super::claim::Claim;
+use super::claim::NodeClaim;
 use crate::error::{status, unavailable};
 
 /// Versions of the node protocol that this master speaks.
 const PROTOCOLS: RangeInclusive<u32> = 1..=2;
-/// A holder that has missed this many heartbeats on all masters is gone.
-const GONE_AFTER: u32 = 4;
+/// A name's holder is considered dead after missing this many heartbeats on all masters.
+const DEAD_AFTER_INTERVALS: u32 = 4;
 /// A holder is alive when it has sent heartbeats in this many separate intervals. One would not do:
 /// a stalled master still reads those of an agent that has exited.
-const ALIVE_AFTER: u32 = 3;
+const ALIVE_AFTER_INTERVALS: u32 = 3;
 /// Heartbeat intervals after which an undecided agent has to reconnect.
 const MAX_ROUNDS: u32 = 8;
 /// How long a quorum may take to confirm that the cached claim is current.
-const FRESHEN_TIMEOUT: Duration = Duration::from_secs(1);
+const CLAIM_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Refused agents retry every second; each refusal is reported at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// When refusals were last reported, by reason and node.
+/// When each refusal was last reported, by reason and node.
 #[derive(Default)]
-pub(crate) struct Reports(Mutex<HashMap<(&'static str, String), Instant>>);
+pub(crate) struct RefusalThrottle(Mutex<HashMap<(&'static str, String), Instant>>);
 
-impl Reports {
+impl RefusalThrottle {
     fn is_due(&self, reason: &'static str, node: &str) -> bool {
         let (mut last, key) = (self.0.lock(), (reason, node.to_owned()));
         if last.get(&key).is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
@@ -71,14 +71,14 @@ pub(super) fn negotiate(shared: &Shared, register: &v1::Register) -> Result<u32,
 pub(super) async fn admit(
     shared: &Shared,
     register: &v1::Register,
-    claim: &Claim,
-) -> Result<Option<Claim>, Status> {
+    claim: &NodeClaim,
+) -> Result<Option<NodeClaim>, Status> {
     let node = register.node_name.as_str();
     if recorded(shared, node).is_some_and(|holder| holder.is_same_instance(claim)) {
         return Ok(None);
     }
     let freshen = shared.registry.freshen(Consistency::Linearizable);
-    let current = matches!(tokio::time::timeout(FRESHEN_TIMEOUT, freshen).await, Ok(Ok(())));
+    let current = matches!(tokio::time::timeout(CLAIM_READ_TIMEOUT, freshen).await, Ok(Ok(())));
     let was_refused = register.identity.as_ref().is_some_and(|identity| identity.duplicate);
     let mut liveness = Liveness::default();
     for round in 0..MAX_ROUNDS {
@@ -89,7 +89,7 @@ pub(super) async fn admit(
             return Ok(None);
         };
         let other_machine = was_refused || !holder.may_be_same_machine(claim);
-        if liveness.intervals >= ALIVE_AFTER || (other_machine && recorded.is_some()) {
+        if liveness.intervals >= ALIVE_AFTER_INTERVALS || (other_machine && recorded.is_some()) {
             // The refusal is final, so it needs a claim that is known to be current.
             if current && recorded.is_some() {
                 return Err(duplicate(shared, node, &holder, claim));
@@ -111,9 +111,9 @@ pub(super) async fn admit(
 }
 
 /// The claim on the cached Node.
-pub(super) fn recorded(shared: &Shared, node: &str) -> Option<Claim> {
+pub(super) fn recorded(shared: &Shared, node: &str) -> Option<NodeClaim> {
     let node = shared.registry.cache().get(&kinds::NODE, "", node)?;
-    Claim::recorded(&node.meta, &shared.cluster_id)
+    NodeClaim::recorded(&node.meta, &shared.cluster_id)
 }
 
 /// Observations of a holder's heartbeats.
@@ -136,11 +136,11 @@ impl Liveness {
         }
         self.last = last;
         // After a restart of all masters the holder needs time to reconnect.
-        last.unwrap_or(shared.started).elapsed() >= interval * GONE_AFTER
+        last.unwrap_or(shared.started).elapsed() >= interval * DEAD_AFTER_INTERVALS
     }
 }
 
-fn duplicate(shared: &Shared, node: &str, holder: &Claim, claim: &Claim) -> Status {
+fn duplicate(shared: &Shared, node: &str, holder: &NodeClaim, claim: &NodeClaim) -> Status {
     let text = format!(
         "refused a second agent for node {node:?} at {}: the name belongs to the machine at {}. \
          Join the second machine under another --name; to replace the first one, shut it down and \

@@ -14,25 +14,25 @@ use quorate_store::Term;
 use tonic::Status;
 
 use super::Shared;
-use super::feeds::{Dirty, Subscription, doomed_on, is};
-use super::sync_permit::Turn;
+use super::feeds::{Dirty, Subscription, cleanup_node, is_kind};
+use super::sync_permit::SyncPermit;
 use super::table::Session;
 use crate::grpc::convert;
 use crate::pod_references::references;
 
-/// How long the cache may take to reach what the store has applied.
-const CATCH_UP: Duration = Duration::from_secs(10);
-const RETRY: Duration = Duration::from_millis(200);
+/// How long the cache may take to reach the store's applied revision.
+const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until everything that a leader's term begins with is in the cache.
 pub(crate) async fn caught_up(shared: &Shared) {
     loop {
         let applied = *shared.store.applied().borrow();
-        match shared.registry.cache().wait(applied, CATCH_UP).await {
+        match shared.registry.cache().wait(applied, CACHE_SYNC_TIMEOUT).await {
             Ok(()) => return,
             Err(error) => tracing::warn!(%error, "watch cache is lagging; delaying assignments"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -41,28 +41,28 @@ pub(super) async fn send(
     shared: &Shared,
     session: &Session,
     term: Term,
-    mut turn: Turn<'_>,
+    mut sync: SyncPermit<'_>,
 ) -> Status {
-    let holding = turn.wait_for(session.holding(term)).await;
+    let holding = sync.wait_for(session.holding(term)).await;
     let mut subscription = shared.feeds.subscribe(&session.node, session.without_services);
     let cache = shared.registry.cache();
     let incarnation = shared.store.incarnation();
     let mut full = holding.is_none();
-    let mut known = Known::new(session, holding.unwrap_or_default());
+    let mut known = AgentView::new(session, holding.unwrap_or_default());
     let mut dirty = Dirty::All;
     loop {
         let complete = dirty == Dirty::All;
         if complete {
-            turn.again().await;
+            sync.reacquire().await;
         }
-        let (delta, revision) = known.look(cache, &mut subscription, &dirty);
+        let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
         let tell = complete || !delta.is_empty();
         let message = tell.then(|| v1::Assignments {
             incarnation,
             ..delta.encode(term, revision, full, complete)
         });
         // It is not held while the agent is waited for.
-        turn.pass();
+        sync.release();
         if let Some(message) = message
             && session.send(ToAgent::Assignments(message)).await.is_none()
         {
@@ -71,7 +71,7 @@ pub(super) async fn send(
         dirty = subscription.feed().changes().await;
         full = dirty == Dirty::All;
         if full {
-            known = Known::new(session, v1::Holding::default());
+            known = AgentView::new(session, v1::Holding::default());
         }
     }
 }
@@ -109,8 +109,8 @@ impl Delta {
     }
 }
 
-/// What the agent has been told, or is about to be.
-struct Known {
+/// The objects that the agent has been sent, or is about to be.
+struct AgentView {
     node: String,
     without_services: bool,
     /// Revision and uid of each object.
@@ -119,7 +119,7 @@ struct Known {
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
 }
 
-impl Known {
+impl AgentView {
     fn new(session: &Session, holding: v1::Holding) -> Self {
         let sent = holding.objects.into_iter().filter_map(|held| {
             let kind = held.kind.unwrap_or_default();
@@ -135,8 +135,8 @@ impl Known {
         }
     }
 
-    /// What of `dirty` the agent must be told, at the revision returned.
-    fn look(
+    /// The delta that the agent needs for `dirty`, and the revision it was computed at.
+    fn diff(
         &mut self,
         cache: &Cache,
         subscription: &mut Subscription,
@@ -179,7 +179,7 @@ impl Known {
             self.set(object, delta);
         }
         let doomed = view.iter(&kinds::PERSISTENT_VOLUME, None);
-        for object in doomed.filter(|object| is_doomed_on(object, &node)) {
+        for object in doomed.filter(|object| needs_cleanup_on(object, &node)) {
             self.set(object, delta);
         }
         // What is referred to and is there is looked at when all that pods refer to is known.
@@ -198,13 +198,13 @@ impl Known {
 
     fn concerns(&self, object: &Object, key: &ObjectKey) -> bool {
         let kind = object.kind;
-        if is(kind, &kinds::POD) {
+        if is_kind(kind, &kinds::POD) {
             return object.field("spec.nodeName") == Some(self.node.as_str());
         }
-        if is(kind, &kinds::NODE) {
+        if is_kind(kind, &kinds::NODE) {
             return key.name == self.node;
         }
-        if is_doomed_on(object, &self.node) {
+        if needs_cleanup_on(object, &self.node) {
             return true;
         }
         if is_referred_to(kind) {
@@ -215,7 +215,7 @@ impl Known {
 
     fn set(&mut self, object: &Arc<Object>, delta: &mut Delta) {
         let key = object.key();
-        if is(object.kind, &kinds::POD) {
+        if is_kind(object.kind, &kinds::POD) {
             self.references.insert(key.clone(), references(object, self.without_services));
         }
         // What an agent holds is newer only when it was lost with a majority of the masters.
@@ -245,7 +245,7 @@ impl Known {
         }
         let doomed = |key: &ObjectKey| {
             let object = view.get(key.kind, &key.namespace, &key.name);
-            object.is_some_and(|object| is_doomed_on(object, &self.node))
+            object.is_some_and(|object| needs_cleanup_on(object, &self.node))
         };
         let unused =
             |key: &&ObjectKey| is_referred_to(key.kind) && !wanted.contains(*key) && !doomed(key);
@@ -263,16 +263,16 @@ fn is_referred_to(kind: &'static Kind) -> bool {
         &kinds::PERSISTENT_VOLUME_CLAIM,
         &kinds::PERSISTENT_VOLUME,
     ];
-    kinds.into_iter().any(|one| is(kind, one))
+    kinds.into_iter().any(|one| is_kind(kind, one))
 }
 
-fn is_doomed_on(object: &Object, node: &str) -> bool {
-    doomed_on(object).is_some_and(|on| on == node)
+fn needs_cleanup_on(object: &Object, node: &str) -> bool {
+    cleanup_node(object).is_some_and(|on| on == node)
 }
 
 /// The volumes of claims among what is referred to.
 fn volumes(view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
-    let claims = wanted.iter().filter(|key| is(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM));
+    let claims = wanted.iter().filter(|key| is_kind(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM));
     let bound = |key: &ObjectKey| {
         let claim = view.get(key.kind, &key.namespace, &key.name)?;
         let claim = claim.typed::<PersistentVolumeClaim>().ok()?;

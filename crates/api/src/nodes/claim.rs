@@ -9,15 +9,16 @@ use tonic::Status;
 
 use crate::error::bad_request;
 
-/// The annotation that holds a [`Claim`] as JSON.
+/// The annotation that holds a [`NodeClaim`] as JSON.
 pub(super) const ANNOTATION: &str = "quorate.dev/agent";
-/// Bytes of each identifier that an agent reports.
-const MAX_ID: usize = 128;
+/// Size limit of each identifier that an agent reports.
+const MAX_ID_BYTES: usize = 128;
 
-/// Identifies an agent. Agents of protocol version 1 have neither `id` nor `directory`.
+/// Identifies the agent that holds a node's name. Agents of protocol version 1 have neither `id`
+/// nor `directory`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Claim {
+pub(crate) struct NodeClaim {
     /// A claim that was restored from another cluster's snapshot binds nobody.
     cluster: String,
     /// See `AgentIdentity.id`.
@@ -30,7 +31,7 @@ pub(crate) struct Claim {
     pub address: String,
 }
 
-impl Claim {
+impl NodeClaim {
     /// The claim of an agent that registers as `node`.
     pub fn new(cluster: &str, register: &v1::Register, node: &Node) -> Result<Self, Status> {
         let identity = register.identity.clone().unwrap_or_default();
@@ -51,8 +52,8 @@ impl Claim {
             ("status.nodeInfo.bootID", &claim.boot),
             ("status.addresses", &claim.address),
         ];
-        if let Some((field, _)) = fields.iter().find(|(_, value)| value.len() > MAX_ID) {
-            return Err(bad_request(format!("{field}: must be at most {MAX_ID} bytes")));
+        if let Some((field, _)) = fields.iter().find(|(_, value)| value.len() > MAX_ID_BYTES) {
+            return Err(bad_request(format!("{field}: must be at most {MAX_ID_BYTES} bytes")));
         }
         Ok(claim)
     }

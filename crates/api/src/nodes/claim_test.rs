@@ -1,9 +1,9 @@
 use super::*;
 
-fn claim(id: &str, boot: &str, directory: &str, address: &str) -> Claim {
+fn claim(id: &str, boot: &str, directory: &str, address: &str) -> NodeClaim {
     let [cluster, id, boot, directory, address] =
         ["blue", id, boot, directory, address].map(str::to_owned);
-    Claim { cluster, id, boot, directory, address }
+    NodeClaim { cluster, id, boot, directory, address }
 }
 
 #[test]
@@ -25,6 +25,6 @@ fn restarts_upgrades_and_rollbacks_are_one_instance_and_copies_are_not() {
 fn a_claim_binds_only_in_the_cluster_that_recorded_it() {
     let (holder, mut node) = (claim("id", "boot", "1:1", "192.0.2.1"), ObjectMeta::default());
     assert!(holder.record(&mut node) && !holder.record(&mut node));
-    assert_eq!(Claim::recorded(&node, "blue"), Some(holder));
-    assert_eq!(Claim::recorded(&node, "restored"), None);
+    assert_eq!(NodeClaim::recorded(&node, "blue"), Some(holder));
+    assert_eq!(NodeClaim::recorded(&node, "restored"), None);
 }

@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::routes::Routes;
 
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a session has yet to look at.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl Feeds {
             if let Err(error) = self.follow(registry, revision).await {
                 tracing::warn!(%error, "assignment watch failed; resyncing all nodes");
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -143,22 +143,22 @@ impl Feeds {
     fn dispatch(&self, object: &Object, gone: bool) {
         let key = object.key();
         let mut state = self.state.lock();
-        if is(key.kind, &kinds::POD) {
+        if is_kind(key.kind, &kinds::POD) {
             let node = object.field("spec.nodeName").unwrap_or_default();
             if let Some(feed) = state.nodes.get(node) {
                 feed.mark(&key);
             }
-        } else if is(key.kind, &kinds::NODE) {
+        } else if is_kind(key.kind, &kinds::NODE) {
             // All others go another way to its pods, if that has changed.
             let moved = state.routes.note(object, gone);
             let concerned = |(node, feed): &(&String, &Arc<Feed>)| {
                 *node == object.name() || (moved && !feed.without_services)
             };
             state.nodes.iter().filter(concerned).for_each(|(_, feed)| feed.mark(&key));
-        } else if is(key.kind, &kinds::SERVICE) || is(key.kind, &kinds::ENDPOINT_SLICE) {
+        } else if is_kind(key.kind, &kinds::SERVICE) || is_kind(key.kind, &kinds::ENDPOINT_SLICE) {
             state.nodes.values().filter(|f| !f.without_services).for_each(|feed| feed.mark(&key));
         } else {
-            let doomed = doomed_on(object).and_then(|node| state.nodes.get(&node));
+            let doomed = cleanup_node(object).and_then(|node| state.nodes.get(&node));
             doomed.into_iter().for_each(|feed| feed.mark(&key));
             let nodes = state.references.get(&key).into_iter().flatten();
             nodes.filter_map(|node| state.nodes.get(node)).for_each(|feed| feed.mark(&key));
@@ -183,7 +183,7 @@ impl Subscription {
             Dirty::Nothing => Vec::new(),
             Dirty::All => state.routes.nodes().filter(others).map(|n| state.routes.to(n)).collect(),
             Dirty::Keys(keys) => {
-                let nodes = keys.iter().filter(|key| is(key.kind, &kinds::NODE));
+                let nodes = keys.iter().filter(|key| is_kind(key.kind, &kinds::NODE));
                 nodes.map(|key| &key.name).filter(others).map(|n| state.routes.to(n)).collect()
             }
         }
@@ -204,13 +204,13 @@ impl Subscription {
     }
 }
 
-pub(super) fn is(kind: &'static Kind, other: &'static Kind) -> bool {
+pub(super) fn is_kind(kind: &'static Kind, other: &'static Kind) -> bool {
     kind.kind == other.kind && kind.group == other.group
 }
 
-/// The node that is to remove the data of a volume.
-pub(super) fn doomed_on(object: &Object) -> Option<String> {
-    if !is(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
+/// The node that must remove the data of a deleted PersistentVolume.
+pub(super) fn cleanup_node(object: &Object) -> Option<String> {
+    if !is_kind(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
         return None;
     }
     let volume = object.typed::<PersistentVolume>().ok()?;

@@ -4,18 +4,18 @@ use serde_json::json;
 use super::*;
 use quorate_registry::{RegistryOptions, WriteOptions};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn registry() -> (Registry, Arc<Feeds>, tokio_util::sync::DropGuard) {
     let cancel = CancellationToken::new();
     let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
     let feeds = Feeds::start(registry.clone(), cancel.clone());
     // The watch has begun as soon as it tells of a change.
     let first = feeds.subscribe("first", true);
     registry.create(pod("first", "first"), &WriteOptions::default()).await.unwrap();
-    tokio::time::timeout(PATIENCE, first.feed().changes()).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, first.feed().changes()).await.unwrap();
     drop(first);
     (registry, feeds, cancel.drop_guard())
 }
@@ -31,7 +31,7 @@ async fn until(feed: &Feed, wanted: &str) -> Vec<String> {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, look).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, look).await.unwrap();
     names
 }
 

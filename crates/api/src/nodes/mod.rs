@@ -31,21 +31,20 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use feeds::Feeds;
-use table::Table;
+use table::SessionTable;
 
 use crate::auth::{Attributes, Auth, User};
 use crate::grpc::{caller, require};
 use crate::limits::{Effect, within};
 
-/// Thousands of nodes that come at once are written one after the other, nearly: each write
-/// then takes no longer than it may.
-const REGISTRATIONS: usize = 64;
+/// Limit on concurrent Node writes, so that each meets its deadline when thousands of nodes
+/// register at once.
+const MAX_CONCURRENT_REGISTRATIONS: usize = 64;
 
-/// Sessions that hear what their node holds, and tell it the rest, at the same time when a master
-/// begins to lead. Each takes a processor for a millisecond: were thousands ready to run at once,
-/// everything else would wait behind them: Raft's heartbeats until others want to lead, for whom it
-/// would be the same; the next pod that is to be bound; and what nodes say, until it is too late.
-const TURNS: usize = 16;
+/// Limit on sessions that resync at once after this master becomes leader. Each takes about a
+/// millisecond of CPU time. Thousands at once would delay Raft heartbeats (causing an election, and
+/// the same problem on the next leader), pod binding and node heartbeats.
+const MAX_CONCURRENT_SYNCS: usize = 16;
 
 /// What every session needs.
 #[derive(Clone)]
@@ -55,17 +54,17 @@ pub(crate) struct Shared {
     pub store: SharedStore,
     pub cluster_id: Arc<str>,
     pub heartbeat_interval: Duration,
-    pub table: Arc<Table>,
+    pub table: Arc<SessionTable>,
     pub feeds: Arc<Feeds>,
     /// Where clients reach the masters.
     pub masters: watch::Receiver<Vec<String>>,
     /// Nodes being written at the same time.
     pub registrations: Arc<Semaphore>,
-    /// Sessions whose turn it is.
-    pub turns: Arc<Semaphore>,
+    /// Limits concurrent resyncs.
+    pub sync_permits: Arc<Semaphore>,
     /// Since when this master accepts sessions.
     pub started: Instant,
-    pub reports: Arc<admission::Reports>,
+    pub reports: Arc<admission::RefusalThrottle>,
     pub cancel: CancellationToken,
 }
 
@@ -112,7 +111,7 @@ impl NodesService {
     ) -> Self {
         let (table, cluster_id) = (Arc::default(), cluster_id.into());
         let feeds = Feeds::start(registry.clone(), cancel.clone());
-        let registrations = Arc::new(Semaphore::new(REGISTRATIONS));
+        let registrations = Arc::new(Semaphore::new(MAX_CONCURRENT_REGISTRATIONS));
         let shared = Shared {
             masters: session::watch_masters(Arc::clone(&store), cancel.clone()),
             registry,
@@ -123,7 +122,7 @@ impl NodesService {
             table,
             feeds,
             registrations,
-            turns: Arc::new(Semaphore::new(TURNS)),
+            sync_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SYNCS)),
             started: Instant::now(),
             reports: Arc::default(),
             cancel,

@@ -12,20 +12,20 @@ use quorate_store::{AlarmKind, Term};
 use tonic::Status;
 
 use super::Shared;
-use super::claim::Claim;
+use super::claim::NodeClaim;
 use crate::error::bad_request;
 use crate::grpc::convert::json;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// What an agent said of its node. Remembered by every master, written by the ready leader.
 pub(crate) struct Registration {
     node: Node,
     /// Which agent it is.
-    pub claim: Claim,
+    pub claim: NodeClaim,
     /// The claim that admission allowed it to replace.
-    pub replaces: Option<Claim>,
+    pub replaces: Option<NodeClaim>,
 }
 
 impl Registration {
@@ -38,7 +38,7 @@ impl Registration {
         let mut node: Node = serde_json::from_slice(value.to_string().as_bytes())
             .map_err(|e| bad_request(format!("node_json is not a valid Node: {e}")))?;
         node.metadata.name = Some(register.node_name.clone());
-        let claim = Claim::new(cluster, register, &node)?;
+        let claim = NodeClaim::new(cluster, register, &node)?;
         claim.record(&mut node.metadata);
         Ok(Self { node, claim, replaces: None })
     }
@@ -48,7 +48,7 @@ impl Registration {
     /// claimed the node since this one was admitted.
     pub async fn write(&self, shared: &Shared, term: Term) -> bool {
         let registry = &shared.registry;
-        let mut pause = FIRST_PAUSE;
+        let mut pause = INITIAL_BACKOFF;
         loop {
             match self.write_once(registry, term).await {
                 Ok(claimed) => return claimed,
@@ -66,7 +66,7 @@ impl Registration {
                 return self.may_claim(&node.meta);
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            pause = (pause * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -79,7 +79,7 @@ impl Registration {
         let old = node.status.as_ref().unwrap_or(&none);
         let mut labels = labels.map(|(key, value)| object.labels().get(key) == Some(value));
         labels.all(|same| same)
-            && Claim::recorded(&object.meta, self.claim.cluster()).as_ref() == Some(&self.claim)
+            && NodeClaim::recorded(&object.meta, self.claim.cluster()).as_ref() == Some(&self.claim)
             && self.node.status.as_ref().is_none_or(|status| merged(old, status) == *old)
     }
 
@@ -89,7 +89,7 @@ impl Registration {
     }
 
     fn may_claim(&self, node: &ObjectMeta) -> bool {
-        Claim::recorded(node, self.claim.cluster()).is_none_or(|holder| {
+        NodeClaim::recorded(node, self.claim.cluster()).is_none_or(|holder| {
             holder.is_same_instance(&self.claim) || Some(holder) == self.replaces
         })
     }

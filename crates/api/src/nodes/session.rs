@@ -16,7 +16,7 @@ use tracing::Instrument as _;
 
 use super::registration::Registration;
 use super::status::{StatusWriter, refuse};
-use super::sync_permit::Turn;
+use super::sync_permit::SyncPermit;
 use super::table::Session;
 use super::{Shared, admission, assignments};
 use crate::auth::{MASTERS, NODE_PREFIX, NODES, User};
@@ -25,14 +25,14 @@ use crate::grpc::convert;
 
 /// An agent must introduce itself within this time.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A session on which nothing is heard for this many heartbeat intervals is over.
-const SILENT_HEARTBEATS: u32 = 20;
-/// Status batches that wait to be written; agents send one at a time.
-const STATUS_BATCHES: usize = 4;
-/// Between two looks at who the masters are.
-const MASTERS_CHECK: Duration = Duration::from_millis(250);
-/// Why the sessions of a master that ends do.
-const ENDING: &str = "this master is shutting down";
+/// A session is closed after this many heartbeat intervals without a message.
+const MAX_MISSED_HEARTBEATS: u32 = 20;
+/// Status batches queued for writing; agents send one at a time.
+const STATUS_BUFFER: usize = 4;
+/// Interval at which the member list is polled.
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The reason given to sessions at shutdown.
+const SHUTDOWN_MESSAGE: &str = "this master is shutting down";
 
 /// Registers the agent and starts its session.
 pub(crate) async fn open(
@@ -53,10 +53,11 @@ pub(crate) async fn open(
     let mut registration = Registration::decode(&register, &shared.cluster_id)?;
     let claim = registration.claim.clone();
     let admit = shared.cancel.run_until_cancelled(admission::admit(&shared, &register, &claim));
-    registration.replaces = Box::pin(admit).await.ok_or_else(|| unavailable(ENDING))??;
+    registration.replaces =
+        Box::pin(admit).await.ok_or_else(|| unavailable(SHUTDOWN_MESSAGE))??;
     let (session, outgoing) = shared.table.enter(&register, claim, shared.cancel.child_token())?;
-    shared.table.heard(&session, &shared.registry.heartbeats());
-    let guard = Guard { shared: shared.clone(), session: Arc::clone(&session) };
+    shared.table.record_heartbeat(&session, &shared.registry.heartbeats());
+    let guard = SessionGuard { shared: shared.clone(), session: Arc::clone(&session) };
     shared.masters.mark_unchanged();
     // The queue is new and empty, so this does not wait.
     session.send(ToAgent::Welcome(welcome(&shared, protocol))).await;
@@ -99,12 +100,12 @@ pub(super) fn check_node(caller: Option<&User>, node: &str) -> Result<(), Status
 }
 
 /// Ends the session when the agent's stream is dropped.
-struct Guard {
+struct SessionGuard {
     shared: Shared,
     session: Arc<Session>,
 }
 
-impl Drop for Guard {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
         self.session.end(unavailable("the agent disconnected"));
         self.shared.table.leave(&self.session);
@@ -113,10 +114,10 @@ impl Drop for Guard {
 
 /// What goes to the agent, until the session ends; then why.
 fn outbound(
-    guard: Guard,
+    guard: SessionGuard,
     outgoing: mpsc::Receiver<v1::MasterMessage>,
 ) -> BoxStream<'static, Result<v1::MasterMessage, Status>> {
-    let next = |state: Option<(Guard, mpsc::Receiver<v1::MasterMessage>)>| async move {
+    let next = |state: Option<(SessionGuard, mpsc::Receiver<v1::MasterMessage>)>| async move {
         let (guard, mut outgoing) = state?;
         let message = tokio::select! {
             biased;
@@ -158,7 +159,7 @@ pub(super) fn watch_masters(
     // Task "masters": ends with this master, and so do the sessions.
     tokio::spawn(cancel.run_until_cancelled_owned(async move {
         loop {
-            tokio::time::sleep(MASTERS_CHECK).await;
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
             let now = master_urls(&store.status());
             known.send_if_modified(|known| std::mem::replace(known, now) != *known);
         }
@@ -167,14 +168,14 @@ pub(super) fn watch_masters(
 }
 
 /// Sends a new Welcome whenever the masters change: this one may be the only one that the agent knows.
-async fn tell_masters(shared: &Shared, session: &Session, protocol: u32) -> Status {
+async fn send_member_updates(shared: &Shared, session: &Session, protocol: u32) -> Status {
     let mut masters = shared.masters.clone();
     while masters.changed().await.is_ok() {
         if session.send(ToAgent::Welcome(welcome(shared, protocol))).await.is_none() {
             return session.reason();
         }
     }
-    unavailable(ENDING)
+    unavailable(SHUTDOWN_MESSAGE)
 }
 
 fn leadership(now: &Leadership) -> v1::Leadership {
@@ -196,13 +197,13 @@ async fn run(
     protocol: u32,
 ) {
     tracing::info!(incarnation = session.incarnation, protocol, "agent connected");
-    let (batches, queue) = mpsc::channel(STATUS_BATCHES);
+    let (batches, queue) = mpsc::channel(STATUS_BUFFER);
     let reason = tokio::select! {
         () = session.ended.cancelled() => session.reason(),
         reason = Box::pin(read(&shared, &session, inbound, batches)) => reason,
         reason = Box::pin(StatusWriter::new(&shared, &session).run(queue)) => reason,
         reason = Box::pin(follow(&shared, &session, &registration)) => reason,
-        reason = Box::pin(tell_masters(&shared, &session, protocol)) => reason,
+        reason = Box::pin(send_member_updates(&shared, &session, protocol)) => reason,
     };
     tracing::info!(reason = reason.message(), "session ended");
     session.end(reason);
@@ -220,7 +221,7 @@ async fn read(
     mut inbound: Streaming<v1::AgentMessage>,
     batches: mpsc::Sender<v1::StatusBatch>,
 ) -> Status {
-    let silence = shared.heartbeat_interval * SILENT_HEARTBEATS;
+    let silence = shared.heartbeat_interval * MAX_MISSED_HEARTBEATS;
     loop {
         let message = match tokio::time::timeout(silence, inbound.message()).await {
             Ok(Ok(Some(message))) => message.message,
@@ -232,7 +233,7 @@ async fn read(
             Err(_) if session.silence() < silence => continue,
             Err(_) => return unavailable(format!("no heartbeat received for {silence:?}")),
         };
-        shared.table.heard(session, &shared.registry.heartbeats());
+        shared.table.record_heartbeat(session, &shared.registry.heartbeats());
         match message {
             Some(FromAgent::Status(batch)) => {
                 // Never wait here: heartbeats are behind it.
@@ -263,24 +264,24 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                 () = assignments::caught_up(shared) => {}
                 more = changes.changed() => match more {
                     Ok(()) => continue,
-                    Err(_) => return unavailable(ENDING),
+                    Err(_) => return unavailable(SHUTDOWN_MESSAGE),
                 }
             }
         }
         // One after the other, for there may be thousands.
-        let mut turn = Turn::take(&shared.turns).await;
+        let mut sync = SyncPermit::take(&shared.sync_permits).await;
         let news = ToAgent::Leadership(leadership(&now));
-        if turn.wait_for(session.send(news)).await.is_none() {
+        if sync.wait_for(session.send(news)).await.is_none() {
             return session.reason();
         }
         let lead = async {
             let Some(term) = now.ready else {
-                drop(turn);
+                drop(sync);
                 return std::future::pending().await;
             };
             // A new leader hears thousands of nodes at once, and nearly all are as they were.
             if !registration.is_written(&shared.registry) {
-                turn.pass();
+                sync.release();
                 let permit = shared.registrations.acquire().await;
                 if !registration.write(shared, term).await {
                     return unavailable("another agent has claimed this node; retry");
@@ -289,12 +290,12 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                 // What was written just now is to be in the first message.
                 assignments::caught_up(shared).await;
             }
-            assignments::send(shared, session, term, turn).await
+            assignments::send(shared, session, term, sync).await
         };
         tokio::select! {
             more = async { changes.wait_for(|next| *next != now).await.is_ok() } => {
                 if !more {
-                    return unavailable(ENDING);
+                    return unavailable(SHUTDOWN_MESSAGE);
                 }
             }
             reason = Box::pin(lead) => return reason,

@@ -17,8 +17,8 @@ use super::Shared;
 use super::registration::write_status;
 use super::table::Session;
 
-/// Who reports what happens on nodes; Kubernetes' tools look for this name.
-const AGENT: &str = "kubelet";
+/// Source component of Events from nodes; Kubernetes tools expect this name.
+const EVENT_SOURCE: &str = "kubelet";
 
 /// Writes one session's batches, one after the other.
 pub(crate) struct StatusWriter<'a> {
@@ -117,7 +117,7 @@ impl<'a> StatusWriter<'a> {
             event_type: if event.warning { EventType::Warning } else { EventType::Normal },
             reason: event.reason,
             message: event.message,
-            component: AGENT.to_owned(),
+            component: EVENT_SOURCE.to_owned(),
             host: Some(self.session.node.clone()),
             fence: Some(term),
         }

@@ -9,7 +9,7 @@ use super::*;
 use crate::auth::Auth;
 use crate::nodes::NodesService;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::test]
 async fn a_nodes_status_that_is_not_written_is_told_again() {
@@ -17,7 +17,7 @@ async fn a_nodes_status_that_is_not_written_is_told_again() {
     let _stop = cancel.clone().drop_guard();
     let store = MemoryStore::new();
     let registry = Registry::start(store.clone(), RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     let auth = Arc::new(Auth::new(registry.clone()));
     let beat = Duration::from_secs(1);
     let nodes =

@@ -23,20 +23,20 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, Streaming};
 
 use super::Shared;
-use super::table::{Joined, Session};
+use super::table::{AgentEnd, Session};
 use crate::auth::User;
 use crate::error::{bad_request, registry_status, status, unavailable};
 
-/// Agents come back to a new master within this time.
-const NODE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for a node's agent to connect to this master.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the pod may take to be read.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// An agent opens its end within this time.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first message of a call, or of an agent's stream, comes within this time.
-const FIRST_MESSAGE: Duration = Duration::from_secs(10);
-/// Messages for the container that wait; then whoever sends waits.
-const INPUT: usize = 8;
+/// Timeout for the first message of a client's or agent's stream.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Messages buffered for the container before the sender blocks.
+const INPUT_BUFFER: usize = 8;
 
 /// A stream with a pod. Dropping it ends the agent's side.
 pub(crate) struct PodStream {
@@ -101,7 +101,7 @@ pub(crate) async fn open(
     check(&pod, name, &mut kind)?;
     let node = quorate_objects::pod::node_name(&pod).filter(|node| !node.is_empty());
     let node = node.ok_or_else(|| unscheduled(&pod, name))?;
-    let session = shared.table.find(node, NODE_PATIENCE).await.ok_or_else(|| {
+    let session = shared.table.find(node, RECONNECT_TIMEOUT).await.ok_or_else(|| {
         let text = format!("node {node:?}, where pod {name:?} runs, is not connected");
         status(Code::Unavailable, "NodeNotConnected", text)
     })?;
@@ -127,7 +127,7 @@ async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<Pod
         () = session.ended.cancelled() => return Err(lost(&session.node)),
     };
     match joined {
-        Ok(Ok(Joined { frames, input })) => {
+        Ok(Ok(AgentEnd { frames, input })) => {
             Ok(PodStream { input, output: Output { session: Arc::clone(session), frames } })
         }
         _ => Err(unavailable(format!("node {:?} did not open the stream in time", session.node))),
@@ -140,9 +140,10 @@ pub(crate) async fn join(
     caller: Option<Arc<User>>,
     mut frames: Streaming<v1::AgentFrame>,
 ) -> Result<BoxStream<'static, Result<v1::Input, Status>>, Status> {
-    let first = tokio::time::timeout(FIRST_MESSAGE, frames.message()).await.map_err(|_| {
-        status(Code::DeadlineExceeded, "Timeout", "timed out waiting for StreamOpen")
-    })??;
+    let first =
+        tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, frames.message()).await.map_err(|_| {
+            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for StreamOpen")
+        })??;
     let Some(Frame::Open(open)) = first.and_then(|frame| frame.frame) else {
         return Err(bad_request("a stream must begin with StreamOpen"));
     };
@@ -150,8 +151,8 @@ pub(crate) async fn join(
     let gone = || status(Code::NotFound, "NotFound", "no pending request for this stream");
     let session = shared.table.now(&open.node_name).ok_or_else(gone)?;
     let waiting = session.take_stream(open.id).ok_or_else(gone)?;
-    let (input, receiver) = mpsc::channel(INPUT);
-    waiting.send(Joined { frames, input }).map_err(|_| gone())?;
+    let (input, receiver) = mpsc::channel(INPUT_BUFFER);
+    waiting.send(AgentEnd { frames, input }).map_err(|_| gone())?;
     let cancel = shared.cancel.clone();
     let inputs = ReceiverStream::new(receiver).map(Ok);
     // When the caller has gone, this ends; a process that ends does not leave it open.
@@ -161,11 +162,11 @@ pub(crate) async fn join(
 /// A caller's messages after the first.
 pub(crate) trait Request: Send + 'static {
     /// What the message says.
-    fn part(self) -> Option<Part>;
+    fn part(self) -> Option<CallerMessage>;
 }
 
-/// Of a caller's message.
-pub(crate) enum Part {
+/// A message from the client of a pod stream.
+pub(crate) enum CallerMessage {
     /// The first: namespace, pod, what is asked.
     Start(String, String, Kind),
     /// All others.
@@ -173,31 +174,33 @@ pub(crate) enum Part {
 }
 
 impl Request for v1::ExecRequest {
-    fn part(self) -> Option<Part> {
+    fn part(self) -> Option<CallerMessage> {
         use v1::exec_request::Message;
         Some(match self.message? {
-            Message::Start(s) => Part::Start(s.namespace, s.pod, Kind::Exec(s.options?)),
-            Message::Input(input) => Part::Input(input),
+            Message::Start(s) => CallerMessage::Start(s.namespace, s.pod, Kind::Exec(s.options?)),
+            Message::Input(input) => CallerMessage::Input(input),
         })
     }
 }
 
 impl Request for v1::AttachRequest {
-    fn part(self) -> Option<Part> {
+    fn part(self) -> Option<CallerMessage> {
         use v1::attach_request::Message;
         Some(match self.message? {
-            Message::Start(s) => Part::Start(s.namespace, s.pod, Kind::Attach(s.options?)),
-            Message::Input(input) => Part::Input(input),
+            Message::Start(s) => CallerMessage::Start(s.namespace, s.pod, Kind::Attach(s.options?)),
+            Message::Input(input) => CallerMessage::Input(input),
         })
     }
 }
 
 impl Request for v1::PortForwardRequest {
-    fn part(self) -> Option<Part> {
+    fn part(self) -> Option<CallerMessage> {
         use v1::port_forward_request::Message;
         Some(match self.message? {
-            Message::Start(s) => Part::Start(s.namespace, s.pod, Kind::PortForward(s.options?)),
-            Message::Input(input) => Part::Input(input),
+            Message::Start(s) => {
+                CallerMessage::Start(s.namespace, s.pod, Kind::PortForward(s.options?))
+            }
+            Message::Input(input) => CallerMessage::Input(input),
         })
     }
 }
@@ -208,10 +211,11 @@ pub(crate) async fn serve<R: Request>(
     caller: Option<Arc<User>>,
     mut requests: Streaming<R>,
 ) -> Result<BoxStream<'static, Result<v1::Output, Status>>, Status> {
-    let first = tokio::time::timeout(FIRST_MESSAGE, requests.message()).await.map_err(|_| {
-        status(Code::DeadlineExceeded, "Timeout", "timed out waiting for the start message")
-    })??;
-    let Some(Part::Start(namespace, pod, kind)) = first.and_then(Request::part) else {
+    let first =
+        tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, requests.message()).await.map_err(|_| {
+            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for the start message")
+        })??;
+    let Some(CallerMessage::Start(namespace, pod, kind)) = first.and_then(Request::part) else {
         return Err(bad_request("the first message must be a start message with options"));
     };
     shared.require_pod(caller.as_deref(), &namespace, &pod, &kind)?;
@@ -230,7 +234,7 @@ async fn pump<R: Request>(mut requests: Streaming<R>, input: mpsc::Sender<v1::In
     loop {
         let next = match requests.message().await {
             Ok(Some(request)) => match request.part() {
-                Some(Part::Input(input)) => input,
+                Some(CallerMessage::Input(input)) => input,
                 _ => continue,
             },
             Ok(None) => v1::Input { data: Some(Data::End(true)) },

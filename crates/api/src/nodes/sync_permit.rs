@@ -5,44 +5,44 @@ use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// How long a session has its turn while it waits for its agent.
-const AT_ONCE: Duration = Duration::from_millis(50);
+/// How long a session keeps its permit while it waits for its agent.
+const PERMIT_HOLD_TIMEOUT: Duration = Duration::from_millis(50);
 
-/// One of the turns, while a session has it.
-pub(super) struct Turn<'a> {
-    turns: &'a Semaphore,
+/// A session's permit to resync. It can be released and acquired again.
+pub(super) struct SyncPermit<'a> {
+    sync_permits: &'a Semaphore,
     permit: Option<SemaphorePermit<'a>>,
 }
 
-impl<'a> Turn<'a> {
-    pub async fn take(turns: &'a Semaphore) -> Self {
-        let mut turn = Self { turns, permit: None };
-        turn.again().await;
-        turn
+impl<'a> SyncPermit<'a> {
+    pub async fn take(sync_permits: &'a Semaphore) -> Self {
+        let mut sync = Self { sync_permits, permit: None };
+        sync.reacquire().await;
+        sync
     }
 
     /// Lets others go on.
-    pub fn pass(&mut self) {
+    pub fn release(&mut self) {
         self.permit = None;
     }
 
     /// Waits for what its agent does; one that takes its time keeps nobody else waiting.
     pub async fn wait_for<T>(&mut self, answer: impl Future<Output = T>) -> T {
         tokio::pin!(answer);
-        match tokio::time::timeout(AT_ONCE, answer.as_mut()).await {
+        match tokio::time::timeout(PERMIT_HOLD_TIMEOUT, answer.as_mut()).await {
             Ok(answer) => answer,
             Err(_) => {
-                self.pass();
+                self.release();
                 answer.await
             }
         }
     }
 
-    /// Waits for a turn, unless it has one.
-    pub async fn again(&mut self) {
+    /// Waits for a permit, unless it holds one.
+    pub async fn reacquire(&mut self) {
         if self.permit.is_none() {
             // Nobody closes it.
-            self.permit = self.turns.acquire().await.ok();
+            self.permit = self.sync_permits.acquire().await.ok();
         }
     }
 }

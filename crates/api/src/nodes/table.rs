@@ -14,19 +14,19 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
-use super::claim::Claim;
+use super::claim::NodeClaim;
 use crate::error::{status, unavailable};
 
-/// Messages to an agent that wait to be sent; then whoever sends waits.
-const OUTGOING: usize = 32;
-/// What a process with many nodes says counts for all of them, at most this often: while its nodes
-/// have much to tell, there is always something that has just come.
-const PROCESS_HEARD: Duration = Duration::from_millis(100);
-/// How long an agent may take to say what it holds; then it is told everything.
-const HOLDING_PATIENCE: Duration = Duration::from_secs(1);
+/// Messages buffered for an agent before the sender blocks.
+const OUTGOING_BUFFER: usize = 32;
+/// In a process that runs many nodes, any message counts as a heartbeat for all of them, at most
+/// this often. A busy process thus keeps all its nodes alive.
+const PROCESS_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+/// How long an agent may take to report the objects it holds; after that it is sent everything.
+const HOLDING_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An agent's end, handed to the call that waits for it.
-pub(crate) struct Joined {
+/// The agent's end of a pod stream, passed to the request that waits for it.
+pub(crate) struct AgentEnd {
     pub frames: Streaming<v1::AgentFrame>,
     pub input: mpsc::Sender<v1::Input>,
 }
@@ -36,8 +36,8 @@ pub(crate) struct Session {
     pub node: String,
     pub incarnation: u64,
     /// Which agent it is.
-    pub claim: Claim,
-    /// See [`Claim::heartbeat_key`].
+    pub claim: NodeClaim,
+    /// See [`NodeClaim::heartbeat_key`].
     heartbeat_key: String,
     /// See `Register.process`; empty for an agent of one node.
     process: String,
@@ -51,23 +51,23 @@ pub(crate) struct Session {
     /// What the agent is told when the session ends.
     reason: Mutex<Option<Status>>,
     /// When it was heard last.
-    heard: Mutex<Instant>,
+    last_heartbeat: Mutex<Instant>,
     /// Does it answer a Leadership with what it holds?
     tells_holding: bool,
     /// Its newest answer.
     pub holding: watch::Sender<v1::Holding>,
     /// Calls that wait for the agent to open its end of a stream, by id.
-    streams: Mutex<HashMap<u64, oneshot::Sender<Joined>>>,
+    streams: Mutex<HashMap<u64, oneshot::Sender<AgentEnd>>>,
 }
 
-/// A call that waits for an agent's end of a stream; dropped, it waits no longer.
-pub(crate) struct Expected<'a> {
+/// A request that waits for the agent to open its end of a stream. Dropping it cancels the wait.
+pub(crate) struct PendingStream<'a> {
     /// Of the stream. It cannot be guessed.
     pub id: u64,
     session: &'a Session,
 }
 
-impl Drop for Expected<'_> {
+impl Drop for PendingStream<'_> {
     fn drop(&mut self) {
         self.session.take_stream(self.id);
     }
@@ -102,25 +102,25 @@ impl Session {
         }
         let mut holding = self.holding.subscribe();
         let answer = holding.wait_for(|holding| holding.term == term);
-        let answer = tokio::time::timeout(HOLDING_PATIENCE, answer).await.ok()?;
+        let answer = tokio::time::timeout(HOLDING_TIMEOUT, answer).await.ok()?;
         answer.ok().map(|holding| holding.clone())
     }
 
     /// Notes who waits for a stream of this session.
-    pub fn expect_stream(&self, waiting: oneshot::Sender<Joined>) -> Expected<'_> {
+    pub fn expect_stream(&self, waiting: oneshot::Sender<AgentEnd>) -> PendingStream<'_> {
         let id = rand::random();
         self.streams.lock().insert(id, waiting);
-        Expected { id, session: self }
+        PendingStream { id, session: self }
     }
 
     /// Whoever waits for the stream; nobody else gets it.
-    pub fn take_stream(&self, id: u64) -> Option<oneshot::Sender<Joined>> {
+    pub fn take_stream(&self, id: u64) -> Option<oneshot::Sender<AgentEnd>> {
         self.streams.lock().remove(&id)
     }
 
     /// How long it has not been heard.
     pub fn silence(&self) -> Duration {
-        self.heard.lock().elapsed()
+        self.last_heartbeat.lock().elapsed()
     }
 }
 
@@ -130,11 +130,11 @@ struct Process {
     /// By id.
     sessions: HashMap<u64, Arc<Session>>,
     /// When that was last noted for all of them.
-    heard: Option<Instant>,
+    last_heartbeat: Option<Instant>,
 }
 
 /// All sessions of this master, by node.
-pub(crate) struct Table {
+pub(crate) struct SessionTable {
     sessions: Mutex<HashMap<String, Arc<Session>>>,
     /// Processes with many nodes.
     processes: Mutex<HashMap<String, Process>>,
@@ -143,7 +143,7 @@ pub(crate) struct Table {
     next_id: AtomicU64,
 }
 
-impl Default for Table {
+impl Default for SessionTable {
     fn default() -> Self {
         let begun = watch::Sender::new(0);
         let (sessions, processes) = Default::default();
@@ -151,15 +151,15 @@ impl Default for Table {
     }
 }
 
-impl Table {
+impl SessionTable {
     /// The node of the session was heard, and with it all nodes of its process.
-    pub fn heard(&self, session: &Session, heartbeats: &Heartbeats) {
+    pub fn record_heartbeat(&self, session: &Session, heartbeats: &Heartbeats) {
         let now = Instant::now();
         let group = self.others(session, now);
         let all = group.iter().map(Arc::as_ref).chain([session]);
         heartbeats.record_all(all.flat_map(|one| [&*one.node, &*one.heartbeat_key]), now);
-        *session.heard.lock() = now;
-        group.iter().for_each(|one| *one.heard.lock() = now);
+        *session.last_heartbeat.lock() = now;
+        group.iter().for_each(|one| *one.last_heartbeat.lock() = now);
     }
 
     /// The sessions of its process, when it is time to note again that it lives.
@@ -169,10 +169,13 @@ impl Table {
         }
         let mut processes = self.processes.lock();
         let Some(process) = processes.get_mut(&session.process) else { return Vec::new() };
-        if process.heard.is_some_and(|last| now.saturating_duration_since(last) < PROCESS_HEARD) {
+        if process
+            .last_heartbeat
+            .is_some_and(|last| now.saturating_duration_since(last) < PROCESS_HEARTBEAT_INTERVAL)
+        {
             return Vec::new();
         }
-        process.heard = Some(now);
+        process.last_heartbeat = Some(now);
         process.sessions.values().cloned().collect()
     }
 
@@ -181,10 +184,10 @@ impl Table {
     pub fn enter(
         &self,
         register: &v1::Register,
-        claim: Claim,
+        claim: NodeClaim,
         ended: CancellationToken,
     ) -> Result<(Arc<Session>, mpsc::Receiver<v1::MasterMessage>), Status> {
-        let (outgoing, receiver) = mpsc::channel(OUTGOING);
+        let (outgoing, receiver) = mpsc::channel(OUTGOING_BUFFER);
         let session = Arc::new(Session {
             node: register.node_name.clone(),
             incarnation: register.incarnation,
@@ -196,7 +199,7 @@ impl Table {
             outgoing,
             ended,
             reason: Mutex::default(),
-            heard: Mutex::new(Instant::now()),
+            last_heartbeat: Mutex::new(Instant::now()),
             tells_holding: register.tells_holding,
             holding: watch::Sender::default(),
             streams: Mutex::default(),
@@ -252,7 +255,7 @@ impl Table {
     }
 
     /// The node's session; waits a moment for one, as agents come back quickly.
-    pub async fn find(&self, node: &str, patience: Duration) -> Option<Arc<Session>> {
+    pub async fn find(&self, node: &str, timeout: Duration) -> Option<Arc<Session>> {
         let mut begun = self.begun.subscribe();
         let appear = async {
             loop {
@@ -264,7 +267,7 @@ impl Table {
                 }
             }
         };
-        tokio::time::timeout(patience, appear).await.ok()
+        tokio::time::timeout(timeout, appear).await.ok()
     }
 }
 

@@ -6,7 +6,7 @@ use quorate_registry::Consistency;
 use tonic::{Code, Status};
 
 use super::Shared;
-use crate::auth::{Attributes, TokenError, User, Wanted, account_of};
+use crate::auth::{Attributes, TokenError, TokenRequest, User, account_of};
 use crate::error::{bad_request, registry_status, status};
 use crate::grpc::require;
 
@@ -35,7 +35,7 @@ pub(super) async fn create(
         };
         require(&shared.auth, caller, &wanted)?;
     }
-    let wanted = Wanted {
+    let wanted = TokenRequest {
         namespace: r.namespace,
         account,
         audiences: r.audiences,

@@ -81,7 +81,7 @@ fn nodes(text: &mut Text, cache: &Cache) {
 }
 
 fn workloads(text: &mut Text, cache: &Cache) {
-    let mut deployments = Numbers::<Deployment>::new(text, cache, "deployment");
+    let mut deployments = WorkloadGauges::<Deployment>::new(text, cache, "deployment");
     deployments.add("kube_deployment_spec_replicas", "Desired replicas.", |deployment| {
         deployment.spec.replicas
     });
@@ -89,12 +89,12 @@ fn workloads(text: &mut Text, cache: &Cache) {
     deployments.add("kube_deployment_status_replicas_available", help, |deployment| {
         deployment.status.as_ref()?.available_replicas
     });
-    let mut sets = Numbers::<StatefulSet>::new(text, cache, "statefulset");
+    let mut sets = WorkloadGauges::<StatefulSet>::new(text, cache, "statefulset");
     sets.add("kube_statefulset_replicas", "Desired replicas.", |set| set.spec.replicas);
     sets.add("kube_statefulset_status_replicas_ready", "Ready replicas.", |set| {
         set.status.as_ref()?.ready_replicas
     });
-    let mut sets = Numbers::<DaemonSet>::new(text, cache, "daemonset");
+    let mut sets = WorkloadGauges::<DaemonSet>::new(text, cache, "daemonset");
     let help = "Nodes that should run the daemon pod.";
     sets.add("kube_daemonset_status_desired_number_scheduled", help, |set| {
         Some(set.status.as_ref()?.desired_number_scheduled)
@@ -102,20 +102,20 @@ fn workloads(text: &mut Text, cache: &Cache) {
     sets.add("kube_daemonset_status_number_ready", "Nodes whose pod is ready.", |set| {
         Some(set.status.as_ref()?.number_ready)
     });
-    let mut jobs = Numbers::<Job>::new(text, cache, "job_name");
+    let mut jobs = WorkloadGauges::<Job>::new(text, cache, "job_name");
     jobs.add("kube_job_status_active", "Active pods.", |job| job.status.as_ref()?.active);
     jobs.add("kube_job_status_failed", "Failed pods.", |job| job.status.as_ref()?.failed);
     jobs.add("kube_job_status_succeeded", "Succeeded pods.", |job| job.status.as_ref()?.succeeded);
 }
 
-/// Writes numbers of the objects of one type.
-struct Numbers<'t, T> {
+/// Writes one gauge per object of a workload kind.
+struct WorkloadGauges<'t, T> {
     text: &'t mut Text,
     objects: Vec<(Arc<Object>, Arc<T>)>,
     label: &'static str,
 }
 
-impl<'t, T: Typed> Numbers<'t, T> {
+impl<'t, T: Typed> WorkloadGauges<'t, T> {
     /// `label` is that of the name.
     fn new(text: &'t mut Text, cache: &Cache, label: &'static str) -> Self {
         Self { text, objects: all(cache), label }
@@ -135,36 +135,36 @@ fn namespace(object: &Object) -> (&'static str, String) {
     ("namespace", object.namespace().to_owned())
 }
 
-/// What is looked for in a pod's text: to decode all pods would take a second for 30,000.
+/// The fields read from a pod's JSON; fully decoding 30,000 pods would take a second.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct PodText {
-    status: StatusText,
+struct PartialPod {
+    status: PartialPodStatus,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct StatusText {
-    container_statuses: Vec<ContainerText>,
+struct PartialPodStatus {
+    container_statuses: Vec<PartialContainerStatus>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct ContainerText {
+struct PartialContainerStatus {
     name: String,
     restart_count: u32,
-    state: StateText,
+    state: PartialContainerState,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct StateText {
-    waiting: Option<WaitingText>,
+struct PartialContainerState {
+    waiting: Option<PartialWaitingState>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct WaitingText {
+struct PartialWaitingState {
     reason: String,
 }
 
@@ -186,7 +186,7 @@ fn pods(text: &mut Text, cache: &Cache) {
     let mut containers = Vec::new();
     for pod in &pods {
         // The registry has checked it.
-        let seen: PodText = serde_json::from_slice(&pod.json).unwrap_or_default();
+        let seen: PartialPod = serde_json::from_slice(&pod.json).unwrap_or_default();
         containers.extend(seen.status.container_statuses.into_iter().map(|status| (pod, status)));
     }
     let restarts = containers.iter().map(|(pod, container)| {

@@ -10,13 +10,13 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn make(registry: &Registry, mut object: Value, status: Value) {
     registry.create(object.clone(), &WriteOptions::default()).await.unwrap();
     object["status"] = status;
     let made = registry.update_status(object, &WriteOptions::default()).await.unwrap();
-    registry.cache().wait(made.revision, PATIENCE).await.unwrap();
+    registry.cache().wait(made.revision, TEST_TIMEOUT).await.unwrap();
 }
 
 fn object(api_version: &str, kind: &str, name: &str, spec: Value) -> Value {
@@ -64,7 +64,7 @@ async fn objects_are_told_with_the_names_that_dashboards_know() {
     let cancel = CancellationToken::new();
     let _stop = cancel.clone().drop_guard();
     let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel);
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     cluster(&registry).await;
     let text = render(registry.cache(), registry.metrics());
     for line in [

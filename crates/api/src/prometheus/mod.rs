@@ -19,8 +19,8 @@ use crate::etcd::has_leader;
 
 /// The text format's version.
 const FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// Ticks of processor time per second in /proc (Linux' USER_HZ, the same on all machines).
-const TICKS: f64 = 100.0;
+/// Unit of CPU times in /proc (Linux's `USER_HZ`, the same on all machines).
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Adds the routes.
 pub(crate) fn routes(
@@ -121,7 +121,7 @@ fn cpu_seconds() -> Option<f64> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<f64>().ok();
-    Some((ticks()? + ticks()?) / TICKS)
+    Some((ticks()? + ticks()?) / TICKS_PER_SECOND)
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use tower::ServiceExt as _;
 
 use super::{render, route};
 use crate::concurrency::Metrics;
-use crate::testing::faulty_store::Ailing;
+use crate::testing::faulty_store::FaultyStore;
 
 #[test]
 fn every_metric_is_described_once_and_has_a_number() {
@@ -40,7 +40,7 @@ fn every_metric_is_described_once_and_has_a_number() {
 /// What it believes is that the last leader still leads.
 #[tokio::test]
 async fn a_master_that_is_cut_off_has_no_leader() {
-    let store = Ailing::new(MemoryStore::new());
+    let store = FaultyStore::new(MemoryStore::new());
     store.cut_off.store(true, Ordering::Relaxed);
     let router = route(Router::new(), store, Arc::default());
     let request = Request::get("/metrics").body(Body::empty()).unwrap();

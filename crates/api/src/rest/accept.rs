@@ -3,11 +3,11 @@
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
 
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 
-/// How objects are shown.
+/// How objects are represented in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum ResponseFormat {
     /// As they are.
     #[default]
     Object,
@@ -20,7 +20,7 @@ pub(crate) enum Form {
 /// A form and an encoding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Accept {
-    pub form: Form,
+    pub form: ResponseFormat,
     pub yaml: bool,
 }
 
@@ -63,7 +63,7 @@ impl Accept {
             return Ok(Self::default());
         }
         accepted.iter().find_map(choose).ok_or_else(|| {
-            Failure::new(
+            StatusError::new(
                 StatusCode::NOT_ACCEPTABLE,
                 "NotAcceptable",
                 "only the following media types are accepted: application/json, application/yaml",
@@ -88,10 +88,10 @@ fn choose(entry: &MediaType<'_>) -> Option<Accept> {
         _ => return None,
     };
     let form = match (entry.param("as"), entry.param("g"), entry.param("v")) {
-        ("", _, _) => Form::Object,
-        ("Table", "meta.k8s.io", "v1") => Form::Table,
+        ("", _, _) => ResponseFormat::Object,
+        ("Table", "meta.k8s.io", "v1") => ResponseFormat::Table,
         ("PartialObjectMetadata" | "PartialObjectMetadataList", "meta.k8s.io", "v1") => {
-            Form::Partial
+            ResponseFormat::Partial
         }
         _ => return None,
     };

@@ -12,11 +12,11 @@ fn accept(text: &'static str) -> Result<Accept> {
 fn the_first_known_form_is_taken() {
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;\
                  g=meta.k8s.io,application/json";
-    assert_eq!(accept(table).unwrap().form, Form::Table);
+    assert_eq!(accept(table).unwrap().form, ResponseFormat::Table);
     let protobuf = "application/vnd.kubernetes.protobuf, application/json";
     assert_eq!(accept(protobuf).unwrap(), Accept::default());
     let partial = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1";
-    assert_eq!(accept(partial).unwrap().form, Form::Partial);
+    assert_eq!(accept(partial).unwrap().form, ResponseFormat::Partial);
     assert!(accept("application/yaml").unwrap().yaml);
     assert_eq!(Accept::of(&HeaderMap::new()).unwrap(), Accept::default());
     assert_eq!(accept("text/html, */*").unwrap(), Accept::default());

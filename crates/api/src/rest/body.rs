@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 
 use super::accept::MediaType;
 use super::query::Validation;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::offload::Cost;
 use crate::protobuf::{self, MEDIA_TYPE as PROTOBUF};
@@ -26,11 +26,11 @@ pub(crate) async fn read(body: Body) -> Result<Bytes> {
             if inner.is::<http_body_util::LengthLimitError>() {
                 let text = format!("Request entity too large: limit is {MAX_REQUEST_BYTES} bytes");
                 let code = StatusCode::PAYLOAD_TOO_LARGE;
-                return Failure::new(code, "RequestEntityTooLarge", text);
+                return StatusError::new(code, "RequestEntityTooLarge", text);
             }
             source = inner.source();
         }
-        Failure::bad_request(format!("failed to read the request body: {error}"))
+        StatusError::bad_request(format!("failed to read the request body: {error}"))
     })
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn media_type(headers: &HeaderMap) -> &str {
 pub(crate) fn cost(headers: &HeaderMap, body: &[u8]) -> Cost {
     let by_size = Cost::of_bytes(body.len());
     // Aliases and nesting can make a small YAML text expensive.
-    if media_type(headers).ends_with("yaml") { by_size.max(Cost::LEAST) } else { by_size }
+    if media_type(headers).ends_with("yaml") { by_size.max(Cost::MIN_EXPENSIVE) } else { by_size }
 }
 
 /// Decodes a body that holds one object.
@@ -60,14 +60,14 @@ pub(crate) fn decode(media_type: &str, body: &[u8], validation: Validation) -> R
         "application/yaml" => manifest::parse_yaml(body).map_err(broken)?,
         PROTOBUF => protobuf::decode(body).map_err(broken)?,
         other => {
-            return Err(Failure::media_type(format!(
+            return Err(StatusError::media_type(format!(
                 "the body of the request was in an unknown format {other:?} - accepted media \
                  types include: application/json, application/yaml, {PROTOBUF}"
             )));
         }
     };
     if !value.is_object() {
-        return Err(Failure::bad_request("the request body is not an object"));
+        return Err(StatusError::bad_request("the request body is not an object"));
     }
     Ok(value)
 }
@@ -83,6 +83,6 @@ pub(crate) fn decode_optional(media_type: &str, body: &[u8]) -> Result<Value> {
     decode(media_type, body, Validation::Ignore)
 }
 
-fn broken(error: impl std::fmt::Display) -> Failure {
-    Failure::bad_request(format!("the object provided is unrecognized: {error}"))
+fn broken(error: impl std::fmt::Display) -> StatusError {
+    StatusError::bad_request(format!("the object provided is unrecognized: {error}"))
 }

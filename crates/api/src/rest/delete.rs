@@ -14,7 +14,7 @@ use super::body::{decode_optional, media_type};
 use super::list::ListMeta;
 use super::query::dry_run;
 use super::render::respond;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 
 /// Deletions of a collection that are under way at once.
 const CONCURRENCY: usize = 64;
@@ -109,7 +109,7 @@ pub(super) fn parse_options(value: &Value) -> Result<DeleteOptions> {
     let revision = revision
         .map(|text| text.parse())
         .transpose()
-        .map_err(|_| Failure::bad_request("preconditions.resourceVersion is not a number"))?;
+        .map_err(|_| StatusError::bad_request("preconditions.resourceVersion is not a number"))?;
     let grace = &value["gracePeriodSeconds"];
     let grace_seconds = match grace.as_i64() {
         None if grace.is_null() => None,
@@ -117,7 +117,7 @@ pub(super) fn parse_options(value: &Value) -> Result<DeleteOptions> {
         _ => {
             let text = "must be greater than or equal to 0";
             let error = FieldError::invalid("gracePeriodSeconds", grace, text);
-            return Err(Failure::invalid(OPTIONS, "", error));
+            return Err(StatusError::invalid(OPTIONS, "", error));
         }
     };
     let orphan = value["orphanDependents"].as_bool() == Some(true);
@@ -146,7 +146,7 @@ fn propagation(text: &str) -> Result<Propagation> {
         other => {
             let supported = ["Foreground", "Background", "Orphan", "nil"];
             let error = FieldError::not_supported("propagationPolicy", other, &supported);
-            Err(Failure::invalid(OPTIONS, "", error))
+            Err(StatusError::invalid(OPTIONS, "", error))
         }
     }
 }

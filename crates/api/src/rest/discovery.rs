@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::accept::{Accept, MediaType};
 use super::metrics;
 use super::render::respond;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use super::versions::Version;
 use crate::auth::Review;
 
@@ -20,19 +20,19 @@ const VERBS: &[&str] =
     &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
 /// With namespaces: nobody means to delete all of them, so they go one by one.
 const NAMESPACE_VERBS: &[&str] = &["create", "delete", "get", "list", "patch", "update", "watch"];
-const CREATE: &[&str] = &["create"];
-const CONNECT: &[&str] = &["create", "get"];
-const CHANGE: &[&str] = &["get", "patch", "update"];
-const PASS_ON: &[&str] = &["create", "delete", "get", "patch", "update"];
+const CREATE_VERBS: &[&str] = &["create"];
+const CONNECT_VERBS: &[&str] = &["create", "get"];
+const UPDATE_VERBS: &[&str] = &["get", "patch", "update"];
+const PROXY_VERBS: &[&str] = &["create", "delete", "get", "patch", "update"];
 
 /// What can be done with a kind.
 pub(super) fn verbs(kind: &Kind) -> &'static [&'static str] {
     if *kind == kinds::NAMESPACE { NAMESPACE_VERBS } else { VERBS }
 }
 
-/// A resource or a subresource.
+/// A resource or subresource as listed by discovery.
 #[derive(Clone, Debug)]
-pub(super) struct Served {
+pub(super) struct ApiResource {
     pub group: &'static str,
     pub version: &'static str,
     /// `pods`
@@ -48,7 +48,7 @@ pub(super) struct Served {
     pub categories: &'static [&'static str],
 }
 
-impl Served {
+impl ApiResource {
     fn of_pods(
         subresource: &'static str,
         kind: (&'static str, &'static str, &'static str),
@@ -111,69 +111,75 @@ impl Served {
 }
 
 /// Everything that is served, in the order of the table of kinds.
-pub(super) fn served() -> Vec<Served> {
+pub(super) fn served() -> Vec<ApiResource> {
     let mut all = Vec::new();
     for kind in kinds().into_iter().filter(|kind| kind.is_served()) {
         let own = (kind.group, kind.version, kind.kind);
         let place = (kind.group, kind.version, kind.plural);
-        all.push(Served {
+        all.push(ApiResource {
             singular: kind.singular,
             short_names: kind.short_names,
             categories: kind.categories,
-            ..Served::part(place, kind.namespaced, "", own, verbs(kind))
+            ..ApiResource::part(place, kind.namespaced, "", own, verbs(kind))
         });
         if kind.has_status {
-            all.push(Served::part(place, kind.namespaced, "status", own, CHANGE));
+            all.push(ApiResource::part(place, kind.namespaced, "status", own, UPDATE_VERBS));
         }
         if kind.scale().is_some() {
             let scale = ("autoscaling", "v1", "Scale");
-            all.push(Served::part(place, kind.namespaced, "scale", scale, CHANGE));
+            all.push(ApiResource::part(place, kind.namespaced, "scale", scale, UPDATE_VERBS));
         }
     }
     all.extend(other_versions());
     all.extend(of_pods());
     let namespace = ("", "v1", "Namespace");
-    all.push(Served::part(("", "v1", "namespaces"), false, "finalize", namespace, &["update"]));
+    all.push(ApiResource::part(
+        ("", "v1", "namespaces"),
+        false,
+        "finalize",
+        namespace,
+        &["update"],
+    ));
     let proxy = ("", "v1", "ServiceProxyOptions");
-    all.push(Served::part(("", "v1", "services"), true, "proxy", proxy, PASS_ON));
+    all.push(ApiResource::part(("", "v1", "services"), true, "proxy", proxy, PROXY_VERBS));
     let token = ("authentication.k8s.io", "v1", "TokenRequest");
-    all.push(Served::part(("", "v1", "serviceaccounts"), true, "token", token, CREATE));
+    all.push(ApiResource::part(("", "v1", "serviceaccounts"), true, "token", token, CREATE_VERBS));
     all.extend(Review::ALL.iter().map(|(review, group, resource, kind)| {
         let place = (*group, "v1", *resource);
-        Served::part(place, review.namespaced(), "", (*group, "v1", *kind), CREATE)
+        ApiResource::part(place, review.namespaced(), "", (*group, "v1", *kind), CREATE_VERBS)
     }));
     all.extend(metrics::served());
     all
 }
 
-fn other_versions() -> impl Iterator<Item = Served> {
+fn other_versions() -> impl Iterator<Item = ApiResource> {
     Version::all().into_iter().flat_map(|one| {
         let kind = one.kind;
         let place = (one.group, one.version, kind.plural);
         let own = (one.group, one.version, kind.kind);
-        let mut all = vec![Served {
+        let mut all = vec![ApiResource {
             singular: kind.singular,
             short_names: kind.short_names,
             categories: kind.categories,
-            ..Served::part(place, kind.namespaced, "", own, verbs(kind))
+            ..ApiResource::part(place, kind.namespaced, "", own, verbs(kind))
         }];
         if kind.has_status {
-            all.push(Served::part(place, kind.namespaced, "status", own, CHANGE));
+            all.push(ApiResource::part(place, kind.namespaced, "status", own, UPDATE_VERBS));
         }
         all
     })
 }
 
-fn of_pods() -> Vec<Served> {
+fn of_pods() -> Vec<ApiResource> {
     vec![
-        Served::of_pods("attach", ("", "v1", "PodAttachOptions"), CONNECT),
-        Served::of_pods("exec", ("", "v1", "PodExecOptions"), CONNECT),
-        Served::of_pods("portforward", ("", "v1", "PodPortForwardOptions"), CONNECT),
-        Served::of_pods("ephemeralcontainers", ("", "v1", "Pod"), CHANGE),
-        Served::of_pods("log", ("", "v1", "Pod"), &["get"]),
-        Served::of_pods("proxy", ("", "v1", "PodProxyOptions"), PASS_ON),
-        Served::of_pods("binding", ("", "v1", "Binding"), CREATE),
-        Served::of_pods("eviction", ("policy", "v1", "Eviction"), CREATE),
+        ApiResource::of_pods("attach", ("", "v1", "PodAttachOptions"), CONNECT_VERBS),
+        ApiResource::of_pods("exec", ("", "v1", "PodExecOptions"), CONNECT_VERBS),
+        ApiResource::of_pods("portforward", ("", "v1", "PodPortForwardOptions"), CONNECT_VERBS),
+        ApiResource::of_pods("ephemeralcontainers", ("", "v1", "Pod"), UPDATE_VERBS),
+        ApiResource::of_pods("log", ("", "v1", "Pod"), &["get"]),
+        ApiResource::of_pods("proxy", ("", "v1", "PodProxyOptions"), PROXY_VERBS),
+        ApiResource::of_pods("binding", ("", "v1", "Binding"), CREATE_VERBS),
+        ApiResource::of_pods("eviction", ("policy", "v1", "Eviction"), CREATE_VERBS),
     ]
 }
 
@@ -229,7 +235,7 @@ pub(super) fn groups(headers: &HeaderMap) -> Result<Response> {
 pub(super) fn group(headers: &HeaderMap, wanted: &str) -> Result<Response> {
     let groups = versions();
     let found = groups.iter().find(|(group, _)| *group == wanted && !group.is_empty());
-    let (group, versions) = found.ok_or_else(Failure::no_resource)?;
+    let (group, versions) = found.ok_or_else(StatusError::no_resource)?;
     let mut value = group_json(group, versions);
     value["kind"] = "APIGroup".into();
     value["apiVersion"] = "v1".into();
@@ -248,10 +254,10 @@ pub(super) fn resources(headers: &HeaderMap, group: &str, version: &str) -> Resu
     let own: Vec<Value> = all
         .iter()
         .filter(|one| one.group == group && one.version == version)
-        .map(Served::plain)
+        .map(ApiResource::plain)
         .collect();
     if own.is_empty() {
-        return Err(Failure::no_resource());
+        return Err(StatusError::no_resource());
     }
     let group_version =
         if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
@@ -305,13 +311,13 @@ fn aggregate(version: &str, core: bool) -> Result<Response> {
     let mut response = respond(Accept::default(), StatusCode::OK, value.to_string().into_bytes())?;
     let media =
         format!("application/json;g=apidiscovery.k8s.io;v={version};as=APIGroupDiscoveryList");
-    let media = HeaderValue::from_str(&media).map_err(Failure::internal)?;
+    let media = HeaderValue::from_str(&media).map_err(StatusError::internal)?;
     response.headers_mut().insert(CONTENT_TYPE, media);
     Ok(response)
 }
 
-fn aggregate_resources(all: &[Served], group: &str, version: &str) -> Vec<Value> {
-    let own: Vec<&Served> =
+fn aggregate_resources(all: &[ApiResource], group: &str, version: &str) -> Vec<Value> {
+    let own: Vec<&ApiResource> =
         all.iter().filter(|one| one.group == group && one.version == version).collect();
     own.iter()
         .filter(|one| one.subresource.is_empty())

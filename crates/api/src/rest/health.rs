@@ -10,13 +10,13 @@ use serde_json::json;
 
 use super::Rest;
 use super::query::Query;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use crate::etcd::has_leader;
 
-/// A process that answers lives; whoever restarts it shall not do so because others are away.
-const LIVE: &[&str] = &["ping"];
-/// Can requests be served here?
-const READY: &[&str] = &["ping", "caches", "data", "leader", "shutdown"];
+/// Liveness does not depend on other masters: their absence is no reason to restart this one.
+const LIVENESS_CHECKS: &[&str] = &["ping"];
+/// Checks of whether this master can serve requests.
+const READINESS_CHECKS: &[&str] = &["ping", "caches", "data", "leader", "shutdown"];
 
 pub(super) async fn serve(rest: &Rest, path: &str, query: &Query) -> Result<Response> {
     let mut parts = path.trim_matches('/').split('/');
@@ -25,13 +25,13 @@ pub(super) async fn serve(rest: &Rest, path: &str, query: &Query) -> Result<Resp
         return Ok(as_etcd(rest).await);
     }
     let checks = match endpoint {
-        "livez" => LIVE,
-        "healthz" | "readyz" => READY,
-        _ => return Err(Failure::no_resource()),
+        "livez" => LIVENESS_CHECKS,
+        "healthz" | "readyz" => READINESS_CHECKS,
+        _ => return Err(StatusError::no_resource()),
     };
     let one = parts.next();
     if parts.next().is_some() || one.is_some_and(|one| !checks.contains(&one)) {
-        return Err(Failure::no_resource());
+        return Err(StatusError::no_resource());
     }
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut text = String::new();
@@ -65,7 +65,7 @@ pub(super) async fn serve(rest: &Rest, path: &str, query: &Query) -> Result<Resp
 
 async fn as_etcd(rest: &Rest) -> Response {
     let mut reason = None;
-    for name in READY {
+    for name in READINESS_CHECKS {
         reason = reason.or(problem(rest, name).await);
     }
     let code = reason.map_or(StatusCode::OK, |_| StatusCode::SERVICE_UNAVAILABLE);

@@ -12,7 +12,7 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::auth::Auth;
 use crate::nodes::NodesService;
-use crate::testing::faulty_store::Ailing;
+use crate::testing::faulty_store::FaultyStore;
 
 async fn rest(store: SharedStore) -> Rest {
     let cancel = CancellationToken::new();
@@ -38,7 +38,7 @@ async fn rest(store: SharedStore) -> Rest {
 /// What it believes is that the last leader still leads.
 #[tokio::test]
 async fn a_master_that_is_cut_off_is_alive_but_not_ready() {
-    let store = Ailing::new(MemoryStore::new());
+    let store = FaultyStore::new(MemoryStore::new());
     let rest = rest(store.clone()).await;
     let code = async |path: &str| serve(&rest, path, &Query::default()).await.unwrap().status();
     assert_eq!(code("/readyz").await, StatusCode::OK);

@@ -9,9 +9,9 @@ use axum::response::Response;
 use quorate_registry::Object;
 use serde_json::{Value, json};
 
-use super::accept::Form;
+use super::accept::ResponseFormat;
 use super::render::{Renderer, to_yaml};
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use crate::response_body::{CHUNK_BYTES, Chunked};
 
 /// What a list's metadata says.
@@ -66,9 +66,9 @@ pub(super) fn respond(
 
 /// Everything before the first item, as YAML.
 fn yaml_head(renderer: &Renderer, head: &str) -> Result<Vec<u8>> {
-    let field = if renderer.accept.form == Form::Table { "rows" } else { "items" };
+    let field = if renderer.accept.form == ResponseFormat::Table { "rows" } else { "items" };
     let mut list: serde_json::Map<String, Value> =
-        serde_json::from_str(&format!("{head}]}}")).map_err(Failure::internal)?;
+        serde_json::from_str(&format!("{head}]}}")).map_err(StatusError::internal)?;
     list.remove(field);
     Ok(format!("{}{field}:\n", to_yaml(&list.into())?).into_bytes())
 }
@@ -88,7 +88,7 @@ impl Chunks {
         {
             let item = self.renderer.list_item(&object)?;
             if yaml {
-                let item: Value = serde_json::from_slice(&item).map_err(Failure::internal)?;
+                let item: Value = serde_json::from_slice(&item).map_err(StatusError::internal)?;
                 let text = to_yaml(&Value::Array(vec![item]))?;
                 // After a string with trailing blank lines the emitter ends the document.
                 let end = if text.ends_with("\n...\n") { "...\n".len() } else { 0 };

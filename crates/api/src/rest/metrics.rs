@@ -12,9 +12,9 @@ use quorate_registry::{Consistency, ListOptions, Object};
 use serde_json::{Value, json};
 
 use super::accept::Accept;
-use super::discovery::Served;
+use super::discovery::ApiResource;
 use super::render::respond;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use super::{Call, Rest};
 
 pub(super) const GROUP: &str = "metrics.k8s.io";
@@ -29,10 +29,10 @@ pub(super) fn kind_of(resource: &str) -> Option<&'static Kind> {
     }
 }
 
-pub(super) fn served() -> Vec<Served> {
+pub(super) fn served() -> Vec<ApiResource> {
     let one = |resource, namespaced, kind| {
         let kind = (GROUP, VERSION, kind);
-        Served::part((GROUP, VERSION, resource), namespaced, "", kind, &["get", "list"])
+        ApiResource::part((GROUP, VERSION, resource), namespaced, "", kind, &["get", "list"])
     };
     vec![one("nodes", false, "NodeMetrics"), one("pods", true, "PodMetrics")]
 }
@@ -48,7 +48,7 @@ impl Call {
                 found.ok_or_else(|| not_measured(&object))?
             }
             "list" => self.measure_all().await?,
-            _ => return Err(Failure::method_not_allowed()),
+            _ => return Err(StatusError::method_not_allowed()),
         };
         respond(accept, StatusCode::OK, value.to_string().into_bytes())
     }
@@ -69,10 +69,10 @@ impl Call {
     }
 }
 
-fn not_measured(object: &Object) -> Failure {
+fn not_measured(object: &Object) -> StatusError {
     let resource = if object.kind == &kinds::NODE { "nodemetrics" } else { "podmetrics" };
     let text = format!("{resource}.{GROUP} \"{}/{}\" not found", object.namespace(), object.name());
-    Failure::new(StatusCode::NOT_FOUND, "NotFound", text)
+    StatusError::new(StatusCode::NOT_FOUND, "NotFound", text)
 }
 
 fn measured(rest: &Rest, object: &Object) -> Option<Value> {

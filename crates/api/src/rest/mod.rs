@@ -49,7 +49,7 @@ use status::Result;
 use versions::Version;
 
 pub(crate) use path::{connects, is_public, is_stream};
-pub(crate) use status::Failure;
+pub(crate) use status::StatusError;
 
 use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;
@@ -69,7 +69,7 @@ pub(crate) struct Rest {
     pub version: String,
     /// Streams with pods.
     pub nodes: nodes::Shared,
-    /// Places for sessions of exec, attach and port-forward, and for proxied requests.
+    /// Permits for sessions of exec, attach and port-forward, and for proxied requests.
     pub sessions: Arc<Semaphore>,
     /// Ends watches when the master shuts down.
     pub cancel: CancellationToken,
@@ -118,7 +118,7 @@ impl Rest {
             other => other,
         };
         if !matches!(parts.method, Method::GET | Method::HEAD) {
-            return Err(Failure::method_not_allowed());
+            return Err(StatusError::method_not_allowed());
         }
         match target {
             Target::CoreVersions => discovery::core(&parts.headers),
@@ -127,7 +127,7 @@ impl Rest {
             Target::Resources(group, version) => {
                 discovery::resources(&parts.headers, &group, &version)
             }
-            Target::Resource(_) => Err(Failure::no_resource()),
+            Target::Resource(_) => Err(StatusError::no_resource()),
         }
     }
 
@@ -146,21 +146,21 @@ impl Rest {
             None => return Ok(()),
             Some(_) => Attributes::path(&parts.method.as_str().to_ascii_lowercase(), path),
         };
-        let unknown = || Failure::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");
+        let unknown = || StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");
         self.auth.require(user.ok_or_else(unknown)?, &wanted).map_err(|text| {
-            Failure::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
+            StatusError::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
         })
     }
 
     /// Paths that are no resources.
     async fn plain(&self, parts: &Parts, query: &Query) -> Result<Response> {
         if !matches!(parts.method, Method::GET | Method::HEAD) {
-            return Err(Failure::no_resource());
+            return Err(StatusError::no_resource());
         }
         let path = parts.uri.path();
         if ui::is_ours(path) {
             let page = ui::serve(path, &*self.store, &self.registry).await;
-            return page.ok_or_else(Failure::no_resource);
+            return page.ok_or_else(StatusError::no_resource);
         }
         let path = path.trim_end_matches('/');
         if let Some(path) = path.strip_prefix("/openapi/v3") {
@@ -217,9 +217,9 @@ impl Rest {
             None if measures => metrics::kind_of(resource),
             None => find(group, version, resource),
         };
-        let kind = kind.ok_or_else(Failure::no_resource)?;
+        let kind = kind.ok_or_else(StatusError::no_resource)?;
         if !kind.namespaced && !request.namespace.is_empty() {
-            return Err(Failure::no_resource());
+            return Err(StatusError::no_resource());
         }
         if let Some(version) = &other {
             query.change("fieldSelector", |text| version.field_selector(text));
@@ -253,7 +253,7 @@ async fn within<T>(effect: &str, work: impl Future<Output = Result<T>>) -> Resul
     tokio::time::timeout(REQUEST_TIMEOUT, work).await.unwrap_or_else(|_| {
         let text =
             format!("Timeout: request did not complete within {REQUEST_TIMEOUT:?}; {effect}");
-        Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text))
+        Err(StatusError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text))
     })
 }
 
@@ -279,7 +279,7 @@ impl Call {
         let (verb, subresource) = (self.request.verb, self.request.subresource.as_str());
         if self.kind.namespaced && self.request.namespace.is_empty() {
             // Only reads span namespaces.
-            return Err(Failure::method_not_allowed());
+            return Err(StatusError::method_not_allowed());
         }
         let part = match subresource {
             "" => Subresource::Main,
@@ -303,7 +303,7 @@ impl Call {
             {
                 self.delete_collection(body).await
             }
-            _ => Err(Failure::method_not_allowed()),
+            _ => Err(StatusError::method_not_allowed()),
         }
     }
 
@@ -342,14 +342,14 @@ fn go_arch() -> &'static str {
     }
 }
 
-impl From<Overloaded> for Failure {
+impl From<Overloaded> for StatusError {
     fn from(error: Overloaded) -> Self {
         Self::too_many(error.to_string())
     }
 }
 
 /// What a status of the gRPC side is over HTTP.
-impl From<Status> for Failure {
+impl From<Status> for StatusError {
     fn from(status: Status) -> Self {
         let text = status.message();
         match status.code() {

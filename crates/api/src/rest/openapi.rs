@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use super::accept::{Accept, MediaType};
 use super::discovery::{verbs, versions};
 use super::render::respond;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use super::versions::Version;
 
 /// What kubectl before 1.28 asks for; it goes on when nothing is described.
@@ -33,7 +33,7 @@ pub(super) fn serve(path: &str, headers: &HeaderMap) -> Result<Response> {
         [""] => index(),
         ["api", version] => document("", version)?,
         ["apis", group, version] => document(group, version)?,
-        _ => return Err(Failure::no_resource()),
+        _ => return Err(StatusError::no_resource()),
     };
     respond(accept, StatusCode::OK, value.to_string().into_bytes())
 }
@@ -103,7 +103,7 @@ fn document(group: &str, version: &str) -> Result<Value> {
         named.push((kind, schema));
     }
     if named.is_empty() {
-        return Err(Failure::no_resource());
+        return Err(StatusError::no_resource());
     }
     let mut schemas = generator.take_definitions(true);
     for (kind, schema) in named {

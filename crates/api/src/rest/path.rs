@@ -5,12 +5,12 @@ use percent_encoding::percent_decode_str;
 use quorate_objects::{FieldSelector, kinds};
 
 use super::query::Query;
-use super::status::{Failure, Result};
-use crate::auth::{Attributes, judged_in};
+use super::status::{Result, StatusError};
+use crate::auth::{Attributes, authorization_namespace};
 use crate::ui;
 
-/// Parts of a pod with which one is connected.
-const CONNECTIONS: [&str; 3] = ["exec", "attach", "portforward"];
+/// Pod subresources that upgrade to a streaming connection.
+const CONNECT_SUBRESOURCES: [&str; 3] = ["exec", "attach", "portforward"];
 /// The part of a pod or a Service that answers requests itself: what follows, and the query, are
 /// its own.
 pub(super) const PROXY: &str = "proxy";
@@ -45,7 +45,8 @@ impl ResourceRequest {
         let selected = selector.as_ref().and_then(|selector| selector.required("metadata.name"));
         let name = selected.unwrap_or(&self.name);
         let verb = if self.connects() { "create" } else { self.verb };
-        let place = judged_in(&self.group, &self.resource, &self.namespace, &self.name);
+        let place =
+            authorization_namespace(&self.group, &self.resource, &self.namespace, &self.name);
         Attributes {
             verb: verb.to_owned(),
             group: self.group.clone(),
@@ -61,7 +62,7 @@ impl ResourceRequest {
     pub fn connects(&self) -> bool {
         self.group.is_empty()
             && self.resource == kinds::POD.plural
-            && CONNECTIONS.contains(&self.subresource.as_str())
+            && CONNECT_SUBRESOURCES.contains(&self.subresource.as_str())
             && matches!(self.verb, "get" | "create")
     }
 }
@@ -90,7 +91,7 @@ impl Target {
         let mut parts = Vec::new();
         for part in uri.path().trim_matches('/').split('/') {
             let text = percent_decode_str(part).decode_utf8();
-            let text = text.map_err(|_| Failure::bad_request("the path is not UTF-8"))?;
+            let text = text.map_err(|_| StatusError::bad_request("the path is not UTF-8"))?;
             parts.push(text.into_owned());
         }
         let texts: Vec<&str> = parts.iter().map(String::as_str).collect();
@@ -125,7 +126,7 @@ fn resource(
         [resource, name] => (*resource, *name, String::new()),
         [resource, name, PROXY, ..] => (*resource, *name, PROXY.to_owned()),
         [resource, name, subresource @ ..] => (*resource, *name, subresource.join("/")),
-        [] => return Err(Failure::no_resource()),
+        [] => return Err(StatusError::no_resource()),
     };
     let proxied = subresource == PROXY;
     let watch = !proxied && query.flag("watch")?;
@@ -140,7 +141,7 @@ fn resource(
         ("DELETE", false) => "delete",
         // Kubernetes has no verb for it: who may use all of them may ask.
         ("OPTIONS", false) if proxied => "",
-        _ => return Err(Failure::method_not_allowed()),
+        _ => return Err(StatusError::method_not_allowed()),
     };
     Ok(Target::Resource(ResourceRequest {
         verb,
@@ -161,7 +162,7 @@ pub(crate) fn is_stream(uri: &Uri) -> bool {
     }
     let on = |name: &str| Query::of(uri).flag(name).unwrap_or(false);
     let last = path.rsplit('/').next().unwrap_or_default();
-    CONNECTIONS.contains(&last)
+    CONNECT_SUBRESOURCES.contains(&last)
         // `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`
         || (path.starts_with("/api/") && path.split('/').nth(7) == Some(PROXY))
         || (path.ends_with("/log") && on("follow"))
@@ -172,7 +173,7 @@ pub(crate) fn is_stream(uri: &Uri) -> bool {
 pub(crate) fn connects(method: &Method, uri: &Uri) -> bool {
     let path = uri.path().trim_end_matches('/');
     // What is encoded may be anything.
-    if !path.contains('%') && !CONNECTIONS.iter().any(|last| path.ends_with(last)) {
+    if !path.contains('%') && !CONNECT_SUBRESOURCES.iter().any(|last| path.ends_with(last)) {
         return false;
     }
     let target = Target::parse(method, uri, &Query::of(uri));

@@ -14,7 +14,7 @@ use super::body::{decode, media_type};
 use super::delete::parse_options;
 use super::query::Validation;
 use super::render::respond;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 
 const CREATE_OPTIONS: &str = "CreateOptions.meta.k8s.io";
 
@@ -30,13 +30,13 @@ impl Call {
         match (self.request.subresource.as_str(), self.request.verb) {
             ("log", "get") if self.kind == &kinds::POD => self.log().await,
             ("ephemeralcontainers", "get") if self.kind == &kinds::POD => self.get().await,
-            _ => Err(Failure::no_resource()),
+            _ => Err(StatusError::no_resource()),
         }
     }
 
     pub(super) async fn write_pod(&self, body: &Bytes) -> Result<Response> {
         if self.kind != &kinds::POD {
-            return Err(Failure::no_resource());
+            return Err(StatusError::no_resource());
         }
         let part = Subresource::EphemeralContainers;
         match (self.request.subresource.as_str(), self.request.verb) {
@@ -45,9 +45,9 @@ impl Call {
             ("binding", "create") => self.bind(body).await,
             ("eviction", "create") => self.evict(body).await,
             ("binding" | "eviction" | "ephemeralcontainers", _) => {
-                Err(Failure::method_not_allowed())
+                Err(StatusError::method_not_allowed())
             }
-            _ => Err(Failure::no_resource()),
+            _ => Err(StatusError::no_resource()),
         }
     }
 
@@ -56,7 +56,7 @@ impl Call {
         let node = binding["target"]["name"].as_str().unwrap_or_default();
         if node.is_empty() {
             let error = quorate_objects::FieldError::required("target.name", "");
-            return Err(Failure::invalid("Binding", &self.request.name, error));
+            return Err(StatusError::invalid("Binding", &self.request.name, error));
         }
         let uid = binding["metadata"]["uid"].as_str().unwrap_or_default();
         let options = WriteOptions {

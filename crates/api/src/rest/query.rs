@@ -6,7 +6,7 @@ use axum::http::Uri;
 use quorate_objects::{FieldError, FieldSelector, FieldValidation, Selector};
 use quorate_registry::RegistryError;
 
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 
 /// The decoded query string.
 #[derive(Clone, Debug, Default)]
@@ -59,7 +59,7 @@ impl Query {
     pub fn parse<T: FromStr>(&self, name: &str, what: &str) -> Result<Option<T>> {
         let parse = |text: &str| {
             text.parse().map_err(|_| {
-                Failure::bad_request(format!(
+                StatusError::bad_request(format!(
                     "the parameter {name} is not a valid {what}: {text:?}"
                 ))
             })
@@ -84,7 +84,7 @@ impl Query {
             None => Ok(None),
             Some("" | "1" | "t" | "T" | "true" | "True" | "TRUE") => Ok(Some(true)),
             Some("0" | "f" | "F" | "false" | "False" | "FALSE") => Ok(Some(false)),
-            Some(other) => Err(Failure::bad_request(format!(
+            Some(other) => Err(StatusError::bad_request(format!(
                 "the parameter {name} is neither true nor false: {other:?}"
             ))),
         }
@@ -115,7 +115,7 @@ impl Query {
             Some(other) => {
                 let supported = ["Ignore", "Warn", "Strict"];
                 let error = FieldError::not_supported("fieldValidation", other, &supported);
-                Err(Failure::invalid("CreateOptions.meta.k8s.io", "", error))
+                Err(StatusError::invalid("CreateOptions.meta.k8s.io", "", error))
             }
         }
     }
@@ -125,7 +125,7 @@ impl Query {
 pub(crate) fn dry_run(kind: &str, values: &[&str]) -> Result<bool> {
     if let Some(other) = values.iter().find(|value| **value != "All") {
         let error = FieldError::not_supported("dryRun", other, &["All"]);
-        return Err(Failure::invalid(kind, "", error));
+        return Err(StatusError::invalid(kind, "", error));
     }
     Ok(!values.is_empty())
 }

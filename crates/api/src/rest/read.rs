@@ -8,7 +8,7 @@ use quorate_registry::{At, Consistency, ListOptions, Object, RegistryError};
 use super::Call;
 use super::list::ListMeta;
 use super::query::Query;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 
 impl Call {
     pub(super) async fn get(&self) -> Result<Response> {
@@ -63,13 +63,13 @@ impl Call {
         }
         let text = format!("Too large resource version: {wanted}, current: {current}");
         let code = StatusCode::GATEWAY_TIMEOUT;
-        let failure = Failure::new(code, "Timeout", text).retry_after(1);
+        let failure = StatusError::new(code, "Timeout", text).retry_after(1);
         Err(failure.cause("ResourceVersionTooLarge", "Too large resource version", ""))
     }
 }
 
-fn expired() -> Failure {
-    Failure::new(
+fn expired() -> StatusError {
+    StatusError::new(
         StatusCode::GONE,
         "Expired",
         "The provided continue parameter is too old to display a consistent list result. You can \
@@ -82,7 +82,7 @@ pub(super) fn revision(query: &Query) -> Result<Option<u64>> {
     let parse = |text: &str| {
         text.parse().map_err(|_| {
             let error = FieldError::invalid("resourceVersion", text, "must be a number");
-            Failure::invalid("ListOptions.meta.k8s.io", "", error)
+            StatusError::invalid("ListOptions.meta.k8s.io", "", error)
         })
     };
     query.get("resourceVersion").map(parse).transpose()
@@ -96,7 +96,7 @@ fn list_options(query: &Query) -> Result<(ListOptions, Consistency)> {
     let revision = revision(query)?;
     let wrong = |path: &str, message: &str| {
         let error = FieldError::forbidden(path, message);
-        Err(Failure::invalid("ListOptions.meta.k8s.io", "", error))
+        Err(StatusError::invalid("ListOptions.meta.k8s.io", "", error))
     };
     let matching = query.get("resourceVersionMatch");
     if continue_token.is_some() {
@@ -108,7 +108,7 @@ fn list_options(query: &Query) -> Result<(ListOptions, Consistency)> {
         }
         if revision.is_some_and(|revision| revision != 0) {
             let text = "specifying resource version is not allowed when using continue";
-            return Err(Failure::bad_request(text));
+            return Err(StatusError::bad_request(text));
         }
     }
     let at = match (matching, revision) {
@@ -130,7 +130,7 @@ fn list_options(query: &Query) -> Result<(ListOptions, Consistency)> {
         (Some(other), _) => {
             let supported = ["Exact", "NotOlderThan"];
             let error = FieldError::not_supported("resourceVersionMatch", other, &supported);
-            return Err(Failure::invalid("ListOptions.meta.k8s.io", "", error));
+            return Err(StatusError::invalid("ListOptions.meta.k8s.io", "", error));
         }
     };
     let stale = revision == Some(0);

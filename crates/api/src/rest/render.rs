@@ -11,8 +11,8 @@ use quorate_objects::Kind;
 use quorate_registry::{EventKind, Object, ObjectEvent};
 use serde_json::{Value, json};
 
-use super::accept::{Accept, Form};
-use super::status::{Failure, Result};
+use super::accept::{Accept, ResponseFormat};
+use super::status::{Result, StatusError};
 use super::versions::Version;
 
 /// Which object goes with each row of a table.
@@ -32,7 +32,7 @@ impl IncludeObject {
             None | Some("Metadata") => Ok(Self::Metadata),
             Some("None") => Ok(Self::None),
             Some("Object") => Ok(Self::Object),
-            Some(other) => Err(Failure::bad_request(format!(
+            Some(other) => Err(StatusError::bad_request(format!(
                 "invalid includeObject {other:?}: must be None, Metadata or Object"
             ))),
         }
@@ -83,9 +83,9 @@ impl Renderer {
     /// When its metadata cannot be encoded, which is a bug.
     pub fn object(&self, object: &Object) -> Result<Vec<u8>> {
         match self.accept.form {
-            Form::Object => Ok(self.json(object).to_vec()),
-            Form::Partial => partial(object).map(String::into_bytes),
-            Form::Table => {
+            ResponseFormat::Object => Ok(self.json(object).to_vec()),
+            ResponseFormat::Partial => partial(object).map(String::into_bytes),
+            ResponseFormat::Table => {
                 let meta = json!({"resourceVersion": object.revision.to_string()});
                 self.table(&meta, object, true)
             }
@@ -95,15 +95,17 @@ impl Renderer {
     /// The JSON of a list or table up to its first item. `columns`: a table describes its columns.
     pub fn list_head(&self, meta: &Value, columns: bool) -> String {
         let (api_version, kind) = match self.accept.form {
-            Form::Table => {
+            ResponseFormat::Table => {
                 let definitions = if columns { columns_of(self.shown()) } else { json!([]) };
                 return format!(
                     "{{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/v1\",\"metadata\":{meta},\
                      \"columnDefinitions\":{definitions},\"rows\":["
                 );
             }
-            Form::Partial => ("meta.k8s.io/v1".to_owned(), "PartialObjectMetadataList".to_owned()),
-            Form::Object => (self.api_version(), format!("{}List", self.kind.kind)),
+            ResponseFormat::Partial => {
+                ("meta.k8s.io/v1".to_owned(), "PartialObjectMetadataList".to_owned())
+            }
+            ResponseFormat::Object => (self.api_version(), format!("{}List", self.kind.kind)),
         };
         format!(
             "{{\"kind\":\"{kind}\",\"apiVersion\":\"{api_version}\",\"metadata\":{meta},\"items\":["
@@ -116,11 +118,11 @@ impl Renderer {
     /// As [`Self::object`].
     pub fn list_item(&self, object: &Object) -> Result<Bytes> {
         let included = match (self.accept.form, self.include) {
-            (Form::Object, _) => return Ok(self.json(object)),
-            (Form::Partial, _) => return partial(object).map(Bytes::from),
-            (Form::Table, IncludeObject::None) => Bytes::new(),
-            (Form::Table, IncludeObject::Metadata) => partial(object)?.into(),
-            (Form::Table, IncludeObject::Object) => self.json(object),
+            (ResponseFormat::Object, _) => return Ok(self.json(object)),
+            (ResponseFormat::Partial, _) => return partial(object).map(Bytes::from),
+            (ResponseFormat::Table, IncludeObject::None) => Bytes::new(),
+            (ResponseFormat::Table, IncludeObject::Metadata) => partial(object)?.into(),
+            (ResponseFormat::Table, IncludeObject::Object) => self.json(object),
         };
         let field = if included.is_empty() { "" } else { ",\"object\":" };
         let head = format!("{{\"cells\":{}{field}", json!(self.cells(object)));
@@ -139,7 +141,7 @@ impl Renderer {
             EventKind::Bookmark => "BOOKMARK",
         };
         let content = match (&event.object, self.accept.form) {
-            (Some(object), Form::Table) => {
+            (Some(object), ResponseFormat::Table) => {
                 let meta = json!({"resourceVersion": event.revision.to_string()});
                 self.table(&meta, object, first)?
             }
@@ -156,13 +158,13 @@ impl Renderer {
             meta["annotations"] = json!({"k8s.io/initial-events-end": "true"});
         }
         let value = match self.accept.form {
-            Form::Object => json!({
+            ResponseFormat::Object => json!({
                 "kind": self.kind.kind, "apiVersion": self.api_version(), "metadata": meta,
             }),
-            Form::Partial => json!({
+            ResponseFormat::Partial => json!({
                 "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": meta,
             }),
-            Form::Table => {
+            ResponseFormat::Table => {
                 let object = json!({
                     "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1",
                     "metadata": meta,
@@ -208,7 +210,7 @@ pub(crate) fn frame(word: &str, content: &[u8]) -> Bytes {
 /// When YAML cannot be made.
 pub(crate) fn respond(accept: Accept, code: StatusCode, json: Vec<u8>) -> Result<Response> {
     let content = if accept.yaml {
-        let value: Value = serde_json::from_slice(&json).map_err(Failure::internal)?;
+        let value: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
         to_yaml(&value)?.into_bytes()
     } else {
         json
@@ -220,12 +222,12 @@ pub(crate) fn respond(accept: Accept, code: StatusCode, json: Vec<u8>) -> Result
 }
 
 pub(super) fn to_yaml(value: &Value) -> Result<String> {
-    serde_yaml_ng::to_string(value).map_err(Failure::internal)
+    serde_yaml_ng::to_string(value).map_err(StatusError::internal)
 }
 
 /// The object's metadata as an object of its own.
 fn partial(object: &Object) -> Result<String> {
-    let meta = serde_json::to_string(&object.meta).map_err(Failure::internal)?;
+    let meta = serde_json::to_string(&object.meta).map_err(StatusError::internal)?;
     Ok(format!(
         "{{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/v1\",\"metadata\":{meta}}}"
     ))

@@ -13,7 +13,7 @@ fn object(name: &str) -> Object {
     Object::from_value(&kinds::CONFIG_MAP, value, 7).unwrap()
 }
 
-fn renderer(form: Form) -> Renderer {
+fn renderer(form: ResponseFormat) -> Renderer {
     Renderer {
         kind: &kinds::CONFIG_MAP,
         version: None,
@@ -27,7 +27,7 @@ fn parse(json: &[u8]) -> Value {
     serde_json::from_slice(json).unwrap()
 }
 
-async fn listed(form: Form, meta: &ListMeta, names: &[&str]) -> Value {
+async fn listed(form: ResponseFormat, meta: &ListMeta, names: &[&str]) -> Value {
     let objects = names.iter().map(|name| object(name).into()).collect();
     let body = list::respond(renderer(form), meta, objects).unwrap().into_body();
     parse(&axum::body::to_bytes(body, usize::MAX).await.unwrap())
@@ -36,21 +36,21 @@ async fn listed(form: Form, meta: &ListMeta, names: &[&str]) -> Value {
 #[tokio::test]
 async fn lists_carry_what_their_metadata_says() {
     let meta = ListMeta { revision: 9, continue_token: Some("x".into()), remaining: Some(3) };
-    let list = listed(Form::Object, &meta, &["a", "b"]).await;
+    let list = listed(ResponseFormat::Object, &meta, &["a", "b"]).await;
     assert_eq!((&list["kind"], &list["apiVersion"]), (&json!("ConfigMapList"), &json!("v1")));
     assert_eq!(
         list["metadata"],
         json!({"resourceVersion": "9", "continue": "x", "remainingItemCount": 3})
     );
     assert_eq!(list["items"][1]["metadata"]["name"], "b");
-    let empty = listed(Form::Object, &meta, &[]).await;
+    let empty = listed(ResponseFormat::Object, &meta, &[]).await;
     assert_eq!(empty["items"], json!([]));
 }
 
 #[tokio::test]
 async fn tables_have_a_cell_per_column_and_the_metadata() {
     let meta = ListMeta { revision: 9, ..ListMeta::default() };
-    let table = listed(Form::Table, &meta, &["a"]).await;
+    let table = listed(ResponseFormat::Table, &meta, &["a"]).await;
     assert_eq!(table["kind"], "Table");
     let columns = table["columnDefinitions"].as_array().unwrap();
     let cells = table["rows"][0]["cells"].as_array().unwrap();
@@ -65,7 +65,7 @@ async fn tables_have_a_cell_per_column_and_the_metadata() {
 
 #[test]
 fn metadata_alone_is_an_object_of_its_own() {
-    let partial = parse(&renderer(Form::Partial).object(&object("a")).unwrap());
+    let partial = parse(&renderer(ResponseFormat::Partial).object(&object("a")).unwrap());
     assert_eq!(partial["kind"], "PartialObjectMetadata");
     assert_eq!(partial["metadata"]["labels"]["a"], "b");
     assert!(partial.get("data").is_none());
@@ -78,11 +78,11 @@ fn events_are_lines() {
         object: Some(std::sync::Arc::new(object("a"))),
         revision: 7,
     };
-    let line = renderer(Form::Object).event(&event, true).unwrap();
+    let line = renderer(ResponseFormat::Object).event(&event, true).unwrap();
     assert!(line.ends_with(b"}\n"));
     let event = parse(&line);
     assert_eq!((&event["type"], &event["object"]["data"]["k"]), (&json!("MODIFIED"), &json!("v")));
-    let end = parse(&renderer(Form::Object).bookmark(12, true));
+    let end = parse(&renderer(ResponseFormat::Object).bookmark(12, true));
     assert_eq!(end["metadata"]["resourceVersion"], "12");
     assert_eq!(end["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
 }

@@ -15,9 +15,9 @@ use super::body::{self, decode, media_type};
 use super::path::ResourceRequest;
 use super::query::Validation;
 use super::render::respond;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use super::{Call, Rest};
-use crate::auth::{Review, TokenError, User, Wanted};
+use crate::auth::{Review, TokenError, TokenRequest, User};
 
 impl Rest {
     pub(super) async fn review(
@@ -29,12 +29,14 @@ impl Rest {
         body: Body,
     ) -> Result<Response> {
         if request.verb != "create" || !request.name.is_empty() {
-            return Err(Failure::method_not_allowed());
+            return Err(StatusError::method_not_allowed());
         }
         let body = super::within("nothing was changed", body::read(body)).await?;
         let answer = async {
             let value = decode(media_type(&parts.headers), &body, Validation::Ignore)?;
-            self.auth.review(review, user, &request.namespace, value).map_err(Failure::bad_request)
+            self.auth
+                .review(review, user, &request.namespace, value)
+                .map_err(StatusError::bad_request)
         };
         let answer = body::cost(&parts.headers, &body).run(answer).await??;
         let accept = Accept::of(&parts.headers)?;
@@ -46,11 +48,11 @@ impl Call {
     /// `serviceaccounts/NAME/token`
     pub(super) async fn token(&self, body: &[u8]) -> Result<Response> {
         if self.request.verb != "create" {
-            return Err(Failure::method_not_allowed());
+            return Err(StatusError::method_not_allowed());
         }
         let mut value = decode(media_type(&self.headers), body, Validation::Ignore)?;
         if !matches!(value["spec"], Value::Object(_) | Value::Null) {
-            return Err(Failure::bad_request("spec is not an object"));
+            return Err(StatusError::bad_request("spec is not an object"));
         }
         let spec = &value["spec"];
         let audiences = spec["audiences"].as_array().into_iter().flatten();
@@ -62,12 +64,12 @@ impl Call {
             "Pod" => (bound, None),
             "Secret" => (None, bound),
             other => {
-                return Err(Failure::bad_request(format!(
+                return Err(StatusError::bad_request(format!(
                     "tokens can be bound to a Pod or a Secret only, not to a {other}"
                 )));
             }
         };
-        let wanted = Wanted {
+        let wanted = TokenRequest {
             namespace: self.request.namespace.clone(),
             account: self.request.name.clone(),
             audiences: audiences.filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -91,14 +93,14 @@ impl Call {
     }
 }
 
-fn failure(error: TokenError) -> Failure {
+fn failure(error: TokenError) -> StatusError {
     match error {
         TokenError::Registry(error) => error.into(),
         TokenError::Request { .. } => {
             let code = StatusCode::UNPROCESSABLE_ENTITY;
             let text = format!("TokenRequest.authentication.k8s.io \"\" is invalid: {error}");
-            Failure::new(code, "Invalid", text)
+            StatusError::new(code, "Invalid", text)
         }
-        TokenError::Invalid(_) | TokenError::Key(_) => Failure::internal(error),
+        TokenError::Invalid(_) | TokenError::Key(_) => StatusError::internal(error),
     }
 }

@@ -12,13 +12,13 @@ use super::Call;
 use super::body::{decode, media_type};
 use super::query::Validation;
 use super::render::respond;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 
 const KIND: &str = "Scale.autoscaling";
 
 impl Call {
     pub(super) async fn scale(&self, body: &Bytes) -> Result<Response> {
-        let paths = self.kind.scale().ok_or_else(Failure::no_resource)?;
+        let paths = self.kind.scale().ok_or_else(StatusError::no_resource)?;
         let object = self.load().await?;
         let scale = match self.request.verb {
             "get" => scale_of(&object, paths),
@@ -28,7 +28,7 @@ impl Call {
             }
             "patch" => {
                 let patch: Value = serde_json::from_slice(body).map_err(|error| {
-                    Failure::bad_request(format!("the patch is not valid JSON: {error}"))
+                    StatusError::bad_request(format!("the patch is not valid JSON: {error}"))
                 })?;
                 let how = match self.patch_kind(body)? {
                     // A Scale has no lists to be merged.
@@ -43,7 +43,7 @@ impl Call {
                 }
                 self.set_scale(&object, paths, &new).await?
             }
-            _ => return Err(Failure::method_not_allowed()),
+            _ => return Err(StatusError::method_not_allowed()),
         };
         let accept = self.renderer()?.accept;
         respond(accept, StatusCode::OK, scale.to_string().into_bytes())
@@ -57,7 +57,7 @@ impl Call {
             _ => {
                 let text = "must be greater than or equal to 0";
                 let error = FieldError::invalid("spec.replicas", replicas, text);
-                return Err(Failure::invalid(KIND, object.name(), error));
+                return Err(StatusError::invalid(KIND, object.name(), error));
             }
         };
         let mut patch = nested(paths.spec_replicas, replicas.into());

@@ -13,9 +13,9 @@ use serde_json::{Map, Value, json};
 /// Seconds after which a client shall try again when no leader was there.
 const RETRY_SECONDS: u32 = 1;
 
-/// A request that failed, as the client is told.
+/// A failed request, sent to the client as a Kubernetes `Status`.
 #[derive(Clone, Debug)]
-pub(crate) struct Failure {
+pub(crate) struct StatusError {
     pub code: StatusCode,
     pub reason: Cow<'static, str>,
     pub message: String,
@@ -23,9 +23,9 @@ pub(crate) struct Failure {
     pub details: Map<String, Value>,
 }
 
-pub(crate) type Result<T> = std::result::Result<T, Failure>;
+pub(crate) type Result<T> = std::result::Result<T, StatusError>;
 
-impl Failure {
+impl StatusError {
     pub fn new(
         code: StatusCode,
         reason: impl Into<Cow<'static, str>>,
@@ -116,7 +116,7 @@ impl Failure {
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for StatusError {
     fn into_response(self) -> Response {
         let mut response = (self.code, self.status().to_string()).into_response();
         let headers = response.headers_mut();
@@ -128,7 +128,7 @@ impl IntoResponse for Failure {
     }
 }
 
-impl From<RegistryError> for Failure {
+impl From<RegistryError> for StatusError {
     fn from(error: RegistryError) -> Self {
         let text = error.to_string();
         let code = match error.code() {
@@ -184,7 +184,7 @@ fn is_form(error: &FieldError) -> bool {
     matches!(error.kind, UnknownField | DuplicateField | WrongType)
 }
 
-fn invalid(invalid: &Invalid) -> Failure {
+fn invalid(invalid: &Invalid) -> StatusError {
     if invalid.errors.iter().all(is_form) {
         return malformed(invalid);
     }
@@ -192,14 +192,14 @@ fn invalid(invalid: &Invalid) -> Failure {
     let resource = if group.is_empty() { kind.to_owned() } else { format!("{kind}.{group}") };
     let code = StatusCode::UNPROCESSABLE_ENTITY;
     let failure =
-        Failure::new(code, "Invalid", invalid.to_string()).about(&resource, &invalid.name);
+        StatusError::new(code, "Invalid", invalid.to_string()).about(&resource, &invalid.name);
     invalid.errors.iter().fold(failure, |failure, error| {
         failure.cause(cause_reason(error.kind), &error.description(), &error.path)
     })
 }
 
 /// In the words of a decoder that refuses.
-fn malformed(invalid: &Invalid) -> Failure {
+fn malformed(invalid: &Invalid) -> StatusError {
     let (kind, group) = invalid.kind.split_once('.').unwrap_or((&invalid.kind, ""));
     let known = kinds::find(|known| known.kind == kind && known.group == group);
     let api_version = known.map(|known| known.api_version()).unwrap_or_default();
@@ -213,9 +213,9 @@ fn malformed(invalid: &Invalid) -> Failure {
     if strict.is_empty() {
         let texts: Vec<String> = invalid.errors.iter().map(ToString::to_string).collect();
         let text = texts.join(", ");
-        return Failure::bad_request(format!("{head}: {text}"));
+        return StatusError::bad_request(format!("{head}: {text}"));
     }
-    Failure::bad_request(format!("{head}: strict decoding error: {}", strict.join(", ")))
+    StatusError::bad_request(format!("{head}: strict decoding error: {}", strict.join(", ")))
 }
 
 fn cause_reason(kind: FieldErrorKind) -> &'static str {

@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn not_found_names_the_object() {
     let error = RegistryError::NotFound { resource: "deployments.apps".into(), name: "web".into() };
-    let status = Failure::from(error).status();
+    let status = StatusError::from(error).status();
     assert_eq!(status["code"], 404);
     assert_eq!(status["message"], "deployments.apps \"web\" not found");
     assert_eq!(status["details"], json!({"name": "web", "group": "apps", "kind": "deployments"}));
@@ -18,7 +18,7 @@ fn wrong_fields_are_causes() {
         FieldError::not_supported("spec.b", "x", &["y", "z"]),
     ];
     let invalid = Invalid::new(&kinds::DEPLOYMENT, "web", errors);
-    let failure = Failure::from(RegistryError::from(invalid));
+    let failure = StatusError::from(RegistryError::from(invalid));
     assert_eq!(failure.code, StatusCode::UNPROCESSABLE_ENTITY);
     let status = failure.status();
     let message = "Deployment.apps \"web\" is invalid: [spec.a: Required value: really, spec.b: \
@@ -41,7 +41,7 @@ fn what_cannot_be_decoded_is_a_bad_request() {
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "dta": {},
     });
     let invalid = quorate_objects::decode(value, &kinds::CONFIG_MAP).unwrap_err();
-    let failure = Failure::from(RegistryError::from(invalid));
+    let failure = StatusError::from(RegistryError::from(invalid));
     assert_eq!(failure.code, StatusCode::BAD_REQUEST);
     let head = "ConfigMap in version \"v1\" cannot be handled as a ConfigMap: ";
     assert!(failure.message.starts_with(head), "{failure:?}");
@@ -54,10 +54,10 @@ fn what_cannot_be_decoded_is_a_bad_request() {
 #[test]
 fn who_finds_no_leader_is_told_when_to_come_again() {
     let error = RegistryError::Unavailable { reason: "no leader".into(), leader: None };
-    let response = Failure::from(error).into_response();
+    let response = StatusError::from(error).into_response();
     assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(response.headers()[RETRY_AFTER], "1");
     // Here it would be harmful: the first attempt may have been carried out.
     let error = RegistryError::OutcomeUnknown("lost".into());
-    assert!(!Failure::from(error).into_response().headers().contains_key(RETRY_AFTER));
+    assert!(!StatusError::from(error).into_response().headers().contains_key(RETRY_AFTER));
 }

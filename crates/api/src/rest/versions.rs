@@ -59,9 +59,9 @@ static BUILTIN: &[Version] = &[
     },
 ];
 
-/// Where what version 1 cannot say of an autoscaler is kept, so that nothing is lost when an
-/// object is read, changed and written by a client of that version.
-const KEPT: &str = "autoscaling.alpha.kubernetes.io/";
+/// Prefix of the annotations that hold the HPA fields missing from `autoscaling/v1`, so that a
+/// read-modify-write by a v1 client loses nothing.
+const ROUND_TRIP_PREFIX: &str = "autoscaling.alpha.kubernetes.io/";
 
 impl Version {
     /// All of them.
@@ -152,7 +152,7 @@ fn autoscaler_to_v2(value: &mut Value) {
     }
     let mut kept = |field: &str| {
         let annotations = value.get_mut("metadata")?.get_mut("annotations")?.as_object_mut()?;
-        let text = annotations.remove(&format!("{KEPT}{field}"))?;
+        let text = annotations.remove(&format!("{ROUND_TRIP_PREFIX}{field}"))?;
         serde_json::from_str::<Value>(text.as_str()?).ok()
     };
     let (others, behavior) = (kept("metrics"), kept("behavior"));
@@ -190,7 +190,8 @@ fn autoscaler_to_v1(value: &mut Value) {
             if !metadata["annotations"].is_object() {
                 metadata["annotations"] = Value::Object(Map::new());
             }
-            metadata["annotations"][format!("{KEPT}{field}")] = content.to_string().into();
+            metadata["annotations"][format!("{ROUND_TRIP_PREFIX}{field}")] =
+                content.to_string().into();
         }
     }
     let current = take(value, "status", "currentMetrics");

@@ -15,10 +15,10 @@ use tokio_util::sync::CancellationToken;
 use super::Call;
 use super::read::revision;
 use super::render::{Renderer, frame};
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 
-/// A watch ends after this long (and up to twice that, at random) when the client names no time.
-const LIFETIME: Duration = Duration::from_secs(30 * 60);
+/// Without `timeoutSeconds`, a watch ends after a random time between this and twice this.
+const DEFAULT_WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// A watch on its way to the client.
 struct Stream {
@@ -26,7 +26,7 @@ struct Stream {
     renderer: Renderer,
     bookmarks: bool,
     /// The first bookmark ends the initial list.
-    initial: Initial,
+    initial: InitialEvents,
     /// Has anything been sent?
     begun: bool,
     until: Instant,
@@ -34,7 +34,7 @@ struct Stream {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Initial {
+enum InitialEvents {
     /// There is none, or its end has been told.
     Over,
     /// Its end is not told to this client.
@@ -67,7 +67,7 @@ impl Call {
         let seconds = self.query.parse::<u64>("timeoutSeconds", "number of seconds")?;
         let lifetime = match seconds {
             Some(seconds) if seconds > 0 => Duration::from_secs(seconds.min(24 * 3600)),
-            _ => LIFETIME.mul_f64(1.0 + rand::random::<f64>()),
+            _ => DEFAULT_WATCH_TIMEOUT.mul_f64(1.0 + rand::random::<f64>()),
         };
         let state = Stream {
             watcher,
@@ -86,13 +86,13 @@ impl Call {
     }
 
     /// From where to watch (0: with what is there first), and how the initial list ends.
-    async fn begin(&self, bookmarks: bool) -> Result<(u64, Initial)> {
+    async fn begin(&self, bookmarks: bool) -> Result<(u64, InitialEvents)> {
         let revision = revision(&self.query)?;
         let initial = self.query.maybe_flag("sendInitialEvents")?;
         let matching = self.query.get("resourceVersionMatch");
         let forbidden = |path: &str, message: &str| {
             let error = FieldError::forbidden(path, message);
-            Err(Failure::invalid("ListOptions.meta.k8s.io", "", error))
+            Err(StatusError::invalid("ListOptions.meta.k8s.io", "", error))
         };
         match (initial, matching) {
             (Some(_), Some("NotOlderThan")) | (None, None) => {}
@@ -124,10 +124,12 @@ impl Call {
             None => self.rest.registry.freshen(Consistency::Linearizable).await?,
         }
         Ok(match (initial, revision) {
-            (Some(true), _) => (0, Initial::Announced),
-            (Some(false), Some(0) | None) => (self.rest.registry.cache().revision(), Initial::Over),
-            (None, Some(0) | None) => (0, Initial::Silent),
-            (_, Some(revision)) => (revision, Initial::Over),
+            (Some(true), _) => (0, InitialEvents::Announced),
+            (Some(false), Some(0) | None) => {
+                (self.rest.registry.cache().revision(), InitialEvents::Over)
+            }
+            (None, Some(0) | None) => (0, InitialEvents::Silent),
+            (_, Some(revision)) => (revision, InitialEvents::Over),
         })
     }
 }
@@ -148,16 +150,16 @@ impl Stream {
                 Err(error) => return Some((error_frame(&error.into()), None)),
             };
             if event.kind == EventKind::Bookmark {
-                let initial = std::mem::replace(&mut self.initial, Initial::Over);
+                let initial = std::mem::replace(&mut self.initial, InitialEvents::Over);
                 let wanted = match initial {
-                    Initial::Over => self.bookmarks,
-                    Initial::Silent => false,
-                    Initial::Announced => true,
+                    InitialEvents::Over => self.bookmarks,
+                    InitialEvents::Silent => false,
+                    InitialEvents::Announced => true,
                 };
                 if !wanted {
                     continue;
                 }
-                let end = initial == Initial::Announced;
+                let end = initial == InitialEvents::Announced;
                 let content = self.renderer.bookmark(event.revision, end);
                 return Some((frame("BOOKMARK", &content), Some(self)));
             }
@@ -171,7 +173,7 @@ impl Stream {
     }
 }
 
-fn error_frame(failure: &Failure) -> Bytes {
+fn error_frame(failure: &StatusError) -> Bytes {
     frame("ERROR", failure.status().to_string().as_bytes())
 }
 

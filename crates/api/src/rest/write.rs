@@ -15,23 +15,23 @@ use serde_json::Value;
 use super::Call;
 use super::body::{decode, media_type};
 use super::query::Validation;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use super::versions::Version;
 
 /// The media type of configurations that are applied.
 const APPLY: &str = "application/apply-patch+yaml";
 /// Attempts of one patch against concurrent writers.
-const ATTEMPTS: usize = 32;
+const MAX_PATCH_ATTEMPTS: usize = 32;
 /// Warnings that fit into an answer's headers.
 const MAX_WARNINGS: usize = 32;
 
 impl Call {
     pub(super) async fn create(&self, body: &[u8]) -> Result<Response> {
         if !self.request.name.is_empty() {
-            return Err(Failure::method_not_allowed());
+            return Err(StatusError::method_not_allowed());
         }
         let mut value = self.object(body)?;
-        self.place(&mut value)?;
+        self.set_namespace(&mut value)?;
         let warnings = self.warnings(&value)?;
         let options = self.write_options("CreateOptions.meta.k8s.io").await?;
         let created = self.rest.registry.create(value, &options).await?;
@@ -40,7 +40,7 @@ impl Call {
 
     pub(super) async fn update(&self, body: &[u8], part: Subresource) -> Result<Response> {
         let mut value = self.object(body)?;
-        self.place(&mut value)?;
+        self.set_namespace(&mut value)?;
         self.check_name(&mut value)?;
         let warnings = self.warnings(&value)?;
         let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
@@ -74,11 +74,11 @@ impl Call {
         options: &WriteOptions,
     ) -> Result<Arc<Object>> {
         let patch: Value = serde_json::from_slice(body).map_err(|error| {
-            Failure::bad_request(format!("the patch is not valid JSON: {error}"))
+            StatusError::bad_request(format!("the patch is not valid JSON: {error}"))
         })?;
         let registry = &self.rest.registry;
         let mut old = self.load().await?;
-        let mut left = ATTEMPTS;
+        let mut left = MAX_PATCH_ATTEMPTS;
         loop {
             left -= 1;
             let value = patched(version, &old, how, &patch)?;
@@ -99,9 +99,9 @@ impl Call {
     /// Server-side apply.
     async fn apply(&self, body: &[u8], part: Subresource) -> Result<Response> {
         let applied = manifest::parse_yaml(body)
-            .map_err(|error| Failure::bad_request(format!("error decoding YAML: {error}")))?;
+            .map_err(|error| StatusError::bad_request(format!("error decoding YAML: {error}")))?;
         if !applied.is_object() {
-            return Err(Failure::bad_request("the applied configuration is not an object"));
+            return Err(StatusError::bad_request("the applied configuration is not an object"));
         }
         let applied = self.stored(applied)?;
         let warnings = self.warnings(&applied)?;
@@ -124,7 +124,7 @@ impl Call {
             "application/json-patch+json" => Ok(PatchKind::Json),
             "application/merge-patch+json" => Ok(PatchKind::Merge),
             "application/strategic-merge-patch+json" if self.kind.is_custom() => {
-                Err(Failure::media_type(
+                Err(StatusError::media_type(
                     "the body of the request was in an unknown format - accepted media types \
                      include: application/json-patch+json, application/merge-patch+json",
                 ))
@@ -134,7 +134,7 @@ impl Call {
             "" | "application/json" if list() => Ok(PatchKind::Json),
             "" | "application/json" if self.kind.is_custom() => Ok(PatchKind::Merge),
             "" | "application/json" => Ok(PatchKind::Strategic),
-            other => Err(Failure::media_type(format!(
+            other => Err(StatusError::media_type(format!(
                 "the body of the request was in an unknown format {other:?} - accepted media \
                  types include: application/json-patch+json, application/merge-patch+json, \
                  application/strategic-merge-patch+json, {APPLY}"
@@ -159,8 +159,8 @@ impl Call {
         Ok(value)
     }
 
-    /// The object is in the namespace of the path; of a kind without, in none, whatever it says.
-    fn place(&self, value: &mut Value) -> Result<()> {
+    /// Sets the object's namespace from the path, or removes it for a cluster-scoped kind.
+    fn set_namespace(&self, value: &mut Value) -> Result<()> {
         if !value["metadata"].is_object() {
             value["metadata"] = Value::Object(serde_json::Map::new());
         }
@@ -173,7 +173,7 @@ impl Call {
         let namespace = self.request.namespace.as_str();
         match value["metadata"]["namespace"].as_str() {
             Some(given) if !given.is_empty() && !namespace.is_empty() && given != namespace => {
-                Err(Failure::bad_request(
+                Err(StatusError::bad_request(
                     "the namespace of the provided object does not match the namespace sent on \
                      the request",
                 ))
@@ -196,7 +196,7 @@ impl Call {
         if given == name {
             return Ok(());
         }
-        Err(Failure::bad_request(format!(
+        Err(StatusError::bad_request(format!(
             "the name of the object ({given}) does not match the name on the URL ({name})"
         )))
     }
@@ -272,7 +272,7 @@ pub(super) fn complete(kind: &str, api_version: &str, value: &mut Value) -> Resu
             None => value[field] = want.into(),
             Some(given) if given == want => {}
             Some(given) => {
-                return Err(Failure::bad_request(format!(
+                return Err(StatusError::bad_request(format!(
                     "the {what} in the data ({given}) does not match the expected {what} ({want})"
                 )));
             }

@@ -13,11 +13,11 @@ use quorate_store::{
 };
 use tokio::sync::watch;
 
-/// What the renewal of a lease takes.
-pub(crate) const RENEWAL: Duration = Duration::from_millis(10);
+/// Simulated latency of a lease renewal.
+pub(crate) const RENEWAL_LATENCY: Duration = Duration::from_millis(10);
 
-/// Healthy at first. Writes and leases always work.
-pub(crate) struct Ailing {
+/// An in-memory store with injectable read faults. Starts healthy; writes and leases always work.
+pub(crate) struct FaultyStore {
     store: Arc<MemoryStore>,
     /// Reads that need a majority fail. Everybody still believes that there is a leader.
     pub cut_off: AtomicBool,
@@ -25,7 +25,7 @@ pub(crate) struct Ailing {
     pub behind: AtomicBool,
 }
 
-impl Ailing {
+impl FaultyStore {
     pub(crate) fn new(store: Arc<MemoryStore>) -> Arc<Self> {
         Arc::new(Self { store, cut_off: AtomicBool::new(false), behind: AtomicBool::new(false) })
     }
@@ -39,7 +39,7 @@ impl Ailing {
 }
 
 #[tonic::async_trait]
-impl Store for Ailing {
+impl Store for FaultyStore {
     async fn range(
         &self,
         request: RangeRequest,
@@ -83,7 +83,7 @@ impl Store for Ailing {
     }
 
     async fn lease_keep_alive(&self, id: LeaseId) -> Result<i64, StoreError> {
-        tokio::time::sleep(RENEWAL).await;
+        tokio::time::sleep(RENEWAL_LATENCY).await;
         self.store.lease_keep_alive(id).await
     }
 

@@ -29,8 +29,8 @@ const FILES: [(&str, &str, &str); 5] = [
 const STATUS: &str = "/ui/status";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-/// A master that is silent for this long counts as dead here.
-const PATIENCE: Duration = Duration::from_millis(700);
+/// A master that does not respond within this time is shown as unreachable.
+const PEER_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Is it a part of the page that everybody may see?
 pub(crate) fn is_public(path: &str) -> bool {
@@ -65,7 +65,7 @@ pub(crate) async fn serve(path: &str, store: &dyn Store, registry: &Registry) ->
 async fn status(store: &dyn Store, registry: &Registry) -> serde_json::Value {
     let status = store.status();
     // About no node at all: who answers lives.
-    let answers = registry.ask_who_is_heard(Vec::new(), PATIENCE, PATIENCE).await;
+    let answers = registry.ask_who_is_heard(Vec::new(), PEER_TIMEOUT, PEER_TIMEOUT).await;
     let lives = |id| id == status.id || answers.iter().any(|(member, _)| *member == id);
     let members = status.members.iter().map(|one| &one.member).map(|member| {
         json!({"name": member.name, "learner": member.learner, "answers": lives(member.id)})

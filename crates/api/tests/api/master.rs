@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 pub const CLUSTER: &str = "test-cluster";
 /// Nothing here takes longer unless it is broken.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Master {
     pub store: Arc<MemoryStore>,
@@ -39,7 +39,7 @@ impl Master {
         };
         let shared: SharedStore = store.clone();
         let registry = Registry::start(shared, options, cancel.clone());
-        registry.wait_synced(PATIENCE).await.unwrap();
+        registry.wait_synced(TEST_TIMEOUT).await.unwrap();
         registry.ensure_system_objects(None).await.unwrap();
         let address = free_address();
         let mut master = Self { store, registry, address, cancel, server: None };
@@ -100,8 +100,8 @@ pub fn free_address() -> SocketAddr {
 
 /// Fails the test instead of hanging it.
 pub async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
-    let done = tokio::time::timeout(PATIENCE, work).await;
-    done.unwrap_or_else(|_| panic!("{what}: not within {PATIENCE:?}"))
+    let done = tokio::time::timeout(TEST_TIMEOUT, work).await;
+    done.unwrap_or_else(|_| panic!("{what}: not within {TEST_TIMEOUT:?}"))
 }
 
 pub fn config_map(name: &str, value: &str) -> Value {

@@ -19,10 +19,10 @@ const ROUNDS: u32 = 600_000;
 const ALGORITHM: pbkdf2::Algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
 const SALT_BYTES: usize = 16;
 const HASH_BYTES: usize = 32;
-/// Hashes computed at once, so that guessing does not take all processors.
-const AT_ONCE: usize = 1;
-/// How long a token is good for. Many clients never ask for a second one.
-const TOKEN_LIFE: Duration = Duration::from_secs(24 * 3600);
+/// Limit on concurrent hash computations, so that password guessing cannot use all CPUs.
+const MAX_CONCURRENT_HASHES: usize = 1;
+/// Token lifetime. Many clients never refresh their token.
+const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
 /// A password, as it is stored.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -65,7 +65,7 @@ impl Default for Hasher {
 impl Hasher {
     pub(crate) fn new(rounds: u32) -> Self {
         let rounds = NonZeroU32::new(rounds).unwrap_or(NonZeroU32::MIN);
-        Self { permits: Arc::new(Semaphore::new(AT_ONCE)), rounds }
+        Self { permits: Arc::new(Semaphore::new(MAX_CONCURRENT_HASHES)), rounds }
     }
 
     pub(crate) async fn hash(&self, password: &str) -> Result<PasswordHash, Status> {
@@ -118,7 +118,7 @@ pub(crate) fn new_secret() -> Result<Bytes, Status> {
 /// A token that every master accepts: "EXPIRY.SIGNATURE.NAME", with the seconds since the epoch. The
 /// other parts are in hex: headers are ASCII, names need not be. It ends with its user's password.
 pub(crate) fn token(state: &State, user: &User) -> String {
-    let expiry = now() + TOKEN_LIFE.as_secs();
+    let expiry = now() + TOKEN_TTL.as_secs();
     let signature = hmac::sign(&key(state), &signed_text(user, expiry));
     format!("{expiry}.{}.{}", hex(signature.as_ref()), hex(user.name.as_bytes()))
 }

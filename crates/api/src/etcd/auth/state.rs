@@ -40,7 +40,7 @@ pub(crate) struct User {
     pub roles: Vec<String>,
 }
 
-type Changed = Result<(), Status>;
+type ChangeResult = Result<(), Status>;
 
 pub(crate) fn role_name(role: &Role) -> String {
     String::from_utf8_lossy(&role.name).into_owned()
@@ -66,11 +66,11 @@ impl State {
     }
 
     /// Without its root user nobody could switch authentication off again.
-    fn protects(&self, name: &str) -> Changed {
+    fn protects(&self, name: &str) -> ChangeResult {
         if self.enabled && name == ROOT { Err(error::invalid_auth_management()) } else { Ok(()) }
     }
 
-    pub(crate) fn enable(&mut self) -> Changed {
+    pub(crate) fn enable(&mut self) -> ChangeResult {
         let root = self.user(ROOT).map_err(|_| error::root_user_not_exist())?;
         if !root.roles.iter().any(|role| role == ROOT) {
             return Err(error::root_role_not_exist());
@@ -82,12 +82,12 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn disable(&mut self) -> Changed {
+    pub(crate) fn disable(&mut self) -> ChangeResult {
         self.enabled = false;
         Ok(())
     }
 
-    pub(crate) fn add_user(&mut self, name: &str, password: Option<PasswordHash>) -> Changed {
+    pub(crate) fn add_user(&mut self, name: &str, password: Option<PasswordHash>) -> ChangeResult {
         if name.is_empty() {
             return Err(error::user_empty());
         }
@@ -101,7 +101,7 @@ impl State {
         }
     }
 
-    pub(crate) fn delete_user(&mut self, name: &str) -> Changed {
+    pub(crate) fn delete_user(&mut self, name: &str) -> ChangeResult {
         self.protects(name)?;
         self.user(name)?;
         self.users.retain(|user| user.name != name);
@@ -112,12 +112,12 @@ impl State {
         &mut self,
         name: &str,
         password: Option<PasswordHash>,
-    ) -> Changed {
+    ) -> ChangeResult {
         self.user_mut(name)?.password = password;
         Ok(())
     }
 
-    pub(crate) fn grant_role(&mut self, name: &str, role: &str) -> Changed {
+    pub(crate) fn grant_role(&mut self, name: &str, role: &str) -> ChangeResult {
         self.user(name)?;
         // The role of the root user needs no entry.
         if role != ROOT {
@@ -130,7 +130,7 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn revoke_role(&mut self, name: &str, role: &str) -> Changed {
+    pub(crate) fn revoke_role(&mut self, name: &str, role: &str) -> ChangeResult {
         if role == ROOT {
             self.protects(name)?;
         }
@@ -140,7 +140,7 @@ impl State {
         if roles.len() == before { Err(error::role_not_granted()) } else { Ok(()) }
     }
 
-    pub(crate) fn add_role(&mut self, name: &str) -> Changed {
+    pub(crate) fn add_role(&mut self, name: &str) -> ChangeResult {
         if name.is_empty() {
             return Err(error::role_empty());
         }
@@ -154,7 +154,7 @@ impl State {
         }
     }
 
-    pub(crate) fn delete_role(&mut self, name: &str) -> Changed {
+    pub(crate) fn delete_role(&mut self, name: &str) -> ChangeResult {
         self.protects(name)?;
         self.role(name)?;
         self.roles.retain(|role| role.name.as_ref() != name.as_bytes());
@@ -162,7 +162,7 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn grant_permission(&mut self, role: &str, permission: Permission) -> Changed {
+    pub(crate) fn grant_permission(&mut self, role: &str, permission: Permission) -> ChangeResult {
         let (key, end) = (&permission.key, &permission.range_end);
         let bounded = !end.is_empty() && end.as_ref() != [0];
         if key.is_empty() || (bounded && end <= key) {
@@ -178,7 +178,12 @@ impl State {
         Ok(())
     }
 
-    pub(crate) fn revoke_permission(&mut self, role: &str, key: &Bytes, end: &Bytes) -> Changed {
+    pub(crate) fn revoke_permission(
+        &mut self,
+        role: &str,
+        key: &Bytes,
+        end: &Bytes,
+    ) -> ChangeResult {
         let permissions = &mut self.role_mut(role)?.key_permission;
         let before = permissions.len();
         permissions.retain(|other| (&other.key, &other.range_end) != (key, end));

@@ -22,10 +22,10 @@ use crate::etcd::error::{self, store_status};
 
 /// Where the state is; below what callers can reach (see `access.rs`).
 const KEY: &[u8] = b"\0quorate/etcd/auth";
-/// Changes that meet another change are tried this often.
-const TRIES: usize = 16;
-/// Pause before the state is read again after a failure.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Attempts of an update that conflicts with concurrent ones.
+const MAX_ATTEMPTS: usize = 16;
+/// Delay before the state is read again after a failure.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 fn key() -> Bytes {
     Bytes::from_static(KEY)
@@ -52,7 +52,7 @@ impl Etcd {
         &self,
         change: impl Fn(&mut State) -> Result<(), Status>,
     ) -> Result<Revision, Status> {
-        for _ in 0..TRIES {
+        for _ in 0..MAX_ATTEMPTS {
             let before = self.load_auth().await?;
             let mut state = before.state.clone();
             change(&mut state)?;
@@ -84,21 +84,21 @@ impl Etcd {
 
     /// Task "etcd users": keeps the cache up to date until the master ends. A failure is tried
     /// again; meanwhile the last known users hold.
-    pub(crate) async fn follow_users(self) {
+    pub(crate) async fn watch_users(self) {
         loop {
             tokio::select! {
                 () = self.cancel.cancelled() => return,
-                result = self.follow_once() => {
+                result = self.watch_users_once() => {
                     if let Err(status) = result {
                         tracing::warn!(%status, "failed to watch etcd API users; retrying");
                     }
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
-    async fn follow_once(&self) -> Result<(), Status> {
+    async fn watch_users_once(&self) -> Result<(), Status> {
         let request = WatchRequest { range: KeyRange::single(key()), ..WatchRequest::default() };
         let mut watcher = self.store.watch(request).map_err(store_status)?;
         // What changed while this master was down may be on its way yet.

@@ -34,10 +34,10 @@ impl AuthView {
 
 /// The newest [`AuthView`] of this master.
 #[derive(Clone, Default)]
-pub(crate) struct AuthCache(Arc<watch::Sender<Known>>);
+pub(crate) struct AuthCache(Arc<watch::Sender<CacheState>>);
 
 #[derive(Default)]
-struct Known {
+struct CacheState {
     view: Arc<AuthView>,
     /// Has it been the newest of all masters at some moment since this one started?
     caught_up: bool,

@@ -15,23 +15,23 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use super::SILENCE;
+use super::PING_INTERVAL;
 use super::remote::{MAX_INPUT, content, to_pod_input};
 use super::session::{Session, SpdyStream};
 use crate::nodes::Shared;
 use crate::nodes::streams::{self, PodStream};
 
-/// Messages to a WebSocket that wait; then whoever sends waits.
-const MESSAGES: usize = 32;
+/// Messages buffered for a WebSocket before the sender blocks.
+const MESSAGE_BUFFER: usize = 32;
 
 /// The pod whose ports are forwarded.
-pub(super) struct Target {
+pub(super) struct PodTarget {
     pub nodes: Shared,
     pub namespace: String,
     pub pod: String,
 }
 
-impl Target {
+impl PodTarget {
     pub async fn open(&self, port: u16) -> Result<PodStream, Status> {
         let options = v1::PortForwardOptions { port: u32::from(port) };
         let kind = StreamKind::PortForward(options);
@@ -40,7 +40,7 @@ impl Target {
 }
 
 /// Each connection is a pair of streams with one request id: the error's and the data's.
-pub(super) async fn over_spdy(mut session: Session, target: Arc<Target>) {
+pub(super) async fn over_spdy(mut session: Session, target: Arc<PodTarget>) {
     let mut halves: HashMap<String, SpdyStream> = HashMap::new();
     // Ends all connections when the session ends.
     let mut connections = JoinSet::new();
@@ -67,7 +67,7 @@ pub(super) async fn over_spdy(mut session: Session, target: Arc<Target>) {
     }
 }
 
-async fn connect(target: Arc<Target>, error: SpdyStream, data: SpdyStream) {
+async fn connect(target: Arc<PodTarget>, error: SpdyStream, data: SpdyStream) {
     let over = data.over.clone();
     let result = match data.header("port").parse() {
         // Of a connection that the client has reset nobody reads the rest.
@@ -84,7 +84,7 @@ async fn connect(target: Arc<Target>, error: SpdyStream, data: SpdyStream) {
     error.writer.finish().await;
 }
 
-async fn pass(target: &Target, port: u16, stream: SpdyStream) -> Result<(), String> {
+async fn pass(target: &PodTarget, port: u16, stream: SpdyStream) -> Result<(), String> {
     let SpdyStream { mut data, writer, .. } = stream;
     let PodStream { input, mut output } = match target.open(port).await {
         Ok(pod) => pod,
@@ -126,13 +126,13 @@ async fn pass(target: &Target, port: u16, stream: SpdyStream) -> Result<(), Stri
 
 /// Ports in the order of the query: port n has the channels 2n (data) and 2n+1 (error); the first
 /// message on each says which port it is.
-pub(super) async fn over_websocket(socket: WebSocket, target: Arc<Target>, ports: Vec<u16>) {
+pub(super) async fn over_websocket(socket: WebSocket, target: Arc<PodTarget>, ports: Vec<u16>) {
     let (mut sink, mut source) = socket.split();
-    let (messages, mut queue) = mpsc::channel::<Bytes>(MESSAGES);
+    let (messages, mut queue) = mpsc::channel::<Bytes>(MESSAGE_BUFFER);
     let mut inputs = Vec::new();
     let mut connections = JoinSet::new();
     for (index, port) in ports.into_iter().enumerate() {
-        let (sender, receiver) = mpsc::channel::<Bytes>(MESSAGES);
+        let (sender, receiver) = mpsc::channel::<Bytes>(MESSAGE_BUFFER);
         inputs.push(sender);
         let channel = u8::try_from(2 * index).unwrap_or(u8::MAX - 1);
         for channel in [channel, channel + 1] {
@@ -149,7 +149,7 @@ pub(super) async fn over_websocket(socket: WebSocket, target: Arc<Target>, ports
     drop(messages);
     let write = async {
         loop {
-            let message = match tokio::time::timeout(SILENCE, queue.recv()).await {
+            let message = match tokio::time::timeout(PING_INTERVAL, queue.recv()).await {
                 Ok(Some(bytes)) => Message::Binary(bytes),
                 // All connections have ended.
                 Ok(None) => break,
@@ -186,7 +186,7 @@ fn message(channel: u8, data: &[u8]) -> Bytes {
 }
 
 async fn pass_channel(
-    target: &Target,
+    target: &PodTarget,
     port: u16,
     channel: u8,
     mut data: mpsc::Receiver<Bytes>,

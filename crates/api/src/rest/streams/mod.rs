@@ -24,27 +24,28 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::Call;
-use super::status::{Failure, Result};
+use super::status::{Result, StatusError};
 use crate::nodes::streams::{self, PodStream};
-use remote::Wanted;
+use remote::StdioOptions;
 use upgrade::{Upgrade, websocket};
 
-/// Over WebSocket and SPDY alike, the newest first.
-const REMOTE: &[&str] = &["v5.channel.k8s.io", "v4.channel.k8s.io"];
-const TUNNEL: &str = "SPDY/3.1+portforward.k8s.io";
-const CHANNELS: &str = "v4.channel.k8s.io";
-const FORWARD: &str = "portforward.k8s.io";
+/// Subprotocols of exec and attach, newest first.
+const REMOTE_COMMAND_PROTOCOLS: &[&str] = &["v5.channel.k8s.io", "v4.channel.k8s.io"];
+const SPDY_TUNNEL_PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
+const WEBSOCKET_FORWARD_PROTOCOL: &str = "v4.channel.k8s.io";
+const SPDY_FORWARD_PROTOCOL: &str = "portforward.k8s.io";
 /// Ports of one WebSocket: their channels are numbered in a byte.
 const MAX_PORTS: usize = 64;
-/// A client that was sent nothing for this long is pinged. Whoever reads from it may be waiting for
-/// a program that does not take its input: then only what is sent shows that the client has gone.
-const SILENCE: Duration = Duration::from_secs(2);
-/// An answer that fails at once shall be an error, not a body that breaks off.
-const FIRST_PIECE: Duration = Duration::from_millis(300);
+/// A client that was sent nothing for this long is pinged. Reading from it may be blocked by a
+/// process that ignores its input, so only a write can detect a disconnect.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// How long to wait for the first log chunk, so that an immediate failure is an error response and
+/// not a truncated body.
+const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Runs `serve` until it ends or the master does, and holds its place meanwhile.
+/// Runs `serve` until it ends or the master does, and holds the permit meanwhile.
 async fn hold(
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
     cancel: CancellationToken,
     serve: impl Future<Output = ()>,
 ) {
@@ -52,9 +53,9 @@ async fn hold(
 }
 
 impl Call {
-    fn session_place(&self) -> Result<OwnedSemaphorePermit> {
-        let places = Arc::clone(&self.rest.sessions);
-        places.try_acquire_owned().map_err(|_| Failure::too_many("too many sessions are open"))
+    fn session_permit(&self) -> Result<OwnedSemaphorePermit> {
+        let permits = Arc::clone(&self.rest.sessions);
+        permits.try_acquire_owned().map_err(|_| StatusError::too_many("too many sessions are open"))
     }
 
     async fn pod_stream(&self, kind: StreamKind) -> Result<PodStream> {
@@ -65,7 +66,7 @@ impl Call {
     pub(super) async fn log(&self) -> Result<Response> {
         let options = self.log_options()?;
         let mut stream = self.pod_stream(StreamKind::Logs(options)).await?;
-        let first = match tokio::time::timeout(FIRST_PIECE, stream.output.next()).await {
+        let first = match tokio::time::timeout(FIRST_CHUNK_TIMEOUT, stream.output.next()).await {
             Ok(Some(Err(status))) => return Err(status.into()),
             Ok(Some(Ok(piece))) => Some(Some(piece)),
             Ok(None) => Some(None),
@@ -99,7 +100,7 @@ impl Call {
         let since_time = text("sinceTime");
         let wrong = |field: &str, value: i64, message: &str| {
             let error = FieldError::invalid(field, value, message);
-            Err(Failure::invalid("PodLogOptions", &self.request.name, error))
+            Err(StatusError::invalid("PodLogOptions", &self.request.name, error))
         };
         if let Some(tail) = tail.filter(|tail| *tail < 0) {
             return wrong("tailLines", tail, "must be greater than or equal to 0");
@@ -113,10 +114,10 @@ impl Call {
         if since.is_some() && !since_time.is_empty() {
             let text = "at most one of `sinceTime` or `sinceSeconds` may be specified";
             let error = FieldError::forbidden("", text);
-            return Err(Failure::invalid("PodLogOptions", &self.request.name, error));
+            return Err(StatusError::invalid("PodLogOptions", &self.request.name, error));
         }
         if !since_time.is_empty() && quorate_objects::time::parse(&since_time).is_err() {
-            return Err(Failure::bad_request(format!(
+            return Err(StatusError::bad_request(format!(
                 "sinceTime {since_time:?} is not a valid timestamp"
             )));
         }
@@ -137,18 +138,18 @@ impl Call {
     /// exec or attach.
     pub(super) async fn remote(&self, parts: &mut Parts) -> Result<Response> {
         let (query, attach) = (&self.query, self.request.subresource == "attach");
-        let wanted = Wanted {
+        let wanted = StdioOptions {
             stdin: query.flag("stdin")?,
             stdout: query.flag("stdout")?,
             stderr: query.flag("stderr")?,
             tty: query.flag("tty")?,
         };
         if !(wanted.stdin || wanted.stdout || wanted.stderr) {
-            return Err(Failure::bad_request(
+            return Err(StatusError::bad_request(
                 "you must specify at least 1 of stdin, stdout, stderr",
             ));
         }
-        let Wanted { stdin, stdout, stderr, tty } = wanted;
+        let StdioOptions { stdin, stdout, stderr, tty } = wanted;
         let stderr = stderr && !tty;
         let container = query.get("container").unwrap_or_default().to_owned();
         let kind = if attach {
@@ -157,16 +158,17 @@ impl Call {
             let command = query.all("command").map(str::to_owned).collect();
             StreamKind::Exec(v1::ExecOptions { container, command, stdin, stdout, stderr, tty })
         };
-        let upgrade = Upgrade::of(parts, REMOTE, &REMOTE[1..]).await?;
-        let place = self.session_place()?;
+        let upgrade =
+            Upgrade::of(parts, REMOTE_COMMAND_PROTOCOLS, &REMOTE_COMMAND_PROTOCOLS[1..]).await?;
+        let permit = self.session_permit()?;
         let cancel = self.rest.cancel.clone();
         let pod = self.pod_stream(kind).await?;
         match upgrade {
             Upgrade::WebSocket(upgrade, _) => Ok(websocket(upgrade, move |socket| {
-                hold(place, cancel, remote::over_websocket(socket, pod, wanted))
+                hold(permit, cancel, remote::over_websocket(socket, pod, wanted))
             })),
             Upgrade::Spdy(upgrade, protocol) => upgrade::spdy(upgrade, &protocol, move |session| {
-                hold(place, cancel, remote::over_spdy(session, pod, wanted))
+                hold(permit, cancel, remote::over_spdy(session, pod, wanted))
             }),
         }
     }
@@ -174,29 +176,34 @@ impl Call {
     pub(super) async fn port_forward(&self, parts: &mut Parts) -> Result<Response> {
         // Before anything is upgraded: errors are answers then.
         self.load().await?;
-        let upgrade = Upgrade::of(parts, &[TUNNEL, CHANNELS], &[FORWARD]).await?;
-        let place = self.session_place()?;
+        let upgrade = Upgrade::of(
+            parts,
+            &[SPDY_TUNNEL_PROTOCOL, WEBSOCKET_FORWARD_PROTOCOL],
+            &[SPDY_FORWARD_PROTOCOL],
+        )
+        .await?;
+        let permit = self.session_permit()?;
         let cancel = self.rest.cancel.clone();
-        let target = Arc::new(forward::Target {
+        let target = Arc::new(forward::PodTarget {
             nodes: self.rest.nodes.clone(),
             namespace: self.request.namespace.clone(),
             pod: self.request.name.clone(),
         });
         match upgrade {
-            Upgrade::WebSocket(upgrade, protocol) if protocol == TUNNEL => {
+            Upgrade::WebSocket(upgrade, protocol) if protocol == SPDY_TUNNEL_PROTOCOL => {
                 Ok(websocket(upgrade, move |socket| {
                     let serve = forward::over_spdy(upgrade::tunnel(socket), target);
-                    hold(place, cancel, serve)
+                    hold(permit, cancel, serve)
                 }))
             }
             Upgrade::WebSocket(upgrade, _) => {
                 let ports = self.ports()?;
                 Ok(websocket(upgrade, move |socket| {
-                    hold(place, cancel, forward::over_websocket(socket, target, ports))
+                    hold(permit, cancel, forward::over_websocket(socket, target, ports))
                 }))
             }
             Upgrade::Spdy(upgrade, protocol) => upgrade::spdy(upgrade, &protocol, move |session| {
-                hold(place, cancel, forward::over_spdy(session, target))
+                hold(permit, cancel, forward::over_spdy(session, target))
             }),
         }
     }
@@ -205,12 +212,12 @@ impl Call {
         let texts = self.query.all("ports").flat_map(|value| value.split(','));
         let parse = |text: &str| match text.trim().parse::<u16>() {
             Ok(port) if port > 0 => Ok(port),
-            _ => Err(Failure::bad_request(format!("ports: {text:?} is not a valid port"))),
+            _ => Err(StatusError::bad_request(format!("ports: {text:?} is not a valid port"))),
         };
         let ports: Vec<u16> = texts.map(parse).collect::<Result<_>>()?;
         if ports.is_empty() || ports.len() > MAX_PORTS {
             let text = format!("ports: between 1 and {MAX_PORTS} must be given");
-            return Err(Failure::bad_request(text));
+            return Err(StatusError::bad_request(text));
         }
         Ok(ports)
     }

@@ -22,13 +22,13 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::forward::Target;
+use super::forward::PodTarget;
 use super::hold;
 use super::remote::{MAX_INPUT, to_pod_input};
 use crate::auth::Peer;
 use crate::nodes::streams::PodStream;
 use crate::response_body;
-use crate::rest::status::{Failure, Result};
+use crate::rest::status::{Result, StatusError};
 use crate::rest::{Call, within};
 
 /// Headers that are about one connection (RFC 9110, 7.6.1), beside those that `Connection` names.
@@ -54,7 +54,7 @@ impl Call {
     pub(in crate::rest) async fn proxy(&self, parts: Parts, body: Body) -> Result<Response> {
         let known = [&kinds::POD, &kinds::SERVICE].contains(&self.kind);
         if !known || self.request.namespace.is_empty() {
-            return Err(Failure::no_resource());
+            return Err(StatusError::no_resource());
         }
         // `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`, and what follows.
         let path = parts.uri.path();
@@ -68,12 +68,12 @@ impl Call {
         }
         let plain = parts.extensions.get::<Arc<Peer>>().is_some_and(|peer| peer.plain);
         let inner = if inner.is_empty() { "/" } else { inner };
-        let uri: Uri = format!("{inner}{query}").parse().map_err(Failure::internal)?;
+        let uri: Uri = format!("{inner}{query}").parse().map_err(StatusError::internal)?;
         let mut request = Request::new(body);
         *request.headers_mut() = for_pod(parts.headers, &parts.uri);
         *request.method_mut() = parts.method;
         *request.uri_mut() = uri;
-        let mut response = self.pass_on(request, base).await?;
+        let mut response = self.forward_request(request, base).await?;
         if plain {
             let sandbox = HeaderValue::from_static(SANDBOX);
             response.headers_mut().append(CONTENT_SECURITY_POLICY, sandbox);
@@ -90,14 +90,14 @@ impl Call {
             self.endpoint(name, port).await?
         };
         let (nodes, namespace) = (self.rest.nodes.clone(), self.request.namespace.clone());
-        Ok(Target { nodes, namespace, pod }.open(port).await?)
+        Ok(PodTarget { nodes, namespace, pod }.open(port).await?)
     }
 
     /// The port that is named, or the first that the pod names.
     async fn port_of_pod(&self, name: &str, port: &str) -> Result<u16> {
         if !port.is_empty() {
             let wrong =
-                |_| Failure::bad_request(format!("pod {name:?}: {port:?} is not a valid port"));
+                |_| StatusError::bad_request(format!("pod {name:?}: {port:?} is not a valid port"));
             return port.parse().map_err(wrong);
         }
         let (namespace, fresh) = (&self.request.namespace, Consistency::Linearizable);
@@ -143,18 +143,18 @@ impl Call {
     }
 
     /// Sends the request over a connection of its own, which ends with the answer's body.
-    async fn pass_on(&self, request: Request<Body>, base: &str) -> Result<Response> {
-        let (place, cancel) = (self.session_place()?, self.rest.cancel.clone());
+    async fn forward_request(&self, request: Request<Body>, base: &str) -> Result<Response> {
+        let (permit, cancel) = (self.session_permit()?, self.rest.cancel.clone());
         let pod = within("nothing was changed", self.pod_port()).await?;
         let (near, far) = tokio::io::duplex(MAX_INPUT);
         let (reason, mut failed) = oneshot::channel();
         let (mut sender, connection) =
-            http1::handshake::<_, Body>(TokioIo::new(near)).await.map_err(Failure::internal)?;
+            http1::handshake::<_, Body>(TokioIo::new(near)).await.map_err(StatusError::internal)?;
         let serve = async move {
             let _ = tokio::join!(connection, carry(pod, far, reason));
         };
         // Task "proxied request": ends with the answer, or with whoever waits for it.
-        let task = AbortOnDropHandle::new(tokio::spawn(hold(place, cancel, serve)));
+        let task = AbortOnDropHandle::new(tokio::spawn(hold(permit, cancel, serve)));
         let answer = sender.send_request(request).await.map_err(|error| {
             let reason = failed.try_recv().unwrap_or_else(|_| error.to_string());
             unavailable(format!("error trying to reach service: {reason}"))
@@ -162,14 +162,14 @@ impl Call {
         let (mut head, body) = answer.into_parts();
         head.version = Version::default();
         end_to_end(&mut head.headers);
-        lead_back(&mut head.headers, base);
-        Ok(response_body::hold(Response::from_parts(head, Body::new(body)), task))
+        rewrite_location(&mut head.headers, base);
+        Ok(response_body::attach_guard(Response::from_parts(head, Body::new(body)), task))
     }
 }
 
 /// Without a time to try again: the request may have arrived.
-fn unavailable(text: String) -> Failure {
-    Failure::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
+fn unavailable(text: String) -> StatusError {
+    StatusError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
 }
 
 /// `NAME`, `NAME:PORT` or `http:NAME:PORT`; the port may be empty.
@@ -177,7 +177,7 @@ fn name_and_port(text: &str) -> Result<(&str, &str)> {
     match text.split(':').collect::<Vec<_>>().as_slice() {
         [name] => Ok((*name, "")),
         [name, port] | ["" | "http", name, port] => Ok((*name, *port)),
-        _ => Err(Failure::bad_request(format!(
+        _ => Err(StatusError::bad_request(format!(
             "invalid proxy target {text:?}: must be NAME, NAME:PORT or http:NAME:PORT; other \
              schemes are not supported"
         ))),
@@ -222,8 +222,8 @@ fn remove(headers: &mut HeaderMap, these: impl Fn(&HeaderName) -> bool) {
     }
 }
 
-/// A pod that leads its client to another path does not know below which one it is reached.
-fn lead_back(headers: &mut HeaderMap, base: &str) {
+/// Prefixes a redirect's absolute path with the proxy's base path, which the pod does not know.
+fn rewrite_location(headers: &mut HeaderMap, base: &str) {
     let location = headers.get(LOCATION).and_then(|value| value.to_str().ok());
     let path = location.filter(|text| text.starts_with('/') && !text.starts_with("//"));
     if let Some(here) = path.and_then(|path| HeaderValue::from_str(&format!("{base}{path}")).ok()) {

@@ -41,7 +41,7 @@ fn pods_lead_to_their_own_paths() {
         [("/login", "/base/proxy/login"), ("next", "next"), ("//other/x", "//other/x")]
     {
         let mut headers = HeaderMap::from_iter([(LOCATION, HeaderValue::from_static(given))]);
-        lead_back(&mut headers, "/base/proxy");
+        rewrite_location(&mut headers, "/base/proxy");
         assert_eq!(headers[LOCATION], wanted);
     }
 }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::SILENCE;
+use super::PING_INTERVAL;
 use super::session::{Session, SpdyStream, Writer};
 use crate::nodes::streams::PodStream;
 
@@ -28,14 +28,14 @@ const RESIZE: u8 = 4;
 const CLOSE: u8 = 255;
 /// Bytes that go to an agent in one message.
 pub(super) const MAX_INPUT: usize = 64 * 1024;
-/// A client opens all its SPDY streams within this time.
-const STREAMS: Duration = Duration::from_secs(30);
-/// A client takes a closing handshake within this time.
-const CLOSING: Duration = Duration::from_secs(5);
+/// How long a client may take to open all its SPDY streams.
+const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of the WebSocket closing handshake.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Which streams the client wants.
+/// The standard streams that the client requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Wanted {
+pub(super) struct StdioOptions {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,
@@ -48,17 +48,17 @@ enum Client {
     Spdy { stdout: Option<Writer>, stderr: Option<Writer>, status: Writer },
 }
 
-/// The client has gone.
-struct Gone;
+/// The client has disconnected.
+struct Disconnected;
 
 impl Client {
-    async fn send(&mut self, channel: u8, data: &[u8]) -> Result<(), Gone> {
+    async fn send(&mut self, channel: u8, data: &[u8]) -> Result<(), Disconnected> {
         match self {
             Self::WebSocket(socket) => {
                 let mut message = BytesMut::with_capacity(1 + data.len());
                 message.put_u8(channel);
                 message.extend_from_slice(data);
-                socket.send(Message::Binary(message.freeze())).await.map_err(|_| Gone)
+                socket.send(Message::Binary(message.freeze())).await.map_err(|_| Disconnected)
             }
             Self::Spdy { stdout, stderr, status } => {
                 let writer = match channel {
@@ -75,10 +75,10 @@ impl Client {
     }
 
     /// Shows whether the client is still there.
-    async fn ping(&mut self) -> Result<(), Gone> {
+    async fn ping(&mut self) -> Result<(), Disconnected> {
         match self {
             Self::WebSocket(socket) => {
-                socket.send(Message::Ping(Bytes::new())).await.map_err(|_| Gone)
+                socket.send(Message::Ping(Bytes::new())).await.map_err(|_| Disconnected)
             }
             // Its session does that.
             Self::Spdy { .. } => Ok(()),
@@ -88,7 +88,7 @@ impl Client {
     async fn close(self) {
         match self {
             Self::WebSocket(mut socket) => {
-                let _ = tokio::time::timeout(CLOSING, async {
+                let _ = tokio::time::timeout(CLOSE_TIMEOUT, async {
                     // Clients take any other code, and none, for a failure.
                     let frame = CloseFrame { code: close_code::NORMAL, reason: "".into() };
                     let _ = socket.send(Message::Close(Some(frame))).await;
@@ -106,7 +106,7 @@ impl Client {
 }
 
 /// Serves a process over a WebSocket.
-pub(super) async fn over_websocket(socket: WebSocket, pod: PodStream, wanted: Wanted) {
+pub(super) async fn over_websocket(socket: WebSocket, pod: PodStream, wanted: StdioOptions) {
     let (sink, mut source) = socket.split();
     let input = pod.input.clone();
     // Task "exec input": ends with the client's side, or with the output below.
@@ -137,7 +137,10 @@ pub(super) fn content(message: Message) -> Option<Bytes> {
 }
 
 /// Takes one message of a client.
-async fn from_channel(message: &Bytes, input: &mpsc::Sender<v1::Input>) -> Result<(), Gone> {
+async fn from_channel(
+    message: &Bytes,
+    input: &mpsc::Sender<v1::Input>,
+) -> Result<(), Disconnected> {
     let Some((channel, data)) = message.split_first() else { return Ok(()) };
     match *channel {
         STDIN => {
@@ -159,8 +162,8 @@ pub(super) async fn to_pod_input(input: &mpsc::Sender<v1::Input>, data: Input) -
     input.send(v1::Input { data: Some(data) }).await.map_err(|_| ())
 }
 
-async fn to_pod(input: &mpsc::Sender<v1::Input>, data: Input) -> Result<(), Gone> {
-    to_pod_input(input, data).await.map_err(|()| Gone)
+async fn to_pod(input: &mpsc::Sender<v1::Input>, data: Input) -> Result<(), Disconnected> {
+    to_pod_input(input, data).await.map_err(|()| Disconnected)
 }
 
 /// `{"Width": 80, "Height": 24}`
@@ -171,8 +174,10 @@ fn size(data: &[u8]) -> Option<v1::TerminalSize> {
 }
 
 /// Serves a process over a SPDY session.
-pub(super) async fn over_spdy(mut session: Session, pod: PodStream, wanted: Wanted) {
-    let Ok(Some(streams)) = tokio::time::timeout(STREAMS, open(&mut session, wanted)).await else {
+pub(super) async fn over_spdy(mut session: Session, pod: PodStream, wanted: StdioOptions) {
+    let Ok(Some(streams)) =
+        tokio::time::timeout(STREAM_OPEN_TIMEOUT, open(&mut session, wanted)).await
+    else {
         tracing::debug!("client did not open its SPDY streams");
         return;
     };
@@ -205,7 +210,7 @@ struct Streams {
     resize: Option<SpdyStream>,
 }
 
-async fn open(session: &mut Session, wanted: Wanted) -> Option<Streams> {
+async fn open(session: &mut Session, wanted: StdioOptions) -> Option<Streams> {
     let (mut stdin, mut stdout, mut stderr, mut status, mut resize) =
         (None, None, None, None, None);
     let complete = |stdin: bool, stdout: bool, stderr: bool, status: bool, resize: bool| {
@@ -259,7 +264,12 @@ async fn pump_sizes(resize: Option<SpdyStream>, input: &mpsc::Sender<v1::Input>)
 }
 
 /// Passes the output on until the process ends, the client goes, or the node is lost.
-async fn serve(mut client: Client, pod: PodStream, wanted: Wanted, reader: AbortOnDropHandle<()>) {
+async fn serve(
+    mut client: Client,
+    pod: PodStream,
+    wanted: StdioOptions,
+    reader: AbortOnDropHandle<()>,
+) {
     let PodStream { input, mut output } = pod;
     let mut status = succeeded();
     // A client that closes its side has gone, except that one without input has nothing to say.
@@ -275,7 +285,7 @@ async fn serve(mut client: Client, pod: PodStream, wanted: Wanted, reader: Abort
                 }
                 continue;
             }
-            () = tokio::time::sleep(SILENCE) => {
+            () = tokio::time::sleep(PING_INTERVAL) => {
                 if client.ping().await.is_err() {
                     return;
                 }

@@ -10,26 +10,26 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
 
-use super::SILENCE;
+use super::PING_INTERVAL;
 use super::spdy::{self, Decoder, Encoder, Frame, Headers};
 
-/// Pieces of one stream that wait for whoever reads it; then the whole session waits.
-const PIECES: usize = 32;
-/// The same in bytes, of all streams together: more than the largest frame.
-const WAITING: usize = 8 << 20;
-/// Frames that wait to be sent; then whoever sends waits.
-const FRAMES: usize = 32;
+/// Chunks buffered per stream before the whole session blocks.
+const CHUNK_BUFFER: usize = 32;
+/// Bytes buffered for all streams together; larger than the largest frame.
+const MAX_BUFFERED_BYTES: usize = 8 << 20;
+/// Outgoing frames buffered before the sender blocks.
+const FRAME_BUFFER: usize = 32;
 /// Streams that are not done with, two for each forwarded connection; a client that opens more is
 /// cut off.
 const MAX_STREAMS: usize = 1024;
 /// Bytes in one frame that we send.
 const MAX_DATA: usize = 32 * 1024;
-/// A client reads what was sent last within this time.
-const FINISH: Duration = Duration::from_secs(10);
-/// Of our pings: the numbers of a server's are even.
-const PING: u32 = 2;
+/// How long the client may take to read the last frames.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// ID of this server's pings; server IDs are even.
+const PING_ID: u32 = 2;
 
-/// What a client sends on a stream. Each piece has its part of [`WAITING`] until it is taken.
+/// What a client sends on a stream. Each piece has its part of [`MAX_BUFFERED_BYTES`] until it is taken.
 pub(super) struct Data(mpsc::Receiver<(Bytes, OwnedSemaphorePermit)>);
 
 impl Data {
@@ -47,7 +47,7 @@ pub(super) struct SpdyStream {
     /// Cancelled when the client wants nothing more of the stream, or when this is dropped.
     pub over: CancellationToken,
     _over: DropGuard,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl SpdyStream {
@@ -100,8 +100,8 @@ impl Session {
         E: Send,
         O: Sink<Bytes> + Unpin + Send + 'static,
     {
-        let (frames, queue) = mpsc::channel(FRAMES);
-        let (sender, opened) = mpsc::channel(PIECES);
+        let (frames, queue) = mpsc::channel(FRAME_BUFFER);
+        let (sender, opened) = mpsc::channel(CHUNK_BUFFER);
         let replies = frames.clone();
         // Tasks "SPDY in" and "SPDY out": end with the connection or the session; what fails is
         // the peer's matter, and whoever reads streams sees them end.
@@ -128,16 +128,16 @@ impl Session {
     pub async fn finish(self) {
         let Self { opened, frames, reader, writer } = self;
         drop((opened, frames, reader));
-        let _ = tokio::time::timeout(FINISH, writer).await;
+        let _ = tokio::time::timeout(FINISH_TIMEOUT, writer).await;
     }
 }
 
 async fn write<O: Sink<Bytes> + Unpin>(mut queue: mpsc::Receiver<Bytes>, mut output: O) {
     loop {
-        let frame = match tokio::time::timeout(SILENCE, queue.recv()).await {
+        let frame = match tokio::time::timeout(PING_INTERVAL, queue.recv()).await {
             Ok(Some(frame)) => frame,
             Ok(None) => break,
-            Err(_) => spdy::ping(PING),
+            Err(_) => spdy::ping(PING_ID),
         };
         if output.send(frame).await.is_err() {
             return;
@@ -164,19 +164,19 @@ where
 {
     let mut decoder = Decoder::default();
     let mut encoder = Encoder::default();
-    let places = Arc::new(Semaphore::new(MAX_STREAMS));
-    let room = Arc::new(Semaphore::new(WAITING));
+    let permits = Arc::new(Semaphore::new(MAX_STREAMS));
+    let room = Arc::new(Semaphore::new(MAX_BUFFERED_BYTES));
     let mut streams: HashMap<u32, Open> = HashMap::new();
     while let Some(Ok(bytes)) = input.next().await {
         decoder.push(&bytes);
         while let Some(frame) = decoder.next()? {
             match frame {
                 Frame::Open { stream, headers, fin } => {
-                    let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+                    let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
                         return Err(spdy::SpdyError::Malformed("too many open streams"));
                     };
                     streams.retain(|_, open| !open.over.is_cancelled());
-                    let (sender, data) = mpsc::channel(PIECES);
+                    let (sender, data) = mpsc::channel(CHUNK_BUFFER);
                     let over = CancellationToken::new();
                     let open = Open { data: (!fin).then_some(sender), over: over.clone() };
                     streams.insert(stream, open);
@@ -189,7 +189,7 @@ where
                         writer,
                         over,
                         _over: guard,
-                        _place: place,
+                        _permit: permit,
                     };
                     if opened.send(new).await.is_err() {
                         return Ok(());
@@ -216,7 +216,7 @@ where
                     }
                 }
                 // One of ours has come back.
-                Frame::Ping { id: PING } => {}
+                Frame::Ping { id: PING_ID } => {}
                 Frame::Ping { id } => drop(frames.send(spdy::ping(id)).await),
                 Frame::GoAway => return Ok(()),
             }

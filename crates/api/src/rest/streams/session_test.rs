@@ -78,11 +78,11 @@ async fn a_client_that_has_gone_is_noticed_though_nobody_takes_what_it_sent() {
     let (mut session, input, output) = session();
     input.send(Ok(open(&[]))).await.unwrap();
     let _stdin = session.accept().await.unwrap();
-    for _ in 0..PIECES + 2 {
+    for _ in 0..CHUNK_BUFFER + 2 {
         input.send(Ok(spdy::data(1, b"x", false))).await.unwrap();
     }
     drop((input, output));
-    let next = tokio::time::timeout(10 * SILENCE, session.accept()).await;
+    let next = tokio::time::timeout(10 * PING_INTERVAL, session.accept()).await;
     assert!(next.expect("it is noticed").is_none());
 }
 
@@ -93,11 +93,14 @@ async fn what_waits_to_be_read_has_a_limit() {
     let mut stream = session.accept().await.unwrap();
     output.recv().await.unwrap(); // the reply
     let piece = vec![0; 1 << 20];
-    for _ in 0..=WAITING / piece.len() {
+    for _ in 0..=MAX_BUFFERED_BYTES / piece.len() {
         input.send(Ok(spdy::data(1, &piece, false))).await.unwrap();
     }
     input.send(Ok(spdy::ping(7))).await.unwrap();
-    assert!(tokio::time::timeout(SILENCE / 2, output.recv()).await.is_err(), "it is not read yet");
+    assert!(
+        tokio::time::timeout(PING_INTERVAL / 2, output.recv()).await.is_err(),
+        "it is not read yet"
+    );
     stream.data.recv().await.unwrap();
     assert_eq!(output.recv().await.unwrap(), spdy::ping(7));
 }

@@ -16,7 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio_util::codec::{BytesCodec, Framed};
 
 use super::session::Session;
-use crate::rest::status::{Failure, Result};
+use crate::rest::status::{Result, StatusError};
 
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
 /// Largest message of a WebSocket that is taken.
@@ -44,25 +44,27 @@ impl Upgrade {
                  protocols: {}",
                 offered.join(", ")
             );
-            Failure::new(StatusCode::FORBIDDEN, "Forbidden", text)
+            StatusError::new(StatusCode::FORBIDDEN, "Forbidden", text)
         };
         if wanted == "websocket" {
             let upgrade = WebSocketUpgrade::from_request_parts(parts, &()).await;
             let mut upgrade =
-                upgrade.map_err(|rejection| Failure::bad_request(rejection.body_text()))?;
+                upgrade.map_err(|rejection| StatusError::bad_request(rejection.body_text()))?;
             let asked: Vec<String> = upgrade
                 .requested_protocols()
                 .filter_map(|value| Some(value.to_str().ok()?.trim().to_owned()))
                 .collect();
             let chosen = websocket.iter().find(|ours| asked.iter().any(|one| one == **ours));
             let chosen = chosen.ok_or_else(|| refuse(websocket, &asked.join(", ")))?;
-            let value = HeaderValue::from_str(chosen).map_err(Failure::internal)?;
+            let value = HeaderValue::from_str(chosen).map_err(StatusError::internal)?;
             upgrade.set_selected_protocol(value);
             let upgrade = upgrade.max_message_size(MAX_MESSAGE).max_frame_size(MAX_MESSAGE);
             return Ok(Self::WebSocket(upgrade, (*chosen).to_owned()));
         }
         if wanted != "spdy/3.1" || spdy.is_empty() {
-            return Err(Failure::bad_request("Upgrade request required: websocket or SPDY/3.1"));
+            return Err(StatusError::bad_request(
+                "Upgrade request required: websocket or SPDY/3.1",
+            ));
         }
         let asked: Vec<&str> = parts
             .headers
@@ -75,7 +77,7 @@ impl Upgrade {
         let chosen = (*chosen.ok_or_else(|| refuse(spdy, &asked.join(", ")))?).to_owned();
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         let upgrade = upgrade.ok_or_else(|| {
-            Failure::bad_request("this connection cannot be upgraded: use HTTP/1.1")
+            StatusError::bad_request("this connection cannot be upgraded: use HTTP/1.1")
         })?;
         Ok(Self::Spdy(upgrade, chosen))
     }
@@ -122,7 +124,7 @@ where
     let headers = response.headers_mut();
     headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, HeaderValue::from_static(SPDY));
-    let protocol = HeaderValue::from_str(protocol).map_err(Failure::internal)?;
+    let protocol = HeaderValue::from_str(protocol).map_err(StatusError::internal)?;
     headers.insert(STREAM_PROTOCOL, protocol);
     Ok(response)
 }
