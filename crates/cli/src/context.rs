@@ -1,4 +1,5 @@
-//! What every command needs: global flags, the cluster, a client.
+//! Command context: global flags, cluster discovery, the API client, and the hooks that the binary
+//! provides.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,13 +18,14 @@ use crate::error::{CliError, Result};
 /// Flags of all commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Folder or cluster.json of the cluster [default: that of the last `up`]
+    /// Cluster directory or cluster.json file [default: the cluster last set up on this machine by
+    /// `up`, `init`, or `join` as a master]
     #[arg(long, global = true, env = "QUORATE_CLUSTER", value_name = "DIR|FILE")]
     pub cluster: Option<PathBuf>,
-    /// Namespace
+    /// Namespace for this request
     #[arg(long, short = 'n', global = true, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// How long a single request may take; 0: as long as it takes
+    /// Timeout for a single request; 0 means 24 hours
     #[arg(long, global = true, default_value = "10s", value_name = "DURATION", value_parser = duration::parse)]
     pub request_timeout: Duration,
 }
@@ -75,19 +77,19 @@ pub type RestoreSnapshot = Box<
 /// Which data directory is to be made from which file.
 #[derive(Args, Clone, Debug)]
 pub struct RestoreRequest {
-    /// The snapshot
+    /// Snapshot file to restore from
     pub file: PathBuf,
-    /// The directory; it must be empty
+    /// Data directory to create; must be empty
     #[arg(long)]
     pub data_dir: PathBuf,
-    /// Name of the master, as --initial-masters has it
+    /// Name of this master, as listed in --initial-masters
     #[arg(long)]
     pub name: String,
-    /// Identity of the new cluster; not that of the old one
+    /// ID of the new cluster; must differ from the old cluster's
     #[arg(long)]
     pub cluster_id: String,
-    /// All masters of the new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on each; quote
-    /// it: it contains `;`)
+    /// All masters of the new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on every master;
+    /// quote it, as it contains `;`)
     #[arg(long, value_delimiter = ';', required = true)]
     pub initial_masters: Vec<String>,
 }
@@ -177,10 +179,10 @@ impl Context {
 /// A label and a field selector, as flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Selectors {
-    /// Label selector, for instance app=web,tier!=db
+    /// Label selector, for example app=web,tier!=db
     #[arg(long, short = 'l', value_name = "LABELS")]
     pub selector: Option<String>,
-    /// Field selector, for instance status.phase=Running
+    /// Field selector, for example status.phase=Running
     #[arg(long, value_name = "FIELDS")]
     pub field_selector: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Durations as users write them: `30s`, `1m30s`, `250ms`, `0`, `10` (seconds).
+//! Duration parser for flags: `30s`, `1m30s`, `250ms`, `0`, or a plain number of seconds.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What can go wrong, in the words that users of `kubectl` know.
+//! CLI errors, formatted like those of `kubectl`.
 
 use std::io;
 

@@ -1,4 +1,4 @@
-//! Short reads from objects' JSON.
+//! JSON accessors: read fields of an object by JSON pointer, with defaults for missing ones.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! `-f`: files, folders and standard input, each with any number of documents.
+//! Manifest loader for `-f`: reads files, directories and standard input, each with any number of
+//! YAML or JSON documents.
 
 use std::fs;
 use std::io::Read as _;
@@ -78,9 +79,7 @@ fn texts(path: &Path, recursive: bool) -> Result<Vec<(String, String)>> {
         }
     }
     if texts_found.is_empty() && !recursive {
-        return Err(CliError::local(format!(
-            "no files with the endings .yaml, .yml or .json in {shown}"
-        )));
+        return Err(CliError::local(format!("no .yaml, .yml or .json files in {shown}")));
     }
     Ok(texts_found)
 }

@@ -40,7 +40,7 @@ fn missing_files_and_empty_folders() {
     let dir = tempfile::tempdir().unwrap();
     let message = |path: &Path| read(&[path.to_owned()], false, None).unwrap_err().to_string();
     assert!(message(&dir.path().join("none")).contains("does not exist"));
-    assert!(message(dir.path()).contains("no files with the endings"));
+    assert!(message(dir.path()).contains("no .yaml, .yml or .json files"));
     fs::write(dir.path().join("a.yaml"), "# nothing\n").unwrap();
     assert_eq!(message(dir.path()), "error: no objects passed");
 }

@@ -1,7 +1,7 @@
-//! Three-way merge for `apply`: what the user wrote last time, what the user writes now, and
-//! what is there. The result is a patch that sets what the user says, removes what the user
-//! said last time and says no longer, and leaves everything else (defaults, status, other
-//! people's fields) alone.
+//! Three-way merge for client-side `apply`, between the last applied configuration, the new
+//! manifest and the live object. The resulting patch sets the fields in the manifest, removes those
+//! dropped since the last apply, and leaves everything else (defaults, status, fields set by
+//! others) alone.
 
 use quorate_objects::lists::{self, ListRule};
 use serde_json::{Map, Value, json};

@@ -1,4 +1,5 @@
-//! Pods and containers as command lines name them.
+//! Pod and container lookup: resolves arguments such as `POD` or `deploy/NAME` to pods, and picks
+//! the container.
 
 use std::time::Duration;
 
@@ -28,7 +29,7 @@ pub async fn one(context: &Context, client: &Client, what: &str) -> Result<Objec
     });
     let total = found.len();
     let pod = found.into_iter().next().ok_or_else(|| {
-        CliError::local(format!("no pods of {} yet", resource::reference(kind, &object.name)))
+        CliError::local(format!("{} has no pods yet", resource::reference(kind, &object.name)))
     })?;
     if total > 1 {
         eprintln!("Found {total} pods, using pod/{}", pod.name);

@@ -1,4 +1,4 @@
-//! How users name objects: `pods`, `pods,svc`, `deploy/web`, `pod a b`, `all`.
+//! Resource argument parser: `pods`, `pods,svc`, `deploy/web`, `pod a b`, `all`.
 
 use quorate_objects::{Kind, kinds};
 use serde_json::Value;
@@ -46,7 +46,7 @@ fn slashed(arg: &str) -> Result<Target<'_>> {
         }
         Some(_) => Err(CliError::local(format!(
             "arguments in resource/name form may not have more than one slash, \
-             and both parts must be there: {arg:?}"
+             and both parts are required: {arg:?}"
         ))),
         None => Err(CliError::local(
             "there is no need to specify a resource type as a separate argument when passing \

@@ -1,4 +1,5 @@
-//! This side of a program in a container: standard input and output, and the terminal.
+//! Terminal handling for `exec` and `attach`: streams standard input and output, sets raw mode, and
+//! forwards window size changes.
 
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::fd::AsFd as _;
@@ -22,8 +23,9 @@ struct Raw(Termios);
 impl Raw {
     fn enter() -> Result<Self> {
         let stdin = io::stdin();
-        let failed =
-            |e: nix::errno::Errno| CliError::local(format!("cannot set the terminal: {e}"));
+        let failed = |e: nix::errno::Errno| {
+            CliError::local(format!("cannot put the terminal into raw mode: {e}"))
+        };
         let before = termios::tcgetattr(stdin.as_fd()).map_err(failed)?;
         let mut raw = before.clone();
         termios::cfmakeraw(&mut raw);

@@ -1,4 +1,5 @@
-//! One call to whichever master can carry it out, until it is carried out or the time is up.
+//! Retry and failover loop: tries a call on one master after another until it succeeds, fails
+//! permanently or reaches its deadline.
 
 use std::time::Duration;
 
@@ -74,12 +75,12 @@ impl Tries<'_> {
             attempt.unwrap_or_else(|| Attempt {
                 endpoint: pool.get(index).url.clone(),
                 reached: false,
-                problem: "not tried, the time was up".into(),
+                problem: "not tried before the deadline".into(),
             })
         };
         let reached = self.reached();
         let tried: Vec<_> = self.attempts.into_iter().enumerate().map(attempt).collect();
-        tracing::debug!(what = self.what, reached, "no master could carry the call out");
+        tracing::debug!(what = self.what, reached, "failed to complete the request on any master");
         nobody(self.what, tried, self.leader)
     }
 }
@@ -129,7 +130,7 @@ where
                 }
                 Ok(Some(Err(status))) if !timed_out(&status) => classify(status),
                 Ok(None) => Outcome::Broken(MACHINE_GONE.into()),
-                Ok(Some(Err(_))) | Err(_) => Outcome::Broken("no answer in time".into()),
+                Ok(Some(Err(_))) | Err(_) => Outcome::Broken("request timed out".into()),
             };
             if let Some(error) = judge(&mut tries, index, repeat, outcome) {
                 return Err(error);

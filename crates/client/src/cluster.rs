@@ -1,4 +1,5 @@
-//! Calls on the cluster itself.
+//! Cluster administration calls: status, membership, leadership transfer, snapshots, upgrades and
+//! compaction.
 
 use futures::future::join_all;
 use quorate_proto::v1;
@@ -36,7 +37,7 @@ impl Client {
                     Outcome::Final(error) | Outcome::Later(error) => error,
                     Outcome::NotSent(text) | Outcome::Broken(text) => unavailable(text),
                 }),
-                Err(_) => Err(unavailable("no answer in time".to_owned())),
+                Err(_) => Err(unavailable("request timed out".to_owned())),
             };
             (master.url.clone(), answer)
         }))

@@ -1,6 +1,6 @@
-//! `cluster.json`: where the processes of a cluster are, and how the command line finds it. This is
-//! what clients read of it; `quorate up` writes more into it, and somebody who has started the
-//! masters himself no more than their names and URLs.
+//! Cluster file (`cluster.json`): the addresses of a cluster's processes, and how the CLI locates
+//! the file. These are the fields that clients read. `quorate up` writes more; a hand-written file
+//! needs only the masters' names and URLs.
 
 use std::ffi::OsString;
 use std::io;
@@ -87,8 +87,9 @@ pub struct ClusterFile {
 pub enum ClusterFileError {
     /// Nothing says which cluster.
     #[error(
-        "no cluster is known: {} does not exist. Start a local one with `quorate up`, or name one \
-         with --cluster DIR or QUORATE_CLUSTER", .0.display()
+        "no cluster is configured: {} does not exist. Select one with --cluster DIR or \
+         QUORATE_CLUSTER (/etc/quorate on a master set up by `quorate init` or `quorate join`), \
+         or start a local one with `quorate up`", .0.display()
     )]
     NoCurrent(PathBuf),
     /// The file cannot be read.
@@ -167,7 +168,7 @@ impl ClusterFile {
         let is_it = std::fs::read_to_string(&current)
             .is_ok_and(|text| Path::new(text.trim()) == folder.as_path());
         if is_it && let Err(error) = std::fs::remove_file(&current) {
-            tracing::warn!(%error, path = %current.display(), "cannot forget the cluster");
+            tracing::warn!(%error, path = %current.display(), "failed to unset default cluster");
         }
     }
 

@@ -1,4 +1,5 @@
-//! Refresh of `cluster.json`: its list of masters follows the cluster's membership.
+//! Cluster file refresh: keeps the list of masters in `cluster.json` in sync with the cluster's
+//! membership.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;

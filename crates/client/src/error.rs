@@ -1,4 +1,5 @@
-//! [`ClientError`]: what went wrong, in words that say what to do about it.
+//! Client errors: [`ClientError`], the classification of gRPC statuses for retries, and the message
+//! for a call that failed on every master.
 
 use std::error::Error as _;
 use std::fmt::Write as _;
@@ -109,8 +110,8 @@ impl ClientError {
             Code::Unknown,
             "OutcomeUnknown",
             format!(
-                "{what}: {endpoint} went away before it answered ({problem}), so the change may \
-                 or may not have been made; look with `get` before you repeat it"
+                "{what}: no response from {endpoint} ({problem}), so the change may or may not \
+                 have been made; check with `get` before retrying"
             ),
         )
     }
@@ -198,7 +199,7 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     };
     let text = text.split(" (os error").next().unwrap_or_default().to_lowercase();
     // What hyper's connector says when the connect time-out has passed.
-    if text == "deadline has elapsed" { "no answer to the connection attempt".into() } else { text }
+    if text == "deadline has elapsed" { "connection timed out".into() } else { text }
 }
 
 /// The message for a call that no master could carry out.
@@ -207,26 +208,24 @@ pub(crate) fn nobody(what: &str, tried: Vec<Attempt>, leader: Option<String>) ->
     let reached = tried.iter().filter(|attempt| attempt.reached).count();
     let majority = total / 2 + 1;
     let mut message = if reached == 0 {
-        format!("{what}: {} answered:", none_of(total))
+        format!("{what}: {} responded:", none_of(total))
     } else if reached < majority {
-        let (are, verb) = if reached == 1 { ("is", "it says") } else { ("are", "they say") };
-        format!(
-            "{what}: only {reached} of {total} masters {are} reachable, so there is no majority \
-             ({verb} why below):"
-        )
+        let are = if reached == 1 { "is" } else { "are" };
+        format!("{what}: only {reached} of {total} masters {are} reachable, so there is no quorum:")
     } else {
-        format!("{what}: the masters are reachable but could not do it in time:")
+        format!("{what}: the masters are reachable but did not complete the request in time:")
     };
     for attempt in &tried {
         let _ = write!(message, "\n  {}: {}", attempt.endpoint, attempt.problem);
     }
     message.push_str(if reached == 0 {
-        "\nIs the cluster running? `quorate status` shows it, `quorate up` starts a local one."
+        "\nIs the cluster running? Check with `quorate status`. Start a master with `systemctl \
+         start quorate-master` on its machine, or a local cluster with `quorate up`."
     } else if reached < majority {
-        "\nReads with --stale work meanwhile; writes wait for a majority. Start the other \
-         masters, or see `quorate status`."
+        "\nWrites need a quorum; reads still work with --stale. Start the other masters, or see \
+         `quorate status`."
     } else {
-        "\nTry again in a moment; `quorate status` shows who leads."
+        "\nTry again in a moment; `quorate status` shows the current leader."
     });
     let reason = if reached == 0 { "Unreachable" } else { "Unavailable" };
     let mut error = ClientError::new(Code::Unavailable, reason, message);

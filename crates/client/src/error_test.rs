@@ -13,7 +13,7 @@ fn attempts(reached: usize, total: usize) -> Vec<Attempt> {
 #[test]
 fn nobody_reachable_names_every_endpoint_and_what_to_do() {
     let error = nobody("list pods", attempts(0, 3), None);
-    assert!(error.message.starts_with("list pods: none of 3 masters answered"), "{error}");
+    assert!(error.message.starts_with("list pods: none of 3 masters responded"), "{error}");
     assert!(error.message.contains("http://127.0.0.1:7002: connection refused"), "{error}");
     assert!(error.message.contains("quorate status"), "{error}");
     assert!(error.retryable());

@@ -1,5 +1,6 @@
-//! One address for clients that know one server only, such as kubectl: connections are passed to
-//! a master that lives. It looks at no byte of them, so TLS is between the client and the master.
+//! Local API load balancer (`quorate endpoint`): a TCP proxy that gives single-server clients such
+//! as kubectl one address and forwards each connection to a healthy master. It does not inspect the
+//! traffic, so TLS is end to end between the client and the master.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,7 +84,7 @@ fn follow(first: &Client, present: Client, members: &BTreeSet<String>) -> Client
         return present;
     }
     Client::new(urls.into_iter().collect(), first.options.clone()).unwrap_or_else(|error| {
-        tracing::warn!(%error, "the masters have named one that cannot be used");
+        tracing::warn!(%error, "failed to update the list of masters; keeping the old one");
         present
     })
 }
@@ -101,13 +102,16 @@ async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
         let stream = match accepted {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "failed to accept connection");
                 sleep(EXHAUSTED).await;
                 continue;
             }
         };
         let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            tracing::warn!("refused: {MAX_CONNECTIONS} connections are open");
+            tracing::warn!(
+                limit = MAX_CONNECTIONS,
+                "rejected connection: connection limit reached"
+            );
             continue;
         };
         let (alive, next) = (alive.clone(), Arc::clone(&next));
@@ -123,7 +127,7 @@ async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
 async fn pass(mut stream: TcpStream, mut alive: watch::Receiver<Alive>, next: &AtomicUsize) {
     let now = alive.borrow().clone();
     let Some((address, mut master)) = connect(&now, next).await else {
-        tracing::warn!("no master takes connections");
+        tracing::warn!("failed to connect to any master");
         return;
     };
     // Small requests and answers shall not wait for more; without it they would only be slower.
@@ -140,7 +144,7 @@ async fn pass(mut stream: TcpStream, mut alive: watch::Receiver<Alive>, next: &A
         // How it ends is between the two.
         _ = copy_bidirectional(&mut stream, &mut master) => {}
         // The client notices at once, and comes again.
-        _ = dead => tracing::debug!(address, "the master is dead: its connections are closed"),
+        _ = dead => tracing::debug!(address, "closed connection to unhealthy master"),
     }
 }
 

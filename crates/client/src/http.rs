@@ -1,4 +1,5 @@
-//! Plain HTTP requests, for instance of the Kubernetes API, over the connections of all other calls.
+//! Raw HTTP requests, for example to the Kubernetes REST API, sent over the client's existing
+//! connections with the same failover.
 
 use std::future::poll_fn;
 

@@ -1,4 +1,5 @@
-//! What a machine has to know to join a cluster, in one word that people can copy.
+//! Join token: the masters' URLs, the CA certificate and a bootstrap token, encoded as one string
+//! that an operator copies to a new machine. Also the join call that uses it.
 
 use std::fmt;
 use std::str::FromStr;
@@ -57,7 +58,7 @@ impl FromStr for Invitation {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = "it is not what `quorate token create` has printed, or not all of it";
+        let wrong = "malformed or truncated; pass the complete output of `quorate token create`";
         let coded = text.trim().strip_prefix(PREFIX).ok_or(wrong)?;
         let json = URL_SAFE_NO_PAD.decode(coded).map_err(|_| wrong)?;
         serde_json::from_slice(&json).map_err(|_| wrong.to_owned())
@@ -81,7 +82,7 @@ impl Invitation {
             ClientError::new(
                 Code::InvalidArgument,
                 "BadRequest",
-                "the token has unusual characters",
+                "the join token contains invalid characters",
             )
         })?;
         // A certificate may be made twice, a member not.

@@ -1,4 +1,5 @@
-//! [`ListWatch`]: list, watch, and list again when the history is gone, as one stream.
+//! List-and-watch loop ([`ListWatch`]): a single stream of changes that relists when the watch
+//! revision has been compacted.
 
 use std::collections::{HashMap, VecDeque};
 

@@ -1,7 +1,8 @@
 //! Membership discovery: how a client's list of masters follows the cluster.
 //!
-//! One master's word is enough to add an entry. Removing one takes a majority of the list, so that a
-//! master that is stale, or that leads an empty cluster under the same id, cannot strand the client.
+//! A report from one master is enough to add an entry. Removing one takes a majority of the list,
+//! so that a master that is stale, or that leads an empty cluster under the same id, cannot strand
+//! the client.
 
 use std::collections::BTreeMap;
 

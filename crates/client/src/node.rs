@@ -1,4 +1,4 @@
-//! What nodes tell: what they use, and streams with their pods (logs, exec, attach, port-forward).
+//! Node calls: resource usage, and pod streams (logs, exec, attach, port-forward).
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -116,7 +116,7 @@ impl PodInput {
 
     async fn send(&self, data: v1::input::Data) -> Result<(), ClientError> {
         let sent = self.0.send(v1::Input { data: Some(data) }).await;
-        sent.map_err(|_| over("the stream is over"))
+        sent.map_err(|_| over("the stream is closed"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Objects as clients see them.
+//! Client-side types for API objects, list results and delete results.
 
 use quorate_objects::{Kind, Typed};
 use quorate_proto::v1;

@@ -1,4 +1,4 @@
-//! Calls on objects.
+//! Object API calls: get, list, create, update, patch and delete.
 
 use bytes::Bytes;
 use quorate_objects::{Kind, Typed};

@@ -1,4 +1,5 @@
-//! The masters' endpoints and their connections.
+//! Connection pool: one lazily connected gRPC channel per master, with TCP probes that detect
+//! unreachable hosts.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -20,7 +21,7 @@ const KEEPALIVE: Duration = Duration::from_secs(2);
 /// What a probe has found holds this long, however many calls wait for the master.
 const PROBED: Duration = Duration::from_millis(200);
 /// What is said of a master whose machine is gone.
-pub(crate) const MACHINE_GONE: &str = "its machine does not answer";
+pub(crate) const MACHINE_GONE: &str = "host is unreachable";
 /// Flow-control windows: large enough for a list of thousands of objects.
 const WINDOW: u32 = 4 << 20;
 
@@ -45,7 +46,7 @@ pub(crate) struct Pool {
 impl Pool {
     pub(crate) fn new(urls: &[String], tls: Option<&ClientTlsConfig>) -> Result<Self, ClientError> {
         if urls.is_empty() {
-            let text = "no master is known; give --cluster, or set QUORATE_CLUSTER";
+            let text = "no masters are configured; pass --cluster or set QUORATE_CLUSTER";
             return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
         }
         let masters = urls.iter().map(|url| connect(url, tls)).collect::<Result<_, _>>()?;
@@ -137,7 +138,7 @@ impl Pool {
 
 fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientError> {
     let bad = |problem: String| {
-        let text = format!("{url:?} is not the URL of a master: {problem}");
+        let text = format!("{url:?} is not a valid master URL: {problem}");
         ClientError::new(Code::InvalidArgument, "BadRequest", text)
     };
     let mut endpoint = Endpoint::from_shared(url.to_owned())
@@ -153,7 +154,7 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientErr
         Some("http") => {}
         Some("https") => {
             let tls = tls.ok_or_else(|| {
-                bad("https needs certificates; pki/ beside cluster.json has them".into())
+                bad("https requires certificates in pki/ next to cluster.json".into())
             })?;
             endpoint = endpoint.tls_config(tls.clone()).map_err(|e| bad(e.to_string()))?;
         }

@@ -1,4 +1,4 @@
-//! Calls on the scheduler.
+//! Scheduler calls: the explanation of a pod's scheduling decision.
 
 use quorate_proto::v1;
 use quorate_proto::v1::scheduler_client::SchedulerClient;

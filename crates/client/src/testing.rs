@@ -1,4 +1,4 @@
-//! For tests.
+//! Test helpers: listeners that simulate reachable and unreachable masters.
 
 use std::net::TcpListener;
 

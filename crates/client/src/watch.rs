@@ -1,4 +1,5 @@
-//! [`Watch`]: changes in order, across the death of masters.
+//! Resumable watch ([`Watch`]): delivers changes in order, and fails over to another master without
+//! losing or repeating events.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -155,7 +156,7 @@ impl Watch {
                         return Ok(event);
                     }
                 }
-                Ok(Some(Ok(None))) => self.lost("the master ended the watch".into()).await?,
+                Ok(Some(Ok(None))) => self.lost("the master closed the watch".into()).await?,
                 Ok(Some(Err(status))) => match classify(status) {
                     Outcome::Final(error) => {
                         self.stream = None;
@@ -165,7 +166,7 @@ impl Watch {
                     Outcome::NotSent(text) | Outcome::Broken(text) => self.lost(text).await?,
                 },
                 Ok(None) => self.lost(MACHINE_GONE.into()).await?,
-                Err(_) => self.lost("silent for too long".into()).await?,
+                Err(_) => self.lost("timed out waiting for an event or bookmark".into()).await?,
             }
         }
     }
@@ -190,7 +191,7 @@ impl Watch {
                 Outcome::Broken(problem) => (true, problem),
             },
             Ok(None) => (false, MACHINE_GONE.into()),
-            Err(_) => (true, "no answer in time".into()),
+            Err(_) => (true, "request timed out".into()),
         };
         self.move_on(reached, problem).await
     }
@@ -198,10 +199,12 @@ impl Watch {
     async fn lost(&mut self, problem: String) -> Result<(), ClientError> {
         self.stream = None;
         if std::mem::take(&mut self.place.begun) {
-            let text = format!("the initial objects have not all come ({problem}); begin anew");
+            let text = format!(
+                "the watch was interrupted during its initial list ({problem}); restart it"
+            );
             return Err(ClientError::new(Code::OutOfRange, "Expired", text));
         }
-        tracing::debug!(%problem, revision = self.place.complete, "watch moves to another master");
+        tracing::debug!(%problem, revision = self.place.complete, "lost the watch stream");
         self.move_on(true, problem).await
     }
 

@@ -1,9 +1,9 @@
-//! The wall clock: the one place that asks the system what time it is, so that a test can turn
-//! the clock of one process. `clippy.toml` refuses every other way.
+//! Wall clock access. This is the only code that reads the system time, so that a test can skew the
+//! clock of one process; `clippy.toml` disallows every other way.
 //!
-//! Whatever must last for some time (leases, elections, heartbeats, back-offs) is measured with
-//! [`std::time::Instant`], which no one can turn. The wall clock is for what people read, and for
-//! times that somebody outside has named.
+//! Durations (leases, elections, heartbeats, backoff) are measured with the monotonic
+//! [`std::time::Instant`], which is never skewed. The wall clock is for timestamps that people read
+//! and for points in time that users specify.
 
 use std::path::PathBuf;
 use std::sync::OnceLock;

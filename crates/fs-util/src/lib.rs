@@ -1,4 +1,4 @@
-//! Files that are whole whenever somebody reads them.
+//! Atomic, durable file replacement: readers see the old content or the new, never a partial write.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Write as _};
@@ -15,8 +15,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// content or the new one. `mode` says who may do that, as for `chmod`.
 ///
 /// # Errors
-/// When the disk refuses, or another process keeps the folder locked; the old content is still there
-/// then.
+/// When a write fails, or another process holds the directory lock for too long. The old content is
+/// then still in place.
 pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     let folder = File::open(folder.unwrap_or(Path::new(".")))?;
@@ -42,7 +42,7 @@ fn lock(folder: &File) -> io::Result<()> {
         match folder.try_lock() {
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => thread::sleep(PAUSE),
             Err(TryLockError::WouldBlock) => {
-                let text = "another process keeps the folder locked";
+                let text = "timed out waiting for another process's lock on the directory";
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text));
             }
             Err(TryLockError::Error(error)) => return Err(error),

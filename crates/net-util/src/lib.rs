@@ -1,5 +1,5 @@
-//! Network helpers shared by clients and servers: whether a failed call is safe to retry, whether a
-//! silent server's machine is up, and whether a request comes from another site's web page.
+//! Network helpers shared by clients and servers: whether a failed call is safe to retry, whether
+//! an unresponsive server's host is up, and whether an HTTP request is cross-origin.
 
 mod origin;
 mod probe;

@@ -1,4 +1,5 @@
-//! What browsers send for pages of somebody else.
+//! Origin check for loopback HTTP servers: rejects cross-origin browser requests (CSRF) and DNS
+//! rebinding, based on the `Origin` and `Host` headers.
 
 use std::net::IpAddr;
 
@@ -9,10 +10,10 @@ use hyper::header::{HOST, HeaderValue, ORIGIN};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CrossOrigin {
     /// Anybody can give a name an address of this machine; a page there is then of the same origin.
-    #[error("{0:?} is no name of this machine")]
+    #[error("Host header {0:?} is not a loopback name or address")]
     Host(String),
     /// The page is from elsewhere.
-    #[error("the page is from {0:?}")]
+    #[error("cross-origin request from {0:?}")]
     Origin(String),
 }
 

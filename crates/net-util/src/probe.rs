@@ -1,5 +1,5 @@
-//! What a bare TCP connection tells of a silent server. A kernel answers handshakes however busy its
-//! processes are, so this tells a lost machine from a slow one.
+//! TCP probe of an unresponsive server. The kernel completes handshakes however busy the process
+//! is, so a probe distinguishes a host that is down from a server that is slow.
 
 use std::io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What is known of a call that failed.
+//! Retry safety check: detects failed gRPC calls that cannot have reached the server.
 
 use std::error::Error;
 

@@ -1,4 +1,4 @@
-//! The authority of a cluster, and the certificates that it signs.
+//! Cluster CA, and the profiles of the certificates that it issues.
 
 use std::io;
 use std::net::IpAddr;

@@ -1,8 +1,8 @@
-//! Certificates: who signs them ([`Authority`]), what they say ([`Profile`], [`Subject`]), and how both
-//! sides of a connection use them ([`Tls`]).
+//! Cluster PKI: the CA ([`Authority`]), certificate contents ([`Profile`], [`Subject`]) and the
+//! mTLS configuration of clients and servers ([`Tls`]).
 //!
-//! A certificate's common name is the user, its organisations are the groups. ARCHITECTURE.md has the
-//! table of who is called how.
+//! As in Kubernetes, a certificate's common name is the user and its organisations are the groups.
+//! [`Profile`] defines the identity of each component.
 
 mod authority;
 mod tls;

@@ -1,5 +1,5 @@
-//! One way to speak TLS for everyone: both sides show a certificate of the cluster's own
-//! authority. What its subject says is who the caller is: [`Subject`].
+//! mTLS configuration shared by all components: both sides present a certificate issued by the
+//! cluster CA, and the certificate's [`Subject`] identifies the caller.
 
 use std::io;
 use std::path::Path;

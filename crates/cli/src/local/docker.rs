@@ -1,4 +1,5 @@
-//! Is a Docker daemon there? Asked before anything is started, so that the message is clear.
+//! Docker availability check. It runs before anything is started, so that a missing daemon produces
+//! a clear error.
 
 use std::time::Duration;
 
@@ -32,9 +33,9 @@ pub async fn ping(address: &str, remedy: &str) -> Result<()> {
     let Some(path) = address.strip_prefix("unix://") else { return Ok(()) };
     let why = match timeout(LIMIT, ask(path)).await {
         Ok(Ok(true)) => return Ok(()),
-        Ok(Ok(false)) => "it does not answer like Docker".to_owned(),
+        Ok(Ok(false)) => "unexpected response to a ping".to_owned(),
         Ok(Err(e)) => e.to_string(),
-        Err(_) => "no answer within 5 s".to_owned(),
+        Err(_) => "no response within 5 s".to_owned(),
     };
     Err(CliError::local(format!("cannot reach Docker at {address}: {why}\n  {remedy}")))
 }

@@ -1,5 +1,5 @@
-//! `cluster.json`: what a local cluster consists of. This is the whole file, as `quorate up` writes
-//! it; clients read the part of it that is [`ClusterFile`].
+//! Cluster file (`cluster.json`) of a local cluster, with all the fields that `quorate up` writes.
+//! Clients read only the subset in [`ClusterFile`].
 
 use std::fs;
 use std::net::SocketAddr;
@@ -126,7 +126,7 @@ impl ClusterSpec {
             .map_err(|e| CliError::local(format!("cannot read {}: {e}", path.display())))?;
         serde_json::from_str(&text).map_err(|e| {
             let path = path.display();
-            CliError::local(format!("{path} is not the file of a cluster of `quorate up`: {e}"))
+            CliError::local(format!("{path} is not a cluster file written by `quorate up`: {e}"))
         })
     }
 

@@ -1,4 +1,4 @@
-//! What kubectl and other Kubernetes clients have to know about a cluster.
+//! Kubeconfig generation for kubectl and other Kubernetes clients.
 
 use std::path::Path;
 
@@ -28,7 +28,7 @@ pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
     let endpoint = file.endpoint.as_ref().map(|endpoint| endpoint.url.as_str());
     let first = file.masters.first().map(|master| master.url.as_str());
     let main = server.or(endpoint).or(first);
-    let main = main.ok_or_else(|| CliError::local("the cluster's file names no master"))?;
+    let main = main.ok_or_else(|| CliError::local("the cluster file lists no masters"))?;
     let mut servers = vec![(MAIN.to_owned(), main)];
     servers.extend(file.masters.iter().map(|m| (format!("{MAIN}-{}", m.name), m.url.as_str())));
     let cluster = |(name, url): &(String, &str)| {

@@ -1,6 +1,6 @@
-//! Where a local cluster's parts live: names, ports, addresses, folders. Derived from the port
-//! base, so that clusters with different bases do not collide; the range for pods, too, unless a
-//! network of Docker's is in it.
+//! Layout of a local cluster: names, ports, addresses, directories and daemon command lines. Ports
+//! and addresses derive from the port base, so that clusters with different bases do not collide.
+//! So does the pod CIDR, unless it would overlap a Docker network.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -116,8 +116,8 @@ pub fn free_pod_range(base: u16, taken: &[(String, Ipv4Net)]) -> Result<String> 
     let range = (0..POD_RANGES).map(|turn| pod_range(base, turn)).find(free);
     range.map(|range| range.to_string()).ok_or_else(|| {
         CliError::local(
-            "10.128.0.0/10 has no room for pods, Docker's networks are in all of it: choose \
-             another range with --pod-cidr",
+            "no free pod CIDR: every /16 in 10.128.0.0/10 overlaps a Docker network; choose \
+             another CIDR with --pod-cidr",
         )
     })
 }
@@ -155,7 +155,7 @@ pub fn check_ports(master: &MasterSpec) -> Result<()> {
 /// # Errors
 /// As [`check_ports`].
 pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<()> {
-    check_free("the endpoint", &[socket(&endpoint.url)?])
+    check_free("the API load balancer", &[socket(&endpoint.url)?])
 }
 
 fn check_free(name: &str, addresses: &[SocketAddr]) -> Result<()> {
@@ -171,7 +171,7 @@ fn check_free(name: &str, addresses: &[SocketAddr]) -> Result<()> {
         if let Err(e) = bound {
             let message = match e.kind() {
                 std::io::ErrorKind::AddrInUse => format!(
-                    "port {} is taken by another process ({name} needs it): \
+                    "port {} is in use by another process ({name} needs it): \
                      choose other ports with --port-base",
                     address.port(),
                 ),

@@ -1,5 +1,5 @@
-//! A local cluster: real masters and agents as background processes of this machine. One
-//! mechanism for everybody who starts or stops them.
+//! Local cluster management: runs masters and agents as background processes on this machine. All
+//! code that starts or stops them goes through this module.
 
 pub mod docker;
 pub mod file;
@@ -93,7 +93,7 @@ impl LocalCluster {
             open.map_err(|e| CliError::local(format!("cannot open {}: {e}", path.display())))?;
         Flock::lock(file, FlockArg::LockExclusiveNonblock).map(Lock).map_err(|_| {
             let dir = dir.display();
-            CliError::local(format!("another `quorate up` or `quorate down` works on {dir}"))
+            CliError::local(format!("another `quorate up` or `quorate down` is running in {dir}"))
         })
     }
 
@@ -124,7 +124,7 @@ impl LocalCluster {
     /// # Errors
     /// When it cannot be started or the file not be written.
     pub fn spawn(&mut self, role: Role) -> Result<Child> {
-        let unknown = || CliError::local("no such member of the cluster");
+        let unknown = || CliError::local("no such process in the cluster file");
         let (args, data_dir) = match role {
             Role::Master(i) => {
                 let master = self.spec.masters.get(i).ok_or_else(unknown)?;

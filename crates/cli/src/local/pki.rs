@@ -1,5 +1,6 @@
-//! Files with certificates: an authority, and one certificate per role. A local cluster has them all
-//! in one folder; of a cluster of several machines each has a folder with what it needs.
+//! Certificate files: a CA and one certificate per role. A local cluster keeps them all in one
+//! directory; a multi-machine cluster gets one directory per machine, with only what that machine
+//! needs.
 
 use std::fs;
 use std::path::Path;
@@ -79,8 +80,8 @@ pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
     let begun = AUTHORITY.iter().any(|file| is_there(file)) || is_there("admin.key");
     if let Some(file) = AUTHORITY.iter().find(|file| begun && !is_there(file)) {
         return Err(CliError::local(format!(
-            "{} is missing: only the authority that made the others can add certificates; bring \
-             the file back, or begin anew in an empty folder",
+            "{} is missing: new certificates must be signed by the CA that issued the existing \
+             ones; restore the file, or start over in an empty directory",
             dir.join(file).display()
         )));
     }
@@ -108,7 +109,7 @@ pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
 
 /// Makes these certificates, and the authority if there is none.
 fn create(dir: &Path, certificates: &[Wanted]) -> Result<Authority> {
-    let refused = |error| CliError::local(format!("cannot make certificates: {error}"));
+    let refused = |error| CliError::local(format!("cannot create certificates: {error}"));
     let present = Authority::load(dir).map_err(|error| CliError::local(error.to_string()))?;
     let authority = match present {
         Some(authority) => authority,

@@ -1,4 +1,4 @@
-//! Processes of a local cluster: start, find, stop. The only place that sends signals.
+//! Process control for a local cluster: start, find and stop. The only module that sends signals.
 
 use std::fs;
 use std::os::unix::process::CommandExt as _;
@@ -21,7 +21,7 @@ const POLL: Duration = Duration::from_millis(20);
 /// When the log cannot be opened or the process not be started.
 pub fn spawn(args: &[String], log: &Path) -> Result<Child> {
     let failed = |what: &str, e: std::io::Error| CliError::local(format!("cannot {what}: {e}"));
-    let exe = std::env::current_exe().map_err(|e| failed("find my own binary", e))?;
+    let exe = std::env::current_exe().map_err(|e| failed("locate the quorate binary", e))?;
     if let Some(dir) = log.parent() {
         fs::create_dir_all(dir).map_err(|e| failed(&format!("create {}", dir.display()), e))?;
     }
@@ -30,7 +30,7 @@ pub fn spawn(args: &[String], log: &Path) -> Result<Child> {
         .append(true)
         .open(log)
         .map_err(|e| failed(&format!("open {}", log.display()), e))?;
-    let second = file.try_clone().map_err(|e| failed("share the log", e))?;
+    let second = file.try_clone().map_err(|e| failed("duplicate the log file descriptor", e))?;
     Command::new(&exe)
         .args(args)
         .stdin(Stdio::null())
@@ -98,7 +98,7 @@ pub async fn stop(targets: &[Target<'_>], grace: Duration) -> Result<Vec<String>
     let stuck = wait_gone(&left, Duration::from_secs(5)).await;
     if let Some(target) = stuck.first() {
         return Err(CliError::local(format!(
-            "{} (pid {}) does not end even after SIGKILL",
+            "{} (pid {}) is still running after SIGKILL",
             target.name, target.pid
         )));
     }

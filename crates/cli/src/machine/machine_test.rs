@@ -73,7 +73,7 @@ async fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
     let found = quorate_client::ClusterFile::load(dir.path()).unwrap();
     assert_eq!(found.urls(), ["https://127.0.0.1:7001"]);
     let refused = Machine::new(place(), &[]).await.unwrap_err().to_string();
-    assert!(refused.contains("belongs to a cluster already"), "{refused}");
+    assert!(refused.contains("already belongs to a cluster"), "{refused}");
 }
 
 #[test]

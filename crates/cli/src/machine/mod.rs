@@ -1,5 +1,5 @@
-//! This machine as a part of a cluster of several: its certificates and settings, and the units with
-//! which systemd runs its master and its agent.
+//! Machine setup for `init` and `join`: writes this machine's certificates and settings, and the
+//! systemd units that run its master and agent.
 
 mod systemd;
 
@@ -34,19 +34,19 @@ const ENDPOINT: &str = "https://127.0.0.1:7000";
 /// Which machine this is.
 #[derive(Args, Clone, Debug)]
 pub struct Place {
-    /// Address at which the other machines reach this one
+    /// IP address at which the other machines reach this one
     #[arg(long, value_name = "IP")]
     address: Ipv4Addr,
-    /// Name of this machine's master and node [default: the host's name]
+    /// Name of this machine's master and node [default: the hostname]
     #[arg(long, value_parser = parse_name)]
     name: Option<String>,
-    /// Write the files and print the commands, instead of letting systemd run them
+    /// Write the configuration and print the commands to run, instead of starting systemd units
     #[arg(long)]
     no_start: bool,
-    /// Folder for certificates and settings
+    /// Directory for certificates and settings (requires --no-start)
     #[arg(long, value_name = "DIR", default_value = CONFIG, requires = "no_start")]
     config_dir: PathBuf,
-    /// Folder for what master and agent keep
+    /// Directory for the data of the master and the agent (requires --no-start)
     #[arg(long, value_name = "DIR", default_value = DATA, requires = "no_start")]
     data_dir: PathBuf,
 }
@@ -95,15 +95,15 @@ impl Machine {
         let settings = machine.config.join(SETTINGS);
         if settings.exists() {
             return Err(CliError::local(format!(
-                "this machine belongs to a cluster already: {} is there. To take it out of that one, \
-                 see \"A machine leaves\" in docs/production.md",
+                "this machine already belongs to a cluster: {} exists. To remove it from that \
+                 cluster, see \"Remove a machine\" in docs/operations.md",
                 settings.display()
             )));
         }
         if machine.start {
             systemd::check()?;
             if units.contains(&Unit::Agent) {
-                let remedy = "install and start Docker; a master needs none with --no-agent";
+                let remedy = "install and start Docker, or pass --no-agent to run only a master";
                 docker::ping(docker::DEFAULT, remedy).await?;
             }
         }
@@ -142,7 +142,7 @@ impl Machine {
         }
         if dir.join("ca.crt").exists() {
             return Err(CliError::local(format!(
-                "{} has a ca.crt without its ca.key: put that there too, or remove the file",
+                "{} has a ca.crt without its ca.key: add the key, or remove the certificate",
                 dir.display()
             )));
         }
@@ -214,7 +214,7 @@ impl Machine {
         if self.start {
             return systemd::start(units, &self.pki());
         }
-        print::line("To start what belongs here, in a supervisor of yours:")?;
+        print::line("Run these commands under your process supervisor:")?;
         let folders = [(CONFIG, self.config.as_path()), (DATA, self.data.as_path())];
         for unit in units {
             print::line(&format!("  {}", unit.command(&settings, &folders)?))?;
@@ -291,14 +291,14 @@ pub fn is_installed(pki: &std::path::Path, cluster_id: &str) -> bool {
 
 /// A certificate or a key was refused.
 pub fn refused(error: CertificateError) -> CliError {
-    CliError::local(format!("cannot make certificates: {error}"))
+    CliError::local(format!("cannot create certificates: {error}"))
 }
 
 fn host_name() -> Result<String> {
     let text = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let name = text.trim().to_lowercase();
     parse_name(&name).map_err(|_| {
-        CliError::local(format!("the host's name, {name:?}, is none for a node: give --name"))
+        CliError::local(format!("hostname {name:?} is not a valid node name: pass --name"))
     })
 }
 

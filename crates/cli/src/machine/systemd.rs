@@ -1,4 +1,5 @@
-//! The units, and what it takes that systemd runs them.
+//! systemd integration: installs the binary and the master and agent units, renders their
+//! environment file, and starts them.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -116,11 +117,11 @@ pub fn environment(settings: &[(&str, String)]) -> String {
 /// What is missing.
 pub fn check() -> Result<()> {
     if !Path::new(RUNNING).exists() {
-        let text = "systemd does not run this machine; --no-start prints the commands instead";
+        let text = "systemd is not running; pass --no-start to print the commands instead";
         return Err(CliError::local(text));
     }
     if !geteuid().is_root() {
-        return Err(CliError::local("run this as root: it installs services"));
+        return Err(CliError::local("run this as root: it installs systemd units"));
     }
     Ok(())
 }
@@ -194,7 +195,7 @@ fn give_keys(pki: &Path) -> Result<()> {
         let shell = "/usr/sbin/nologin";
         run(&["useradd", "--system", "--home-dir", "/nonexistent", "--shell", shell, MASTER_USER])?;
     }
-    let missing = || CliError::local(format!("there is no user {MASTER_USER}"));
+    let missing = || CliError::local(format!("user {MASTER_USER} does not exist"));
     let user = find()?.ok_or_else(missing)?;
     // Whatever root's umask is, that user must get to them and read the certificates.
     let public = [("..", 0o755), (".", 0o755), ("ca.crt", 0o644), ("master.crt", 0o644)];
@@ -203,7 +204,7 @@ fn give_keys(pki: &Path) -> Result<()> {
     }
     for key in MASTER_KEYS.map(|key| pki.join(key)) {
         chown(&key, Some(user.uid.as_raw()), Some(user.gid.as_raw())).map_err(|error| {
-            CliError::local(format!("cannot give {} to {MASTER_USER}: {error}", key.display()))
+            CliError::local(format!("cannot chown {} to {MASTER_USER}: {error}", key.display()))
         })?;
     }
     Ok(())

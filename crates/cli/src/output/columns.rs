@@ -1,4 +1,4 @@
-//! `-o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName`
+//! Custom columns output, as in `-o custom-columns=NAME:.metadata.name,NODE:.spec.nodeName`.
 
 use std::str::FromStr;
 

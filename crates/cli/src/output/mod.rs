@@ -1,4 +1,4 @@
-//! What commands print: tables, JSON, YAML, names, JSON paths, columns.
+//! Output formats (`-o`): tables, JSON, YAML, names, JSONPath and custom columns.
 
 pub mod columns;
 pub mod print;

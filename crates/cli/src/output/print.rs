@@ -1,4 +1,5 @@
-//! Standard output, and nothing else may write to it.
+//! Standard output writer, and JSON, YAML and JSONPath rendering. Commands print their results only
+//! through this module.
 
 use std::io::{self, Write as _};
 

@@ -1,4 +1,4 @@
-//! Tables: columns as wide as their widest cell, three spaces between them.
+//! Table layout: each column is as wide as its widest cell, with three spaces between columns.
 
 /// Lays rows out. The last column is not padded.
 #[must_use]

@@ -1,4 +1,5 @@
-//! `quorate apply -f FILE`
+//! The `apply` command: creates objects from manifests, or updates them with a client-side
+//! three-way merge.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,13 +16,13 @@ use crate::{json, manifests, merge};
 /// How often a change of others between reading and writing is tolerated.
 const ATTEMPTS: usize = 5;
 
-/// Creates objects, or brings them to what the files say.
+/// Arguments of `quorate apply`.
 #[derive(Args, Debug)]
 pub struct Apply {
-    /// Files or folders with manifests, or - for standard input
+    /// Manifest files or directories, or - for standard input
     #[arg(long, short, value_name = "FILE", required = true)]
     filename: Vec<PathBuf>,
-    /// Look into folders inside folders too
+    /// Process directories recursively
     #[arg(long, short = 'R')]
     recursive: bool,
     #[command(flatten)]
@@ -89,7 +90,7 @@ async fn apply(client: &Client, item: &Item, write: &Write) -> Result<()> {
         }
     }
     Err(CliError::local(format!(
-        "{} {name:?} changes too quickly: tried {ATTEMPTS} times",
+        "{} {name:?} is being modified concurrently: gave up after {ATTEMPTS} conflicts",
         kind.resource()
     )))
 }

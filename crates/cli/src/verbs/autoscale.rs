@@ -1,4 +1,4 @@
-//! `quorate autoscale`
+//! The `autoscale` command: creates a HorizontalPodAutoscaler for a workload.
 
 use std::process::ExitCode;
 
@@ -10,28 +10,28 @@ use crate::error::{CliError, Result};
 use crate::resource;
 use crate::verbs::create::Write;
 
-/// Makes an autoscaler.
+/// Arguments of `quorate autoscale`.
 #[derive(Args, Debug)]
 pub struct Autoscale {
-    /// deploy/NAME · rs/NAME · sts/NAME
+    /// Workload to scale: deploy/NAME, rs/NAME or sts/NAME
     #[arg(required = true, value_name = "TYPE/NAME")]
     what: Vec<String>,
-    /// Fewest pods
+    /// Minimum number of replicas
     #[arg(long)]
     min: Option<u32>,
-    /// Most pods
+    /// Maximum number of replicas
     #[arg(long)]
     max: u32,
-    /// Percent of the requested processor that pods shall use on average
+    /// Target average CPU utilization, as a percentage of the CPU request
     #[arg(long, value_name = "PERCENT")]
     cpu_percent: Option<u32>,
-    /// The same as 80%, or an amount per pod: 500m
+    /// Target average CPU usage per pod: a percentage of the request (80%) or a quantity (500m)
     #[arg(long, value_name = "AMOUNT", conflicts_with = "cpu_percent")]
     cpu: Option<String>,
-    /// Memory per pod: 70% of what is requested, or an amount: 200Mi
+    /// Target average memory usage per pod: a percentage of the request (70%) or a quantity (200Mi)
     #[arg(long, value_name = "AMOUNT")]
     memory: Option<String>,
-    /// Name of the autoscaler [default: that of what it scales]
+    /// Name of the autoscaler [default: the name of the workload]
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]

@@ -1,4 +1,5 @@
-//! `quorate certificates`
+//! The `certificates` command: generates the CA and the certificates for a multi-machine cluster
+//! that is set up without `init` and `join`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -13,22 +14,20 @@ use crate::local::pki::{self, Machines};
 use crate::machine::parse_name;
 use crate::output::print;
 
-/// Makes the certificates of a cluster of several machines: an authority, an administrator's, one
-/// for monitoring, and a folder for each master and node, to be copied to its machine. What is
-/// there stays, so the same folder serves for machines that come later.
+/// Arguments of `quorate certificates`.
 #[derive(Args, Debug)]
 pub struct Certificates {
-    /// Folder for them; `pki` beside cluster.json is where this command looks for the
-    /// administrator's
+    /// Output directory. The CLI reads the administrator's certificate from `pki` next to
+    /// cluster.json
     #[arg(long)]
     dir: PathBuf,
-    /// A master, and the hosts (names or addresses) in its URLs; may be given several times
+    /// Name of a master and the hostnames or IP addresses in its URLs; can be repeated
     #[arg(long = "master", value_name = "NAME=HOST,…", value_parser = parse_master)]
     masters: Vec<(String, Vec<String>)>,
-    /// A node; may be given several times
+    /// Name of a node; can be repeated
     #[arg(long = "node", value_name = "NAME", value_parser = parse_name)]
     nodes: Vec<String>,
-    /// Addresses of services, as the masters' --service-cidr has it
+    /// CIDR for Service ClusterIPs; must match the masters' --service-cidr
     #[arg(long, default_value = "10.208.0.0/16")]
     service_cidr: Ipv4Net,
 }
@@ -45,7 +44,7 @@ impl Certificates {
             let file = format!("{name}/master");
             if !made.contains(&file) {
                 let file = dir.join(file);
-                eprintln!("{}.crt stays as it is; remove its key for a new one", file.display());
+                eprintln!("kept the existing {}.crt; delete its key to reissue it", file.display());
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -57,9 +56,9 @@ fn parse_master(text: &str) -> Result<(String, Vec<String>), String> {
         text.split_once('=').ok_or_else(|| format!("{text:?}: expected NAME=HOST"))?;
     let host = |host: &str| match host.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_string()),
-        Err(_) => dns1123_subdomain(&host.to_lowercase())
-            .map(|()| host.to_owned())
-            .map_err(|_| format!("{host:?} is not the host of a URL, without scheme and port")),
+        Err(_) => dns1123_subdomain(&host.to_lowercase()).map(|()| host.to_owned()).map_err(|_| {
+            format!("{host:?} is not a hostname or IP address (omit scheme and port)")
+        }),
     };
     Ok((parse_name(name)?, hosts.split(',').map(host).collect::<Result<_, _>>()?))
 }

@@ -1,4 +1,5 @@
-//! `quorate compact`
+//! The `compact` command: discards the revision history and reclaims disk space on one master at a
+//! time.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,8 +16,7 @@ use super::status::bytes;
 /// How long one master may take. It rewrites its whole state.
 const TIMEOUT: Duration = Duration::from_secs(1_800);
 
-/// Discards the history of all objects and keys, frees its space on one master after the other, and
-/// clears the NOSPACE alarm. Current objects stay; watchers that lag behind list again.
+/// Arguments of `quorate compact`.
 #[derive(Args, Debug)]
 pub struct Compact {}
 
@@ -45,7 +45,8 @@ impl Compact {
                     print::line(&format!("{name}: {before} -> {after} (quota {quota})"))?;
                     if done.bytes_after >= done.quota_bytes {
                         problems.push(format!(
-                            "{name} is still over its quota: delete more, or raise --size-budget-mb"
+                            "{name} is still over its storage quota: delete more objects, or \
+                             raise --size-budget-mb"
                         ));
                     }
                 }

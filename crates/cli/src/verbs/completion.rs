@@ -1,4 +1,4 @@
-//! `quorate completion bash|zsh|fish`
+//! The `completion` command: prints a shell completion script.
 
 use std::process::ExitCode;
 
@@ -9,10 +9,10 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::output::print;
 
-/// Prints a script for `source <(quorate completion bash)`.
+/// Arguments of `quorate completion`.
 #[derive(Args, Debug)]
 pub struct Completion {
-    /// The shell
+    /// Shell to generate the script for
     shell: Shell,
 }
 

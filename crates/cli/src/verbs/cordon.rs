@@ -1,4 +1,4 @@
-//! `quorate cordon` and `quorate uncordon`
+//! The `cordon` and `uncordon` commands: mark nodes as unschedulable or schedulable.
 
 use std::process::ExitCode;
 
@@ -11,18 +11,18 @@ use crate::error::Result;
 use crate::output::print;
 use crate::resource;
 
-/// Keeps new pods away.
+/// Arguments of `quorate cordon`.
 #[derive(Args, Debug)]
 pub struct Cordon {
-    /// Names of nodes
+    /// Node names
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }
 
-/// Lets new pods on again.
+/// Arguments of `quorate uncordon`.
 #[derive(Args, Debug)]
 pub struct Uncordon {
-    /// Names of nodes
+    /// Node names
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
 }

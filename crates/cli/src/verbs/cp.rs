@@ -1,4 +1,4 @@
-//! `quorate cp`: files and folders into and out of containers, by the container's `tar`.
+//! The `cp` command: copies files and directories to and from a container by running `tar` in it.
 
 use std::io::{self, Read, Write};
 use std::path::{Component, Path, PathBuf};
@@ -19,17 +19,17 @@ const PIECE: usize = 64 * 1024;
 /// Bytes of a container's complaints that are kept.
 const COMPLAINTS: usize = 4096;
 
-/// Copies files and folders to and from containers, which need `tar` for it.
+/// Arguments of `quorate cp`.
 #[derive(Args, Debug)]
 pub struct Cp {
-    /// PATH, or [NAMESPACE/]POD:PATH
+    /// Local PATH, or [NAMESPACE/]POD:PATH in a container
     source: String,
-    /// PATH, or [NAMESPACE/]POD:PATH
+    /// Local PATH, or [NAMESPACE/]POD:PATH in a container
     destination: String,
-    /// Name of the container [default: the pod's default container]
+    /// Container name [default: the pod's default container]
     #[arg(long, short)]
     container: Option<String>,
-    /// Do not keep owners and permissions
+    /// Do not preserve ownership and permissions
     #[arg(long)]
     no_preserve: bool,
 }
@@ -80,7 +80,7 @@ impl Cp {
                 container.download(&path, &destination, self.no_preserve).await?;
             }
             _ => {
-                let text = "one of the two must be [NAMESPACE/]POD:PATH, the other a local path";
+                let text = "one argument must be [NAMESPACE/]POD:PATH and the other a local path";
                 return Err(CliError::local(text));
             }
         }
@@ -129,7 +129,7 @@ impl Container {
         let failed = |e: io::Error| CliError::local(format!("{}: {e}", source.display()));
         let source = source.canonicalize().map_err(failed)?;
         let name = source.file_name().map(|name| name.to_string_lossy().into_owned());
-        let name = name.ok_or_else(|| CliError::local("the whole file system cannot be copied"))?;
+        let name = name.ok_or_else(|| CliError::local("cannot copy the root directory"))?;
         let target = PathBuf::from(path);
         let target = if path.ends_with('/') || self.succeeds(&["test", "-d", path]).await? {
             target.join(name)
@@ -171,7 +171,7 @@ impl Container {
     async fn download(&self, path: &str, destination: &Path, no_preserve: bool) -> Result<()> {
         let path = path.trim_end_matches('/');
         let name = Path::new(path).file_name().map(PathBuf::from);
-        let name = name.ok_or_else(|| CliError::local("name a file or a folder to copy"))?;
+        let name = name.ok_or_else(|| CliError::local("specify a file or directory to copy"))?;
         let target =
             if destination.is_dir() { destination.join(&name) } else { destination.to_owned() };
         let PodStream { input: _input, mut output } =
@@ -211,14 +211,14 @@ async fn outcome(
             Data::Exit(exit) => {
                 let text = String::from_utf8_lossy(&complaints);
                 return Err(CliError::local(format!(
-                    "tar in the container ended with exit code {}: {}",
+                    "tar in the container exited with code {}: {}",
                     exit.code,
                     text.trim()
                 )));
             }
         }
     }
-    Err(CliError::local("the connection ended before everything was copied"))
+    Err(CliError::local("the connection closed before the copy was complete"))
 }
 
 /// Packs a file or folder under another name.
@@ -286,7 +286,10 @@ fn unpack(source: impl Read, prefix: &Path, target: &Path, preserve: bool) -> io
         let Ok(rest) = normal(&path).strip_prefix(prefix).map(Path::to_owned) else { continue };
         let kind = entry.header().entry_type();
         if outside || !(kind.is_file() || kind.is_dir()) {
-            eprintln!("warning: skipping {}: only files and folders are copied", path.display());
+            eprintln!(
+                "warning: skipping {}: only regular files and directories are copied",
+                path.display()
+            );
             continue;
         }
         found = true;
@@ -300,7 +303,7 @@ fn unpack(source: impl Read, prefix: &Path, target: &Path, preserve: bool) -> io
         }
         entry.unpack(&place)?;
     }
-    if found { Ok(()) } else { Err(io::Error::other("nothing came from the container")) }
+    if found { Ok(()) } else { Err(io::Error::other("the container sent no files")) }
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! `quorate create -f FILE` and `create deployment|job|cronjob|namespace|configmap`.
+//! The `create` command: creates objects from manifests, or a Deployment, Job, CronJob, Namespace
+//! or ConfigMap from flags. Also the flags shared by all commands that write objects.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -13,16 +14,16 @@ use crate::output::{Format, print};
 use crate::resource::{self, Target, kind_of, reference};
 use crate::{json, manifests};
 
-/// Creates objects.
+/// Arguments of `quorate create`.
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Create {
     #[command(subcommand)]
     what: Option<What>,
-    /// Files or folders with manifests, or - for standard input
+    /// Manifest files or directories, or - for standard input
     #[arg(long, short, value_name = "FILE", required = true)]
     filename: Vec<PathBuf>,
-    /// Look into folders inside folders too
+    /// Process directories recursively
     #[arg(long, short = 'R')]
     recursive: bool,
     #[command(flatten)]
@@ -32,11 +33,11 @@ pub struct Create {
 /// Flags of all verbs that write objects.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Write {
-    /// none, client (only print) or server (check everything, keep nothing)
+    /// Dry run mode: client only prints the object; server validates it without persisting it
     #[arg(long, default_value = "none", default_missing_value = "client", num_args = 0..=1,
           require_equals = true, value_parser = ["none", "client", "server"])]
     pub dry_run: String,
-    /// Format of the answer
+    /// Output format: json, yaml, name, jsonpath=TEMPLATE or custom-columns=SPEC
     #[arg(long, short)]
     pub output: Option<Format>,
 }
@@ -47,10 +48,10 @@ enum What {
     #[command(visible_alias = "deploy")]
     Deployment {
         name: String,
-        /// Image of the container; several for several containers
+        /// Container image; repeat for multiple containers
         #[arg(long, required = true)]
         image: Vec<String>,
-        /// Number of pods
+        /// Number of replicas
         #[arg(long, short, default_value_t = 1)]
         replicas: u32,
         /// Port that the container listens on
@@ -58,22 +59,22 @@ enum What {
         port: Option<u16>,
         #[command(flatten)]
         write: Write,
-        /// Command of the container
+        /// Command to run in the container, after --
         #[arg(last = true)]
         command: Vec<String>,
     },
     /// Create a job
     Job {
         name: String,
-        /// Image of the container
+        /// Container image
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         image: Option<String>,
-        /// cronjob/NAME: what it runs, now
+        /// Create the job from the template of this CronJob
         #[arg(long, value_name = "cronjob/NAME")]
         from: Option<String>,
         #[command(flatten)]
         write: Write,
-        /// Command of the container
+        /// Command to run in the container, after --
         #[arg(last = true)]
         command: Vec<String>,
     },
@@ -81,18 +82,18 @@ enum What {
     #[command(visible_alias = "cj")]
     Cronjob {
         name: String,
-        /// Image of the container
+        /// Container image
         #[arg(long)]
         image: String,
-        /// minute hour day-of-month month day-of-week
+        /// Schedule in cron format: minute hour day-of-month month day-of-week
         #[arg(long)]
         schedule: String,
-        /// What happens when the container fails
+        /// Restart policy of the pod
         #[arg(long, default_value = "OnFailure", value_parser = ["OnFailure", "Never"])]
         restart: String,
         #[command(flatten)]
         write: Write,
-        /// Command of the container
+        /// Command to run in the container, after --
         #[arg(last = true)]
         command: Vec<String>,
     },
@@ -107,10 +108,10 @@ enum What {
     #[command(visible_alias = "cm")]
     Configmap {
         name: String,
-        /// KEY=VALUE
+        /// Add a key with a literal value; can be repeated
         #[arg(long, value_name = "KEY=VALUE")]
         from_literal: Vec<String>,
-        /// [KEY=]FILE
+        /// Add a key with the content of a file; the key defaults to the file name
         #[arg(long, value_name = "[KEY=]FILE")]
         from_file: Vec<String>,
         #[command(flatten)]
@@ -328,7 +329,7 @@ fn config_data(literals: &[String], files: &[String]) -> Result<Value> {
     let mut data = json!({});
     let mut add = |key: &str, text: String| {
         if data.get(key).is_some() {
-            return Err(CliError::local(format!("cannot add key {key:?}: it is there already")));
+            return Err(CliError::local(format!("cannot add key {key:?}: it already exists")));
         }
         data[key] = Value::String(text);
         Ok(())

@@ -1,4 +1,5 @@
-//! `quorate delete`
+//! The `delete` command: deletes objects by name, selector or manifest, and waits until they are
+//! gone.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -17,50 +18,50 @@ use crate::{duration, json, manifests, resource};
 /// When `--timeout` says nothing.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 
-/// Deletes objects.
+/// Arguments of `quorate delete`.
 #[derive(Args, Debug)]
 pub struct Delete {
-    /// pod NAME … · deploy/web · pods (with --all or a selector)
+    /// Objects to delete, for example `pod NAME`, `deploy/web`, or `pods` with --all or a selector
     #[arg(value_name = "TYPE[/NAME] [NAME…]", required_unless_present = "filename")]
     what: Vec<String>,
-    /// Files or folders with manifests, or - for standard input
+    /// Manifest files or directories, or - for standard input
     #[arg(long, short, value_name = "FILE", conflicts_with_all = ["what", "field_selector"])]
     filename: Vec<PathBuf>,
-    /// Look into folders inside folders too
+    /// Process directories recursively
     #[arg(long, short = 'R')]
     recursive: bool,
     #[command(flatten)]
     selectors: Selectors,
-    /// All objects of the kinds
+    /// Select all objects of the given types
     #[arg(long)]
     all: bool,
-    /// Of all namespaces
+    /// Include objects in all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
-    /// Seconds that pods get to stop; -1: what the pods say
+    /// Termination grace period in seconds; -1 uses the pod's own setting
     #[arg(long, default_value_t = -1, allow_hyphen_values = true)]
     grace_period: i64,
     /// The same as --grace-period=1
     #[arg(long)]
     now: bool,
-    /// Do not wait for the node: with --grace-period=0 the object goes at once
+    /// Do not wait for the node to confirm; with --grace-period=0 the object is removed immediately
     #[arg(long)]
     force: bool,
-    /// Return only when the objects are gone
+    /// Wait until the objects are gone
     #[arg(long, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1,
           default_missing_value = "true", require_equals = true)]
     wait: bool,
-    /// How long to wait; 0: as long as it takes
+    /// How long to wait for the deletion; 0 means 24 hours
     #[arg(long, default_value = "0s", value_parser = duration::parse)]
     timeout: Duration,
-    /// background, foreground or orphan
+    /// Cascading deletion policy for dependent objects
     #[arg(long, default_value = "background",
           value_parser = ["background", "foreground", "orphan"])]
     cascade: String,
-    /// No error when an object does not exist; implied by --all and selectors
+    /// Do not fail if an object does not exist; implied by --all and selectors
     #[arg(long)]
     ignore_not_found: bool,
-    /// "name": names only
+    /// Output format; `name` prints only TYPE/NAME
     #[arg(long, short, value_parser = ["name"])]
     output: Option<String>,
 }
@@ -164,8 +165,8 @@ impl Delete {
             }
             if !self.all && !self.selectors.any() {
                 return Err(CliError::local(
-                    "resource(s) were provided, but no name was specified: give names, a \
-                     selector (-l) or --all",
+                    "resource(s) were provided, but no name was specified: pass names, a selector \
+                     (-l) or --all",
                 ));
             }
             let (_, found) = list_all(client, kind, self.selectors.options(namespace)).await?;

@@ -1,4 +1,4 @@
-//! `quorate down`
+//! The `down` command: stops a local cluster and removes its containers, networks and data.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,14 +11,13 @@ use crate::error::{CliError, Result};
 use crate::local::kubeconfig::KUBECONFIG;
 use crate::local::{self, LocalCluster, Member};
 
-/// Stops a local cluster: its processes, and the containers and networks it made. Removes its
-/// data, and with that the volumes of its claims, unless told otherwise.
+/// Arguments of `quorate down`.
 #[derive(Args, Debug)]
 pub struct Down {
-    /// Folder of the cluster [default: that of the last `up`]
+    /// Cluster directory [default: that of the last `up`]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Keep the data: `quorate up` goes on with it
+    /// Keep the data, so that `quorate up` can restart the cluster
     #[arg(long)]
     keep_data: bool,
 }
@@ -26,7 +25,7 @@ pub struct Down {
 impl Down {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let Some(dir) = self.dir(context)? else {
-            eprintln!("No local cluster is known: nothing to stop.");
+            eprintln!("No local cluster found: nothing to stop.");
             return Ok(ExitCode::SUCCESS);
         };
         let dir = local::absolute(&dir)?;
@@ -38,7 +37,7 @@ impl Down {
                 return Ok(ExitCode::SUCCESS);
             }
             return Err(CliError::local(format!(
-                "{} has no {}: it is not the folder of a cluster",
+                "{} has no {}: it is not a cluster directory",
                 dir.display(),
                 local::file::FILE
             )));
@@ -58,7 +57,7 @@ impl Down {
         purged?;
         if self.keep_data {
             let dir = dir.display();
-            eprintln!("The data stays in {dir}: `quorate up --dir {dir}` goes on with it.");
+            eprintln!("Kept the data in {dir}: restart the cluster with `quorate up --dir {dir}`.");
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -90,11 +89,11 @@ fn members(cluster: &LocalCluster) -> impl Iterator<Item = Member> {
 
 async fn stop(cluster: &LocalCluster) -> Result<()> {
     for master in cluster.spec.masters.iter().filter(|master| !master.is_ours()) {
-        eprintln!("{} was not started by `quorate up`: stop it yourself", master.name);
+        eprintln!("{} was not started by `quorate up`: stop it manually", master.name);
     }
     let running: Vec<_> = members(cluster).filter(|member| member.pid.is_some()).collect();
     if running.is_empty() {
-        eprintln!("No process of the cluster is running.");
+        eprintln!("No cluster processes are running.");
         return Ok(());
     }
     let names: Vec<&str> = running.iter().map(|member| member.name.as_str()).collect();
@@ -102,7 +101,7 @@ async fn stop(cluster: &LocalCluster) -> Result<()> {
     let killed = LocalCluster::stop(&running).await?;
     if !killed.is_empty() {
         let grace = local::GRACE.as_secs();
-        eprintln!("Did not end within {grace} s and were killed: {}", killed.join(", "));
+        eprintln!("Killed after not exiting within {grace} s: {}", killed.join(", "));
     }
     Ok(())
 }
@@ -126,7 +125,7 @@ async fn purge(context: &Context, cluster: &LocalCluster, volumes: bool) -> Resu
         }
         Err(error) => Err(CliError::local(format!(
             "the processes are stopped, but containers of the cluster may be left on {docker}: \
-             {error}\n  run `quorate down --dir {}` again when Docker answers",
+             {error}\n  run `quorate down --dir {}` again when Docker is reachable",
             cluster.dir.display()
         ))),
     }
@@ -156,7 +155,7 @@ fn remove(cluster: &LocalCluster, tree: &RemoveTree) -> Result<()> {
     }
     match std::fs::remove_dir(dir) {
         Err(e) if e.kind() == std::io::ErrorKind::DirectoryNotEmpty => {
-            eprintln!("{} has other files too; they stay", dir.display());
+            eprintln!("Kept {}: it contains other files", dir.display());
             Ok(())
         }
         Err(e) => Err(failed(dir, e)),

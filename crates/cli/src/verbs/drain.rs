@@ -1,4 +1,4 @@
-//! `quorate drain`
+//! The `drain` command: cordons nodes and evicts their pods, respecting PodDisruptionBudgets.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,31 +21,31 @@ const RETRY: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(200);
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 
-/// Empties nodes, as disruption budgets allow.
+/// Arguments of `quorate drain`.
 #[derive(Args, Debug)]
 pub struct Drain {
-    /// Names of nodes
+    /// Node names
     #[arg(required = true, value_name = "NODE")]
     nodes: Vec<String>,
-    /// Leave pods of DaemonSets where they are
+    /// Ignore DaemonSet-managed pods
     #[arg(long)]
     ignore_daemonsets: bool,
-    /// Evict pods although their emptyDir volumes will be lost
+    /// Evict pods that use emptyDir volumes, whose data is lost
     #[arg(long)]
     delete_emptydir_data: bool,
-    /// Evict pods although nobody will replace them
+    /// Evict pods that have no controller and will not be recreated
     #[arg(long)]
     force: bool,
-    /// Seconds pods get to stop [default: what they say]
+    /// Termination grace period in seconds [default: the pod's own setting]
     #[arg(long)]
     grace_period: Option<u32>,
-    /// How long; 0: as long as it takes
+    /// How long to wait for the drain; 0 means 24 hours
     #[arg(long, default_value = "0s", value_parser = duration::parse)]
     timeout: Duration,
-    /// Only pods with these labels
+    /// Evict only the pods that match this label selector
     #[arg(long, value_name = "LABELS")]
     pod_selector: Option<String>,
-    /// Delete pods past their disruption budgets
+    /// Delete pods instead of evicting them, bypassing PodDisruptionBudgets
     #[arg(long)]
     disable_eviction: bool,
 }

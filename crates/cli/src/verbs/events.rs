@@ -1,4 +1,4 @@
-//! `quorate events`
+//! The `events` command: lists or watches Kubernetes Events, oldest first.
 
 use std::process::ExitCode;
 
@@ -14,25 +14,25 @@ use crate::output::{Format, print};
 use crate::resource;
 use crate::verbs::get::View;
 
-/// Shows events, the oldest first.
+/// Arguments of `quorate events`.
 #[derive(Args, Debug)]
 pub struct Events {
-    /// Go on with new ones
+    /// After listing, watch for new events
     #[arg(long, short)]
     watch: bool,
-    /// Of all namespaces
+    /// Include objects in all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
-    /// Of one object only: TYPE/NAME
+    /// Show only the events of this object
     #[arg(long = "for", value_name = "TYPE/NAME")]
     object: Option<String>,
-    /// Normal, Warning, or both
+    /// Show only events of these types: Normal, Warning
     #[arg(long, value_delimiter = ',')]
     types: Vec<String>,
-    /// wide, json, yaml, …
+    /// Output format: wide, json, yaml, name, jsonpath=TEMPLATE or custom-columns=SPEC
     #[arg(long, short)]
     output: Option<Format>,
-    /// No headings
+    /// Do not print column headers
     #[arg(long)]
     no_headers: bool,
 }

@@ -1,4 +1,4 @@
-//! `quorate exec` and `quorate attach`
+//! The `exec` and `attach` commands: run a command in a container, or attach to its main process.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -14,27 +14,27 @@ use crate::{duration, json, pods};
 /// Which container, and how our side is joined to it.
 #[derive(Args, Debug)]
 pub struct Target {
-    /// POD · pod/NAME · deploy/NAME
+    /// Pod or workload, for example POD, pod/NAME or deploy/NAME
     #[arg(value_name = "POD|TYPE/NAME")]
     what: String,
-    /// Name of the container [default: the pod's default container]
+    /// Container name [default: the pod's default container]
     #[arg(long, short)]
     container: Option<String>,
-    /// Pass standard input on
+    /// Pass standard input to the container
     #[arg(long, short = 'i')]
     stdin: bool,
-    /// With a terminal
+    /// Allocate a TTY
     #[arg(long, short = 't')]
     tty: bool,
-    /// Print only what the container prints
+    /// Print only the container's output
     #[arg(long, short)]
     quiet: bool,
-    /// How long to wait for the container to run
+    /// How long to wait for the container to start
     #[arg(long, value_parser = duration::parse, default_value = "60s")]
     pod_running_timeout: Duration,
 }
 
-/// Runs a command in a container.
+/// Arguments of `quorate exec`.
 #[derive(Args, Debug)]
 pub struct Exec {
     #[command(flatten)]
@@ -44,7 +44,7 @@ pub struct Exec {
     command: Vec<String>,
 }
 
-/// Joins a container's main process.
+/// Arguments of `quorate attach`.
 #[derive(Args, Debug)]
 pub struct Attach {
     #[command(flatten)]
@@ -97,7 +97,7 @@ impl Exec {
                 }
                 Ok(ExitCode::from(u8::try_from(code).unwrap_or(1)))
             }
-            None => Err(CliError::local("the connection ended before the command did")),
+            None => Err(CliError::local("the connection closed before the command exited")),
         }
     }
 }

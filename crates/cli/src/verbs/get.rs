@@ -1,4 +1,4 @@
-//! `quorate get`
+//! The `get` command: lists, shows or watches objects in any output format.
 
 use std::process::ExitCode;
 
@@ -15,39 +15,39 @@ use crate::output::table::{self, Growing};
 use crate::output::{Format, print};
 use crate::resource::{self, Target, reference};
 
-/// Shows objects.
+/// Arguments of `quorate get`.
 #[derive(Args, Debug)]
 pub struct Get {
-    /// pods · pods,svc · deploy/web · pod NAME … · all
+    /// Objects to show, for example `pods`, `pods,svc`, `deploy/web`, `pod NAME` or `all`
     #[arg(required = true, value_name = "TYPE[/NAME] [NAME…]")]
     what: Vec<String>,
-    /// wide, json, yaml, name, jsonpath=…, custom-columns=…
+    /// Output format: wide, json, yaml, name, jsonpath=TEMPLATE or custom-columns=SPEC
     #[arg(long, short)]
     output: Option<Format>,
-    /// Go on with changes
+    /// After listing, watch for changes
     #[arg(long, short)]
     watch: bool,
-    /// Changes only, not what is there
+    /// Watch for changes without listing first
     #[arg(long)]
     watch_only: bool,
     #[command(flatten)]
     selectors: Selectors,
-    /// Of all namespaces
+    /// Include objects in all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
-    /// Labels as last column
+    /// Show labels as the last column
     #[arg(long)]
     show_labels: bool,
-    /// No headings
+    /// Do not print column headers
     #[arg(long)]
     no_headers: bool,
-    /// No error when an object does not exist
+    /// Do not fail if an object does not exist
     #[arg(long)]
     ignore_not_found: bool,
-    /// Order by a field, for instance .metadata.creationTimestamp
+    /// Sort by a field, for example .metadata.creationTimestamp
     #[arg(long, value_name = "JSONPATH")]
     sort_by: Option<String>,
-    /// Take what the answering master has, even without a majority of masters
+    /// Read one master's local state, which may be out of date; works without a quorum
     #[arg(long)]
     stale: bool,
 }

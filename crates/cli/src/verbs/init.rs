@@ -1,4 +1,4 @@
-//! `quorate init`
+//! The `init` command: creates a new cluster with this machine as its first master.
 
 use std::net::IpAddr;
 use std::process::ExitCode;
@@ -17,19 +17,18 @@ use crate::output::print;
 const START: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 
-/// Makes this machine the first of a new cluster, with a master and a node; others `join`. systemd
-/// runs both from now on.
+/// Arguments of `quorate init`.
 #[derive(Args, Debug)]
 pub struct Init {
     #[command(flatten)]
     place: Place,
-    /// Run no pods on this machine
+    /// Run only a master on this machine: no node agent, and so no pods
     #[arg(long)]
     no_agent: bool,
-    /// Addresses of pods, cut into one /24 per node
+    /// CIDR for pod IPs; each node is allocated a /24
     #[arg(long, default_value = "10.144.0.0/16")]
     pod_cidr: Ipv4Net,
-    /// Addresses of services
+    /// CIDR for Service ClusterIPs
     #[arg(long, default_value = "10.208.0.0/16")]
     service_cidr: Ipv4Net,
 }
@@ -63,8 +62,9 @@ impl Init {
             print::line(&format!("{} is the first machine of a new cluster", machine.name))?;
         }
         eprintln!(
-            "\nNext: `quorate token create --role master` prints what two other machines need for \
-             `quorate join`.\nWith three masters any one of them may die."
+            "\nNext: create a join token with `quorate token create --role master`, and run \
+             `quorate join` with it on two more machines.\nWith three masters, the cluster \
+             tolerates the failure of any one."
         );
         Ok(ExitCode::SUCCESS)
     }
@@ -84,13 +84,13 @@ pub async fn wait(machine: &Machine) -> Result<()> {
     loop {
         let answer = match client.status().await {
             Ok(status) if !status.leader.is_empty() => return Ok(()),
-            Ok(_) => "it knows no leader".to_owned(),
+            Ok(_) => "it has no leader".to_owned(),
             Err(error) => error.message,
         };
         if Instant::now() >= deadline {
             return Err(CliError::local(format!(
-                "the master of this machine is not ready after {START:?}: {answer}\n  `journalctl -u \
-                 {}` says more",
+                "the master on this machine is not ready after {START:?}: {answer}\n  see \
+                 `journalctl -u {}`",
                 Unit::Master.name()
             )));
         }

@@ -1,4 +1,4 @@
-//! `quorate join`
+//! The `join` command: uses a join token to add this machine to a cluster as a node or a master.
 
 use std::io::Read as _;
 use std::process::ExitCode;
@@ -14,15 +14,14 @@ use crate::machine::{Cluster, Machine, Place, Unit, refused};
 use crate::output::print;
 use crate::verbs::init;
 
-/// Makes this machine a part of a cluster, as the token says: a node, or a master and a node. systemd
-/// runs both from now on.
+/// Arguments of `quorate join`.
 #[derive(Args, Debug)]
 pub struct Join {
-    /// What `quorate token create` has printed; -: read it from standard input
+    /// Join token from `quorate token create`, or - to read it from standard input
     token: String,
     #[command(flatten)]
     place: Place,
-    /// Run no pods on this machine, only a master
+    /// Run only a master on this machine: no node agent, and so no pods (needs a master token)
     #[arg(long)]
     no_agent: bool,
 }
@@ -34,14 +33,15 @@ impl Join {
             token.clear();
             std::io::stdin().read_to_string(&mut token)?;
         }
-        let invitation: Invitation =
-            token.parse().map_err(|error| CliError::local(format!("the token: {error}")))?;
+        let invitation: Invitation = token
+            .parse()
+            .map_err(|error| CliError::local(format!("invalid join token: {error}")))?;
         let options = ClientOptions { timeout: context.timeout(), ..ClientOptions::default() };
         if invitation.master {
             return master(&invitation, self.place, self.no_agent, &options).await;
         }
         if self.no_agent {
-            let text = "--no-agent: this token is for a node, which is nothing but an agent";
+            let text = "--no-agent requires a master join token, but this token is for a node";
             return Err(CliError::local(text));
         }
         node(&invitation, self.place, &options).await
@@ -56,7 +56,7 @@ async fn node(invitation: &Invitation, place: Place, options: &ClientOptions) ->
     let v1::JoinResponse { cluster_id: id, masters, .. } = joined;
     machine.set_up(&Cluster { id, masters, master_options: Vec::new() }, &units)?;
     if machine.is_started() {
-        print::line(&format!("{} is a node now: see `quorate get nodes`", machine.name))?;
+        print::line(&format!("{} joined as a node: see `quorate get nodes`", machine.name))?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -97,7 +97,7 @@ async fn master(
     machine.set_up(&cluster, units)?;
     if machine.is_started() {
         init::wait(&machine).await?;
-        print::line(&format!("{} is a master now: see `quorate status`", machine.name))?;
+        print::line(&format!("{} joined as a master: see `quorate status`", machine.name))?;
     }
     Ok(ExitCode::SUCCESS)
 }

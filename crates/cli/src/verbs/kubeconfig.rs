@@ -1,4 +1,4 @@
-//! `quorate kubeconfig`
+//! The `kubeconfig` command: prints a kubeconfig for the cluster.
 
 use std::process::ExitCode;
 
@@ -9,11 +9,10 @@ use crate::error::Result;
 use crate::local::kubeconfig;
 use crate::output::print;
 
-/// Prints a kubeconfig: the CA, the client certificate, a context for the endpoint that fails
-/// over between the masters, and one for each master.
+/// Arguments of `quorate kubeconfig`.
 #[derive(Args, Debug)]
 pub struct Kubeconfig {
-    /// Server of the default context, instead of the cluster's endpoint
+    /// Server URL of the default context, instead of the local API load balancer
     #[arg(long, value_name = "URL")]
     server: Option<String>,
 }

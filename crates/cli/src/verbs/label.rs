@@ -1,4 +1,4 @@
-//! `quorate label` and `quorate annotate`
+//! The `label` and `annotate` commands: add, update or remove labels and annotations.
 
 use std::process::ExitCode;
 
@@ -11,14 +11,14 @@ use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::resource::{self, reference};
 
-/// Changes labels.
+/// Arguments of `quorate label`.
 #[derive(Args, Debug)]
 pub struct Label {
     #[command(flatten)]
     change: Change,
 }
 
-/// Changes annotations.
+/// Arguments of `quorate annotate`.
 #[derive(Args, Debug)]
 pub struct Annotate {
     #[command(flatten)]
@@ -27,13 +27,13 @@ pub struct Annotate {
 
 #[derive(Args, Debug)]
 struct Change {
-    /// pod NAME · deploy/web, then KEY=VALUE to set and KEY- to remove
+    /// Objects (`pod NAME`, `deploy/web`), followed by KEY=VALUE to set or KEY- to remove
     #[arg(required = true, value_name = "TYPE[/NAME] [NAME…] KEY=VALUE|KEY-")]
     words: Vec<String>,
-    /// Replace values that are there
+    /// Overwrite existing values
     #[arg(long)]
     overwrite: bool,
-    /// All objects of the kind
+    /// Select all objects of the given types
     #[arg(long)]
     all: bool,
     #[command(flatten)]
@@ -65,7 +65,9 @@ impl Change {
                 None if self.all || self.selectors.any() => {
                     list_all(&client, kind, self.selectors.options(namespace)).await?.1
                 }
-                None => return Err(CliError::local("give names, a selector (-l) or --all")),
+                None => {
+                    return Err(CliError::local("specify object names, a selector (-l) or --all"));
+                }
             };
             for object in found {
                 let present = &object.value["metadata"][field];
@@ -104,7 +106,7 @@ fn split(words: &[String]) -> Result<(Vec<String>, Map<String, Value>)> {
             (None, Some(key)) => changes.insert(key.to_owned(), Value::Null),
             (None, None) => {
                 return Err(CliError::local(format!(
-                    "{word:?} is neither KEY=VALUE nor KEY-; names of objects come first"
+                    "{word:?} is neither KEY=VALUE nor KEY-; object names must come first"
                 )));
             }
         };

@@ -1,4 +1,4 @@
-//! `quorate logs`
+//! The `logs` command: prints or follows the logs of one or more containers.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -16,54 +16,54 @@ use crate::{duration, pods, resource};
 /// Lines of each pod that a selector finds, unless --tail says otherwise.
 const TAIL_OF_MANY: i64 = 10;
 
-/// Prints a container's log.
+/// Arguments of `quorate logs`.
 #[derive(Args, Debug)]
 pub struct Logs {
-    /// POD · pod/NAME · deploy/NAME; nothing with -l
+    /// Pod or workload, for example POD, pod/NAME or deploy/NAME; omit with -l
     #[arg(value_name = "POD|TYPE/NAME", required_unless_present = "selector")]
     what: Option<String>,
-    /// Name of the container
+    /// Container name
     container_argument: Option<String>,
-    /// Name of the container
+    /// Container name
     #[arg(long, short, conflicts_with = "container_argument")]
     container: Option<String>,
-    /// Go on with what comes
+    /// Stream new log lines
     #[arg(long, short)]
     follow: bool,
-    /// Of the container before its last restart
+    /// Print the logs of the container's previous instance
     #[arg(long, short)]
     previous: bool,
-    /// Each line with its time
+    /// Prefix each line with its timestamp
     #[arg(long)]
     timestamps: bool,
-    /// The last so many lines; -1: all [default: -1, with a selector 10]
+    /// Number of most recent lines to print; -1 prints all [default: -1, or 10 with a selector]
     #[arg(long, allow_hyphen_values = true)]
     tail: Option<i64>,
-    /// Only what is younger than this
+    /// Print only lines newer than this duration, for example 5m
     #[arg(long, value_parser = duration::parse, conflicts_with = "since_time")]
     since: Option<Duration>,
-    /// Only what was written after this time, as 2026-01-31T12:00:00Z
+    /// Print only lines after this RFC 3339 time, for example 2026-01-31T12:00:00Z
     #[arg(long)]
     since_time: Option<jiff::Timestamp>,
-    /// Stop after so many bytes
+    /// Maximum number of bytes to print; 0 means no limit
     #[arg(long, default_value_t = 0)]
     limit_bytes: u64,
-    /// All containers of the pods
+    /// Print the logs of all containers in each pod
     #[arg(long)]
     all_containers: bool,
-    /// All pods of a deployment, replica set or service, not only one
+    /// Print the logs of all pods of a Deployment, ReplicaSet or Service, instead of one
     #[arg(long)]
     all_pods: bool,
-    /// Each line with pod and container in front
+    /// Prefix each line with the pod and container name
     #[arg(long)]
     prefix: bool,
-    /// Go on with the other logs when one cannot be read
+    /// Continue with the other logs if one cannot be read
     #[arg(long)]
     ignore_errors: bool,
-    /// Logs read at the same time with --follow
+    /// Maximum number of concurrent log streams with --follow
     #[arg(long, default_value_t = 5)]
     max_log_requests: usize,
-    /// How long to wait for the container to run
+    /// How long to wait for the container to start
     #[arg(long, value_parser = duration::parse, default_value = "20s")]
     pod_running_timeout: Duration,
     #[command(flatten)]

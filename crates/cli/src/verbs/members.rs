@@ -1,4 +1,5 @@
-//! `quorate members`
+//! The `members` command: manages the Raft membership of the control plane, and records changes in
+//! `cluster.json`.
 
 use std::process::ExitCode;
 
@@ -12,7 +13,7 @@ use crate::local::kubeconfig::{self, KUBECONFIG};
 use crate::local::{LocalCluster, file};
 use crate::output::{print, table};
 
-/// Looks after the masters. The file by which this command finds them follows what it changes.
+/// Arguments of `quorate members`.
 #[derive(Args, Debug)]
 pub struct Members {
     #[command(subcommand)]
@@ -21,49 +22,49 @@ pub struct Members {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Show the masters
+    /// List the masters
     List {
-        /// json: for programs
+        /// Output format
         #[arg(long, short, value_parser = ["json"])]
         output: Option<String>,
     },
     /// Add a master; start it afterwards with `quorate master --join`
     Add(Add),
-    /// Give a learner that has caught up its vote
+    /// Promote a learner that has caught up to voter
     Promote {
-        /// The learner
+        /// Name of the learner
         name: String,
     },
-    /// Remove a master for good
+    /// Remove a master permanently
     Remove {
-        /// The master
+        /// Name of the master
         name: String,
     },
-    /// Add a master in the place of another one, which is removed first
+    /// Replace a master: remove the old one, then add the new one
     Replace {
-        /// The one to be removed, usually because its disk is lost
+        /// Name of the master to remove, usually one that has lost its disk
         old: String,
         #[command(flatten)]
         new: Add,
     },
-    /// Hand leadership over
+    /// Transfer leadership to another master
     TransferLeader {
-        /// To this master [default: the one that is furthest ahead]
+        /// Name of the new leader [default: the most up-to-date follower]
         name: Option<String>,
     },
 }
 
 #[derive(Args, Debug)]
 struct Add {
-    /// Name of the new master; not one that was there before
+    /// Name of the new master; names of earlier masters cannot be reused
     name: String,
-    /// Where the other masters will reach it
+    /// URL at which the other masters reach it
     #[arg(long, value_name = "URL")]
     peer_url: String,
-    /// Where clients will reach it
+    /// URL at which clients reach it
     #[arg(long, value_name = "URL")]
     client_url: String,
-    /// Keep it as a learner, without a vote
+    /// Keep it as a non-voting learner instead of promoting it automatically
     #[arg(long)]
     learner: bool,
 }
@@ -76,12 +77,12 @@ impl Members {
             Action::Add(new) => add(context, &client, new).await?,
             Action::Promote { name } => {
                 client.promote_member(&name).await?;
-                print::line(&format!("{name} has a vote"))?;
+                print::line(&format!("{name} promoted to voter"))?;
             }
             Action::Remove { name } => remove(context, &client, &name).await?,
             Action::Replace { old, new } => {
                 if old == new.name {
-                    let text = "the new master needs a name of its own";
+                    let text = "the new master must have a different name from the old one";
                     return Err(CliError::local(text));
                 }
                 // First: with a dead member and a new one that has not started, one more
@@ -91,7 +92,7 @@ impl Members {
             }
             Action::TransferLeader { name } => {
                 let now = client.transfer_leader(name.as_deref()).await?;
-                print::line(&format!("{} leads in term {}", now.leader, now.term))?;
+                print::line(&format!("{} is the leader in term {}", now.leader, now.term))?;
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -109,7 +110,7 @@ async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
     let request = v1::AddMemberRequest { name, peer_url, client_url, learner };
     let member = client.add_member(request).await?;
     record(context, |file| file::add_master(file, &member));
-    let vote = if learner { "" } else { "; it gets its vote once it has caught up" };
+    let vote = if learner { "" } else { "; it is promoted to voter once it has caught up" };
     print::line(&format!("{} added as member {}{vote}", member.name, member.id))
 }
 
@@ -125,7 +126,7 @@ fn record(context: &Context, change: impl FnOnce(&mut Map<String, Value>)) {
         if ours && folder.join(KUBECONFIG).exists() { kubeconfig::write(&folder) } else { Ok(()) }
     };
     if let Err(error) = record() {
-        eprintln!("{error}\n  change the masters in {} yourself", file::FILE);
+        eprintln!("{error}\n  update the list of masters in {} manually", file::FILE);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The verbs, one file each.
+//! Subcommand definitions and dispatch. The doc comments on [`Command`] are the `--help` text.
 
 mod apply;
 mod autoscale;
@@ -49,37 +49,66 @@ use crate::error::Result;
 /// All commands but the daemons.
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Start a local cluster of real processes in the background
+    /// Start a local cluster as background processes
+    ///
+    /// Starts the masters, the node agents and a local API load balancer on this machine. In the
+    /// directory of an existing cluster, it restarts the processes that are not running and keeps
+    /// their data.
     Up(up::Up),
-    /// Stop a local cluster and remove it
+    /// Stop a local cluster and delete it
+    ///
+    /// Stops the processes that `quorate up` started and removes the cluster's containers and
+    /// networks. Also deletes its data, including PVC volumes, unless --keep-data is given.
     Down(down::Down),
-    /// Show masters, leader, nodes, and how much may still fail
+    /// Show cluster health: masters, leader, nodes and failure tolerance
+    ///
+    /// Queries every master directly, so it works without a leader. Exits with status 1 if the
+    /// cluster has no quorum.
     Status(status::Status),
-    /// Make this machine the first of a new cluster
+    /// Create a new cluster with this machine as its first master
+    ///
+    /// Sets up a master (a control-plane replica) and a node agent as systemd services. Add more
+    /// machines with `quorate token create` and `quorate join`.
     Init(init::Init),
-    /// Make this machine a part of a cluster
+    /// Join this machine to an existing cluster
+    ///
+    /// The join token determines the role: a node, or a master that is also a node. The components
+    /// run as systemd services.
     Join(join::Join),
-    /// Look after the tokens with which machines join
+    /// Manage join tokens
     Token(token::Token),
-    /// Look after the masters
+    /// Manage control-plane membership: list, add, remove and replace masters
+    ///
+    /// Membership changes are also written to the cluster file in use.
     Members(members::Members),
-    /// Save the cluster's state, and make a new cluster from it
+    /// Save, verify and restore snapshots of the cluster state
     Snapshot(snapshot::Snapshot),
-    /// Discard the history and free its space on every master
+    /// Compact the revision history and reclaim disk space on every master
+    ///
+    /// Discards old revisions of all objects and keys, reclaims the space on one master at a time,
+    /// and clears the NOSPACE alarm. Current objects are kept; watchers that lag behind must
+    /// relist.
     Compact(compact::Compact),
-    /// Finish an upgrade of the masters
+    /// Finalize an upgrade of the masters
     Upgrade(upgrade::Upgrade),
-    /// Make the certificates of a cluster of several machines
+    /// Generate the CA and certificates for a multi-machine cluster
+    ///
+    /// Creates a CA, client certificates for the administrator and for monitoring, and one
+    /// directory per master and node to copy to that machine. Existing certificates are kept, so
+    /// the same directory can be used to add machines later.
     Certificates(certificates::Certificates),
-    /// Remove what a node's agent has left on this machine
+    /// Remove a stopped agent's containers, networks and data from this machine
+    ///
+    /// Afterwards the node can join another cluster, such as one restored from a snapshot. PVC
+    /// volumes are kept unless --volumes is given.
     Purge(purge::Purge),
-    /// Show objects
+    /// List or show objects
     Get(get::Get),
-    /// Show objects in detail
+    /// Show objects in detail, with their events
     Describe(describe::Describe),
-    /// Create objects from files
+    /// Create objects from manifests or flags
     Create(create::Create),
-    /// Create objects from files, or bring them to what the files say
+    /// Create or update objects to match manifests
     Apply(apply::Apply),
     /// Run an image in a pod
     Run(run::Run),
@@ -87,47 +116,58 @@ pub enum Command {
     Delete(delete::Delete),
     /// Change the number of replicas
     Scale(scale::Scale),
-    /// Scale by what pods use
+    /// Create a HorizontalPodAutoscaler for a workload
     Autoscale(autoscale::Autoscale),
-    /// Change what workloads run
+    /// Update the container images of a workload
     Set(set::Set),
-    /// Print a container's log
+    /// Print a container's logs
     Logs(logs::Logs),
-    /// Show why a pod runs where it runs, or why nowhere
+    /// Explain why a pod was scheduled to its node, or why it is unschedulable
     Why(why::Why),
     /// Run a command in a container
     Exec(exec::Exec),
-    /// Join a container's main process
+    /// Attach to a container's main process
     Attach(exec::Attach),
-    /// Copy files to and from containers
+    /// Copy files and directories to and from containers
+    ///
+    /// Requires `tar` in the container.
     Cp(cp::Cp),
     /// Forward local ports to a pod
     PortForward(port_forward::PortForward),
-    /// Serve the web page and the API on this machine
+    /// Serve the dashboard and the Kubernetes API on localhost
+    ///
+    /// The proxy requires no authentication: anyone who can connect to it acts with your
+    /// credentials. Requests go to any reachable master.
     Proxy(proxy::Proxy),
-    /// Show what nodes and pods use
+    /// Show CPU and memory usage of nodes or pods
     Top(top::Top),
-    /// Show events
+    /// List events, oldest first
     Events(events::Events),
-    /// Look after a rollout
+    /// Manage the rollout of a Deployment, StatefulSet or DaemonSet
     Rollout(rollout::Rollout),
-    /// Change labels
+    /// Add, update or remove labels
     Label(label::Label),
-    /// Change annotations
+    /// Add, update or remove annotations
     Annotate(label::Annotate),
-    /// Keep new pods away from nodes
+    /// Mark nodes as unschedulable
     Cordon(cordon::Cordon),
-    /// Empty nodes, as disruption budgets allow
+    /// Cordon nodes and evict their pods, respecting PodDisruptionBudgets
     Drain(drain::Drain),
-    /// Let new pods onto nodes again
+    /// Mark nodes as schedulable
     Uncordon(cordon::Uncordon),
-    /// Wait for a condition, a value, or a deletion
+    /// Wait for a condition, a field value, or the creation or deletion of objects
     Wait(wait::Wait),
-    /// Print a configuration for kubectl and other Kubernetes clients
+    /// Print a kubeconfig for kubectl and other Kubernetes clients
+    ///
+    /// It contains the CA certificate, the administrator's client certificate and key, a context
+    /// for the local API load balancer, which fails over between masters, and one context per
+    /// master.
     Kubeconfig(kubeconfig::Kubeconfig),
-    /// Break a cluster on purpose, and judge what its clients saw
+    /// Run chaos tests: inject faults into a cluster and check what its clients observed
     Chaos(chaos::Chaos),
-    /// Print a shell's completion script
+    /// Print a shell completion script
+    ///
+    /// For example: `source <(quorate completion bash)`
     Completion(completion::Completion),
     /// Print the versions of this binary, the cluster, the masters and the agents
     Version(version::Version),

@@ -1,4 +1,4 @@
-//! `quorate port-forward`
+//! The `port-forward` command: forwards local TCP ports to a pod.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::process::ExitCode;
@@ -24,19 +24,19 @@ use crate::{duration, json, pods, resource};
 const CONNECTIONS: usize = 512;
 const PIECE: usize = 64 * 1024;
 
-/// Forwards local ports to a pod.
+/// Arguments of `quorate port-forward`.
 #[derive(Args, Debug)]
 pub struct PortForward {
-    /// POD · pod/NAME · deploy/NAME · service/NAME
+    /// Pod, workload or Service, for example POD, pod/NAME, deploy/NAME or service/NAME
     #[arg(value_name = "POD|TYPE/NAME")]
     what: String,
-    /// [LOCAL:]REMOTE, numbers or names; :REMOTE takes any free local port
+    /// Ports to forward; REMOTE is a number or a port name, and :REMOTE picks a free local port
     #[arg(required = true, value_name = "[LOCAL:]REMOTE")]
     ports: Vec<String>,
     /// Local addresses to listen on; "localhost" is 127.0.0.1 and ::1
     #[arg(long, default_value = "localhost", value_delimiter = ',')]
     address: Vec<String>,
-    /// How long to wait for the pod to run
+    /// How long to wait for the pod to start
     #[arg(long, value_parser = duration::parse, default_value = "60s")]
     pod_running_timeout: Duration,
 }
@@ -130,7 +130,7 @@ impl PortForward {
 
 /// Reads "LOCAL:REMOTE", ":REMOTE" or "REMOTE".
 fn pair(text: &str, pod: &Value, service: Option<&Value>) -> Result<Pair> {
-    let wrong = || CliError::local(format!("{text:?} is not [LOCAL:]REMOTE with ports"));
+    let wrong = || CliError::local(format!("{text:?} is not a valid [LOCAL:]REMOTE port mapping"));
     let (local, remote) = match text.split_once(':') {
         Some((local, remote)) => (Some(local), remote),
         None => (None, text),
@@ -175,7 +175,7 @@ async fn serve(listener: TcpListener, port: u16, to: Arc<Destination>, limit: Ar
         let connection = match listener.accept().await {
             Ok((connection, _)) => connection,
             Err(error) => {
-                eprintln!("error: cannot take a connection: {error}");
+                eprintln!("error: cannot accept a connection: {error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }

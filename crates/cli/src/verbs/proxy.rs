@@ -1,4 +1,5 @@
-//! `quorate proxy`
+//! The `proxy` command: an HTTP proxy on loopback that serves the dashboard and the Kubernetes API
+//! with the user's client certificate.
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
@@ -30,15 +31,13 @@ const BODY: usize = 8 << 20;
 const HOP: [HeaderName; 5] =
     [CONNECTION, HOST, TRANSFER_ENCODING, UPGRADE, HeaderName::from_static("keep-alive")];
 
-/// Serves the web page and the Kubernetes API on this machine, without certificates.
-///
-/// Whoever can connect to the address may do what you may. Requests go to any master that lives.
+/// Arguments of `quorate proxy`.
 #[derive(Args, Debug)]
 pub struct Proxy {
-    /// Port to listen on; 0 takes any free one
+    /// Port to listen on; 0 picks a free port
     #[arg(long, short = 'p', default_value_t = 8001)]
     port: u16,
-    /// Address to listen on, one of this machine's own
+    /// Loopback address to listen on
     #[arg(long, default_value = "127.0.0.1")]
     address: IpAddr,
 }
@@ -47,7 +46,10 @@ impl Proxy {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let address = SocketAddr::new(self.address, self.port);
         if !address.ip().is_loopback() {
-            let text = format!("--address {}: others could do all that you may", self.address);
+            let text = format!(
+                "--address {} is not a loopback address: other hosts could use your credentials",
+                self.address
+            );
             return Err(CliError::local(text));
         }
         let client = context.client()?;
@@ -55,7 +57,7 @@ impl Proxy {
         let listener = TcpListener::bind(address).await.map_err(unable)?;
         let address = listener.local_addr()?;
         print::line(&format!("Starting to serve on {address}"))?;
-        print::line(&format!("The web page is http://{address}/ui/"))?;
+        print::line(&format!("Dashboard: http://{address}/ui/"))?;
         tokio::select! {
             failed = accept(listener, client) => failed?,
             interrupted = tokio::signal::ctrl_c() => interrupted?,
@@ -99,7 +101,7 @@ async fn serve(stream: TcpStream, client: Client) -> hyper::Result<()> {
 async fn pass(client: &Client, request: Request<Incoming>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
     let Ok(body) = Limited::new(body, BODY).collect().await else {
-        return refuse(StatusCode::PAYLOAD_TOO_LARGE, "the request is too large, or was cut off");
+        return refuse(StatusCode::PAYLOAD_TOO_LARGE, "the request body is too large or truncated");
     };
     HOP.iter().for_each(|name| drop(parts.headers.remove(name)));
     parts.version = Version::HTTP_2;

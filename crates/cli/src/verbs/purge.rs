@@ -1,4 +1,4 @@
-//! `quorate purge`
+//! The `purge` command: removes a stopped agent's containers, networks and data from this machine.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -17,18 +17,17 @@ const IDENTITY: &str = "identity.json";
 /// Locked by an agent as long as it runs.
 const LOCK: &str = "lock";
 
-/// Removes what a node's agent has left on this machine, so that the node can join another cluster,
-/// such as one that was restored from a snapshot: the containers and networks of its cluster, and
-/// what is in its data directory. The volumes of claims stay, as their data may still be needed.
+/// Arguments of `quorate purge`.
 #[derive(Args, Debug)]
 pub struct Purge {
-    /// The data directory of the agent, which must have ended
+    /// Data directory of the agent, which must be stopped
     #[arg(long)]
     data_dir: PathBuf,
-    /// Remove the volumes of claims too, with all data in them
+    /// Also delete PVC volumes and all data in them
     #[arg(long)]
     volumes: bool,
-    /// Docker Engine: unix:///PATH or tcp://HOST:PORT [default: DOCKER_HOST or the usual socket]
+    /// Docker Engine address: unix:///PATH or tcp://HOST:PORT [default: DOCKER_HOST, or
+    /// /var/run/docker.sock]
     #[arg(long, value_name = "SOCKET")]
     docker: Option<String>,
 }
@@ -73,7 +72,10 @@ fn lock(dir: &Path) -> Result<File> {
     let file = File::options().create(true).truncate(false).write(true).open(&path);
     let file = file.map_err(|e| CliError::local(format!("cannot open {}: {e}", path.display())))?;
     file.try_lock().map_err(|_| {
-        CliError::local(format!("the agent that uses {} still runs: stop it first", dir.display()))
+        CliError::local(format!(
+            "the agent that uses {} is still running: stop it first",
+            dir.display()
+        ))
     })?;
     Ok(file)
 }

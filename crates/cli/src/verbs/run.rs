@@ -1,4 +1,4 @@
-//! `quorate run NAME --image IMAGE`
+//! The `run` command: creates a single pod from an image.
 
 use std::process::ExitCode;
 
@@ -9,35 +9,35 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::verbs::create::Write;
 
-/// Runs an image in a pod.
+/// Arguments of `quorate run`.
 #[derive(Args, Debug)]
 pub struct Run {
     /// Name of the pod
     name: String,
-    /// The image
+    /// Container image
     #[arg(long)]
     image: String,
     /// Port that the container listens on
     #[arg(long)]
     port: Option<u16>,
-    /// Environment variables
+    /// Environment variable to set in the container; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     env: Vec<String>,
-    /// Labels: KEY=VALUE,… [default: run=NAME]
+    /// Comma-separated labels for the pod [default: run=NAME]
     #[arg(long, short, value_name = "KEY=VALUE")]
     labels: Option<String>,
-    /// What happens when the container ends
+    /// Restart policy of the pod
     #[arg(long, default_value = "Always", ignore_case = true)]
     restart: Restart,
-    /// When the image is fetched
+    /// Image pull policy
     #[arg(long, value_name = "Always|IfNotPresent|Never")]
     image_pull_policy: Option<String>,
-    /// What follows -- is the command, not its arguments
+    /// Use the arguments after -- as the container's command instead of its args
     #[arg(long)]
     command: bool,
     #[command(flatten)]
     write: Write,
-    /// Arguments of the container
+    /// Arguments for the container, after --
     #[arg(last = true, value_name = "ARGS")]
     args: Vec<String>,
 }

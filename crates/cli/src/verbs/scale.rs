@@ -1,4 +1,4 @@
-//! `quorate scale`
+//! The `scale` command: sets the replica count of a Deployment, ReplicaSet or StatefulSet.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -15,24 +15,24 @@ use crate::{duration, json};
 
 const POLL: Duration = Duration::from_millis(200);
 
-/// Changes the number of replicas.
+/// Arguments of `quorate scale`.
 #[derive(Args, Debug)]
 pub struct Scale {
-    /// deploy/web · rs NAME …
+    /// Workloads to scale, for example `deploy/web` or `rs NAME`
     #[arg(required = true, value_name = "TYPE[/NAME] [NAME…]")]
     what: Vec<String>,
-    /// How many
+    /// Desired number of replicas
     #[arg(long)]
     replicas: u32,
-    /// Only if there are this many replicas now
+    /// Scale only if the current replica count equals this value
     #[arg(long)]
     current_replicas: Option<u32>,
-    /// Wait until it is done, this long at most; 0: do not wait
+    /// How long to wait for the replicas to be ready; 0 means do not wait
     #[arg(long, default_value = "0s", value_parser = duration::parse)]
     timeout: Duration,
     #[command(flatten)]
     selectors: Selectors,
-    /// All objects of the kinds
+    /// Select all objects of the given types
     #[arg(long)]
     all: bool,
 }
@@ -53,7 +53,9 @@ impl Scale {
                     let options = self.selectors.options(namespace);
                     list_all(&client, kind, options).await?.1.into_iter().map(|o| o.name).collect()
                 }
-                None => return Err(CliError::local("give names, a selector (-l) or --all")),
+                None => {
+                    return Err(CliError::local("specify object names, a selector (-l) or --all"));
+                }
             };
             for name in names {
                 self.scale(&client, kind, namespace, &name).await?;

@@ -1,4 +1,4 @@
-//! `quorate set image`
+//! The `set image` command: updates the container images of a pod or workload.
 
 use std::process::ExitCode;
 
@@ -12,7 +12,7 @@ use crate::json::{list, text};
 use crate::output::print;
 use crate::resource::{self, reference};
 
-/// Changes what workloads run.
+/// Arguments of `quorate set`.
 #[derive(Args, Debug)]
 pub struct Set {
     #[command(subcommand)]
@@ -21,9 +21,9 @@ pub struct Set {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Change images of containers
+    /// Update container images
     Image {
-        /// TYPE/NAME … CONTAINER=IMAGE …  (* for all containers)
+        /// Objects as TYPE/NAME, followed by CONTAINER=IMAGE pairs; `*` matches all containers
         #[arg(required = true)]
         args: Vec<String>,
     },

@@ -1,4 +1,4 @@
-//! `quorate snapshot`
+//! The `snapshot` command: saves, verifies and restores backups of the cluster state.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
@@ -20,7 +20,7 @@ use crate::output::print;
 /// A master that sends nothing for this long has stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Saves the cluster's state, and makes a new cluster from it.
+/// Arguments of `quorate snapshot`.
 #[derive(Args, Debug)]
 pub struct Snapshot {
     #[command(subcommand)]
@@ -29,21 +29,22 @@ pub struct Snapshot {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Write the cluster's state into a file, with every write that has been acknowledged
+    /// Save the cluster state to a file, including every acknowledged write
     Save {
-        /// The file; it must not exist
+        /// File to write; must not exist
         file: PathBuf,
-        /// Take whatever one master has, which may be old; works without a quorum
+        /// Save one master's local state, which may be out of date; works without a quorum
         #[arg(long)]
         stale: bool,
     },
-    /// Check that a file is complete and undamaged
+    /// Check that a snapshot file is complete and not corrupt
     Verify {
-        /// The file
+        /// Snapshot file to check
         file: PathBuf,
     },
-    /// Make the data directory of a master of a new cluster from a file; once for each master,
-    /// with the same list of masters
+    /// Create a master's data directory for a new cluster from a snapshot
+    ///
+    /// Run it once for each master, with the same --initial-masters.
     Restore(RestoreRequest),
 }
 
@@ -65,7 +66,7 @@ impl Snapshot {
 
 async fn save(client: &Client, path: &Path, stale: bool) -> Result<String> {
     if path.symlink_metadata().is_ok() {
-        return Err(CliError::local(format!("{} exists already", path.display())));
+        return Err(CliError::local(format!("{} already exists", path.display())));
     }
     let failed = |error| CliError::local(format!("cannot write {}: {error}", path.display()));
     let mut out = NewFile::create(path).map_err(failed)?;
@@ -73,7 +74,9 @@ async fn save(client: &Client, path: &Path, stale: bool) -> Result<String> {
     let (mut chunks, first) = loop {
         let mut chunks = client.snapshot(stale).await.map_err(|mut error| {
             if !stale && error.code == quorate_client::Code::Unavailable {
-                error.message.push_str("\n  Without a quorum, --stale saves what one master has.");
+                error
+                    .message
+                    .push_str("\n  Without a quorum, --stale saves one master's local state.");
             }
             error
         })?;
@@ -82,8 +85,7 @@ async fn save(client: &Client, path: &Path, stale: bool) -> Result<String> {
             _ if stale || first.linearizable => break (chunks, first),
             Some(least) if first.revision >= least => break (chunks, first),
             Some(_) => {
-                let text =
-                    "the master that answered lags behind; try again, or accept it with --stale";
+                let text = "the responding master is lagging; try again, or accept it with --stale";
                 return Err(CliError::local(text));
             }
             // A master of release 0.1 confirms nothing, so compare with a linearizable read.

@@ -1,4 +1,5 @@
-//! `quorate token`
+//! The `token` command: creates, lists and deletes join tokens, which are stored as bootstrap token
+//! Secrets.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::output::{print, table};
 
 const RETRY: Duration = Duration::from_millis(200);
 
-/// Looks after the tokens with which machines join the cluster.
+/// Arguments of `quorate token`.
 #[derive(Args, Debug)]
 pub struct Token {
     #[command(subcommand)]
@@ -26,20 +27,20 @@ pub struct Token {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Make a token, and print what `quorate join` takes
+    /// Create a join token for `quorate join` and print it
     Create {
-        /// What the machine may become
+        /// Role that the joining machine gets
         #[arg(long)]
         role: Role,
-        /// How long it can be used; 0: until it is deleted
+        /// Lifetime of the token; 0 means it never expires
         #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = duration::parse)]
         ttl: Duration,
     },
-    /// Show the tokens
+    /// List join tokens
     List,
-    /// Make tokens void; machines that have joined stay
+    /// Revoke join tokens; machines that have already joined are not affected
     Delete {
-        /// As `quorate token list` shows them
+        /// Token IDs, as shown by `quorate token list`
         #[arg(required = true)]
         id: Vec<String>,
     },
@@ -49,7 +50,7 @@ enum Action {
 enum Role {
     /// A node, which runs pods
     Node,
-    /// A master. Whoever has the token can do everything in the cluster
+    /// A master. Anyone who has this token can gain full control of the cluster
     Master,
 }
 
@@ -76,12 +77,13 @@ impl Token {
 async fn create(context: &Context, role: Role, ttl: Duration) -> Result<()> {
     let tls = context.cluster()?.tls()?.ok_or_else(|| {
         CliError::local(
-            "this cluster speaks plain HTTP, on one machine only: no other machine can join it",
+            "this cluster uses plain HTTP (--insecure) and is limited to one machine: no other \
+             machine can join it",
         )
     })?;
     let end = || {
         let end = time::timestamp().checked_add(ttl);
-        end.map_err(|_| CliError::local("--ttl: so long does nothing last; 0 is for ever"))
+        end.map_err(|_| CliError::local("--ttl is too large; use 0 for a token that never expires"))
     };
     let expires = (!ttl.is_zero()).then(end).transpose()?;
     let client = context.client()?;
@@ -122,7 +124,7 @@ async fn list(context: &Context) -> Result<()> {
     let mut rows = vec![["ID", "ROLE", "EXPIRES"].map(str::to_owned).to_vec()];
     for secret in secrets {
         let secret: Secret = serde_json::from_value(secret.value)
-            .map_err(|error| CliError::local(format!("a master sent no Secret: {error}")))?;
+            .map_err(|error| CliError::local(format!("cannot decode a token Secret: {error}")))?;
         let Some(token) = BootstrapToken::of(&secret) else { continue };
         let has = |role: Role| token.groups.iter().any(|group| group == role.group());
         let role = match (has(Role::Master), has(Role::Node)) {

@@ -1,4 +1,4 @@
-//! `quorate top`
+//! The `top` command: shows the CPU and memory usage of nodes and pods.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -12,7 +12,7 @@ use crate::error::{CliError, Result};
 use crate::output::{print, table};
 use crate::{json, resource};
 
-/// Shows what nodes and pods use.
+/// Arguments of `quorate top`.
 #[derive(Args, Debug)]
 pub struct Top {
     #[command(subcommand)]
@@ -21,24 +21,24 @@ pub struct Top {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// Processor and memory of nodes
+    /// Show CPU and memory usage of nodes
     #[command(visible_aliases = ["nodes", "no"])]
     Node(Which),
-    /// Processor and memory of pods
+    /// Show CPU and memory usage of pods
     #[command(visible_aliases = ["pods", "po"])]
     Pod(Pods),
 }
 
 #[derive(Args, Debug)]
 struct Which {
-    /// Only this one
+    /// Show only the object with this name
     name: Option<String>,
     #[command(flatten)]
     selectors: Selectors,
-    /// Largest first
+    /// Sort by this resource, highest usage first
     #[arg(long)]
     sort_by: Option<Sort>,
-    /// Without the line of titles
+    /// Do not print column headers
     #[arg(long)]
     no_headers: bool,
 }
@@ -47,10 +47,10 @@ struct Which {
 struct Pods {
     #[command(flatten)]
     which: Which,
-    /// Of all namespaces
+    /// Include objects in all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
-    /// Each container by itself
+    /// Show usage per container
     #[arg(long)]
     containers: bool,
 }
@@ -159,8 +159,8 @@ async fn pods(context: &Context, pods: &Pods) -> Result<()> {
     if used.is_empty() {
         return Err(CliError::local(match (&which.name, namespace) {
             (Some(name), _) => format!("metrics not available yet for pod {name}"),
-            (None, "") => "no metrics of pods yet: nodes measure every 10 s".to_owned(),
-            (None, namespace) => format!("no metrics of pods in {namespace} namespace yet"),
+            (None, "") => "no pod metrics yet: nodes collect them every 10 s".to_owned(),
+            (None, namespace) => format!("no pod metrics in {namespace} namespace yet"),
         }));
     }
     used.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));

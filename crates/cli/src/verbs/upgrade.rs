@@ -1,4 +1,4 @@
-//! `quorate upgrade`
+//! The `upgrade finalize` command: raises the cluster version once all masters run the new release.
 
 use std::process::ExitCode;
 
@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
 
-/// Finishes an upgrade of the masters.
+/// Arguments of `quorate upgrade`.
 #[derive(Args, Debug)]
 pub struct Upgrade {
     #[command(subcommand)]
@@ -18,10 +18,10 @@ pub struct Upgrade {
 
 #[derive(Subcommand, Debug)]
 enum Action {
-    /// Raise the cluster version, once every master runs the new release. After this no master can go
-    /// back to the old release
+    /// Raise the cluster version once every master runs the new release. Afterwards no master can
+    /// be rolled back to the old release
     Finalize {
-        /// Only check that it is possible
+        /// Only check that the upgrade can be finalized
         #[arg(long)]
         dry_run: bool,
     },
@@ -36,7 +36,7 @@ impl Upgrade {
         };
         let (from, to) = (done.previous_version, done.cluster_version);
         print::line(&match (from == to, dry_run) {
-            (true, _) => format!("the cluster version is {to} already"),
+            (true, _) => format!("the cluster version is already {to}"),
             (false, true) => {
                 format!("the cluster version can be raised from {from} to {to} (dry run)")
             }

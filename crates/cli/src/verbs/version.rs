@@ -1,4 +1,5 @@
-//! `quorate version`
+//! The `version` command: prints the versions of the client, the cluster, the masters and the
+//! agents.
 
 use std::process::ExitCode;
 
@@ -9,13 +10,13 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::output::{print, table};
 
-/// Prints the versions.
+/// Arguments of `quorate version`.
 #[derive(Args, Debug)]
 pub struct Version {
-    /// Do not ask the masters
+    /// Print only the client version, without contacting the cluster
     #[arg(long)]
     client: bool,
-    /// Format
+    /// Output format
     #[arg(long, short)]
     output: Option<Format>,
 }

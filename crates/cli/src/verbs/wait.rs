@@ -1,4 +1,5 @@
-//! `quorate wait`
+//! The `wait` command: blocks until objects meet a condition, have a field value, or are created or
+//! deleted.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -19,24 +20,24 @@ use quorate_objects::jsonpath::JsonPath;
 /// As kubectl, which waits so long when it is told less than nothing.
 const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Waits.
+/// Arguments of `quorate wait`.
 #[derive(Args, Debug)]
 pub struct Wait {
-    /// pod/NAME · pods (with --all or -l)
+    /// Objects to wait for, for example `pod/NAME`, or `pods` with --all or -l
     #[arg(required = true, value_name = "TYPE[/NAME] [NAME…]")]
     what: Vec<String>,
-    /// condition=TYPE[=STATUS], jsonpath={.path}=VALUE, create or delete
+    /// What to wait for: condition=TYPE[=STATUS], jsonpath={.path}=VALUE, create or delete
     #[arg(long = "for", value_name = "WHAT", value_parser = Goal::parse)]
     goal: Goal,
-    /// How long; 0: look once; -1s: a week
+    /// How long to wait; 0 checks once, and a negative value waits for a week
     #[arg(long, default_value = "30s", allow_hyphen_values = true, value_parser = patience)]
     timeout: Duration,
     #[command(flatten)]
     selectors: Selectors,
-    /// All objects of the kind
+    /// Select all objects of the given types
     #[arg(long)]
     all: bool,
-    /// Of all namespaces
+    /// Include objects in all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
 }
@@ -124,7 +125,7 @@ impl Wait {
                     waiting.extend(found.into_iter().map(|o: Object| (kind, o.namespace, o.name)));
                 }
                 None => {
-                    return Err(CliError::local("give names, a selector (-l) or --all"));
+                    return Err(CliError::local("specify object names, a selector (-l) or --all"));
                 }
             }
         }

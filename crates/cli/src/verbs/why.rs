@@ -1,4 +1,5 @@
-//! `quorate why`
+//! The `why` command: explains a pod's scheduling decision, with filters, scores, preemption and
+//! events.
 
 use std::process::ExitCode;
 
@@ -16,13 +17,13 @@ use crate::resource;
 use crate::verbs::describe::Writer;
 use crate::verbs::events::sort;
 
-/// Why a pod runs where it runs, or why nowhere
+/// Arguments of `quorate why`.
 #[derive(Args, Debug)]
 pub struct Why {
-    /// pod/NAME
+    /// Pod to explain
     #[arg(value_name = "pod/NAME")]
     pod: String,
-    /// json or yaml
+    /// Output format: json, yaml or jsonpath=TEMPLATE
     #[arg(long, short)]
     output: Option<Format>,
 }
@@ -44,7 +45,7 @@ impl Why {
             None => self.pod.as_str(),
             Some((kind, name)) if resource::by_name(kind)?.kind == "Pod" => name,
             Some(_) => {
-                let text = "only pods are scheduled; say which: quorate why pod/NAME";
+                let text = "only pods are scheduled; use: quorate why pod/NAME";
                 return Err(CliError::local(text));
             }
         };
@@ -53,7 +54,7 @@ impl Why {
             Some(Format::Json) => print::text(&print::to_json(&known.json())?)?,
             Some(Format::Yaml) => print::text(&print::to_yaml(&known.json())?)?,
             Some(Format::JsonPath(path)) => print::text(&print::to_path(path, &known.json())?)?,
-            Some(_) => return Err(CliError::local("-o may be json, yaml or jsonpath=TEMPLATE")),
+            Some(_) => return Err(CliError::local("-o must be json, yaml or jsonpath=TEMPLATE")),
             None => print::text(&known.words(quorate_objects::time::timestamp()))?,
         }
         Ok(ExitCode::SUCCESS)
@@ -160,7 +161,7 @@ impl Known {
         if let (Some(told), Some(decision)) = (&self.told, self.decision()) {
             let when = match told.decided_at_ms {
                 Some(at) => format!("{} ago, in term {}", ago(at, now), told.term),
-                None => "just now, as if it had to be placed again: this leader has no record of \
+                None => "just now, by simulation: the current leader has no record of \
                          the decision"
                     .to_owned(),
             };
@@ -168,7 +169,7 @@ impl Known {
             show_decision(decision, &mut w);
             show_history(&told.history, now, &mut w);
         } else {
-            w.field("Decided", "not by the scheduler of this cluster, or too long ago");
+            w.field("Decided", "by another scheduler, or too long ago to be on record");
         }
         let mut rows = vec![["LAST", "COUNT", "REASON", "MESSAGE"].map(str::to_owned).to_vec()];
         rows.extend(self.events.iter().map(|event| {
@@ -191,32 +192,32 @@ impl Known {
 
 fn show_decision(decision: &v1::SchedulingDecision, w: &mut Writer) {
     if decision.node.is_empty() {
-        w.field("Nowhere because", &decision.message);
+        w.field("Unschedulable", &decision.message);
     } else {
         w.field("Chosen", &decision.node);
     }
     w.field(
         "Nodes",
         &format!(
-            "{} in the cluster, {} looked at, {} would do",
+            "{} in the cluster, {} evaluated, {} feasible",
             decision.nodes, decision.examined, decision.feasible
         ),
     );
     if let Some(preemption) = &decision.preemption {
         let who = if preemption.victims.is_empty() {
-            "pods that leave already".to_owned()
+            "pods that are already terminating".to_owned()
         } else {
             preemption.victims.join(", ")
         };
-        w.field("Makes room", &format!("on {}, where these have to leave: {who}", preemption.node));
+        w.field("Preemption", &format!("on {}, victims: {who}", preemption.node));
         if preemption.violations > 0 {
             let count = preemption.violations;
-            w.field("Budgets", &format!("{count} of these leave although a budget forbids it"));
+            w.field("Budgets", &format!("{count} of the victims violate a PodDisruptionBudget"));
         }
     }
     if !decision.removed.is_empty() {
         w.line("Removed by filters:");
-        let mut rows = vec![["FILTER", "NODES", "FOR EXAMPLE"].map(str::to_owned).to_vec()];
+        let mut rows = vec![["FILTER", "NODES", "EXAMPLES"].map(str::to_owned).to_vec()];
         rows.extend(decision.removed.iter().map(|removed| {
             vec![removed.filter.clone(), removed.nodes.to_string(), removed.examples.join(", ")]
         }));

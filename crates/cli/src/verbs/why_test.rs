@@ -49,7 +49,7 @@ fn a_running_pod() {
     for line in [
         "Status:                 Running",
         "Decided:                60s ago, in term 3",
-        "Nodes:                  3 in the cluster, 3 looked at, 2 would do",
+        "Nodes:                  3 in the cluster, 3 evaluated, 2 feasible",
         "  TaintToleration   1       n3",
         "  NODE   TOTAL   ReplicaSpread   Balance",
         "  n2     1040    1000            40",

@@ -1,4 +1,4 @@
-//! `quorate describe`
+//! The `describe` command: shows objects in detail, with their events.
 
 mod node;
 mod pod;
@@ -19,15 +19,15 @@ use crate::output::print;
 use crate::resource;
 pub use writer::Writer;
 
-/// Shows objects in detail, with their events.
+/// Arguments of `quorate describe`.
 #[derive(Args, Debug)]
 pub struct Describe {
-    /// pod/NAME · deploy web · nodes · pods -l app=web
+    /// Objects to describe, for example `pod/NAME`, `deploy web`, `nodes` or `pods -l app=web`
     #[arg(required = true, value_name = "TYPE[/NAME] [NAME…]")]
     what: Vec<String>,
     #[command(flatten)]
     selectors: Selectors,
-    /// Of all namespaces
+    /// Include objects in all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
 }

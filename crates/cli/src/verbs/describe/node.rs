@@ -1,4 +1,4 @@
-//! Nodes.
+//! Node details for `describe`: conditions, capacity and non-terminated pods.
 
 use quorate_client::{Client, ListOptions};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Pods.
+//! Pod details for `describe`: containers, conditions, volumes and tolerations.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! Deployments, replica sets, services.
+//! Deployment, ReplicaSet and Service details for `describe`.
 
 use quorate_client::{Client, ListOptions};
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Indented "Key:   value" text.
+//! Text writer for the indented `Key:   value` layout of `describe` and `why`.
 
 use jiff::Timestamp;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! `quorate rollout status|history|undo|restart|pause|resume`
+//! The `rollout` command: status, history, undo, restart, pause and resume of workload rollouts.
 
 mod progress;
 
@@ -24,7 +24,7 @@ const CAUSE: &str = "kubernetes.io/change-cause";
 const NO_CAUSE: &str = "<none>";
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
 
-/// Looks after a rollout.
+/// Arguments of `quorate rollout`.
 #[derive(Args, Debug)]
 pub struct Rollout {
     #[command(subcommand)]
@@ -33,49 +33,49 @@ pub struct Rollout {
 
 #[derive(Subcommand, Debug)]
 enum Verb {
-    /// Wait until the rollout is done
+    /// Show the rollout's progress and wait until it is complete
     Status {
-        /// deploy/NAME · sts/NAME · ds/NAME
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
         #[arg(required = true)]
         what: Vec<String>,
-        /// How long; 0: as long as it takes
+        /// How long to wait; 0 means 24 hours
         #[arg(long, default_value = "0s", value_parser = duration::parse)]
         timeout: Duration,
-        /// Wait until it is done; =false: look once
+        /// Wait until the rollout is complete; --watch=false prints the current status and exits
         #[arg(long, short, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1,
               default_missing_value = "true", require_equals = true)]
         watch: bool,
     },
-    /// Show the revisions
+    /// List the rollout revisions
     History {
-        /// deploy/NAME · sts/NAME · ds/NAME
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
         #[arg(required = true)]
         what: Vec<String>,
     },
-    /// Go back to an earlier revision
+    /// Roll back to an earlier revision
     Undo {
-        /// deploy/NAME · sts/NAME · ds/NAME
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
         #[arg(required = true)]
         what: Vec<String>,
-        /// Which; 0: the one before
+        /// Revision to roll back to; 0 means the previous one
         #[arg(long, default_value_t = 0)]
         to_revision: i64,
     },
-    /// Replace all pods, one after the other
+    /// Restart all pods with a rolling update
     Restart {
-        /// deploy/NAME · sts/NAME · ds/NAME
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
         #[arg(required = true)]
         what: Vec<String>,
     },
-    /// Leave changes of the template without effect for now
+    /// Pause a Deployment, so that pod template changes do not start a rollout
     Pause {
-        /// deploy/NAME · sts/NAME · ds/NAME
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
         #[arg(required = true)]
         what: Vec<String>,
     },
-    /// Let changes of the template take effect again
+    /// Resume a paused Deployment
     Resume {
-        /// deploy/NAME · sts/NAME · ds/NAME
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
         #[arg(required = true)]
         what: Vec<String>,
     },
@@ -94,7 +94,8 @@ impl Rollout {
             let kind = target.kind;
             if !["Deployment", "StatefulSet", "DaemonSet"].contains(&kind.kind) {
                 return Err(CliError::local(format!(
-                    "no rollout for a {}, only for deployments, statefulsets and daemonsets",
+                    "rollout is not supported for a {}, only for deployments, statefulsets and \
+                     daemonsets",
                     kind.singular
                 )));
             }

@@ -1,4 +1,5 @@
-//! What a rollout still waits for, in kubectl's words.
+//! Rollout progress: computes what a rollout is still waiting for, with the same messages as
+//! kubectl.
 
 use serde_json::Value;
 

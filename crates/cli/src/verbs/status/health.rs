@@ -1,4 +1,5 @@
-//! Which masters can be counted on. A master that answers is not one of them for that alone.
+//! Health evaluation for `status`: which masters are actually serving (responding is not enough),
+//! split-brain detection, and failure tolerance.
 
 use quorate_client::v1::StatusResponse;
 

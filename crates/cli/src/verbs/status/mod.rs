@@ -1,5 +1,5 @@
-//! `quorate status`: one screen that says how the cluster is. Asks every master directly, in
-//! parallel and briefly, so that it works when the leader or the majority is dead.
+//! The `status` command: a one-screen summary of cluster health. It queries every master directly,
+//! in parallel and with short timeouts, so that it works without a leader or a quorum.
 
 mod health;
 mod problems;
@@ -29,10 +29,10 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// How long it may take to try a read and its peers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Shows how the cluster is. Ends with 1 when it has no majority.
+/// Arguments of `quorate status`.
 #[derive(Args, Debug)]
 pub struct Status {
-    /// Format
+    /// Output format
     #[arg(long, short)]
     output: Option<Format>,
 }
@@ -125,7 +125,7 @@ async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> Asked {
     // Twice the patience: a limit on everything, whatever a connection does.
     let answer = match timeout(2 * PATIENCE, status).await {
         Ok(answer) => answer.map_err(|error| error.message),
-        Err(_) => Err("no answer in time".into()),
+        Err(_) => Err("request timed out".into()),
     };
     let pid = process::find(entry.pid.unwrap_or_default(), &entry.data_dir);
     Asked { entry, pid, learner: false, answer, probe: None }

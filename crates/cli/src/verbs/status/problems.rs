@@ -1,4 +1,4 @@
-//! What is wrong with a cluster and what to do about it, one sentence each.
+//! Diagnostics for `status`: one message per problem or warning, each with its remedy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,28 +11,29 @@ use super::report::{Master, Node};
 fn alarming(master: &str, alarm: &str) -> String {
     match alarm {
         "CORRUPT" => format!(
-            "{master} has other data than the rest (CORRUPT) and serves nobody: stop it, and start \
-             it with `quorate master --rebuild` and its other flags"
+            "{master} has diverged from the other masters (CORRUPT) and refuses requests: stop \
+             it, then restart it with `quorate master --rebuild` and its usual flags"
         ),
         "NOSPACE" => format!(
-            "{master} is out of space (NOSPACE), so nothing new can be stored: delete something \
-             and run `quorate compact`, free its disk, or raise --size-budget-mb on all masters"
+            "{master} is out of space (NOSPACE), so nothing new can be stored: delete objects and \
+             run `quorate compact`, free disk space on it, or raise --size-budget-mb on all \
+             masters"
         ),
-        other => format!("{master} has the alarm {other}: see its log"),
+        other => format!("{master} has raised the alarm {other}: see its log"),
     }
 }
 
 /// What to do about a master that does not answer.
 fn revive(master: &Master, restart: &str) -> String {
     match master.pid {
-        Some(pid) => format!("its process {pid} runs: see its log"),
-        None if master.ours => format!("it does not run: start it with {restart}"),
+        Some(pid) => format!("its process (pid {pid}) is running: see its log"),
+        None if master.ours => format!("it is not running: start it with {restart}"),
         None if master.learner => {
-            "when it is new, start it on its machine with `quorate master --join`".into()
+            "if it is new, start it on its machine with `quorate master --join`".into()
         }
         None => format!(
-            "see on its machine whether it runs, whether its disk is full, and what its log says; if \
-             its data is lost, run `quorate members remove {}` and join it again under a new name",
+            "on its machine, check its log, that it is running and that its disk is not full; if \
+             its data is lost, run `quorate members remove {}` and rejoin it under a new name",
             master.name
         ),
     }
@@ -52,25 +53,25 @@ fn undecided(
     let needed = total / 2 + 1;
     if masters.iter().all(|master| !master.reachable) {
         return Some(match masters.iter().any(|master| master.ours) {
-            true => format!("no master answers: start the cluster with {restart}"),
+            true => format!("no master is reachable: start the cluster with {restart}"),
             false => format!(
-                "no master answers: see whether they run on their machines, whether this one \
-                 reaches them, and whether their URLs in {} are right",
+                "no master is reachable: check that they are running, that this machine can \
+                 connect to them, and that their URLs in {} are correct",
                 dir.join(ClusterFile::FILE_NAME).display()
             ),
         });
     }
     if reachable < needed {
         return Some(format!(
-            "no majority: {reachable} of {total} masters reachable, {needed} needed; nothing can \
-             be changed, and reads work with --stale only. What runs on the nodes runs on. If \
-             the others are lost for good, see `quorate recover --help`"
+            "no quorum: {reachable} of {total} masters reachable, {needed} needed; writes fail, \
+             and reads work only with --stale. Running pods are not affected. If the other masters \
+             are permanently lost, see `quorate recover --help`"
         ));
     }
     match leader {
         None => Some(
-            "no leader: an election is going on or cannot be won; look again in a second, then \
-             at the masters' logs"
+            "no leader: an election is in progress or cannot be won; retry in a second, then \
+             check the masters' logs"
                 .into(),
         ),
         Some(leader) if !quorum => Some(format!(
@@ -78,9 +79,9 @@ fn undecided(
              between them",
             leader.name
         )),
-        Some(leader) if !leader.leader_work_running => {
-            Some("the leader has not taken up its work yet: look again in a second".into())
-        }
+        Some(leader) if !leader.leader_work_running => Some(
+            "the leader has not started its controllers and scheduler yet: retry shortly".into(),
+        ),
         Some(_) => None,
     }
 }
@@ -96,7 +97,7 @@ pub fn problems(
     let restart = format!("`quorate up --dir {}`", dir.display());
     for master in masters.iter().filter(|master| !master.reachable) {
         let (name, error) = (&master.name, &master.error);
-        problems.push(format!("{name} does not answer ({error}); {}", revive(master, &restart)));
+        problems.push(format!("{name} is unreachable ({error}); {}", revive(master, &restart)));
     }
     for master in masters {
         problems.extend(master.alarms.iter().map(|alarm| alarming(&master.name, alarm)));
@@ -109,13 +110,13 @@ pub fn problems(
         let name = &master.name;
         if !master.serving && !master.is_corrupt() {
             problems
-                .push(format!("{name} runs but does not serve ({}): see its log", master.error));
+                .push(format!("{name} is running but not serving ({}): see its log", master.error));
         }
         let cut_off =
             masters.iter().filter(|m| m.reachable && master.unreachable_peers.contains(&m.name));
         for other in cut_off {
             problems.push(format!(
-                "{name} cannot reach {} on the masters' port: check the network and firewalls",
+                "{name} cannot reach {} on the peer port: check the network and firewalls",
                 other.name
             ));
         }
@@ -124,9 +125,10 @@ pub fn problems(
         let name = &node.name;
         let advice = match node.pid {
             Some(_) => format!("see `quorate describe node {name}`"),
-            None if node.ours => format!("its agent does not run: start it with {restart}"),
+            None if node.ours => format!("its agent is not running: start it with {restart}"),
             None => format!(
-                "see `quorate describe node {name}`, and on its machine whether `quorate agent` runs"
+                "see `quorate describe node {name}`, and check that `quorate agent` is running on \
+                 its machine"
             ),
         };
         let why =
@@ -152,7 +154,7 @@ pub fn warnings(
     } else if let Some(supported) = supported.filter(|supported| *supported > cluster_version) {
         warnings.push(format!(
             "all masters support cluster version {supported}: run `quorate upgrade finalize` once \
-             you will not go back to the old release"
+             you no longer need to roll back to the old release"
         ));
     }
     let mut flags: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
@@ -169,7 +171,7 @@ pub fn warnings(
             let values: Vec<_> =
                 values.iter().map(|(name, value)| format!("{name}: {value:?}")).collect();
             warnings.push(format!(
-                "{flag} differs between masters ({}): make it the same",
+                "{flag} differs between masters ({}): set the same value on all",
                 values.join(", ")
             ));
         }

@@ -1,4 +1,5 @@
-//! From answers to what is said: who leads, what may still fail, what is wrong, what to do.
+//! Status report: combines the masters' responses into leader, quorum, failure tolerance, node
+//! state and problems. It is also the schema of `status -o json`.
 
 use std::path::Path;
 
@@ -60,7 +61,7 @@ fn current(mut asked: Vec<Asked>) -> Vec<Asked> {
     }
     let of = |member: Member| {
         let found = asked.iter().position(|one| one.is(&member)).map(|at| asked.swap_remove(at));
-        let answer = Err("another one answers at its URL".to_owned());
+        let answer = Err("a different master responds at its URL".to_owned());
         let mut one = found.unwrap_or(Asked {
             entry: entry(&member),
             pid: None,
@@ -220,7 +221,7 @@ pub fn build(
     problems.extend(rivals.iter().map(|names| {
         format!(
             "two clusters have this id, and {names} belongs to the other one: stop the master that \
-             has lost its data (docs/production.md, \"A master is lost\")"
+             has lost its data (docs/operations.md, \"A master is lost\")"
         )
     }));
     let health = match (quorum, problems.is_empty()) {

@@ -50,7 +50,7 @@ fn all_well() {
 fn one_dead_is_degraded() {
     let r = report(vec![dead("m1"), alive("m2", "leader"), alive("m3", "follower")]);
     assert_eq!((r.health, r.quorum, r.tolerance), ("degraded", true, 0));
-    assert!(r.problems[0].contains("m1 does not answer (connection refused)"));
+    assert!(r.problems[0].contains("m1 is unreachable (connection refused)"));
     assert!(r.problems[0].contains("quorate up --dir /c"));
 }
 
@@ -76,7 +76,7 @@ fn a_master_that_answers_but_is_stuck_or_cut_off_is_no_spare() {
     assert_eq!((r.health, r.tolerance), ("healthy", 1));
     let r = with(probed(alive("m3", "follower"), "it lags", &[]));
     assert_eq!((r.health, r.tolerance), ("degraded", 0));
-    assert!(r.problems[0].contains("m3 runs but does not serve (it lags)"), "{:?}", r.problems);
+    assert!(r.problems[0].contains("m3 is running but not serving (it lags)"), "{:?}", r.problems);
     // Both follow the leader, but could not elect another.
     let r = with(probed(alive("m3", "follower"), "", &["m2"]));
     assert_eq!((r.health, r.tolerance), ("degraded", 0));
@@ -143,14 +143,14 @@ fn an_open_upgrade_and_differing_flags_are_warnings() {
 fn two_dead_is_no_majority() {
     let r = report(vec![dead("m1"), dead("m2"), alive("m3", "follower")]);
     assert_eq!((r.health, r.quorum, r.tolerance), ("unavailable", false, 0));
-    assert!(r.problems.iter().any(|p| p.contains("no majority: 1 of 3") && p.contains("--stale")));
+    assert!(r.problems.iter().any(|p| p.contains("no quorum: 1 of 3") && p.contains("--stale")));
 }
 
 #[test]
 fn all_dead() {
     let r = report(vec![dead("m1"), dead("m2"), dead("m3")]);
     assert_eq!(r.health, "unavailable");
-    assert!(r.problems.iter().any(|p| p.contains("no master answers")));
+    assert!(r.problems.iter().any(|p| p.contains("no master is reachable")));
 }
 
 #[test]

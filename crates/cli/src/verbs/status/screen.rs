@@ -1,4 +1,4 @@
-//! The screen.
+//! Text rendering of the status report.
 
 use super::report::{Master, Node, Report};
 use crate::output::table;
@@ -17,7 +17,7 @@ pub fn render(report: &Report) -> String {
     };
     line(&format!("Leader:    {leader}"));
     let reachable = report.masters.iter().filter(|master| master.reachable).count();
-    line(&format!("Masters:   {reachable} of {} answer", report.masters.len()));
+    line(&format!("Masters:   {reachable} of {} reachable", report.masters.len()));
     line(&format!("Nodes:     {} of {} ready", report.nodes_ready, report.nodes_total));
     line(&format!("Tolerance: {}", tolerance(report)));
     if report.cluster_version > 0 {
@@ -39,7 +39,7 @@ pub fn render(report: &Report) -> String {
         text.push('\n');
         text.push_str(&table::render(&rows));
     }
-    for (heading, lines) in [("What is wrong", &report.problems), ("Warnings", &report.warnings)] {
+    for (heading, lines) in [("Problems", &report.problems), ("Warnings", &report.warnings)] {
         if !lines.is_empty() {
             text.push_str(&format!("\n{heading}:\n"));
         }
@@ -52,10 +52,10 @@ pub fn render(report: &Report) -> String {
 
 fn tolerance(report: &Report) -> String {
     match (report.quorum, report.tolerance) {
-        (false, _) => "none: there is no majority".into(),
-        (true, 0) => "no further master may die".into(),
-        (true, 1) => "1 more master may die".into(),
-        (true, n) => format!("{n} more masters may die"),
+        (false, _) => "none (no quorum)".into(),
+        (true, 0) => "no more masters can fail".into(),
+        (true, 1) => "1 more master can fail".into(),
+        (true, n) => format!("{n} more masters can fail"),
     }
 }
 

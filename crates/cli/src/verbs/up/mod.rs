@@ -1,4 +1,4 @@
-//! `quorate up`
+//! The `up` command: creates or restarts a local cluster and waits until it is ready.
 
 mod progress;
 mod ready;
@@ -23,10 +23,9 @@ use ready::Started;
 const LOG_LINES: usize = 12;
 
 const NO_DOCKER: &str =
-    "start Docker, name another socket with --docker, or start masters only with --nodes 0";
+    "start Docker, pass another socket with --docker, or start only masters with --nodes 0";
 
-/// Starts a local cluster: masters and agents as background processes. In the folder of a
-/// stopped one it starts what does not run, with its data.
+/// Arguments of `quorate up`.
 #[derive(Args, Debug)]
 pub struct Up {
     /// Number of masters [default: 3]
@@ -35,37 +34,37 @@ pub struct Up {
     /// Number of nodes [default: 2]
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=50))]
     nodes: Option<u16>,
-    /// Number of hollow nodes: pods only pretend to run there, for tests of large clusters
+    /// Number of hollow nodes, which simulate pods without running containers, for scale tests
     #[arg(long, value_parser = clap::value_parser!(u32).range(0..=20_000))]
     hollow: Option<u32>,
-    /// Folder of the cluster [default: ~/.local/state/quorate/local]
+    /// Cluster directory [default: ~/.local/state/quorate/local]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// First port: masters serve clients on PORT+1, +2, … and each other on PORT+101, +102, …; PORT
-    /// leads clients to a master that lives [default: 7000]
+    /// Base port: the API load balancer listens on PORT; masters serve clients on PORT+1, PORT+2, …
+    /// and peers on PORT+101, PORT+102, … [default: 7000]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65300))]
     port_base: Option<u16>,
-    /// Tell everybody that masters are at this + 1, 2, … and this + 101, 102, …: for tests that
-    /// put a proxy there
+    /// Base port of the URLs that masters advertise, for tests that put a proxy in front of them
     #[arg(long, hide = true, value_parser = clap::value_parser!(u16).range(1024..=65300))]
     advertise_base: Option<u16>,
-    /// Plain HTTP on loopback instead of TLS
+    /// Use plain HTTP on loopback instead of mTLS
     #[arg(long)]
     insecure: bool,
-    /// Docker Engine: unix:///PATH or tcp://HOST:PORT [default: DOCKER_HOST or the usual socket]
+    /// Docker Engine address: unix:///PATH or tcp://HOST:PORT [default: DOCKER_HOST, or
+    /// /var/run/docker.sock]
     #[arg(long, value_name = "SOCKET")]
     docker: Option<String>,
-    /// Addresses of pods, cut into one /24 per node [default: from the port base]
+    /// CIDR for pod IPs; each node is allocated a /24 [default: derived from --port-base]
     #[arg(long)]
     pod_cidr: Option<String>,
-    /// Addresses of services [default: from the port base]
+    /// CIDR for Service ClusterIPs [default: derived from --port-base]
     #[arg(long)]
     service_cidr: Option<String>,
-    /// Pods that may be moving at the same time to even out nodes that returned or joined; 0: none is
-    /// ever moved [default: 0]
+    /// Maximum number of pods moved concurrently to rebalance onto nodes that joined or recovered;
+    /// 0 disables rebalancing [default: 0]
     #[arg(long, value_parser = clap::value_parser!(u16).range(0..=100))]
     rebalance_max_moves: Option<u16>,
-    /// How long to wait until everything is ready
+    /// How long to wait for the cluster to become ready
     #[arg(long, default_value = "60s", value_parser = duration::parse)]
     wait: Duration,
 }
@@ -77,8 +76,8 @@ impl Up {
         let known = dir.join(local::file::FILE).exists();
         if !known && !local::is_empty(&dir)? {
             return Err(CliError::local(format!(
-                "{} is not empty and has no {}: it belongs to something else; name another \
-                 folder with --dir",
+                "{} is not empty and has no {}: it is not a cluster directory; choose another one \
+                 with --dir",
                 dir.display(),
                 local::file::FILE
             )));
@@ -182,7 +181,7 @@ impl Up {
             None => Ok(text.clone()),
             Some((name, other)) => Err(CliError::local(format!(
                 "{flag} {text} overlaps with the Docker network {name} ({other}): choose another \
-                 range, leave the flag out, or remove that network with `docker network rm {name}`"
+                 CIDR, omit the flag, or remove that network with `docker network rm {name}`"
             ))),
         }
     }
@@ -208,8 +207,8 @@ impl Up {
         match wrong.iter().find(|(_, differs)| *differs) {
             None => Ok(()),
             Some((flag, _)) => Err(CliError::local(format!(
-                "{} has a cluster already, and {flag} says something else than it is: leave the \
-                 flag out, remove the cluster with `quorate down --dir {}`, or use another --dir",
+                "{} already contains a cluster whose configuration conflicts with {flag}: omit \
+                 the flag, remove the cluster with `quorate down --dir {}`, or use another --dir",
                 cluster.dir.display(),
                 cluster.dir.display()
             ))),
@@ -218,7 +217,7 @@ impl Up {
 
     async fn runs_already(&self, cluster: &LocalCluster) -> Result<ExitCode> {
         let dir = cluster.dir.display();
-        eprintln!("error: the cluster in {dir} is running already");
+        eprintln!("error: the cluster in {dir} is already running");
         super::status::show(&ClusterFile::load(&cluster.dir)?).await?;
         Err(CliError::Reported)
     }
@@ -257,8 +256,8 @@ impl Up {
         LocalCluster::stop(&members).await?;
         started.reap();
         eprintln!(
-            "What was started is stopped again. The data is in {0}: try `quorate up --dir {0}` \
-             again, or remove it with `quorate down --dir {0}`.",
+            "Stopped the processes that this command started. The data is in {0}: try `quorate up \
+             --dir {0}` again, or remove it with `quorate down --dir {0}`.",
             cluster.dir.display()
         );
         Err(CliError::Reported)
@@ -293,12 +292,14 @@ impl Up {
 
 fn next_steps(cluster: &LocalCluster) {
     let spec = &cluster.spec;
-    eprintln!("\nThe cluster is ready. It is now the default of all commands; elsewhere:");
+    eprintln!(
+        "\nThe cluster is ready and is now the default for all commands. To select it explicitly:"
+    );
     eprintln!("  export QUORATE_CLUSTER={}", cluster.dir.display());
     eprintln!("  export KUBECONFIG={}    # kubectl", cluster.dir.join(KUBECONFIG).display());
     eprintln!("What to do next:");
     eprintln!("  quorate status");
-    eprintln!("  quorate proxy    # a web page for your browser");
+    eprintln!("  quorate proxy    # serves the dashboard");
     if !spec.nodes.is_empty() {
         eprintln!("  quorate get nodes -o wide");
         eprintln!("  quorate create deployment web --image IMAGE --replicas 3");
@@ -306,7 +307,7 @@ fn next_steps(cluster: &LocalCluster) {
     }
     if let Some(master) = spec.masters.iter().find(|master| master.is_ours()) {
         eprintln!(
-            "  kill -9 {}    # a master: nobody notices; `quorate up` starts it again",
+            "  kill -9 {}    # kill a master to try failover; `quorate up` restarts it",
             master.pid
         );
     }

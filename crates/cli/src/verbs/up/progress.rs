@@ -1,4 +1,5 @@
-//! One line per step on standard error; on a terminal the step that goes on is shown live.
+//! Progress output for `up`: one line per completed step on standard error, plus a live line for
+//! the current step on a terminal.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Instant;

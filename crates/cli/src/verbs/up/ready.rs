@@ -1,5 +1,5 @@
-//! When is a cluster up? All masters answer, one leads and does the leader's work, and all
-//! nodes are Ready.
+//! Readiness check for `up`: all masters respond, the leader runs the controllers and the
+//! scheduler, and all nodes are Ready.
 
 use std::collections::HashSet;
 use std::process::Child;
@@ -53,7 +53,7 @@ impl Started {
             if let Some(status) = child.try_wait()? {
                 self.culprit = Some(*role);
                 let name = name(cluster, *role);
-                return Err(CliError::local(format!("{name} ended at once ({status})")));
+                return Err(CliError::local(format!("{name} exited during startup ({status})")));
             }
         }
         Ok(())
@@ -64,7 +64,7 @@ fn name(cluster: &LocalCluster, role: Role) -> String {
     match role {
         Role::Master(i) => format!("master {}", cluster.spec.masters[i].name),
         Role::Node(i) => format!("the agent of node {}", cluster.spec.nodes[i].name),
-        Role::Endpoint => "the endpoint".to_owned(),
+        Role::Endpoint => "the API load balancer".to_owned(),
     }
 }
 
@@ -118,7 +118,7 @@ impl Seen {
         for (i, (_, status)) in statuses.iter().enumerate() {
             if status.is_ok() && self.masters.insert(i) {
                 let master = &cluster.spec.masters[i];
-                progress.step(&format!("Master {} answers at {}", master.name, master.url));
+                progress.step(&format!("Master {} is listening at {}", master.name, master.url));
             }
         }
         // Others, which somebody has started himself, may be away.
@@ -136,7 +136,7 @@ impl Seen {
             return Some(Missing { what: "waiting for a leader".into(), role });
         };
         if self.leader.as_ref() != Some(&leader.name) {
-            progress.step(&format!("{} leads in term {}", leader.name, leader.term));
+            progress.step(&format!("{} is the leader in term {}", leader.name, leader.term));
             self.leader = Some(leader.name.clone());
         }
         self.nodes(client, cluster, progress).await
