@@ -2,6 +2,7 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+mod commands;
 mod context;
 mod duration;
 mod error;
@@ -14,7 +15,6 @@ mod output;
 mod pods;
 mod resource;
 mod terminal;
-mod verbs;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -22,10 +22,10 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, Parser};
 
+pub use commands::Command;
 pub use context::{Globals, Host, Purge, Purged, RestoreRequest, RestoreSnapshot, VerifySnapshot};
 pub use error::CliError;
 pub use machine::{FOUNDING_PERMIT, is_installed};
-pub use verbs::Command;
 
 use context::Context;
 

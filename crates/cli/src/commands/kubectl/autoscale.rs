@@ -5,10 +5,10 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::commands::kubectl::create::Write;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::resource;
-use crate::verbs::create::Write;
 
 /// Arguments of `quorate autoscale`.
 #[derive(Args, Debug)]

@@ -6,13 +6,13 @@ use clap::Args;
 use quorate_client::{Event, WatchOptions};
 use serde_json::{Value, json};
 
+use crate::commands::kubectl::get::View;
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json;
 use crate::output::table::{self, Growing};
 use crate::output::{Format, print};
 use crate::resource;
-use crate::verbs::get::View;
 
 /// Arguments of `quorate events`.
 #[derive(Args, Debug)]

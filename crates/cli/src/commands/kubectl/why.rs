@@ -9,13 +9,13 @@ use quorate_client::{Client, ListOptions};
 use quorate_proto::v1;
 use serde_json::{Value, json};
 
+use crate::commands::kubectl::describe::Writer;
+use crate::commands::kubectl::events::sort;
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
 use crate::output::{Format, print};
 use crate::resource;
-use crate::verbs::describe::Writer;
-use crate::verbs::events::sort;
 
 /// Arguments of `quorate why`.
 #[derive(Args, Debug)]

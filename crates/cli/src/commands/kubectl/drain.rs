@@ -8,11 +8,11 @@ use quorate_client::{Client, DeleteOptions, ListOptions, Object};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
+use crate::commands::kubectl::cordon;
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
 use crate::output::print;
-use crate::verbs::cordon;
 use crate::{duration, resource};
 
 /// Between attempts to evict a pod that a disruption budget keeps.

@@ -7,10 +7,10 @@ use std::process::ExitCode;
 use clap::Args;
 use quorate_client::{Client, PatchOptions, PatchType};
 
+use crate::commands::kubectl::create::{Write, report};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::manifests::Item;
-use crate::verbs::create::{Write, report};
 use crate::{json, manifests, merge};
 
 /// How often a change of others between reading and writing is tolerated.

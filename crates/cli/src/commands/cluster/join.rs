@@ -8,11 +8,11 @@ use quorate_client::v1::join_request::Machine as Wish;
 use quorate_client::{ClientOptions, Invitation, v1};
 use quorate_pki::{Authority, Tls};
 
+use crate::commands::cluster::init;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::machine::{Cluster, Machine, Place, Unit, refused};
 use crate::output::print;
-use crate::verbs::init;
 
 /// Arguments of `quorate join`.
 #[derive(Args, Debug)]

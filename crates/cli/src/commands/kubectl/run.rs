@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
+use crate::commands::kubectl::create::Write;
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::verbs::create::Write;
 
 /// Arguments of `quorate run`.
 #[derive(Args, Debug)]

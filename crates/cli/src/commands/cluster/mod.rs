@@ -1,0 +1,17 @@
+//! Quorate's own commands: creating, inspecting, backing up, upgrading and removing clusters.
+
+pub(super) mod certificates;
+pub(super) mod chaos;
+pub(super) mod compact;
+pub(super) mod down;
+pub(super) mod init;
+pub(super) mod join;
+pub(super) mod kubeconfig;
+pub(super) mod members;
+pub(super) mod purge;
+pub(super) mod snapshot;
+pub(super) mod status;
+pub(super) mod token;
+pub(super) mod up;
+pub(super) mod upgrade;
+pub(super) mod version;
