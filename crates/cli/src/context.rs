@@ -44,7 +44,7 @@ pub struct Purged {
 /// Removes all containers and networks of a cluster from a Docker daemon: takes the daemon's
 /// address, the cluster's id, and whether the volumes of its claims go too. The binary provides
 /// it, as only the agent speaks to Docker.
-pub type Purge = Box<
+pub type PurgeHook = Box<
     dyn Fn(String, String, bool) -> Pin<Box<dyn Future<Output = Result<Purged, String>> + Send>>
         + Send
         + Sync,
@@ -52,7 +52,7 @@ pub type Purge = Box<
 
 /// Address ranges of a Docker daemon's networks, each with the network's name; takes the
 /// daemon's address.
-pub type Subnets = Box<
+pub type SubnetsHook = Box<
     dyn Fn(String) -> Pin<Box<dyn Future<Output = Result<Vec<(String, Ipv4Net)>, String>> + Send>>
         + Send
         + Sync,
@@ -60,15 +60,15 @@ pub type Subnets = Box<
 
 /// Removes a directory with everything in it. Containers write to those of nodes, and can make
 /// directories deeper than the standard library's way of removing them has stack and files for.
-pub type RemoveTree = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
+pub type RemoveTreeHook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
 /// Checks a snapshot file, and says what it holds; only the binary knows the store.
-pub type VerifySnapshot = Box<
+pub type VerifySnapshotHook = Box<
     dyn Fn(PathBuf) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>> + Send + Sync,
 >;
 
 /// Makes a master's data directory from a snapshot file, and says what it holds.
-pub type RestoreSnapshot = Box<
+pub type RestoreSnapshotHook = Box<
     dyn Fn(RestoreRequest) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>>
         + Send
         + Sync,
@@ -94,18 +94,18 @@ pub struct RestoreRequest {
     pub initial_masters: Vec<String>,
 }
 
-/// What the binary provides.
-pub struct Host {
-    /// See [`VerifySnapshot`].
-    pub verify_snapshot: VerifySnapshot,
-    /// See [`RestoreSnapshot`].
-    pub restore_snapshot: RestoreSnapshot,
-    /// See [`Purge`].
-    pub purge: Purge,
-    /// See [`Subnets`].
-    pub subnets: Subnets,
-    /// See [`RemoveTree`].
-    pub remove_tree: RemoveTree,
+/// Operations that the binary provides, because they need Docker or the store.
+pub struct Hooks {
+    /// See [`VerifySnapshotHook`].
+    pub verify_snapshot: VerifySnapshotHook,
+    /// See [`RestoreSnapshotHook`].
+    pub restore_snapshot: RestoreSnapshotHook,
+    /// See [`PurgeHook`].
+    pub purge: PurgeHook,
+    /// See [`SubnetsHook`].
+    pub subnets: SubnetsHook,
+    /// See [`RemoveTreeHook`].
+    pub remove_tree: RemoveTreeHook,
     /// Version of the binary.
     pub version: &'static str,
 }
@@ -113,7 +113,7 @@ pub struct Host {
 /// A running command's surroundings.
 pub struct Context {
     pub globals: Globals,
-    pub host: Host,
+    pub hooks: Hooks,
     /// The whole command line, for completion.
     pub root: clap::Command,
     /// The cluster file, once the command has read it.
@@ -122,14 +122,14 @@ pub struct Context {
     client: OnceLock<Client>,
 }
 
-/// Instead of "as long as it takes": no call may hang for ever.
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+/// Used in place of a timeout of 0, so that nothing waits forever.
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 impl Context {
-    pub fn new(mut globals: Globals, host: Host, root: clap::Command) -> Self {
+    pub fn new(mut globals: Globals, hooks: Hooks, root: clap::Command) -> Self {
         // To a master "" is all namespaces; `-n "$NS"` without an NS must not mean that.
         globals.namespace = globals.namespace.filter(|name| !name.is_empty());
-        Self { globals, host, root, file: OnceLock::new(), client: OnceLock::new() }
+        Self { globals, hooks, root, file: OnceLock::new(), client: OnceLock::new() }
     }
 
     /// Finds the cluster.
@@ -142,7 +142,7 @@ impl Context {
     /// How long a request may take.
     pub fn timeout(&self) -> Duration {
         match self.globals.request_timeout {
-            Duration::ZERO => LONGEST,
+            Duration::ZERO => MAX_TIMEOUT,
             limit => limit,
         }
     }

@@ -23,7 +23,9 @@ use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, Parser};
 
 pub use commands::Command;
-pub use context::{Globals, Host, Purge, Purged, RestoreRequest, RestoreSnapshot, VerifySnapshot};
+pub use context::{
+    Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, VerifySnapshotHook,
+};
 pub use error::CliError;
 pub use machine::{FOUNDING_PERMIT, is_installed};
 
@@ -66,8 +68,8 @@ fn with_values(command: clap::Command) -> clap::Command {
 }
 
 /// Runs one command. `T` is the binary's whole command line, for shell completion.
-pub async fn run<T: CommandFactory>(command: Command, globals: Globals, host: Host) -> ExitCode {
-    let context = Context::new(globals, host, T::command());
+pub async fn run<T: CommandFactory>(command: Command, globals: Globals, hooks: Hooks) -> ExitCode {
+    let context = Context::new(globals, hooks, T::command());
     match command.run(&context).await {
         Ok(code) => {
             Box::pin(context.refresh_cluster_file()).await;

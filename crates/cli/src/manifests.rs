@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::error::{CliError, Result};
 
-const ENDINGS: [&str; 3] = ["yaml", "yml", "json"];
+const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
 /// One object to work on, and where it comes from.
 #[derive(Clone, Debug)]
@@ -73,7 +73,7 @@ fn texts(path: &Path, recursive: bool) -> Result<Vec<(String, String)>> {
     let mut entries: Vec<PathBuf> = entries.filter_map(|e| Some(e.ok()?.path())).collect();
     entries.sort();
     for entry in entries {
-        let manifest = entry.extension().is_some_and(|e| ENDINGS.iter().any(|end| e == *end));
+        let manifest = entry.extension().is_some_and(|e| EXTENSIONS.iter().any(|end| e == *end));
         if (entry.is_file() && manifest) || (recursive && entry.is_dir()) {
             texts_found.extend(texts(&entry, recursive)?);
         }
@@ -90,7 +90,7 @@ fn parse(file: &str, text: &str, namespace: Option<&str>, found: &mut Items) {
             Ok(documents) => {
                 for one in documents {
                     let origin = format!("{file}: document {document} (line {line})");
-                    match placed(one.kind, one.value, namespace) {
+                    match with_namespace(one.kind, one.value, namespace) {
                         Ok(value) => found.items.push(Item { origin, kind: one.kind, value }),
                         Err(problem) => found.problems.push(format!("error: {origin}: {problem}")),
                     }
@@ -138,7 +138,7 @@ fn split(text: &str) -> Vec<(usize, usize, String)> {
 }
 
 /// Puts an object into its namespace: its own, else the flag's, else `default`.
-fn placed(kind: &Kind, mut value: Value, flag: Option<&str>) -> Result<Value, String> {
+fn with_namespace(kind: &Kind, mut value: Value, flag: Option<&str>) -> Result<Value, String> {
     if !kind.namespaced {
         return Ok(value);
     }

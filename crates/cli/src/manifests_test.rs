@@ -27,7 +27,8 @@ fn namespaces() {
     let kind = Kind::by_resource("pods").unwrap();
     let pod = |ns: Value| json!({"metadata": {"name": "a", "namespace": ns}});
     let ns = |value: Value, flag| {
-        placed(kind, value, flag).map(|v| v["metadata"]["namespace"].as_str().unwrap().to_owned())
+        with_namespace(kind, value, flag)
+            .map(|v| v["metadata"]["namespace"].as_str().unwrap().to_owned())
     };
     assert_eq!(ns(pod(Value::Null), None), Ok("default".into()));
     assert_eq!(ns(pod(Value::Null), Some("x")), Ok("x".into()));

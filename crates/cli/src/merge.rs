@@ -64,9 +64,9 @@ fn original(current: &Value) -> Option<Value> {
     serde_json::from_str(text).ok()
 }
 
-/// `place` is the field that holds the object, or the list that it is an item of; "" at the top.
+/// `parent` is the field that holds the object, or the list that it is an item of; "" at the top.
 fn diff(
-    place: &str,
+    parent: &str,
     original: Option<&Value>,
     modified: &Value,
     current: &Value,
@@ -83,7 +83,7 @@ fn diff(
             continue;
         }
         let before = original.map(|original| &original[key]);
-        if let Some(change) = change(place, key, before, want, have) {
+        if let Some(change) = change(parent, key, before, want, have) {
             patch.insert(key.clone(), change);
         }
     }
@@ -94,16 +94,16 @@ fn diff(
         gone.map(|key| (key.clone(), Value::Null)).collect()
     };
     patch.extend(removed(original));
-    if !patch.is_empty() && EXCLUSIVE.contains(&place) {
+    if !patch.is_empty() && EXCLUSIVE.contains(&parent) {
         patch.extend(removed(Some(current)));
     }
     patch
 }
 
 /// What a merge patch must say so that `have` becomes `want`; `None`: nothing. They are the `field`
-/// of an object at `place`.
+/// of an object at `parent`.
 fn change(
-    place: &str,
+    parent: &str,
     field: &str,
     original: Option<&Value>,
     want: &Value,
@@ -115,7 +115,7 @@ fn change(
             (!inner.is_empty()).then_some(Value::Object(inner))
         }
         (Value::Array(wanted), Value::Array(existing)) => {
-            let merged = match lists::rule(place, field) {
+            let merged = match lists::rule(parent, field) {
                 Some(rule) => merge_lists(field, rule, original, wanted, existing),
                 None => wanted.clone(),
             };

@@ -11,7 +11,7 @@ use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::{json, resource};
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Names a pod's default container, when it has several.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
@@ -100,7 +100,7 @@ pub fn container(pod: &Object, wanted: Option<&str>) -> Result<String> {
 }
 
 /// Waits until a container has begun to run, whether it has ended since or not.
-pub async fn wait_begun(
+pub async fn wait_started(
     client: &Client,
     namespace: &str,
     pod: &str,
@@ -123,6 +123,6 @@ pub async fn wait_begun(
         if begun || Instant::now() >= deadline {
             return Ok(object);
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

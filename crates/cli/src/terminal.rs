@@ -15,12 +15,12 @@ use crate::error::{CliError, Result};
 use crate::output::print;
 
 /// Bytes read from standard input at once.
-const PIECE: usize = 32 * 1024;
+const CHUNK_BYTES: usize = 32 * 1024;
 
-/// The terminal without line editing, until this is dropped.
-struct Raw(Termios);
+/// Keeps the terminal in raw mode until dropped.
+struct RawMode(Termios);
 
-impl Raw {
+impl RawMode {
     fn enter() -> Result<Self> {
         let stdin = io::stdin();
         let failed = |e: nix::errno::Errno| {
@@ -34,16 +34,16 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawMode {
     fn drop(&mut self) {
         // The terminal may have gone: then there is nothing to restore.
         let _ = termios::tcsetattr(io::stdin().as_fd(), SetArg::TCSADRAIN, &self.0);
     }
 }
 
-/// How standard input and output are joined to a program.
+/// How the local standard streams are connected to a process in a container.
 #[derive(Clone, Copy, Debug)]
-pub struct Joined {
+pub struct StreamOptions {
     /// Our standard input goes to it.
     pub stdin: bool,
     /// It has a terminal.
@@ -61,10 +61,10 @@ pub fn tty(wanted: bool, stdin: bool) -> bool {
 
 /// Joins our standard input and output to a program until it ends; its exit code, if it has
 /// one.
-pub async fn join(stream: PodStream, joined: Joined) -> Result<Option<i32>> {
+pub async fn join(stream: PodStream, streams: StreamOptions) -> Result<Option<i32>> {
     let PodStream { input, mut output } = stream;
-    let raw = (joined.tty && joined.stdin).then(Raw::enter).transpose()?;
-    let sending = send(input, joined);
+    let raw = (streams.tty && streams.stdin).then(RawMode::enter).transpose()?;
+    let sending = send(input, streams);
     let result = tokio::select! {
         result = receive(&mut output) => result,
         error = sending => Err(error),
@@ -90,16 +90,16 @@ async fn receive(output: &mut PodOutput) -> Result<Option<i32>> {
 }
 
 /// Sends input and sizes of the terminal. Ends only with an error that matters.
-async fn send(input: PodInput, joined: Joined) -> CliError {
-    let mut lines = joined.stdin.then(stdin);
+async fn send(input: PodInput, streams: StreamOptions) -> CliError {
+    let mut lines = streams.stdin.then(stdin);
     let mut resized = match signal(SignalKind::window_change()) {
         Ok(resized) => resized,
         Err(error) => return error.into(),
     };
-    if joined.tty {
+    if streams.tty {
         resize(&input).await;
     }
-    if !joined.stdin {
+    if !streams.stdin {
         // The program reads the end at once.
         let _ = input.end().await;
     }
@@ -119,7 +119,7 @@ async fn send(input: PodInput, joined: Joined) -> CliError {
                     let _ = input.end().await;
                 }
             },
-            _ = resized.recv(), if joined.tty => resize(&input).await,
+            _ = resized.recv(), if streams.tty => resize(&input).await,
         }
     }
 }
@@ -137,7 +137,7 @@ fn stdin() -> mpsc::Receiver<Bytes> {
     let (sender, receiver) = mpsc::channel(1);
     // Thread "stdin": reading cannot be cancelled; it ends with the process.
     let read = move || {
-        let mut buffer = vec![0; PIECE];
+        let mut buffer = vec![0; CHUNK_BYTES];
         loop {
             match io::stdin().read(&mut buffer) {
                 Ok(0) => return,

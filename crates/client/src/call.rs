@@ -9,24 +9,24 @@ use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
-use crate::error::{Attempt, Outcome, classify, nobody};
-use crate::pool::{MACHINE_GONE, Pool};
+use crate::error::{Attempt, Outcome, all_masters_failed, classify};
+use crate::pool::{HOST_UNREACHABLE, Pool};
 use crate::{ClientError, ClientOptions};
 
-/// When no master takes a connection, give up after this long: all of them restarting takes
-/// less, and people should not wait for a cluster that is not there.
-const REFUSED_EVERYWHERE: Duration = Duration::from_secs(2);
-/// When a majority of masters refuses connections: time for one of them to come back. Less than
-/// one attempt at a master that waits in vain for its majority.
-const REFUSED_BY_MAJORITY: Duration = Duration::from_millis(2_500);
-/// After this time without an answer it is looked whether the master's machine is there.
-pub(crate) const OVERDUE: Duration = Duration::from_millis(200);
-const FIRST_PAUSE: Duration = Duration::from_millis(25);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// How long to retry when every master refuses connections. Restarting all of them takes less, and
+/// users should not wait long for a cluster that is down.
+const ALL_REFUSED_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to retry when a majority of masters refuses connections: enough for one to restart, and
+/// less than one attempt at a master that waits in vain for a quorum.
+const MAJORITY_REFUSED_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long a call waits for a response before it probes the master's host.
+pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(200);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
-/// May a call be repeated when nobody knows whether it was carried out?
+/// Whether a call may be retried when it is unknown if it was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Repeat {
+pub(crate) enum RetryPolicy {
     /// It changes nothing.
     Safe,
     /// It changes something, and twice is the same as once as long as nobody else changes the
@@ -36,8 +36,8 @@ pub(crate) enum Repeat {
     Unsafe,
 }
 
-/// What is known of each endpoint within one call.
-struct Tries<'a> {
+/// The last result at each endpoint within one call.
+struct CallState<'a> {
     pool: &'a Pool,
     what: &'a str,
     attempts: Vec<Option<Attempt>>,
@@ -46,7 +46,7 @@ struct Tries<'a> {
     in_doubt: Option<(String, String)>,
 }
 
-impl Tries<'_> {
+impl CallState<'_> {
     fn note(&mut self, index: usize, reached: bool, problem: String) {
         let endpoint = self.pool.get(index).url.clone();
         self.attempts[index] = Some(Attempt { endpoint, reached, problem });
@@ -60,10 +60,10 @@ impl Tries<'_> {
         self.attempts.iter().flatten().filter(|attempt| !attempt.reached).count()
     }
 
-    fn hopeless(&self, waited: Duration) -> bool {
+    fn should_give_up(&self, waited: Duration) -> bool {
         let total = self.attempts.len();
-        (self.refused() == total && waited >= REFUSED_EVERYWHERE)
-            || (self.refused() > total / 2 && waited >= REFUSED_BY_MAJORITY)
+        (self.refused() == total && waited >= ALL_REFUSED_TIMEOUT)
+            || (self.refused() > total / 2 && waited >= MAJORITY_REFUSED_TIMEOUT)
     }
 
     fn into_error(self) -> ClientError {
@@ -81,7 +81,7 @@ impl Tries<'_> {
         let reached = self.reached();
         let tried: Vec<_> = self.attempts.into_iter().enumerate().map(attempt).collect();
         tracing::debug!(what = self.what, reached, "failed to complete the request on any master");
-        nobody(self.what, tried, self.leader)
+        all_masters_failed(self.what, tried, self.leader)
     }
 }
 
@@ -90,7 +90,7 @@ pub(crate) async fn call<Q, R, F, Fut>(
     pool: &Pool,
     options: &ClientOptions,
     what: &str,
-    repeat: Repeat,
+    retry_policy: RetryPolicy,
     request: Q,
     send: F,
 ) -> Result<R, ClientError>
@@ -101,14 +101,14 @@ where
 {
     let start = Instant::now();
     let deadline = start + options.timeout;
-    let mut pause = FIRST_PAUSE;
+    let mut pause = INITIAL_BACKOFF;
     let mut tries =
-        Tries { pool, what, attempts: vec![None; pool.len()], leader: None, in_doubt: None };
+        CallState { pool, what, attempts: vec![None; pool.len()], leader: None, in_doubt: None };
     loop {
         let first = pool.preferred();
         for index in (first..first + pool.len()).map(|i| i % pool.len()) {
-            if timeout_at(deadline, pool.is_still_gone(index)).await == Ok(true) {
-                tries.note(index, false, MACHINE_GONE.into());
+            if timeout_at(deadline, pool.is_still_unreachable(index)).await == Ok(true) {
+                tries.note(index, false, HOST_UNREACHABLE.into());
                 continue;
             }
             let now = Instant::now();
@@ -116,40 +116,43 @@ where
                 return Err(tries.into_error());
             }
             // A master that hangs must not use up the time of the others.
-            let patience = match repeat {
-                Repeat::Safe | Repeat::Idempotent => (deadline - now).min(options.attempt_timeout),
-                Repeat::Unsafe => deadline - now,
+            let attempt_timeout = match retry_policy {
+                RetryPolicy::Safe | RetryPolicy::Idempotent => {
+                    (deadline - now).min(options.attempt_timeout)
+                }
+                RetryPolicy::Unsafe => deadline - now,
             };
             let mut request = Request::new(request.clone());
-            request.set_timeout(patience);
+            request.set_timeout(attempt_timeout);
             let sent = send(pool.get(index).channel.clone(), request);
-            let outcome = match timeout(patience, pool.hear(index, OVERDUE, sent)).await {
+            let sent = pool.wait_or_probe(index, PROBE_AFTER, sent);
+            let outcome = match timeout(attempt_timeout, sent).await {
                 Ok(Some(Ok(response))) => {
                     pool.prefer(index);
                     return Ok(response.into_inner());
                 }
                 Ok(Some(Err(status))) if !timed_out(&status) => classify(status),
-                Ok(None) => Outcome::Broken(MACHINE_GONE.into()),
-                Ok(Some(Err(_))) | Err(_) => Outcome::Broken("request timed out".into()),
+                Ok(None) => Outcome::Interrupted(HOST_UNREACHABLE.into()),
+                Ok(Some(Err(_))) | Err(_) => Outcome::Interrupted("request timed out".into()),
             };
-            if let Some(error) = judge(&mut tries, index, repeat, outcome) {
+            if let Some(error) = handle_outcome(&mut tries, index, retry_policy, outcome) {
                 return Err(error);
             }
         }
         let now = Instant::now();
-        if tries.hopeless(now - start) || now >= deadline {
+        if tries.should_give_up(now - start) || now >= deadline {
             return Err(tries.into_error());
         }
         sleep_until((now + jittered(pause)).min(deadline)).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        pause = (pause * 2).min(MAX_BACKOFF);
     }
 }
 
 /// The failure of the whole call, or `None`: go on with the next master.
-fn judge(
-    tries: &mut Tries<'_>,
+fn handle_outcome(
+    tries: &mut CallState<'_>,
     index: usize,
-    repeat: Repeat,
+    retry_policy: RetryPolicy,
     outcome: Outcome,
 ) -> Option<ClientError> {
     let endpoint = tries.pool.get(index).url.clone();
@@ -162,7 +165,7 @@ fn judge(
                 ClientError::outcome_unknown_at(endpoint, tries.what, problem)
             }));
         }
-        Outcome::Later(error) => {
+        Outcome::Unavailable(error) => {
             // Followers forward by themselves; the hint only says whom to ask first next time.
             if let Some(leader) = error.leader.as_deref().and_then(|l| tries.pool.position(l)) {
                 tries.pool.prefer(leader);
@@ -171,12 +174,12 @@ fn judge(
             tries.note(index, true, error.message);
         }
         Outcome::NotSent(problem) => tries.note(index, false, problem),
-        Outcome::Broken(problem) if repeat == Repeat::Unsafe => {
+        Outcome::Interrupted(problem) if retry_policy == RetryPolicy::Unsafe => {
             tries.pool.prefer(index + 1);
             return Some(ClientError::outcome_unknown_at(&endpoint, tries.what, &problem));
         }
-        Outcome::Broken(problem) => {
-            if repeat == Repeat::Idempotent {
+        Outcome::Interrupted(problem) => {
+            if retry_policy == RetryPolicy::Idempotent {
                 tries.in_doubt = Some((endpoint, problem.clone()));
             }
             tries.note(index, true, problem);

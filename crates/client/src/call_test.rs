@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use socket2::SockRef;
 
 /// Two masters; the first attempt breaks off, and what follows is answered with `then`.
-async fn broken_and(repeat: Repeat, then: Status) -> ClientError {
+async fn broken_and(retry_policy: RetryPolicy, then: Status) -> ClientError {
     let urls = ["http://127.0.0.1:1".to_owned(), "http://127.0.0.1:2".to_owned()];
     let pool = Pool::new(&urls, None).expect("two masters");
     let timeout = Duration::from_millis(150);
@@ -16,7 +16,7 @@ async fn broken_and(repeat: Repeat, then: Status) -> ClientError {
         let first = sent.fetch_add(1, Ordering::Relaxed) == 0;
         Err::<Response<()>, _>(if first { a_break() } else { then.clone() })
     };
-    call(&pool, &options, "patch", repeat, (), send).await.expect_err("nobody says yes")
+    call(&pool, &options, "patch", retry_policy, (), send).await.expect_err("nobody says yes")
 }
 
 /// As a connection that breaks after the request was sent.
@@ -24,17 +24,17 @@ fn a_break() -> Status {
     Status::unavailable("the connection broke")
 }
 
-async fn broken(repeat: Repeat) -> ClientError {
-    broken_and(repeat, a_break()).await
+async fn broken(retry_policy: RetryPolicy) -> ClientError {
+    broken_and(retry_policy, a_break()).await
 }
 
 #[tokio::test]
 async fn a_write_without_any_answer_is_in_doubt() {
-    for repeat in [Repeat::Idempotent, Repeat::Unsafe] {
-        let error = broken(repeat).await;
-        assert!(error.outcome_unknown(), "{repeat:?}: {error:?}");
+    for retry_policy in [RetryPolicy::Idempotent, RetryPolicy::Unsafe] {
+        let error = broken(retry_policy).await;
+        assert!(error.outcome_unknown(), "{retry_policy:?}: {error:?}");
     }
-    let error = broken(Repeat::Safe).await;
+    let error = broken(RetryPolicy::Safe).await;
     assert!(!error.outcome_unknown() && error.retryable(), "{error:?}");
 }
 
@@ -42,9 +42,9 @@ async fn a_write_without_any_answer_is_in_doubt() {
 /// not the newest any more.
 #[tokio::test]
 async fn a_refusal_after_an_attempt_in_doubt_leaves_it_in_doubt() {
-    let error = broken_and(Repeat::Idempotent, Status::aborted("somebody was faster")).await;
+    let error = broken_and(RetryPolicy::Idempotent, Status::aborted("somebody was faster")).await;
     assert!(error.outcome_unknown(), "{error:?}");
-    let error = broken_and(Repeat::Safe, Status::not_found("no such pod")).await;
+    let error = broken_and(RetryPolicy::Safe, Status::not_found("no such pod")).await;
     assert!(error.is_not_found(), "{error:?}");
 }
 
@@ -55,7 +55,11 @@ fn machines(gone: [bool; 2]) -> ([TcpListener; 2], Pool) {
 
 /// A call whose first attempt is answered after `first`, and any other at once. Which attempt has
 /// answered, from 0.
-async fn answered(pool: &Pool, repeat: Repeat, first: Duration) -> Result<usize, ClientError> {
+async fn answered(
+    pool: &Pool,
+    retry_policy: RetryPolicy,
+    first: Duration,
+) -> Result<usize, ClientError> {
     let minute = Duration::from_secs(60);
     let options = ClientOptions { timeout: minute, attempt_timeout: minute, tls: None };
     let sent = AtomicUsize::new(0);
@@ -64,7 +68,7 @@ async fn answered(pool: &Pool, repeat: Repeat, first: Duration) -> Result<usize,
         tokio::time::sleep(if attempt == 0 { first } else { Duration::ZERO }).await;
         Ok(Response::new(attempt))
     };
-    call(pool, &options, "call", repeat, (), send).await
+    call(pool, &options, "call", retry_policy, (), send).await
 }
 
 const NEVER: Duration = Duration::from_secs(3600);
@@ -74,24 +78,24 @@ const LATE: Duration = Duration::from_millis(1500);
 #[tokio::test]
 async fn a_read_leaves_a_master_whose_machine_is_gone() {
     let (_ports, pool) = machines([true, false]);
-    assert_eq!(answered(&pool, Repeat::Safe, NEVER).await.expect("the other one"), 1);
+    assert_eq!(answered(&pool, RetryPolicy::Safe, NEVER).await.expect("the other one"), 1);
     assert_eq!(pool.preferred(), 1);
 }
 
 #[tokio::test]
 async fn only_the_first_write_to_a_machine_that_is_gone_is_in_doubt() {
     let ([port, _other], pool) = machines([true, false]);
-    let error = answered(&pool, Repeat::Unsafe, NEVER).await.expect_err("it was sent");
-    assert!(error.outcome_unknown() && error.message.contains(MACHINE_GONE), "{error:?}");
+    let error = answered(&pool, RetryPolicy::Unsafe, NEVER).await.expect_err("it was sent");
+    assert!(error.outcome_unknown() && error.message.contains(HOST_UNREACHABLE), "{error:?}");
     // As when the others still name it as their leader.
     pool.prefer(0);
-    answered(&pool, Repeat::Unsafe, Duration::ZERO).await.expect("the other one");
+    answered(&pool, RetryPolicy::Unsafe, Duration::ZERO).await.expect("the other one");
     assert_eq!(pool.preferred(), 1);
 
     SockRef::from(&port).detach_filter().expect("the machine is back");
     let back = async {
-        while pool.is_still_gone(0).await {
-            tokio::time::sleep(OVERDUE).await
+        while pool.is_still_unreachable(0).await {
+            tokio::time::sleep(PROBE_AFTER).await
         }
     };
     timeout(Duration::from_secs(30), back).await.expect("it is asked again");
@@ -101,7 +105,11 @@ async fn only_the_first_write_to_a_machine_that_is_gone_is_in_doubt() {
 async fn a_slow_master_is_waited_for_and_so_is_a_network_that_reaches_none() {
     let waits = async |gone| {
         let (_ports, pool) = machines(gone);
-        assert_eq!(answered(&pool, Repeat::Unsafe, LATE).await.expect("the first"), 0, "{gone:?}");
+        assert_eq!(
+            answered(&pool, RetryPolicy::Unsafe, LATE).await.expect("the first"),
+            0,
+            "{gone:?}"
+        );
     };
     tokio::join!(waits([false, false]), waits([false, true]), waits([true, true]));
 }

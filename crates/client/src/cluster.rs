@@ -7,7 +7,7 @@ use quorate_proto::v1::cluster_client::ClusterClient;
 use tokio::time::timeout;
 use tonic::{Code, Request};
 
-use crate::call::{Repeat, call};
+use crate::call::{RetryPolicy, call};
 use crate::error::{Outcome, classify};
 use crate::{Client, ClientError};
 
@@ -18,7 +18,7 @@ impl Client {
     /// `Unreachable` when none answers.
     pub async fn status(&self) -> Result<v1::StatusResponse, ClientError> {
         let request = v1::StatusRequest {};
-        call(&self.pool, &self.options, "status", Repeat::Safe, request, |c, r| async {
+        call(&self.pool, &self.options, "status", RetryPolicy::Safe, request, |c, r| async {
             ClusterClient::new(c).status(r).await
         })
         .await
@@ -34,8 +34,8 @@ impl Client {
             {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => Err(match classify(status) {
-                    Outcome::Final(error) | Outcome::Later(error) => error,
-                    Outcome::NotSent(text) | Outcome::Broken(text) => unavailable(text),
+                    Outcome::Final(error) | Outcome::Unavailable(error) => error,
+                    Outcome::NotSent(text) | Outcome::Interrupted(text) => unavailable(text),
                 }),
                 Err(_) => Err(unavailable("request timed out".to_owned())),
             };
@@ -50,10 +50,14 @@ impl Client {
     /// What every call can meet.
     pub async fn members(&self) -> Result<Vec<v1::Member>, ClientError> {
         let request = v1::MembersRequest {};
-        let members =
-            call(&self.pool, &self.options, "list members", Repeat::Safe, request, |c, r| async {
-                ClusterClient::new(c).members(r).await
-            });
+        let members = call(
+            &self.pool,
+            &self.options,
+            "list members",
+            RetryPolicy::Safe,
+            request,
+            |c, r| async { ClusterClient::new(c).members(r).await },
+        );
         Ok(members.await?.members)
     }
 
@@ -67,7 +71,7 @@ impl Client {
     ) -> Result<v1::TransferLeaderResponse, ClientError> {
         let request = v1::TransferLeaderRequest { to: to.unwrap_or_default().to_owned() };
         let what = "transfer leadership";
-        call(&self.pool, &self.options, what, Repeat::Unsafe, request, |c, r| async {
+        call(&self.pool, &self.options, what, RetryPolicy::Unsafe, request, |c, r| async {
             ClusterClient::new(c).transfer_leader(r).await
         })
         .await
@@ -82,9 +86,10 @@ impl Client {
         request: v1::AddMemberRequest,
     ) -> Result<v1::Member, ClientError> {
         let what = "add a master";
-        let added = call(&self.pool, &self.options, what, Repeat::Unsafe, request, |c, r| async {
-            ClusterClient::new(c).add_member(r).await
-        });
+        let added =
+            call(&self.pool, &self.options, what, RetryPolicy::Unsafe, request, |c, r| async {
+                ClusterClient::new(c).add_member(r).await
+            });
         Ok(added.await?.member.unwrap_or_default())
     }
 
@@ -95,9 +100,10 @@ impl Client {
     pub async fn promote_member(&self, name: &str) -> Result<(), ClientError> {
         let request = v1::PromoteMemberRequest { name: name.to_owned() };
         let what = "promote a master";
-        let done = call(&self.pool, &self.options, what, Repeat::Unsafe, request, |c, r| async {
-            ClusterClient::new(c).promote_member(r).await
-        });
+        let done =
+            call(&self.pool, &self.options, what, RetryPolicy::Unsafe, request, |c, r| async {
+                ClusterClient::new(c).promote_member(r).await
+            });
         done.await.map(drop)
     }
 
@@ -108,9 +114,10 @@ impl Client {
     pub async fn remove_member(&self, name: &str) -> Result<(), ClientError> {
         let request = v1::RemoveMemberRequest { name: name.to_owned() };
         let what = "remove a master";
-        let done = call(&self.pool, &self.options, what, Repeat::Unsafe, request, |c, r| async {
-            ClusterClient::new(c).remove_member(r).await
-        });
+        let done =
+            call(&self.pool, &self.options, what, RetryPolicy::Unsafe, request, |c, r| async {
+                ClusterClient::new(c).remove_member(r).await
+            });
         done.await.map(drop)
     }
 
@@ -125,7 +132,7 @@ impl Client {
     ) -> Result<tonic::Streaming<v1::SnapshotChunk>, ClientError> {
         let request = v1::SnapshotRequest { stale };
         let what = "take a snapshot";
-        call(&self.pool, &self.options, what, Repeat::Safe, request, |c, r| async {
+        call(&self.pool, &self.options, what, RetryPolicy::Safe, request, |c, r| async {
             ClusterClient::new(c).snapshot(r).await
         })
         .await
@@ -136,9 +143,14 @@ impl Client {
     /// # Errors
     /// What every call can meet; `Unimplemented` from release 0.1.
     pub async fn probe(&self) -> Result<v1::ProbeResponse, ClientError> {
-        call(&self.pool, &self.options, "probe", Repeat::Safe, v1::ProbeRequest {}, |c, r| async {
-            ClusterClient::new(c).probe(r).await
-        })
+        call(
+            &self.pool,
+            &self.options,
+            "probe",
+            RetryPolicy::Safe,
+            v1::ProbeRequest {},
+            |c, r| async { ClusterClient::new(c).probe(r).await },
+        )
         .await
     }
 
@@ -152,7 +164,7 @@ impl Client {
     ) -> Result<v1::FinalizeUpgradeResponse, ClientError> {
         let request = v1::FinalizeUpgradeRequest { dry_run };
         let what = "finalize the upgrade";
-        call(&self.pool, &self.options, what, Repeat::Idempotent, request, |c, r| async {
+        call(&self.pool, &self.options, what, RetryPolicy::Idempotent, request, |c, r| async {
             ClusterClient::new(c).finalize_upgrade(r).await
         })
         .await
@@ -165,7 +177,7 @@ impl Client {
     /// What every call can meet; `Unimplemented` from release 0.1.
     pub async fn compact(&self, revision: u64) -> Result<v1::CompactResponse, ClientError> {
         let request = v1::CompactRequest { revision };
-        call(&self.pool, &self.options, "compact", Repeat::Idempotent, request, |c, r| async {
+        call(&self.pool, &self.options, "compact", RetryPolicy::Idempotent, request, |c, r| async {
             ClusterClient::new(c).compact(r).await
         })
         .await

@@ -15,7 +15,7 @@ use crate::v1::{Member, StatusResponse};
 use crate::{Client, ClientOptions, ClusterFile, MasterEntry};
 
 /// How long a master may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ClusterFile {
     /// Rewrites the file if the membership has changed. Costs one call of `client` if it has not.
@@ -31,14 +31,14 @@ impl ClusterFile {
         {
             return Ok(());
         }
-        let Ok(Ok(first)) = timeout(TIMEOUT, client.status()).await else { return Ok(()) };
+        let Ok(Ok(first)) = timeout(STATUS_TIMEOUT, client.status()).await else { return Ok(()) };
         let reported = Membership::new(&self.cluster_id, [&first]);
         let added: Vec<&Member> = reported.members().filter(|member| !self.lists(member)).collect();
         if added.is_empty() && reported.members().count() == self.masters.len() {
             return Ok(());
         }
         let urls = self.urls().into_iter().chain(added.iter().map(|m| m.client_url.clone()));
-        let options = ClientOptions { attempt_timeout: TIMEOUT, ..client.options.clone() };
+        let options = ClientOptions { attempt_timeout: STATUS_TIMEOUT, ..client.options.clone() };
         let everyone = Client::new(urls.collect(), options).map_err(io::Error::other)?;
         let answers = everyone.statuses().await.into_iter().filter_map(|(_, answer)| answer.ok());
         self.update(&answers.chain([first]).collect::<Vec<_>>())

@@ -163,11 +163,11 @@ pub(crate) enum Outcome {
     /// The master answered; this is the answer.
     Final(ClientError),
     /// The master answered that it cannot now; nothing was done.
-    Later(ClientError),
+    Unavailable(ClientError),
     /// The request was never put on a connection; nothing was done.
     NotSent(String),
     /// The connection broke after the request may have been sent.
-    Broken(String),
+    Interrupted(String),
 }
 
 pub(crate) fn classify(status: Status) -> Outcome {
@@ -176,13 +176,13 @@ pub(crate) fn classify(status: Status) -> Outcome {
         let error = ClientError::from(status);
         // A full store shares its reason with overload, but no other master and no pause helps.
         let later = error.retryable() && !error.message.contains("no space: ");
-        return if later { Outcome::Later(error) } else { Outcome::Final(error) };
+        return if later { Outcome::Unavailable(error) } else { Outcome::Final(error) };
     }
     if let Some(problem) = never_sent(&status) {
         return Outcome::NotSent(innermost(problem));
     }
     if status.source().is_some() || status.code() == Code::Unavailable {
-        return Outcome::Broken(innermost(&status));
+        return Outcome::Interrupted(innermost(&status));
     }
     Outcome::Final(ClientError::from(status))
 }
@@ -202,8 +202,12 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     if text == "deadline has elapsed" { "connection timed out".into() } else { text }
 }
 
-/// The message for a call that no master could carry out.
-pub(crate) fn nobody(what: &str, tried: Vec<Attempt>, leader: Option<String>) -> ClientError {
+/// The error for a call that failed on every master.
+pub(crate) fn all_masters_failed(
+    what: &str,
+    tried: Vec<Attempt>,
+    leader: Option<String>,
+) -> ClientError {
     let total = tried.len();
     let reached = tried.iter().filter(|attempt| attempt.reached).count();
     let majority = total / 2 + 1;

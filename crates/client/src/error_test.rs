@@ -12,7 +12,7 @@ fn attempts(reached: usize, total: usize) -> Vec<Attempt> {
 
 #[test]
 fn nobody_reachable_names_every_endpoint_and_what_to_do() {
-    let error = nobody("list pods", attempts(0, 3), None);
+    let error = all_masters_failed("list pods", attempts(0, 3), None);
     assert!(error.message.starts_with("list pods: none of 3 masters responded"), "{error}");
     assert!(error.message.contains("http://127.0.0.1:7002: connection refused"), "{error}");
     assert!(error.message.contains("quorate status"), "{error}");
@@ -21,7 +21,7 @@ fn nobody_reachable_names_every_endpoint_and_what_to_do() {
 
 #[test]
 fn a_minority_reachable_says_that_the_majority_is_missing() {
-    let error = nobody("create", attempts(1, 3), None);
+    let error = all_masters_failed("create", attempts(1, 3), None);
     assert!(error.message.contains("only 1 of 3 masters is reachable"), "{error}");
     assert!(error.message.contains("--stale"), "{error}");
     assert_eq!(error.reason, "Unavailable");
@@ -43,13 +43,13 @@ fn details_of_a_status_become_fields_reason_and_leader() {
 #[test]
 fn only_answers_of_a_master_are_final() {
     let broken = Status::unavailable("transport");
-    assert!(matches!(classify(broken), Outcome::Broken(_)));
+    assert!(matches!(classify(broken), Outcome::Interrupted(_)));
     let details = tonic_types::ErrorDetails::with_error_info(
         "Unavailable",
         "quorate.dev",
         std::collections::HashMap::new(),
     );
     let later = Status::with_error_details(Code::Unavailable, "no leader", details);
-    assert!(matches!(classify(later), Outcome::Later(_)));
+    assert!(matches!(classify(later), Outcome::Unavailable(_)));
     assert!(matches!(classify(Status::not_found("x")), Outcome::Final(_)));
 }

@@ -10,7 +10,7 @@ use tonic::codegen::Service as _;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-use crate::call::{Repeat, call};
+use crate::call::{RetryPolicy, call};
 use crate::{Client, ClientError};
 
 impl Client {
@@ -23,7 +23,8 @@ impl Client {
         &self,
         request: http::Request<Bytes>,
     ) -> Result<http::Response<Body>, ClientError> {
-        let repeat = if request.method().is_safe() { Repeat::Safe } else { Repeat::Unsafe };
+        let retry_policy =
+            if request.method().is_safe() { RetryPolicy::Safe } else { RetryPolicy::Unsafe };
         let what = request.method().to_string();
         let send = |mut channel: Channel, request: Request<http::Request<Bytes>>| async move {
             let request = request.into_inner().map(|body| Body::new(Full::new(body)));
@@ -31,6 +32,6 @@ impl Client {
             poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
             channel.call(request).await.map(Response::new).map_err(failed)
         };
-        call(&self.pool, &self.options, &what, repeat, request, send).await
+        call(&self.pool, &self.options, &what, retry_policy, request, send).await
     }
 }

@@ -7,10 +7,10 @@ mod cluster;
 mod cluster_file;
 mod cluster_refresh;
 mod error;
-mod forwarder;
 mod http;
-mod invitation;
+mod join_token;
 mod list_watch;
+mod load_balancer;
 mod membership;
 mod node;
 mod object;
@@ -28,9 +28,9 @@ use quorate_pki::Tls;
 
 pub use cluster_file::{ClusterFile, ClusterFileError, EndpointEntry, MasterEntry, NodeEntry};
 pub use error::{Attempt, ClientError, Field};
-pub use forwarder::forward;
-pub use invitation::Invitation;
+pub use join_token::JoinToken;
 pub use list_watch::{Difference, ListWatch};
+pub use load_balancer::forward;
 pub use node::{LogStream, PodInput, PodOutput, PodStream};
 pub use object::{Deleted, List, Object};
 pub use objects::{DeleteOptions, ListOptions, PatchOptions, PatchType, WriteOptions};
@@ -41,8 +41,8 @@ pub use watch::{Event, Watch, WatchOptions};
 
 /// How long one attempt of a read may take before the next master is asked.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Largest answer taken: lists are larger than what masters take.
-pub(crate) const MAX_ANSWER_BYTES: usize = 256 << 20;
+/// Maximum response size. Lists can be larger than the largest request that masters accept.
+pub(crate) const MAX_RESPONSE_BYTES: usize = 256 << 20;
 
 /// How a [`Client`] behaves.
 #[derive(Clone, Debug)]

@@ -9,22 +9,22 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Streaming};
 
-use crate::call::{Repeat, call};
+use crate::call::{RetryPolicy, call};
 use crate::error::{Outcome, classify};
-use crate::{Client, ClientError, MAX_ANSWER_BYTES};
+use crate::{Client, ClientError, MAX_RESPONSE_BYTES};
 
 fn nodes(channel: Channel) -> NodesClient<Channel> {
-    NodesClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES)
+    NodesClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
-fn over(text: &str) -> ClientError {
+fn unavailable(text: &str) -> ClientError {
     ClientError::new(Code::Unavailable, "Unavailable", text)
 }
 
 fn stream_error(status: tonic::Status) -> ClientError {
     match classify(status) {
-        Outcome::Final(error) | Outcome::Later(error) => error,
-        Outcome::NotSent(text) | Outcome::Broken(text) => over(&text),
+        Outcome::Final(error) | Outcome::Unavailable(error) => error,
+        Outcome::NotSent(text) | Outcome::Interrupted(text) => unavailable(&text),
     }
 }
 
@@ -36,7 +36,7 @@ impl Client {
     pub async fn usage(&self) -> Result<Vec<v1::NodeUsage>, ClientError> {
         let request = v1::GetUsageRequest {};
         let answer =
-            call(&self.pool, &self.options, "usage", Repeat::Safe, request, |c, r| async {
+            call(&self.pool, &self.options, "usage", RetryPolicy::Safe, request, |c, r| async {
                 nodes(c).get_usage(r).await
             });
         Ok(answer.await?.nodes)
@@ -60,16 +60,17 @@ impl Client {
         };
         let what = format!("logs of pod {pod:?}");
         // The deadline would end a stream that is followed: it holds for the beginning only.
-        let incoming = call(&self.pool, &self.options, &what, Repeat::Safe, request, |c, r| {
-            let request = Request::new(r.into_inner());
-            async move { nodes(c).logs(request).await }
-        });
+        let incoming =
+            call(&self.pool, &self.options, &what, RetryPolicy::Safe, request, |c, r| {
+                let request = Request::new(r.into_inner());
+                async move { nodes(c).logs(request).await }
+            });
         Ok(LogStream { incoming: incoming.await? })
     }
 }
 
-/// Messages to a container that wait to be sent; then the sender waits.
-const INPUT: usize = 8;
+/// Input messages that can be queued before the sender blocks.
+const INPUT_QUEUE_LEN: usize = 8;
 
 /// Both directions of a program in a container, or of a connection to a pod's port. Ends when
 /// both are dropped.
@@ -90,9 +91,9 @@ impl PodInput {
     /// # Errors
     /// When the stream is over.
     pub async fn write(&self, mut data: Bytes) -> Result<(), ClientError> {
-        const PIECE: usize = 64 * 1024;
+        const CHUNK_BYTES: usize = 64 * 1024;
         while !data.is_empty() {
-            let piece = data.split_to(data.len().min(PIECE));
+            let piece = data.split_to(data.len().min(CHUNK_BYTES));
             self.send(v1::input::Data::Stdin(piece)).await?;
         }
         Ok(())
@@ -116,7 +117,7 @@ impl PodInput {
 
     async fn send(&self, data: v1::input::Data) -> Result<(), ClientError> {
         let sent = self.0.send(v1::Input { data: Some(data) }).await;
-        sent.map_err(|_| over("the stream is closed"))
+        sent.map_err(|_| unavailable("the stream is closed"))
     }
 }
 
@@ -161,7 +162,7 @@ macro_rules! pod_stream {
             };
             let what = format!("{} with pod {pod:?}", stringify!($name));
             let open = |channel: Channel, start: Request<v1::$start>| async move {
-                let (sender, receiver) = mpsc::channel(INPUT);
+                let (sender, receiver) = mpsc::channel(INPUT_QUEUE_LEN);
                 let message = |message| v1::$request { message: Some(message) };
                 let first = message(Message::Start(start.into_inner()));
                 let rest = ReceiverStream::new(receiver).map(move |i| message(Message::Input(i)));
@@ -172,7 +173,7 @@ macro_rules! pod_stream {
                     output: PodOutput(output),
                 }))
             };
-            call(&self.pool, &self.options, &what, Repeat::Unsafe, request, open).await
+            call(&self.pool, &self.options, &what, RetryPolicy::Unsafe, request, open).await
         }
     };
 }

@@ -7,9 +7,9 @@ use quorate_proto::v1::objects_client::ObjectsClient;
 use serde_json::Value;
 use tonic::transport::Channel;
 
-use crate::call::{Repeat, call};
+use crate::call::{RetryPolicy, call};
 use crate::object::kind_ref;
-use crate::{Client, ClientError, Deleted, List, MAX_ANSWER_BYTES, Object};
+use crate::{Client, ClientError, Deleted, List, MAX_RESPONSE_BYTES, Object};
 
 /// Which objects to list.
 #[derive(Clone, Debug, Default)]
@@ -77,7 +77,7 @@ pub struct DeleteOptions {
 }
 
 fn objects(channel: Channel) -> ObjectsClient<Channel> {
-    ObjectsClient::new(channel).max_decoding_message_size(MAX_ANSWER_BYTES)
+    ObjectsClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
 fn json(value: &Value) -> Bytes {
@@ -119,9 +119,10 @@ impl Client {
             stale,
         };
         let what = format!("get {} {name:?}", kind.resource());
-        let object = call(&self.pool, &self.options, &what, Repeat::Safe, request, |c, r| async {
-            objects(c).get(r).await
-        });
+        let object =
+            call(&self.pool, &self.options, &what, RetryPolicy::Safe, request, |c, r| async {
+                objects(c).get(r).await
+            });
         Object::decode(object.await?)
     }
 
@@ -148,9 +149,10 @@ impl Client {
             continue_token: options.continue_token.clone(),
         };
         let what = format!("list {}", kind.resource());
-        let list = call(&self.pool, &self.options, &what, Repeat::Safe, request, |c, r| async {
-            objects(c).list(r).await
-        });
+        let list =
+            call(&self.pool, &self.options, &what, RetryPolicy::Safe, request, |c, r| async {
+                objects(c).list(r).await
+            });
         let list = list.await?;
         Ok(List {
             revision: list.revision,
@@ -183,7 +185,7 @@ impl Client {
         };
         let what = format!("create {}", describe(value));
         let object =
-            call(&self.pool, &self.options, &what, Repeat::Unsafe, request, |c, r| async {
+            call(&self.pool, &self.options, &what, RetryPolicy::Unsafe, request, |c, r| async {
                 objects(c).create(r).await
             });
         Object::decode(object.await?)
@@ -229,7 +231,7 @@ impl Client {
         // With a precondition a repetition would meet its own first success as a conflict; without
         // one it could undo what somebody else has written since.
         let object =
-            call(&self.pool, &self.options, &what, Repeat::Unsafe, request, |c, r| async {
+            call(&self.pool, &self.options, &what, RetryPolicy::Unsafe, request, |c, r| async {
                 objects(c).update(r).await
             });
         Object::decode(object.await?)
@@ -266,8 +268,8 @@ impl Client {
         let what = format!("patch {} {name:?}", kind.resource());
         // The same merge twice is the same as once; a JSON patch may append to a list.
         let safe = patch_type == PatchType::Merge && options.revision == 0;
-        let repeat = if safe { Repeat::Idempotent } else { Repeat::Unsafe };
-        let object = call(&self.pool, &self.options, &what, repeat, request, |c, r| async {
+        let retry_policy = if safe { RetryPolicy::Idempotent } else { RetryPolicy::Unsafe };
+        let object = call(&self.pool, &self.options, &what, retry_policy, request, |c, r| async {
             objects(c).patch(r).await
         });
         Object::decode(object.await?)
@@ -297,7 +299,7 @@ impl Client {
         };
         let what = format!("delete {} {name:?}", kind.resource());
         let response =
-            call(&self.pool, &self.options, &what, Repeat::Unsafe, request, |c, r| async {
+            call(&self.pool, &self.options, &what, RetryPolicy::Unsafe, request, |c, r| async {
                 objects(c).delete(r).await
             });
         let response = response.await?;

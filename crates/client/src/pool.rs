@@ -15,15 +15,14 @@ use crate::ClientError;
 
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A connection on which nothing came for this long is asked whether it lives; it is given up
-/// when it does not answer for the same time again.
-const KEEPALIVE: Duration = Duration::from_secs(2);
-/// What a probe has found holds this long, however many calls wait for the master.
-const PROBED: Duration = Duration::from_millis(200);
-/// What is said of a master whose machine is gone.
-pub(crate) const MACHINE_GONE: &str = "host is unreachable";
+/// Idle time before a keepalive ping, and also the timeout for its response.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a probe result is reused, however many calls wait for the master.
+const PROBE_CACHE_TTL: Duration = Duration::from_millis(200);
+/// The problem reported for a master whose host is unreachable.
+pub(crate) const HOST_UNREACHABLE: &str = "host is unreachable";
 /// Flow-control windows: large enough for a list of thousands of objects.
-const WINDOW: u32 = 4 << 20;
+const FLOW_CONTROL_WINDOW: u32 = 4 << 20;
 
 /// One master.
 pub(crate) struct Master {
@@ -78,10 +77,10 @@ impl Pool {
         self.preferred.store(index, Ordering::Relaxed);
     }
 
-    /// Waits for what a master is to say; `None` when its machine is gone, which is looked after each
-    /// `silence`. A machine without power resets no connection, and keep-alives must be patient enough
-    /// for a master that is only busy.
-    pub(crate) async fn hear<T>(
+    /// Waits for a master's response, probing its host after each `silence`; `None` if the host is
+    /// unreachable. A host without power resets no connections, and keepalive timeouts must be long
+    /// enough for a master that is merely busy.
+    pub(crate) async fn wait_or_probe<T>(
         &self,
         index: usize,
         silence: Duration,
@@ -89,7 +88,7 @@ impl Pool {
     ) -> Option<T> {
         let gone = async {
             sleep(silence).await;
-            while !self.is_gone(index).await {
+            while !self.is_unreachable(index).await {
                 sleep(silence).await;
             }
         };
@@ -103,14 +102,14 @@ impl Pool {
 
     /// Its connection looks sound for some seconds more, and a write that is put on it is in doubt.
     /// Costs nothing unless the machine was gone before.
-    pub(crate) async fn is_still_gone(&self, index: usize) -> bool {
-        self.get(index).gone.load(Ordering::Relaxed) && Box::pin(self.is_gone(index)).await
+    pub(crate) async fn is_still_unreachable(&self, index: usize) -> bool {
+        self.get(index).gone.load(Ordering::Relaxed) && Box::pin(self.is_unreachable(index)).await
     }
 
-    async fn is_gone(&self, index: usize) -> bool {
+    async fn is_unreachable(&self, index: usize) -> bool {
         let master = self.get(index);
         let mut probed = master.probed.lock().await;
-        if probed.is_none_or(|at| at.elapsed() >= PROBED) {
+        if probed.is_none_or(|at| at.elapsed() >= PROBE_CACHE_TTL) {
             master.gone.store(self.probe(index).await, Ordering::Relaxed);
             *probed = Some(Instant::now());
         }
@@ -145,11 +144,11 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientErr
         .map_err(|e| bad(e.to_string()))?
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        .http2_keep_alive_interval(KEEPALIVE)
-        .keep_alive_timeout(KEEPALIVE)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_INTERVAL)
         .keep_alive_while_idle(true)
-        .initial_stream_window_size(WINDOW)
-        .initial_connection_window_size(2 * WINDOW);
+        .initial_stream_window_size(FLOW_CONTROL_WINDOW)
+        .initial_connection_window_size(2 * FLOW_CONTROL_WINDOW);
     match endpoint.uri().scheme_str() {
         Some("http") => {}
         Some("https") => {

@@ -3,7 +3,7 @@
 use quorate_proto::v1;
 use quorate_proto::v1::scheduler_client::SchedulerClient;
 
-use crate::call::{Repeat, call};
+use crate::call::{RetryPolicy, call};
 use crate::{Client, ClientError};
 
 impl Client {
@@ -17,7 +17,7 @@ impl Client {
         name: &str,
     ) -> Result<v1::ExplainResponse, ClientError> {
         let request = v1::ExplainRequest { namespace: namespace.to_owned(), name: name.to_owned() };
-        call(&self.pool, &self.options, "explain", Repeat::Safe, request, |c, r| async {
+        call(&self.pool, &self.options, "explain", RetryPolicy::Safe, request, |c, r| async {
             SchedulerClient::new(c).explain(r).await
         })
         .await

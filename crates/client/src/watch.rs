@@ -10,20 +10,20 @@ use quorate_proto::v1::objects_client::ObjectsClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Streaming};
 
-use crate::call::{OVERDUE, jittered};
-use crate::error::{Attempt, Outcome, classify, nobody};
+use crate::call::{PROBE_AFTER, jittered};
+use crate::error::{Attempt, Outcome, all_masters_failed, classify};
 use crate::object::kind_ref;
-use crate::pool::MACHINE_GONE;
-use crate::{Client, ClientError, MAX_ANSWER_BYTES, Object};
+use crate::pool::HOST_UNREACHABLE;
+use crate::{Client, ClientError, MAX_RESPONSE_BYTES, Object};
 
-/// Masters send a bookmark at least every 10 s; one that is silent for longer is not heard.
-const LONGEST_SILENCE: Duration = Duration::from_secs(25);
-/// After this time without an event it is looked whether the master's machine is there. Longer than for
-/// a call: mostly nothing has changed.
-const QUIET: Duration = Duration::from_secs(1);
+/// Masters send a bookmark at least every 10 s, so a stream that is idle this long is dead.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(25);
+/// How long a watch may be idle before it probes the master's host. Longer than for a call, because
+/// usually nothing has changed.
+const IDLE_PROBE_AFTER: Duration = Duration::from_secs(1);
 /// How long a master may take to begin.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// What to watch.
 #[derive(Clone, Debug)]
@@ -38,7 +38,7 @@ pub struct WatchOptions {
     /// [`Event::Added`], ended by an [`Event::Bookmark`].
     pub revision: u64,
     /// When no master answers for this long, the watch ends with an error.
-    pub patience: Duration,
+    pub retry_timeout: Duration,
 }
 
 impl Default for WatchOptions {
@@ -48,7 +48,7 @@ impl Default for WatchOptions {
             labels: String::new(),
             fields: String::new(),
             revision: 0,
-            patience: Duration::from_secs(30),
+            retry_timeout: Duration::from_secs(30),
         }
     }
 }
@@ -72,9 +72,9 @@ pub enum Event {
 pub struct Watch {
     client: Client,
     request: v1::WatchRequest,
-    patience: Duration,
+    retry_timeout: Duration,
     stream: Option<Streaming<v1::WatchEvent>>,
-    place: Place,
+    cursor: Cursor,
     /// Since when no master has answered, and what each said.
     failing: Option<Instant>,
     problems: Vec<Option<Attempt>>,
@@ -82,8 +82,8 @@ pub struct Watch {
     pause: Duration,
 }
 
-/// Where in the history the watch is.
-struct Place {
+/// The watch's position in the revision history.
+struct Cursor {
     /// Everything up to here has been seen.
     complete: u64,
     /// Some of this revision has been seen, namely of these objects (a transaction may change
@@ -108,7 +108,7 @@ impl Client {
             field_selector: options.fields,
             revision: options.revision,
         };
-        let place = Place {
+        let cursor = Cursor {
             complete: options.revision,
             partial: 0,
             seen: HashSet::new(),
@@ -120,9 +120,9 @@ impl Client {
             problems: vec![None; self.pool.len()],
             client: self.clone(),
             request,
-            patience: options.patience,
+            retry_timeout: options.retry_timeout,
             stream: None,
-            place,
+            cursor,
             failing: None,
             pause: Duration::from_millis(25),
         }
@@ -133,7 +133,7 @@ impl Watch {
     /// Everything up to this revision has been seen; a new watch may begin here.
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.place.complete
+        self.cursor.complete
     }
 
     /// Waits for the next change. Cancel-safe.
@@ -141,18 +141,22 @@ impl Watch {
     /// # Errors
     /// `Expired` ([`ClientError::is_gone`]) when the history from here is compacted, or the master
     /// has gone amid the initial objects: list again, and take what is missing for deleted.
-    /// `Unreachable` when no master has answered for the whole patience. What masters refuse.
+    /// `Unreachable` when no master has answered within the retry timeout. What masters refuse.
     pub async fn next(&mut self) -> Result<Event, ClientError> {
         loop {
             let Some(stream) = &mut self.stream else {
                 self.open().await?;
                 continue;
             };
-            let message = self.client.pool.hear(self.next_master, QUIET, stream.message());
-            match timeout(LONGEST_SILENCE, message).await {
+            let message = self.client.pool.wait_or_probe(
+                self.next_master,
+                IDLE_PROBE_AFTER,
+                stream.message(),
+            );
+            match timeout(IDLE_TIMEOUT, message).await {
                 Ok(Some(Ok(Some(event)))) => {
                     self.failing = None;
-                    if let Some(event) = self.place.take(event)? {
+                    if let Some(event) = self.cursor.take(event)? {
                         return Ok(event);
                     }
                 }
@@ -162,10 +166,10 @@ impl Watch {
                         self.stream = None;
                         return Err(error);
                     }
-                    Outcome::Later(error) => self.lost(error.message).await?,
-                    Outcome::NotSent(text) | Outcome::Broken(text) => self.lost(text).await?,
+                    Outcome::Unavailable(error) => self.lost(error.message).await?,
+                    Outcome::NotSent(text) | Outcome::Interrupted(text) => self.lost(text).await?,
                 },
-                Ok(None) => self.lost(MACHINE_GONE.into()).await?,
+                Ok(None) => self.lost(HOST_UNREACHABLE.into()).await?,
                 Err(_) => self.lost("timed out waiting for an event or bookmark".into()).await?,
             }
         }
@@ -173,11 +177,11 @@ impl Watch {
 
     async fn open(&mut self) -> Result<(), ClientError> {
         let master = self.client.pool.get(self.next_master);
-        let request = v1::WatchRequest { revision: self.place.complete, ..self.request.clone() };
-        let mut objects =
-            ObjectsClient::new(master.channel.clone()).max_decoding_message_size(MAX_ANSWER_BYTES);
+        let request = v1::WatchRequest { revision: self.cursor.complete, ..self.request.clone() };
+        let mut objects = ObjectsClient::new(master.channel.clone())
+            .max_decoding_message_size(MAX_RESPONSE_BYTES);
         let opened = objects.watch(Request::new(request));
-        let opened = self.client.pool.hear(self.next_master, OVERDUE, opened);
+        let opened = self.client.pool.wait_or_probe(self.next_master, PROBE_AFTER, opened);
         let (reached, problem) = match timeout(OPEN_TIMEOUT, opened).await {
             Ok(Some(Ok(response))) => {
                 self.stream = Some(response.into_inner());
@@ -186,48 +190,48 @@ impl Watch {
             }
             Ok(Some(Err(status))) => match classify(status) {
                 Outcome::Final(error) => return Err(error),
-                Outcome::Later(error) => (true, error.message),
+                Outcome::Unavailable(error) => (true, error.message),
                 Outcome::NotSent(problem) => (false, problem),
-                Outcome::Broken(problem) => (true, problem),
+                Outcome::Interrupted(problem) => (true, problem),
             },
-            Ok(None) => (false, MACHINE_GONE.into()),
+            Ok(None) => (false, HOST_UNREACHABLE.into()),
             Err(_) => (true, "request timed out".into()),
         };
-        self.move_on(reached, problem).await
+        self.fail_over(reached, problem).await
     }
 
     async fn lost(&mut self, problem: String) -> Result<(), ClientError> {
         self.stream = None;
-        if std::mem::take(&mut self.place.begun) {
+        if std::mem::take(&mut self.cursor.begun) {
             let text = format!(
                 "the watch was interrupted during its initial list ({problem}); restart it"
             );
             return Err(ClientError::new(Code::OutOfRange, "Expired", text));
         }
-        tracing::debug!(%problem, revision = self.place.complete, "lost the watch stream");
-        self.move_on(true, problem).await
+        tracing::debug!(%problem, revision = self.cursor.complete, "lost the watch stream");
+        self.fail_over(true, problem).await
     }
 
     /// Turns to the next master; pauses when all have been tried.
-    async fn move_on(&mut self, reached: bool, problem: String) -> Result<(), ClientError> {
+    async fn fail_over(&mut self, reached: bool, problem: String) -> Result<(), ClientError> {
         let pool = &self.client.pool;
         let index = self.next_master % pool.len();
         let endpoint = pool.get(index).url.clone();
         self.problems[index] = Some(Attempt { endpoint, reached, problem });
         self.next_master = (index + 1) % pool.len();
         let since = *self.failing.get_or_insert_with(Instant::now);
-        if since.elapsed() >= self.patience {
+        if since.elapsed() >= self.retry_timeout {
             let tried = self.problems.iter().flatten().cloned().collect();
-            return Err(nobody("watch", tried, None));
+            return Err(all_masters_failed("watch", tried, None));
         }
         let pause = jittered(self.pause);
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.pause = (self.pause * 2).min(MAX_BACKOFF);
         sleep(pause).await;
         Ok(())
     }
 }
 
-impl Place {
+impl Cursor {
     /// Takes an event in; `None` when it was seen before.
     fn take(&mut self, event: v1::WatchEvent) -> Result<Option<Event>, ClientError> {
         use v1::watch_event::Type;

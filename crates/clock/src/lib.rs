@@ -10,20 +10,20 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// Milliseconds between two looks at the file.
-const LOOK: u64 = 50;
+/// Milliseconds between two reads of the skew file.
+const POLL_INTERVAL_MS: u64 = 50;
 
-static TURNED: OnceLock<Turned> = OnceLock::new();
+static SKEW: OnceLock<SkewedClock> = OnceLock::new();
 
 /// The present.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "the one place")]
 pub fn now() -> SystemTime {
     let now = SystemTime::now();
-    let seconds = TURNED.get().map_or(0, Turned::seconds);
-    let by = Duration::from_secs(seconds.unsigned_abs());
-    let turned = if seconds < 0 { now.checked_sub(by) } else { now.checked_add(by) };
-    turned.unwrap_or(now)
+    let seconds = SKEW.get().map_or(0, SkewedClock::seconds);
+    let offset = Duration::from_secs(seconds.unsigned_abs());
+    let skewed = if seconds < 0 { now.checked_sub(offset) } else { now.checked_add(offset) };
+    skewed.unwrap_or(now)
 }
 
 /// The present, as the time since 1970 (UTC).
@@ -39,40 +39,40 @@ pub fn since_epoch() -> Duration {
 /// When the file cannot be created.
 pub fn enable_skew(path: PathBuf) -> std::io::Result<()> {
     std::fs::OpenOptions::new().append(true).create(true).open(&path)?;
-    TURNED.get_or_init(|| Turned::by(path));
+    SKEW.get_or_init(|| SkewedClock::from_file(path));
     Ok(())
 }
 
-/// A clock that a file turns.
+/// A clock offset that is polled from a file.
 #[derive(Debug)]
-struct Turned {
+struct SkewedClock {
     path: PathBuf,
     since: Instant,
     /// When to look again, in milliseconds of `since`.
-    look_at: AtomicU64,
+    poll_at: AtomicU64,
     seconds: AtomicI64,
 }
 
-impl Turned {
-    fn by(path: PathBuf) -> Self {
-        let (look_at, seconds) = (AtomicU64::new(0), AtomicI64::new(0));
-        Self { path, since: Instant::now(), look_at, seconds }
+impl SkewedClock {
+    fn from_file(path: PathBuf) -> Self {
+        let (poll_at, seconds) = (AtomicU64::new(0), AtomicI64::new(0));
+        Self { path, since: Instant::now(), poll_at, seconds }
     }
 
     fn seconds(&self) -> i64 {
         let elapsed = u64::try_from(self.since.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let due = self.look_at.load(Ordering::Relaxed);
-        let next = elapsed.saturating_add(LOOK);
+        let due = self.poll_at.load(Ordering::Relaxed);
+        let next = elapsed.saturating_add(POLL_INTERVAL_MS);
         let mine = |due| {
-            self.look_at.compare_exchange(due, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+            self.poll_at.compare_exchange(due, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
         };
         if elapsed >= due && mine(due) {
-            self.look();
+            self.poll();
         }
         self.seconds.load(Ordering::Relaxed)
     }
 
-    fn look(&self) {
+    fn poll(&self) {
         let text = std::fs::read_to_string(&self.path).unwrap_or_default();
         // A file that is being written keeps what was said before.
         let Ok(seconds) = text.trim().parse::<i64>() else { return };

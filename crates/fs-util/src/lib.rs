@@ -7,9 +7,9 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How long others may write in the same folder.
-const PATIENCE: Duration = Duration::from_secs(10);
-const PAUSE: Duration = Duration::from_millis(1);
+/// How long to wait for the directory lock.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Replaces a file's content in one step, which survives a loss of power: who reads it finds the old
 /// content or the new one. `mode` says who may do that, as for `chmod`.
@@ -23,24 +23,26 @@ pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     // All who write in this folder have turns, so that one name is enough for what is not finished,
     // and a process that is killed leaves one such file at most.
     lock(&folder)?;
-    let fresh = path.with_extension("new");
-    match fs::remove_file(&fresh) {
+    let temporary = path.with_extension("new");
+    match fs::remove_file(&temporary) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&fresh)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     file.write_all(content)?;
     file.sync_all()?;
-    fs::rename(&fresh, path)?;
+    fs::rename(&temporary, path)?;
     folder.sync_all()
 }
 
 /// Whoever may read a folder may lock it: nobody shall keep us waiting for ever.
 fn lock(folder: &File) -> io::Result<()> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match folder.try_lock() {
-            Err(TryLockError::WouldBlock) if Instant::now() < deadline => thread::sleep(PAUSE),
+            Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
+                thread::sleep(LOCK_POLL_INTERVAL)
+            }
             Err(TryLockError::WouldBlock) => {
                 let text = "timed out waiting for another process's lock on the directory";
                 return Err(io::Error::new(io::ErrorKind::TimedOut, text));

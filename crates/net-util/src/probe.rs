@@ -21,11 +21,11 @@ pub enum ProbeResult {
 }
 
 impl ProbeResult {
-    /// Connects to the host and port of `url`, and hangs up. Takes `patience` at most.
-    pub async fn probe(url: &Uri, patience: Duration) -> Self {
+    /// Connects to the host and port of `url`, and hangs up. Takes `timeout` at most.
+    pub async fn probe(url: &Uri, timeout: Duration) -> Self {
         let (Some(host), Some(port)) = (url.host(), url.port_u16()) else { return Self::Unknown };
         let connect = TcpStream::connect(format!("{host}:{port}"));
-        let connected = tokio::time::timeout(patience, connect).await;
+        let connected = tokio::time::timeout(timeout, connect).await;
         match connected.map(|stream| stream.map_err(|error| error.kind())) {
             Ok(Ok(_)) => Self::Open,
             Ok(Err(ConnectionRefused)) => Self::Closed,

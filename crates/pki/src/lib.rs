@@ -1,11 +1,11 @@
-//! Cluster PKI: the CA ([`Authority`]), certificate contents ([`Profile`], [`Subject`]) and the
-//! mTLS configuration of clients and servers ([`Tls`]).
+//! Cluster PKI: the CA ([`CertificateAuthority`]), certificate contents ([`Profile`],
+//! [`Subject`]) and the mTLS configuration of clients and servers ([`Tls`]).
 //!
 //! As in Kubernetes, a certificate's common name is the user and its organisations are the groups.
 //! [`Profile`] defines the identity of each component.
 
-mod authority;
+mod ca;
 mod tls;
 
-pub use authority::{Authority, CertificateError, NODE_PREFIX, NODES, Profile, request};
+pub use ca::{CertificateAuthority, CertificateError, NODE_PREFIX, NODES, Profile, request};
 pub use tls::{MASTERS, Subject, Tls};

@@ -10,10 +10,10 @@ use tonic::transport::{Certificate, ClientTlsConfig, Identity, ServerTlsConfig};
 /// The organisation of those who may do everything: masters and administrators.
 pub const MASTERS: &str = "system:masters";
 
-/// How long a server may take to answer the handshake. The kernel accepts connections for a process
-/// that hangs, too: only this tells. A busy server needs some hundred milliseconds, and callers give
-/// a server that can be replaced three seconds in all.
-const HANDSHAKE: Duration = Duration::from_secs(2);
+/// TLS handshake timeout. The kernel accepts connections even for a hung process, so only the
+/// handshake detects one. A busy server needs a few hundred milliseconds, and callers allow three
+/// seconds in total before they fail over.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whom a certificate is about. Its signature is not looked at: TLS has verified it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -98,6 +98,6 @@ impl Tls {
     /// For a caller without a certificate, who knows the authority's (PEM).
     #[must_use]
     pub fn anonymous(ca: &str) -> ClientTlsConfig {
-        ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).timeout(HANDSHAKE)
+        ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).timeout(HANDSHAKE_TIMEOUT)
     }
 }

@@ -11,7 +11,7 @@ use crate::error::{CliError, Result};
 
 /// Where it usually is.
 pub const DEFAULT: &str = "unix:///var/run/docker.sock";
-const LIMIT: Duration = Duration::from_secs(5);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The daemon's address: the flag, DOCKER_HOST, or the usual socket.
 #[must_use]
@@ -31,7 +31,7 @@ pub fn address(flag: Option<&str>) -> String {
 /// When it does not answer; the message ends with `remedy`.
 pub async fn ping(address: &str, remedy: &str) -> Result<()> {
     let Some(path) = address.strip_prefix("unix://") else { return Ok(()) };
-    let why = match timeout(LIMIT, ask(path)).await {
+    let why = match timeout(PING_TIMEOUT, ask(path)).await {
         Ok(Ok(true)) => return Ok(()),
         Ok(Ok(false)) => "unexpected response to a ping".to_owned(),
         Ok(Err(e)) => e.to_string(),

@@ -14,7 +14,7 @@ use crate::output::print;
 /// Name of the file beside `cluster.json`.
 pub const KUBECONFIG: &str = "kubeconfig";
 /// Name of the context that fails over.
-const MAIN: &str = "quorate";
+const DEFAULT_CONTEXT: &str = "quorate";
 const USER: &str = "admin";
 
 /// A kubeconfig. Its current context is the cluster's endpoint, or `server` when that is given,
@@ -29,8 +29,10 @@ pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
     let first = file.masters.first().map(|master| master.url.as_str());
     let main = server.or(endpoint).or(first);
     let main = main.ok_or_else(|| CliError::local("the cluster file lists no masters"))?;
-    let mut servers = vec![(MAIN.to_owned(), main)];
-    servers.extend(file.masters.iter().map(|m| (format!("{MAIN}-{}", m.name), m.url.as_str())));
+    let mut servers = vec![(DEFAULT_CONTEXT.to_owned(), main)];
+    servers.extend(
+        file.masters.iter().map(|m| (format!("{DEFAULT_CONTEXT}-{}", m.name), m.url.as_str())),
+    );
     let cluster = |(name, url): &(String, &str)| {
         let mut cluster = json!({"server": url});
         if let Some(tls) = &tls {
@@ -48,7 +50,8 @@ pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
         },
     );
     Ok(json!({
-        "apiVersion": "v1", "kind": "Config", "preferences": {}, "current-context": MAIN,
+        "apiVersion": "v1", "kind": "Config", "preferences": {},
+        "current-context": DEFAULT_CONTEXT,
         "clusters": servers.iter().map(cluster).collect::<Vec<_>>(),
         "contexts": servers.iter().map(context).collect::<Vec<_>>(),
         "users": [{"name": USER, "user": user}],

@@ -13,21 +13,21 @@ use crate::error::{CliError, Result};
 use crate::local::file::{ClusterSpec, EndpointSpec, MasterSpec, NodeSpec};
 
 /// A daemon has its data directory for itself; log and process id lie beside it.
-const DATA: &str = "data";
+const DATA_DIR: &str = "data";
 /// Beginning of the names of hollow nodes.
-const HOLLOW: &str = "hollow";
+const HOLLOW_PREFIX: &str = "hollow";
 
-/// The kernel takes a moment to give back the ports of a process that was killed.
-const GIVING_BACK: Duration = Duration::from_secs(1);
-/// How often it is tried meanwhile.
-const TRY: Duration = Duration::from_millis(20);
+/// How long to wait for the kernel to release the ports of a killed process.
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay between attempts to bind a port.
+const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How many ranges for pods there are to choose from, in 10.128.0.0/10.
 const POD_RANGES: u16 = 64;
 
-/// What `up` was asked for.
+/// The options that `up` was given for a new cluster.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct ClusterOptions {
     /// Number of masters.
     pub masters: u16,
     /// Number of nodes.
@@ -52,7 +52,7 @@ pub struct Wanted {
 
 /// Plans a new cluster.
 #[must_use]
-pub fn plan(dir: &Path, wanted: &Wanted) -> ClusterSpec {
+pub fn plan(dir: &Path, wanted: &ClusterOptions) -> ClusterSpec {
     let base = wanted.port_base;
     let public = wanted.advertise_base.unwrap_or(base);
     let listen = |port| wanted.advertise_base.map(|_| SocketAddr::from(([127, 0, 0, 1], port)));
@@ -64,19 +64,19 @@ pub fn plan(dir: &Path, wanted: &Wanted) -> ClusterSpec {
         peer_url: format!("{scheme}://127.0.0.1:{}", public + 100 + i),
         listen: listen(base + i),
         peer_listen: listen(base + 100 + i),
-        data_dir: dir.join(format!("m{i}")).join(DATA),
+        data_dir: dir.join(format!("m{i}")).join(DATA_DIR),
     };
     let node = |i: u16| NodeSpec {
         name: format!("n{i}"),
         pid: 0,
-        data_dir: dir.join(format!("n{i}")).join(DATA),
+        data_dir: dir.join(format!("n{i}")).join(DATA_DIR),
         address: format!("127.{}.0.{i}", 1 + (base / 200) % 120),
         hollow: 0,
     };
     let hollow = (wanted.hollow > 0).then(|| NodeSpec {
-        name: HOLLOW.to_owned(),
+        name: HOLLOW_PREFIX.to_owned(),
         pid: 0,
-        data_dir: dir.join(HOLLOW).join(DATA),
+        data_dir: dir.join(HOLLOW_PREFIX).join(DATA_DIR),
         address: "127.0.0.1".to_owned(),
         hollow: wanted.hollow,
     });
@@ -96,7 +96,7 @@ pub fn plan(dir: &Path, wanted: &Wanted) -> ClusterSpec {
         endpoint: Some(EndpointSpec {
             pid: 0,
             url: format!("{scheme}://127.0.0.1:{base}"),
-            data_dir: dir.join("endpoint").join(DATA),
+            data_dir: dir.join("endpoint").join(DATA_DIR),
         }),
     }
 }
@@ -159,13 +159,13 @@ pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<()> {
 }
 
 fn check_free(name: &str, addresses: &[SocketAddr]) -> Result<()> {
-    let deadline = Instant::now() + GIVING_BACK;
+    let deadline = Instant::now() + PORT_RELEASE_TIMEOUT;
     for address in addresses {
         let mut bound = TcpListener::bind(*address);
         while matches!(&bound, Err(e) if e.kind() == std::io::ErrorKind::AddrInUse)
             && Instant::now() < deadline
         {
-            thread::sleep(TRY);
+            thread::sleep(BIND_RETRY_INTERVAL);
             bound = TcpListener::bind(*address);
         }
         if let Err(e) = bound {

@@ -1,7 +1,7 @@
 use super::*;
 
-fn wanted(port_base: u16) -> Wanted {
-    Wanted {
+fn wanted(port_base: u16) -> ClusterOptions {
+    ClusterOptions {
         masters: 3,
         nodes: 2,
         hollow: 0,
@@ -30,7 +30,8 @@ fn ports_and_addresses_follow_the_base() {
 
 #[test]
 fn behind_a_proxy_masters_listen_where_the_proxy_finds_them() {
-    let spec = plan(Path::new("/c"), &Wanted { advertise_base: Some(7050), ..wanted(7000) });
+    let spec =
+        plan(Path::new("/c"), &ClusterOptions { advertise_base: Some(7050), ..wanted(7000) });
     let args = master_args(Path::new("/c"), &spec, &spec.masters[1]).unwrap().join(" ");
     assert!(args.contains("--listen 127.0.0.1:7002 --peer-listen 127.0.0.1:7102"), "{args}");
     assert!(args.contains("m2=http://127.0.0.1:7052,http://127.0.0.1:7152"), "{args}");
@@ -85,7 +86,7 @@ fn a_taken_port_is_named() {
 
 #[test]
 fn hollow_nodes_are_one_process_that_needs_no_docker() {
-    let spec = plan(Path::new("/c"), &Wanted { nodes: 0, hollow: 7, ..wanted(7000) });
+    let spec = plan(Path::new("/c"), &ClusterOptions { nodes: 0, hollow: 7, ..wanted(7000) });
     let [hollow] = spec.nodes.as_slice() else { panic!("{:?}", spec.nodes) };
     let args = agent_args(Path::new("/c"), &spec, hollow).join(" ");
     assert!(args.contains("--runtime hollow --count 7"), "{args}");
@@ -98,7 +99,7 @@ fn a_port_that_is_being_given_back_is_free() {
     let taken = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let address = taken.local_addr().unwrap();
     let late = thread::spawn(move || {
-        thread::sleep(TRY * 2);
+        thread::sleep(BIND_RETRY_INTERVAL * 2);
         drop(taken);
     });
     check_free("m1", &[address]).unwrap();

@@ -20,7 +20,7 @@ use file::ClusterSpec;
 use process::Target;
 
 /// Time between SIGTERM and SIGKILL.
-pub const GRACE: Duration = Duration::from_secs(10);
+pub const SHUTDOWN_GRACE: Duration = Duration::from_secs(10);
 
 /// A local cluster and its folder.
 #[derive(Debug)]
@@ -160,7 +160,7 @@ impl LocalCluster {
             let (name, data_dir) = (member.name.as_str(), member.data_dir.as_path());
             Some(Target { name, pid: member.pid?, data_dir })
         });
-        process::stop(&running.collect::<Vec<_>>(), GRACE).await
+        process::stop(&running.collect::<Vec<_>>(), SHUTDOWN_GRACE).await
     }
 }
 

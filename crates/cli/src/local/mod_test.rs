@@ -1,7 +1,7 @@
 use super::*;
 
 fn cluster(dir: &Path) -> LocalCluster {
-    let wanted = layout::Wanted {
+    let wanted = layout::ClusterOptions {
         masters: 1,
         nodes: 1,
         hollow: 0,

@@ -6,18 +6,18 @@ use std::fs;
 use std::path::Path;
 
 use quorate_objects::net::Ipv4Net;
-use quorate_pki::{Authority, Profile, Tls};
+use quorate_pki::{CertificateAuthority, Profile, Tls};
 
 use crate::error::{CliError, Result};
 use crate::local::file::{ClusterSpec, write_atomically};
 
-/// The authority's files.
-const AUTHORITY: [&str; 2] = ["ca.crt", "ca.key"];
+/// The CA's certificate and key files.
+const CA_FILES: [&str; 2] = ["ca.crt", "ca.key"];
 
-/// A certificate, and the name of its files.
-type Wanted = (String, Profile);
+/// A certificate's file name (without extension) and its profile.
+type NamedProfile = (String, Profile);
 
-fn is_missing(dir: &Path, (file, _): &Wanted) -> bool {
+fn is_missing(dir: &Path, (file, _): &NamedProfile) -> bool {
     !dir.join(format!("{file}.key")).exists()
 }
 
@@ -27,7 +27,7 @@ fn service(services: Ipv4Net) -> Option<std::net::IpAddr> {
 }
 
 /// The certificates of a local cluster.
-fn wanted(spec: &ClusterSpec) -> Vec<Wanted> {
+fn wanted(spec: &ClusterSpec) -> Vec<NamedProfile> {
     let service = spec.service_cidr.parse().ok().and_then(service);
     let mut all = vec![
         ("master".to_owned(), Profile::master(&[], service)),
@@ -49,7 +49,7 @@ fn wanted(spec: &ClusterSpec) -> Vec<Wanted> {
 pub fn ensure(dir: &Path, spec: &ClusterSpec) -> Result<()> {
     let mut missing = wanted(spec);
     // Without its key nothing can be added to an authority: then all are made anew.
-    if AUTHORITY.iter().all(|file| dir.join(file).exists()) {
+    if CA_FILES.iter().all(|file| dir.join(file).exists()) {
         missing.retain(|one| is_missing(dir, one));
         if missing.is_empty() {
             return Ok(());
@@ -77,8 +77,8 @@ pub struct Machines {
 /// When the authority of what is there already has been lost, or the disk refuses.
 pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
     let is_there = |file: &str| dir.join(file).exists();
-    let begun = AUTHORITY.iter().any(|file| is_there(file)) || is_there("admin.key");
-    if let Some(file) = AUTHORITY.iter().find(|file| begun && !is_there(file)) {
+    let begun = CA_FILES.iter().any(|file| is_there(file)) || is_there("admin.key");
+    if let Some(file) = CA_FILES.iter().find(|file| begun && !is_there(file)) {
         return Err(CliError::local(format!(
             "{} is missing: new certificates must be signed by the CA that issued the existing \
              ones; restore the file, or start over in an empty directory",
@@ -99,7 +99,7 @@ pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
     let authority = create(dir, &missing)?;
     for name in machines.masters.iter().map(|(name, _)| name).chain(&machines.nodes) {
         write_atomically(
-            &dir.join(name).join(AUTHORITY[0]),
+            &dir.join(name).join(CA_FILES[0]),
             authority.certificate().as_bytes(),
             0o644,
         )?;
@@ -108,14 +108,15 @@ pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
 }
 
 /// Makes these certificates, and the authority if there is none.
-fn create(dir: &Path, certificates: &[Wanted]) -> Result<Authority> {
+fn create(dir: &Path, certificates: &[NamedProfile]) -> Result<CertificateAuthority> {
     let refused = |error| CliError::local(format!("cannot create certificates: {error}"));
-    let present = Authority::load(dir).map_err(|error| CliError::local(error.to_string()))?;
+    let present =
+        CertificateAuthority::load(dir).map_err(|error| CliError::local(error.to_string()))?;
     let authority = match present {
         Some(authority) => authority,
         None => {
-            let new = Authority::new().map_err(refused)?;
-            write_authority(dir, &new)?;
+            let new = CertificateAuthority::new().map_err(refused)?;
+            write_ca(dir, &new)?;
             new
         }
     };
@@ -129,10 +130,10 @@ fn create(dir: &Path, certificates: &[Wanted]) -> Result<Authority> {
 ///
 /// # Errors
 /// When the disk refuses.
-pub fn write_authority(dir: &Path, authority: &Authority) -> Result<()> {
+pub fn write_ca(dir: &Path, authority: &CertificateAuthority) -> Result<()> {
     folder(dir)?;
-    write_atomically(&dir.join(AUTHORITY[0]), authority.certificate().as_bytes(), 0o644)?;
-    write_atomically(&dir.join(AUTHORITY[1]), authority.key().as_bytes(), 0o600)
+    write_atomically(&dir.join(CA_FILES[0]), authority.certificate().as_bytes(), 0o644)?;
+    write_atomically(&dir.join(CA_FILES[1]), authority.key().as_bytes(), 0o600)
 }
 
 /// Writes `NAME.crt` and `NAME.key`.

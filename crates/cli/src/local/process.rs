@@ -12,7 +12,7 @@ use nix::unistd::Pid;
 
 use crate::error::{CliError, Result};
 
-const POLL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Starts this very binary in the background, in a process group of its own, so that neither
 /// Ctrl-C nor the end of the terminal reaches it.
@@ -125,7 +125,7 @@ async fn wait_gone<'a>(targets: &[Target<'a>], limit: Duration) -> Vec<Target<'a
         if left.is_empty() || Instant::now() >= deadline {
             return left;
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -133,11 +133,11 @@ async fn wait_gone<'a>(targets: &[Target<'a>], limit: Duration) -> Vec<Target<'a
 #[must_use]
 pub fn log_tail(log: &Path, lines: usize) -> String {
     use std::io::{Read as _, Seek as _, SeekFrom};
-    const MOST: u64 = 16 * 1024;
+    const MAX_TAIL_BYTES: u64 = 16 * 1024;
     let read = || -> std::io::Result<String> {
         let mut file = fs::File::open(log)?;
         let length = file.metadata()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(MOST)))?;
+        file.seek(SeekFrom::Start(length.saturating_sub(MAX_TAIL_BYTES)))?;
         let mut bytes = Vec::new();
         file.read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())

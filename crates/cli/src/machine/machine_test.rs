@@ -24,7 +24,7 @@ fn cluster(machine: &Machine) -> Cluster {
 fn commands_are_those_of_the_units_with_the_settings() {
     let machine = machine(Path::new("/tmp/x"));
     let settings = machine.settings(&cluster(&machine));
-    let folders = [(CONFIG, machine.config.as_path()), (DATA, machine.data.as_path())];
+    let folders = [(CONFIG_DIR, machine.config.as_path()), (DATA_DIR, machine.data.as_path())];
     let master = Unit::Master.command(&settings, &folders).unwrap();
     let (binary, rest) = master.split_once(' ').unwrap();
     assert_eq!(Path::new(binary), std::env::current_exe().unwrap());
@@ -61,18 +61,18 @@ fn the_settings_are_read_alike_by_systemd_and_by_a_shell() {
 #[tokio::test]
 async fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
     let dir = tempfile::tempdir().unwrap();
-    let place = || Place {
+    let machine_args = || MachineArgs {
         address: Ipv4Addr::LOCALHOST,
         name: Some("m1".into()),
         no_start: true,
         config_dir: dir.path().to_owned(),
         data_dir: dir.path().to_owned(),
     };
-    let machine = Machine::new(place(), &[]).await.unwrap();
+    let machine = Machine::new(machine_args(), &[]).await.unwrap();
     machine.set_up(&cluster(&machine), &[Unit::Master]).unwrap();
     let found = quorate_client::ClusterFile::load(dir.path()).unwrap();
     assert_eq!(found.urls(), ["https://127.0.0.1:7001"]);
-    let refused = Machine::new(place(), &[]).await.unwrap_err().to_string();
+    let refused = Machine::new(machine_args(), &[]).await.unwrap_err().to_string();
     assert!(refused.contains("already belongs to a cluster"), "{refused}");
 }
 
@@ -80,8 +80,8 @@ async fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
 fn an_authority_that_is_there_is_taken_and_half_of_one_refused() {
     let dir = tempfile::tempdir().unwrap();
     let machine = machine(dir.path());
-    let authority = Authority::new().unwrap();
-    pki::write_authority(&machine.pki(), &authority).unwrap();
+    let authority = CertificateAuthority::new().unwrap();
+    pki::write_ca(&machine.pki(), &authority).unwrap();
     assert_eq!(machine.authority().unwrap().certificate(), authority.certificate());
     fs::remove_file(machine.pki().join("ca.key")).unwrap();
     assert!(machine.authority().unwrap_err().to_string().contains("without its ca.key"));
@@ -90,14 +90,14 @@ fn an_authority_that_is_there_is_taken_and_half_of_one_refused() {
 #[tokio::test]
 async fn a_master_needs_an_address_of_this_machine() {
     let dir = tempfile::tempdir().unwrap();
-    let place = Place {
+    let machine_args = MachineArgs {
         address: [192, 0, 2, 1].into(),
         name: Some("m1".into()),
         no_start: true,
         config_dir: dir.path().to_owned(),
         data_dir: dir.path().to_owned(),
     };
-    let refused = Machine::new(place, &[Unit::Master]).await.unwrap_err().to_string();
+    let refused = Machine::new(machine_args, &[Unit::Master]).await.unwrap_err().to_string();
     assert!(refused.contains("--address 192.0.2.1"), "{refused}");
 }
 
@@ -107,9 +107,9 @@ fn a_machine_that_release_0_1_has_set_up_is_recognised() {
     let pki = dir.path().join("pki");
     fs::create_dir(&pki).unwrap();
     let header = "# Settings of quorate-master.service and quorate-agent.service. Restart them after a change.";
-    fs::write(dir.path().join(SETTINGS), format!("{header}\nCLUSTER=\"blue\"\n")).unwrap();
+    fs::write(dir.path().join(SETTINGS_FILE), format!("{header}\nCLUSTER=\"blue\"\n")).unwrap();
     assert!(is_installed(&pki, "blue") && !is_installed(&pki, "green"));
-    fs::write(dir.path().join(SETTINGS), "CLUSTER=blue\n").unwrap();
+    fs::write(dir.path().join(SETTINGS_FILE), "CLUSTER=blue\n").unwrap();
     assert!(
         !is_installed(&pki, "blue"),
         "the first start of such a machine must found its cluster"

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::Args;
 use quorate_client::v1;
 use quorate_objects::names::dns1123_subdomain;
-use quorate_pki::{Authority, CertificateError, Profile, Tls};
+use quorate_pki::{CertificateAuthority, CertificateError, Profile, Tls};
 use serde_json::json;
 
 use crate::error::{CliError, Result};
@@ -19,21 +19,21 @@ use crate::local::{docker, pki};
 use crate::output::print;
 pub use systemd::Unit;
 
-/// Where the units look for it.
-const CONFIG: &str = "/etc/quorate";
-const DATA: &str = "/var/lib/quorate";
-/// What the units read, beside [`FILE`].
-const SETTINGS: &str = "machine.env";
+/// Default directories, as written in the systemd units.
+const CONFIG_DIR: &str = "/etc/quorate";
+const DATA_DIR: &str = "/var/lib/quorate";
+/// The units' environment file, next to [`FILE`].
+const SETTINGS_FILE: &str = "machine.env";
 /// An empty file in a master's data directory that lets it found its cluster, once.
 pub const FOUNDING_PERMIT: &str = "found-cluster";
-/// Ports of a master, for clients and for other masters, and of the agent's endpoint; as in the units.
-const CLIENTS: u16 = 7001;
-const PEERS: u16 = 7101;
-const ENDPOINT: &str = "https://127.0.0.1:7000";
+/// The master's client and peer ports, and the local API load balancer's URL, as in the units.
+const CLIENT_PORT: u16 = 7001;
+const PEER_PORT: u16 = 7101;
+const ENDPOINT_URL: &str = "https://127.0.0.1:7000";
 
-/// Which machine this is.
+/// Flags that identify this machine, shared by `init` and `join`.
 #[derive(Args, Clone, Debug)]
-pub struct Place {
+pub struct MachineArgs {
     /// IP address at which the other machines reach this one
     #[arg(long, value_name = "IP")]
     address: Ipv4Addr,
@@ -44,10 +44,10 @@ pub struct Place {
     #[arg(long)]
     no_start: bool,
     /// Directory for certificates and settings (requires --no-start)
-    #[arg(long, value_name = "DIR", default_value = CONFIG, requires = "no_start")]
+    #[arg(long, value_name = "DIR", default_value = CONFIG_DIR, requires = "no_start")]
     config_dir: PathBuf,
     /// Directory for the data of the master and the agent (requires --no-start)
-    #[arg(long, value_name = "DIR", default_value = DATA, requires = "no_start")]
+    #[arg(long, value_name = "DIR", default_value = DATA_DIR, requires = "no_start")]
     data_dir: PathBuf,
 }
 
@@ -85,14 +85,15 @@ impl Machine {
     ///
     /// # Errors
     /// Why it cannot.
-    pub async fn new(place: Place, units: &[Unit]) -> Result<Self> {
-        let Place { address, name, no_start, config_dir: config, data_dir: data } = place;
+    pub async fn new(machine_args: MachineArgs, units: &[Unit]) -> Result<Self> {
+        let MachineArgs { address, name, no_start, config_dir: config, data_dir: data } =
+            machine_args;
         let name = match name {
             Some(name) => name,
             None => host_name()?,
         };
         let machine = Self { name, address, config, data, start: !no_start };
-        let settings = machine.config.join(SETTINGS);
+        let settings = machine.config.join(SETTINGS_FILE);
         if settings.exists() {
             return Err(CliError::local(format!(
                 "this machine already belongs to a cluster: {} exists. To remove it from that \
@@ -108,7 +109,7 @@ impl Machine {
             }
         }
         if units.contains(&Unit::Master) {
-            for port in [CLIENTS, PEERS] {
+            for port in [CLIENT_PORT, PEER_PORT] {
                 TcpListener::bind((address, port)).map_err(|error| {
                     CliError::local(format!(
                         "--address {address}: a master cannot listen on port {port} there: {error}"
@@ -125,8 +126,8 @@ impl Machine {
         let url = |port| format!("https://{}:{port}", self.address);
         v1::Member {
             name: self.name.clone(),
-            client_url: url(CLIENTS),
-            peer_url: url(PEERS),
+            client_url: url(CLIENT_PORT),
+            peer_url: url(PEER_PORT),
             ..v1::Member::default()
         }
     }
@@ -135,9 +136,9 @@ impl Machine {
     ///
     /// # Errors
     /// When only half of one is here.
-    pub fn authority(&self) -> Result<Authority> {
+    pub fn authority(&self) -> Result<CertificateAuthority> {
         let dir = self.pki();
-        if let Some(authority) = Authority::load(&dir)? {
+        if let Some(authority) = CertificateAuthority::load(&dir)? {
             return Ok(authority);
         }
         if dir.join("ca.crt").exists() {
@@ -146,7 +147,7 @@ impl Machine {
                 dir.display()
             )));
         }
-        Authority::new().map_err(refused)
+        CertificateAuthority::new().map_err(certificate_error)
     }
 
     /// Writes the certificates of a master, of the agent beside it, and of whoever administers the
@@ -156,18 +157,18 @@ impl Machine {
     /// When one cannot be made or written.
     pub fn write_master_pki(
         &self,
-        authority: &Authority,
+        authority: &CertificateAuthority,
         service: Option<std::net::IpAddr>,
     ) -> Result<()> {
         let dir = self.pki();
-        pki::write_authority(&dir, authority)?;
+        pki::write_ca(&dir, authority)?;
         for (file, profile) in [
             ("master".to_owned(), Profile::master(&[self.address.to_string()], service)),
             (self.node_file(), Profile::node(&self.name)),
             ("admin".to_owned(), Profile::admin()),
             ("monitoring".to_owned(), Profile::monitoring()),
         ] {
-            pki::write(&dir, &file, &authority.issue(&profile).map_err(refused)?)?;
+            pki::write(&dir, &file, &authority.issue(&profile).map_err(certificate_error)?)?;
         }
         Ok(())
     }
@@ -210,12 +211,12 @@ impl Machine {
         let settings = self.settings(cluster);
         // It goes last: it says that this machine belongs to the cluster.
         let text = systemd::environment(&settings);
-        write_atomically(&self.config.join(SETTINGS), text.as_bytes(), 0o644)?;
+        write_atomically(&self.config.join(SETTINGS_FILE), text.as_bytes(), 0o644)?;
         if self.start {
             return systemd::start(units, &self.pki());
         }
         print::line("Run these commands under your process supervisor:")?;
-        let folders = [(CONFIG, self.config.as_path()), (DATA, self.data.as_path())];
+        let folders = [(CONFIG_DIR, self.config.as_path()), (DATA_DIR, self.data.as_path())];
         for unit in units {
             print::line(&format!("  {}", unit.command(&settings, &folders)?))?;
         }
@@ -250,7 +251,7 @@ impl Machine {
         let masters: Vec<_> = cluster.masters.iter().map(master).collect();
         let mut file = json!({"cluster_id": cluster.id, "masters": masters});
         if endpoint {
-            file["endpoint"] = json!({"url": ENDPOINT, "fallback": true});
+            file["endpoint"] = json!({"url": ENDPOINT_URL, "fallback": true});
         }
         let text = serde_json::to_string_pretty(&file)? + "\n";
         write_atomically(&self.config.join(FILE), text.as_bytes(), 0o644)
@@ -281,7 +282,7 @@ impl Machine {
 /// cluster?
 #[must_use]
 pub fn is_installed(pki: &std::path::Path, cluster_id: &str) -> bool {
-    let text = fs::read_to_string(pki.join("..").join(SETTINGS)).unwrap_or_default();
+    let text = fs::read_to_string(pki.join("..").join(SETTINGS_FILE)).unwrap_or_default();
     let is_ours = |line: &str| {
         line.strip_prefix("CLUSTER=").is_some_and(|id| id.trim().trim_matches('"') == cluster_id)
     };
@@ -289,8 +290,8 @@ pub fn is_installed(pki: &std::path::Path, cluster_id: &str) -> bool {
     text.contains(systemd::environment(&[]).trim_end()) && text.lines().any(is_ours)
 }
 
-/// A certificate or a key was refused.
-pub fn refused(error: CertificateError) -> CliError {
+/// Converts a certificate or key error.
+pub fn certificate_error(error: CertificateError) -> CliError {
     CliError::local(format!("cannot create certificates: {error}"))
 }
 

@@ -15,15 +15,15 @@ use crate::local::file::write_atomically;
 
 /// Where the units expect this very binary.
 const BINARY: &str = "/usr/local/bin/quorate";
-const UNITS: &str = "/etc/systemd/system";
+const UNIT_DIR: &str = "/etc/systemd/system";
 /// Where the Debian package has its binary and its units.
 const PACKAGED_BINARY: &str = "/usr/bin/quorate";
-const PACKAGED_UNITS: &str = "/lib/systemd/system";
-/// How long an agent may take to start, and how often systemd is asked.
-const AGENT_START: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(100);
-/// There when systemd runs this machine.
-const RUNNING: &str = "/run/systemd/system";
+const PACKAGED_UNIT_DIR: &str = "/lib/systemd/system";
+/// How long the agent may take to start, and how often systemd is polled.
+const AGENT_START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Exists when the machine was booted with systemd.
+const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// Whose process a master is.
 const MASTER_USER: &str = "quorate";
 /// What a master reads, and nobody else does.
@@ -116,7 +116,7 @@ pub fn environment(settings: &[(&str, String)]) -> String {
 /// # Errors
 /// What is missing.
 pub fn check() -> Result<()> {
-    if !Path::new(RUNNING).exists() {
+    if !Path::new(SYSTEMD_RUNTIME_DIR).exists() {
         let text = "systemd is not running; pass --no-start to print the commands instead";
         return Err(CliError::local(text));
     }
@@ -133,12 +133,12 @@ pub fn check() -> Result<()> {
 /// When that is refused, or the agent does not start.
 pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
     let packaged = std::env::current_exe()? == Path::new(PACKAGED_BINARY)
-        && units.iter().all(|unit| unit.file(PACKAGED_UNITS).exists());
+        && units.iter().all(|unit| unit.file(PACKAGED_UNIT_DIR).exists());
     if !packaged {
         install_binary()?;
     }
     for unit in units {
-        let path = unit.file(UNITS);
+        let path = unit.file(UNIT_DIR);
         if !packaged {
             write_atomically(&path, unit.text().as_bytes(), 0o644)?;
         } else if path.exists() {
@@ -146,7 +146,7 @@ pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
         }
     }
     if units.contains(&Unit::Master) {
-        give_keys(pki)?;
+        chown_master_keys(pki)?;
     }
     run(&["systemctl", "daemon-reload"])?;
     for unit in units {
@@ -161,14 +161,14 @@ pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
 
 fn wait_for_agent() -> Result<()> {
     let name = Unit::Agent.name();
-    let deadline = Instant::now() + AGENT_START;
+    let deadline = Instant::now() + AGENT_START_TIMEOUT;
     while run(&["systemctl", "is-active", "--quiet", name]).is_err() {
         if Instant::now() >= deadline {
             return Err(CliError::local(format!(
-                "{name} has not started after {AGENT_START:?}; see `journalctl -u {name}`"
+                "{name} has not started after {AGENT_START_TIMEOUT:?}; see `journalctl -u {name}`"
             )));
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -189,7 +189,7 @@ fn install_binary() -> Result<()> {
 }
 
 /// The master's user reads its keys, and nobody but root does beside it.
-fn give_keys(pki: &Path) -> Result<()> {
+fn chown_master_keys(pki: &Path) -> Result<()> {
     let find = || User::from_name(MASTER_USER).map_err(|e| CliError::local(e.to_string()));
     if find()?.is_none() {
         let shell = "/usr/sbin/nologin";

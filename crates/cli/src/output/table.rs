@@ -14,13 +14,13 @@ pub fn render(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Lays rows out as they come, for watches: widths only grow.
+/// A table printed row by row, for watches. Column widths only grow.
 #[derive(Debug, Default)]
-pub struct Growing {
+pub struct StreamingTable {
     widths: Vec<usize>,
 }
 
-impl Growing {
+impl StreamingTable {
     /// Lays the next rows out.
     pub fn render(&mut self, rows: &[Vec<String>]) -> String {
         let mut text = String::new();
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn a_watch_keeps_its_columns() {
-        let mut table = Growing::default();
+        let mut table = StreamingTable::default();
         assert_eq!(table.render(&rows(&["NAME|AGE", "abcdef|1s"])), "NAME     AGE\nabcdef   1s\n");
         assert_eq!(table.render(&rows(&["x|2s"])), "x        2s\n");
     }

@@ -14,7 +14,7 @@ use crate::output::print;
 use super::status::bytes;
 
 /// How long one master may take. It rewrites its whole state.
-const TIMEOUT: Duration = Duration::from_secs(1_800);
+const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// Arguments of `quorate compact`.
 #[derive(Args, Debug)]
@@ -23,7 +23,8 @@ pub struct Compact {}
 impl Compact {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let tls = context.cluster()?.tls().map_err(|error| CliError::local(error.to_string()))?;
-        let options = ClientOptions { timeout: TIMEOUT, attempt_timeout: TIMEOUT, tls };
+        let options =
+            ClientOptions { timeout: COMPACT_TIMEOUT, attempt_timeout: COMPACT_TIMEOUT, tls };
         let (mut revision, mut problems) = (0, Vec::new());
         for master in context.client()?.members().await? {
             let name = master.name;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use quorate_client::ClusterFile;
 
-use crate::context::{Context, RemoveTree};
+use crate::context::{Context, RemoveTreeHook};
 use crate::error::{CliError, Result};
 use crate::local::kubeconfig::KUBECONFIG;
 use crate::local::{self, LocalCluster, Member};
@@ -47,7 +47,7 @@ impl Down {
         stop(&cluster).await?;
         let purged = purge(context, &cluster, !self.keep_data).await;
         if purged.is_ok() && !self.keep_data {
-            remove(&cluster, &context.host.remove_tree)?;
+            remove(&cluster, &context.hooks.remove_tree)?;
             eprintln!("Removed {}", dir.display());
         }
         if !self.keep_data {
@@ -100,7 +100,7 @@ async fn stop(cluster: &LocalCluster) -> Result<()> {
     eprintln!("Stopping {}", names.join(", "));
     let killed = LocalCluster::stop(&running).await?;
     if !killed.is_empty() {
-        let grace = local::GRACE.as_secs();
+        let grace = local::SHUTDOWN_GRACE.as_secs();
         eprintln!("Killed after not exiting within {grace} s: {}", killed.join(", "));
     }
     Ok(())
@@ -112,7 +112,7 @@ async fn purge(context: &Context, cluster: &LocalCluster, volumes: bool) -> Resu
         return Ok(());
     }
     let docker = local::docker::address(Some(&spec.docker));
-    let purge = (context.host.purge)(docker.clone(), spec.cluster_id.clone(), volumes);
+    let purge = (context.hooks.purge)(docker.clone(), spec.cluster_id.clone(), volumes);
     match purge.await {
         Ok(purged) => {
             let (containers, networks) = (purged.containers, purged.networks);
@@ -132,7 +132,7 @@ async fn purge(context: &Context, cluster: &LocalCluster, volumes: bool) -> Resu
 }
 
 /// Removes what `up` made, and the folder when nothing else is in it.
-fn remove(cluster: &LocalCluster, tree: &RemoveTree) -> Result<()> {
+fn remove(cluster: &LocalCluster, tree: &RemoveTreeHook) -> Result<()> {
     let dir = &cluster.dir;
     let failed = |path: &Path, e: std::io::Error| {
         CliError::local(format!("cannot remove {}: {e}", path.display()))
@@ -174,7 +174,7 @@ mod tests {
     fn only_what_up_made_is_removed() {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("cluster");
-        let wanted = layout::Wanted {
+        let wanted = layout::ClusterOptions {
             masters: 2,
             nodes: 1,
             hollow: 0,
@@ -200,7 +200,7 @@ mod tests {
         assert_eq!(names, ["m2", "n1", "endpoint"], "what `up` starts");
         let removed: Arc<Mutex<Vec<PathBuf>>> = Arc::default();
         let seen = removed.clone();
-        let tree: RemoveTree = Box::new(move |folder| {
+        let tree: RemoveTreeHook = Box::new(move |folder| {
             seen.lock().unwrap().push(folder.to_owned());
             std::fs::remove_dir_all(folder)
         });

@@ -10,18 +10,18 @@ use quorate_objects::net::Ipv4Net;
 use tokio::time::{Instant, sleep};
 
 use crate::error::{CliError, Result};
-use crate::machine::{Cluster, Machine, Place, Unit};
+use crate::machine::{Cluster, Machine, MachineArgs, Unit};
 use crate::output::print;
 
-/// For the first answer of a master that has just been started.
-const START: Duration = Duration::from_secs(60);
-const POLL: Duration = Duration::from_millis(200);
+/// How long a newly started master may take to report a leader.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `quorate init`.
 #[derive(Args, Debug)]
 pub struct Init {
     #[command(flatten)]
-    place: Place,
+    machine_args: MachineArgs,
     /// Run only a master on this machine: no node agent, and so no pods
     #[arg(long)]
     no_agent: bool,
@@ -40,9 +40,9 @@ pub fn units(no_agent: bool) -> &'static [Unit] {
 
 impl Init {
     pub async fn run(self) -> Result<ExitCode> {
-        let Self { place, no_agent, pod_cidr, service_cidr } = self;
+        let Self { machine_args, no_agent, pod_cidr, service_cidr } = self;
         let units = units(no_agent);
-        let machine = Machine::new(place, units).await?;
+        let machine = Machine::new(machine_args, units).await?;
         let authority = machine.authority()?;
         machine.permit_founding()?;
         machine.write_master_pki(&authority, service_cidr.nth(1).map(IpAddr::from))?;
@@ -80,7 +80,7 @@ pub async fn wait(machine: &Machine) -> Result<()> {
     let tls = ClusterFile::load(machine.config())?.tls()?;
     let options = ClientOptions { tls, ..ClientOptions::default() };
     let client = Client::new(vec![machine.member().client_url], options)?;
-    let deadline = Instant::now() + START;
+    let deadline = Instant::now() + START_TIMEOUT;
     loop {
         let answer = match client.status().await {
             Ok(status) if !status.leader.is_empty() => return Ok(()),
@@ -89,11 +89,11 @@ pub async fn wait(machine: &Machine) -> Result<()> {
         };
         if Instant::now() >= deadline {
             return Err(CliError::local(format!(
-                "the master on this machine is not ready after {START:?}: {answer}\n  see \
+                "the master on this machine is not ready after {START_TIMEOUT:?}: {answer}\n  see \
                  `journalctl -u {}`",
                 Unit::Master.name()
             )));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

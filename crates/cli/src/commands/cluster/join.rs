@@ -4,14 +4,14 @@ use std::io::Read as _;
 use std::process::ExitCode;
 
 use clap::Args;
-use quorate_client::v1::join_request::Machine as Wish;
-use quorate_client::{ClientOptions, Invitation, v1};
-use quorate_pki::{Authority, Tls};
+use quorate_client::v1::join_request::Machine as JoinRole;
+use quorate_client::{ClientOptions, JoinToken, v1};
+use quorate_pki::{CertificateAuthority, Tls};
 
 use crate::commands::cluster::init;
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::machine::{Cluster, Machine, Place, Unit, refused};
+use crate::machine::{Cluster, Machine, MachineArgs, Unit, certificate_error};
 use crate::output::print;
 
 /// Arguments of `quorate join`.
@@ -20,7 +20,7 @@ pub struct Join {
     /// Join token from `quorate token create`, or - to read it from standard input
     token: String,
     #[command(flatten)]
-    place: Place,
+    machine_args: MachineArgs,
     /// Run only a master on this machine: no node agent, and so no pods (needs a master token)
     #[arg(long)]
     no_agent: bool,
@@ -33,26 +33,30 @@ impl Join {
             token.clear();
             std::io::stdin().read_to_string(&mut token)?;
         }
-        let invitation: Invitation = token
+        let join_token: JoinToken = token
             .parse()
             .map_err(|error| CliError::local(format!("invalid join token: {error}")))?;
         let options = ClientOptions { timeout: context.timeout(), ..ClientOptions::default() };
-        if invitation.master {
-            return master(&invitation, self.place, self.no_agent, &options).await;
+        if join_token.master {
+            return master(&join_token, self.machine_args, self.no_agent, &options).await;
         }
         if self.no_agent {
             let text = "--no-agent requires a master join token, but this token is for a node";
             return Err(CliError::local(text));
         }
-        node(&invitation, self.place, &options).await
+        node(&join_token, self.machine_args, &options).await
     }
 }
 
-async fn node(invitation: &Invitation, place: Place, options: &ClientOptions) -> Result<ExitCode> {
+async fn node(
+    join_token: &JoinToken,
+    machine_args: MachineArgs,
+    options: &ClientOptions,
+) -> Result<ExitCode> {
     let units = [Unit::Agent];
-    let machine = Machine::new(place, &units).await?;
-    let (key, joined) = join_node(invitation, &machine.name, options).await?;
-    machine.write_node_pki(&Tls { ca: invitation.ca.clone(), cert: joined.certificate, key })?;
+    let machine = Machine::new(machine_args, &units).await?;
+    let (key, joined) = join_node(join_token, &machine.name, options).await?;
+    machine.write_node_pki(&Tls { ca: join_token.ca.clone(), cert: joined.certificate, key })?;
     let v1::JoinResponse { cluster_id: id, masters, .. } = joined;
     machine.set_up(&Cluster { id, masters, master_options: Vec::new() }, &units)?;
     if machine.is_started() {
@@ -63,33 +67,34 @@ async fn node(invitation: &Invitation, place: Place, options: &ClientOptions) ->
 
 /// Asks for the certificate of a new node, and returns its key. Changes nothing in the cluster.
 async fn join_node(
-    invitation: &Invitation,
+    join_token: &JoinToken,
     name: &str,
     options: &ClientOptions,
 ) -> Result<(String, v1::JoinResponse)> {
-    let (key, signing_request) = quorate_pki::request().map_err(refused)?;
+    let (key, signing_request) = quorate_pki::request().map_err(certificate_error)?;
     let new = v1::JoiningNode { name: name.to_owned(), signing_request };
-    Ok((key, invitation.join(Wish::Node(new), options).await?))
+    Ok((key, join_token.join(JoinRole::Node(new), options).await?))
 }
 
 async fn master(
-    invitation: &Invitation,
-    place: Place,
+    join_token: &JoinToken,
+    machine_args: MachineArgs,
     no_agent: bool,
     options: &ClientOptions,
 ) -> Result<ExitCode> {
     let units = init::units(no_agent);
-    let machine = Machine::new(place, units).await?;
+    let machine = Machine::new(machine_args, units).await?;
     if !no_agent {
         // The node's name must be free before the member is added.
-        join_node(invitation, &machine.name, options).await?;
+        join_node(join_token, &machine.name, options).await?;
     }
     let v1::Member { name, client_url, peer_url, .. } = machine.member();
     let new = v1::AddMemberRequest { name, client_url, peer_url, learner: false };
-    let joined = invitation.join(Wish::Master(new), options).await?;
+    let joined = join_token.join(JoinRole::Master(new), options).await?;
     let v1::MasterSetup { authority_key, service_address, options } =
         joined.master.unwrap_or_default();
-    let authority = Authority::from_pem(invitation.ca.clone(), &authority_key).map_err(refused)?;
+    let authority = CertificateAuthority::from_pem(join_token.ca.clone(), &authority_key)
+        .map_err(certificate_error)?;
     machine.write_master_pki(&authority, service_address.parse().ok())?;
     // It says so at every start: also the first one may fail half way.
     let master_options = ["--join".to_owned()].into_iter().chain(options).collect();

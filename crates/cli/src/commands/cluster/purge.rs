@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Deserialize;
 
-use crate::context::{Context, RemoveTree};
+use crate::context::{Context, RemoveTreeHook};
 use crate::error::{CliError, Result};
 use crate::local::docker;
 use crate::output::print;
@@ -44,9 +44,9 @@ impl Purge {
         let Identity { cluster_id, node_name } = identity(dir)?;
         let _lock = lock(dir)?;
         let docker = docker::address(self.docker.as_deref());
-        let purged = (context.host.purge)(docker, cluster_id.clone(), self.volumes).await;
+        let purged = (context.hooks.purge)(docker, cluster_id.clone(), self.volumes).await;
         let purged = purged.map_err(CliError::local)?;
-        empty(dir, &context.host.remove_tree)
+        empty(dir, &context.hooks.remove_tree)
             .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
         print::line(&format!(
             "removed {} containers, {} networks and {} volumes of cluster {cluster_id}, and the data \
@@ -81,7 +81,7 @@ fn lock(dir: &Path) -> Result<File> {
 }
 
 /// The directory itself stays: it may be a mount, or somebody else's to make.
-fn empty(dir: &Path, tree: &RemoveTree) -> std::io::Result<()> {
+fn empty(dir: &Path, tree: &RemoveTreeHook) -> std::io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         if entry.file_name() != IDENTITY {

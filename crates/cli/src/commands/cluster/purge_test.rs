@@ -2,14 +2,14 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::*;
-use crate::context::{Globals, Host, Purged};
+use crate::context::{Globals, Hooks, Purged};
 
 type Asked = Arc<Mutex<Vec<(String, String, bool)>>>;
 
 /// Notes what is to be removed from which Docker Engine.
 fn context(asked: &Asked) -> Context {
     let asked = Arc::clone(asked);
-    let host = Host {
+    let hooks = Hooks {
         verify_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
         restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
         purge: Box::new(move |docker, cluster, volumes| {
@@ -25,7 +25,7 @@ fn context(asked: &Asked) -> Context {
     };
     let globals =
         Globals { cluster: None, namespace: None, request_timeout: Duration::from_secs(1) };
-    Context::new(globals, host, clap::Command::new("quorate"))
+    Context::new(globals, hooks, clap::Command::new("quorate"))
 }
 
 async fn purge(dir: &Path, asked: &Asked) -> Result<ExitCode> {

@@ -53,10 +53,10 @@ impl Snapshot {
         let text = match self.action {
             Action::Save { file, stale } => save(&context.client()?, &file, stale).await?,
             Action::Verify { file } => {
-                (context.host.verify_snapshot)(file).await.map_err(CliError::local)?
+                (context.hooks.verify_snapshot)(file).await.map_err(CliError::local)?
             }
             Action::Restore(request) => {
-                (context.host.restore_snapshot)(request).await.map_err(CliError::local)?
+                (context.hooks.restore_snapshot)(request).await.map_err(CliError::local)?
             }
         };
         print::line(&text)?;

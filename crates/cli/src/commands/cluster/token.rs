@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use quorate_client::{DeleteOptions, Invitation, ListOptions, WriteOptions};
+use quorate_client::{DeleteOptions, JoinToken, ListOptions, WriteOptions};
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::k8s_openapi::api::core::v1::Secret;
 use quorate_objects::{kinds, time};
@@ -16,7 +16,7 @@ use crate::duration;
 use crate::error::{CliError, Result};
 use crate::output::{print, table};
 
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `quorate token`.
 #[derive(Args, Debug)]
@@ -104,14 +104,14 @@ async fn create(context: &Context, role: Role, ttl: Duration) -> Result<()> {
         if !starting || Instant::now() >= deadline {
             return Err(error.into());
         }
-        sleep(RETRY).await;
+        sleep(RETRY_INTERVAL).await;
     }
     // The master that has just applied the write knows the current members.
     let urls = client.members().await?.into_iter().map(|member| member.client_url);
     let masters = urls.filter(|url| !url.is_empty()).collect();
     let token = format!("{}.{}", token.id, token.secret);
-    let invitation = Invitation { masters, ca: tls.ca, token, master: role == Role::Master };
-    print::line(&invitation.to_string())
+    let join_token = JoinToken { masters, ca: tls.ca, token, master: role == Role::Master };
+    print::line(&join_token.to_string())
 }
 
 async fn list(context: &Context) -> Result<()> {

@@ -29,7 +29,7 @@ enum Format {
 
 impl Version {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let own = context.host.version;
+        let own = context.hooks.version;
         let mut value = json!({"clientVersion": own});
         let mut text = format!("Client Version: {own}\n");
         if !self.client {

@@ -7,14 +7,14 @@ use std::process::ExitCode;
 use clap::Args;
 use quorate_client::{Client, PatchOptions, PatchType};
 
-use crate::commands::kubectl::create::{Write, report};
+use crate::commands::kubectl::create::{WriteFlags, report};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::manifests::Item;
 use crate::{json, manifests, merge};
 
-/// How often a change of others between reading and writing is tolerated.
-const ATTEMPTS: usize = 5;
+/// How many times an apply is tried when it conflicts with concurrent writes.
+const MAX_ATTEMPTS: usize = 5;
 
 /// Arguments of `quorate apply`.
 #[derive(Args, Debug)]
@@ -26,7 +26,7 @@ pub struct Apply {
     #[arg(long, short = 'R')]
     recursive: bool,
     #[command(flatten)]
-    write: Write,
+    write: WriteFlags,
 }
 
 impl Apply {
@@ -48,13 +48,13 @@ impl Apply {
     }
 }
 
-async fn apply(client: &Client, item: &Item, write: &Write) -> Result<()> {
+async fn apply(client: &Client, item: &Item, write: &WriteFlags) -> Result<()> {
     let (kind, value) = (item.kind, &item.value);
     let (namespace, name) = (json::namespace(value), json::name(value));
     if name.is_empty() {
         return Err(CliError::local("metadata.name: Required value: apply needs a name"));
     }
-    for _ in 0..ATTEMPTS {
+    for _ in 0..MAX_ATTEMPTS {
         let current = match client.get(kind, namespace, name).await {
             Ok(object) => object,
             Err(error) if error.is_not_found() => {
@@ -67,12 +67,12 @@ async fn apply(client: &Client, item: &Item, write: &Write) -> Result<()> {
             Err(error) => return Err(error.into()),
         };
         let Some(patch) = merge::three_way(&current.value, value) else {
-            return write.say(&current.value, "unchanged");
+            return write.print_result(&current.value, "unchanged");
         };
         if write.client_only() {
             let mut value = current.value;
             merge::apply(&mut value, &patch);
-            return write.say(&value, "configured");
+            return write.print_result(&value, "configured");
         }
         // The lists in the patch were made from what was read, so it must still be that.
         let options = PatchOptions {
@@ -84,13 +84,13 @@ async fn apply(client: &Client, item: &Item, write: &Write) -> Result<()> {
             Err(error) if error.is_conflict() => {}
             Err(error) => return Err(error.into()),
             Ok(object) if object.revision == current.revision && !options.dry_run => {
-                return write.say(&object.value, "unchanged");
+                return write.print_result(&object.value, "unchanged");
             }
-            Ok(object) => return write.say(&object.value, "configured"),
+            Ok(object) => return write.print_result(&object.value, "configured"),
         }
     }
     Err(CliError::local(format!(
-        "{} {name:?} is being modified concurrently: gave up after {ATTEMPTS} conflicts",
+        "{} {name:?} is being modified concurrently: gave up after {MAX_ATTEMPTS} conflicts",
         kind.resource()
     )))
 }

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 
-use crate::commands::kubectl::create::Write;
+use crate::commands::kubectl::create::WriteFlags;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::resource;
@@ -35,7 +35,7 @@ pub struct Autoscale {
     #[arg(long)]
     name: Option<String>,
     #[command(flatten)]
-    write: Write,
+    write: WriteFlags,
 }
 
 impl Autoscale {

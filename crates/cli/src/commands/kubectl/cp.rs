@@ -15,9 +15,9 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::pods;
 
-const PIECE: usize = 64 * 1024;
-/// Bytes of a container's complaints that are kept.
-const COMPLAINTS: usize = 4096;
+const CHUNK_BYTES: usize = 64 * 1024;
+/// How much of the container's standard error is kept for the error message.
+const MAX_STDERR_BYTES: usize = 4096;
 
 /// Arguments of `quorate cp`.
 #[derive(Args, Debug)]
@@ -34,20 +34,20 @@ pub struct Cp {
     no_preserve: bool,
 }
 
-/// One side.
+/// The source or the destination of a copy.
 #[derive(Debug, PartialEq, Eq)]
-enum Place {
-    Here(PathBuf),
+enum Location {
+    Local(PathBuf),
     Pod { namespace: Option<String>, pod: String, path: String },
 }
 
-impl Place {
+impl Location {
     fn parse(text: &str) -> Result<Self> {
         // A local file may have a colon in its name: ./a:b.
         let Some((pod, path)) =
             text.split_once(':').filter(|(pod, _)| !pod.starts_with(['.', '/']))
         else {
-            return Ok(Self::Here(PathBuf::from(text)));
+            return Ok(Self::Local(PathBuf::from(text)));
         };
         let (namespace, pod) = match pod.split_once('/') {
             Some((namespace, pod)) => (Some(namespace.to_owned()), pod),
@@ -70,12 +70,12 @@ struct Container {
 
 impl Cp {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        match (Place::parse(&self.source)?, Place::parse(&self.destination)?) {
-            (Place::Here(source), Place::Pod { namespace, pod, path }) => {
+        match (Location::parse(&self.source)?, Location::parse(&self.destination)?) {
+            (Location::Local(source), Location::Pod { namespace, pod, path }) => {
                 let container = self.find(context, namespace, &pod).await?;
                 container.upload(&source, &path, self.no_preserve).await?;
             }
-            (Place::Pod { namespace, pod, path }, Place::Here(destination)) => {
+            (Location::Pod { namespace, pod, path }, Location::Local(destination)) => {
                 let container = self.find(context, namespace, &pod).await?;
                 container.download(&path, &destination, self.no_preserve).await?;
             }
@@ -179,7 +179,7 @@ impl Container {
         let (sender, pieces) = mpsc::channel(4);
         let prefix = normal(Path::new(path));
         let unpacking = tokio::task::spawn_blocking(move || {
-            unpack(Pieces { pieces, present: Bytes::new() }, &prefix, &target, !no_preserve)
+            unpack(ChunkReader { pieces, present: Bytes::new() }, &prefix, &target, !no_preserve)
         });
         let result = outcome(&mut output, Some(sender)).await;
         let unpacked = unpacking.await.map_err(|e| CliError::local(e.to_string()))?;
@@ -193,7 +193,7 @@ async fn outcome(
     output: &mut quorate_client::PodOutput,
     sink: Option<mpsc::Sender<Bytes>>,
 ) -> Result<()> {
-    let mut complaints = Vec::new();
+    let mut stderr = Vec::new();
     while let Some(data) = output.next().await? {
         match data {
             Data::Stdout(data) => {
@@ -204,12 +204,12 @@ async fn outcome(
                 }
             }
             Data::Stderr(data) => {
-                let room = COMPLAINTS.saturating_sub(complaints.len());
-                complaints.extend_from_slice(&data[..data.len().min(room)]);
+                let room = MAX_STDERR_BYTES.saturating_sub(stderr.len());
+                stderr.extend_from_slice(&data[..data.len().min(room)]);
             }
             Data::Exit(exit) if exit.code == 0 => return Ok(()),
             Data::Exit(exit) => {
-                let text = String::from_utf8_lossy(&complaints);
+                let text = String::from_utf8_lossy(&stderr);
                 return Err(CliError::local(format!(
                     "tar in the container exited with code {}: {}",
                     exit.code,
@@ -223,7 +223,7 @@ async fn outcome(
 
 /// Packs a file or folder under another name.
 fn pack(source: &Path, name: &Path, sender: mpsc::Sender<Bytes>) -> io::Result<()> {
-    let sink = io::BufWriter::with_capacity(PIECE, Sink(sender));
+    let sink = io::BufWriter::with_capacity(CHUNK_BYTES, Sink(sender));
     let mut archive = tar::Builder::new(sink);
     archive.follow_symlinks(false);
     if source.is_dir() {
@@ -248,13 +248,13 @@ impl Write for Sink {
     }
 }
 
-/// What comes from a container, for a reader that waits.
-struct Pieces {
+/// A blocking reader over the chunks received from a container.
+struct ChunkReader {
     pieces: mpsc::Receiver<Bytes>,
     present: Bytes,
 }
 
-impl Read for Pieces {
+impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.present.is_empty() {
             match self.pieces.blocking_recv() {
@@ -312,8 +312,8 @@ mod tests {
 
     #[test]
     fn places_are_local_or_in_a_pod() {
-        let pod = |text: &str| Place::parse(text).unwrap();
-        let in_pod = |namespace: Option<&str>| Place::Pod {
+        let pod = |text: &str| Location::parse(text).unwrap();
+        let in_pod = |namespace: Option<&str>| Location::Pod {
             namespace: namespace.map(str::to_owned),
             pod: "p".into(),
             path: "/a:b".into(),
@@ -321,9 +321,9 @@ mod tests {
         assert_eq!(pod("p:/a:b"), in_pod(None));
         assert_eq!(pod("ns/p:/a:b"), in_pod(Some("ns")));
         for local in ["./p:a", "/p:a", "file"] {
-            assert_eq!(pod(local), Place::Here(local.into()));
+            assert_eq!(pod(local), Location::Local(local.into()));
         }
-        assert!(Place::parse("p:").is_err() && Place::parse("a/b/p:/x").is_err());
+        assert!(Location::parse("p:").is_err() && Location::parse("a/b/p:/x").is_err());
     }
 
     fn archive(entries: &[(&str, tar::EntryType)]) -> Vec<u8> {
@@ -371,7 +371,7 @@ mod tests {
         let (sender, pieces) = mpsc::channel(64);
         pack(folder.path(), Path::new("new"), sender).unwrap();
         let target = folder.path().join("out");
-        let pieces = Pieces { pieces, present: Bytes::new() };
+        let pieces = ChunkReader { pieces, present: Bytes::new() };
         unpack(pieces, Path::new("new"), &target, true).unwrap();
         assert_eq!(std::fs::read(target.join("f")).unwrap().len(), 200_000);
     }

@@ -19,7 +19,7 @@ use crate::{json, manifests};
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
 pub struct Create {
     #[command(subcommand)]
-    what: Option<What>,
+    what: Option<Resource>,
     /// Manifest files or directories, or - for standard input
     #[arg(long, short, value_name = "FILE", required = true)]
     filename: Vec<PathBuf>,
@@ -27,12 +27,12 @@ pub struct Create {
     #[arg(long, short = 'R')]
     recursive: bool,
     #[command(flatten)]
-    write: Write,
+    write: WriteFlags,
 }
 
 /// Flags of all verbs that write objects.
 #[derive(Args, Clone, Debug, Default)]
-pub struct Write {
+pub struct WriteFlags {
     /// Dry run mode: client only prints the object; server validates it without persisting it
     #[arg(long, default_value = "none", default_missing_value = "client", num_args = 0..=1,
           require_equals = true, value_parser = ["none", "client", "server"])]
@@ -43,7 +43,7 @@ pub struct Write {
 }
 
 #[derive(Subcommand, Debug)]
-enum What {
+enum Resource {
     /// Create a deployment
     #[command(visible_alias = "deploy")]
     Deployment {
@@ -58,7 +58,7 @@ enum What {
         #[arg(long)]
         port: Option<u16>,
         #[command(flatten)]
-        write: Write,
+        write: WriteFlags,
         /// Command to run in the container, after --
         #[arg(last = true)]
         command: Vec<String>,
@@ -73,7 +73,7 @@ enum What {
         #[arg(long, value_name = "cronjob/NAME")]
         from: Option<String>,
         #[command(flatten)]
-        write: Write,
+        write: WriteFlags,
         /// Command to run in the container, after --
         #[arg(last = true)]
         command: Vec<String>,
@@ -92,7 +92,7 @@ enum What {
         #[arg(long, default_value = "OnFailure", value_parser = ["OnFailure", "Never"])]
         restart: String,
         #[command(flatten)]
-        write: Write,
+        write: WriteFlags,
         /// Command to run in the container, after --
         #[arg(last = true)]
         command: Vec<String>,
@@ -102,7 +102,7 @@ enum What {
     Namespace {
         name: String,
         #[command(flatten)]
-        write: Write,
+        write: WriteFlags,
     },
     /// Create a config map
     #[command(visible_alias = "cm")]
@@ -115,7 +115,7 @@ enum What {
         #[arg(long, value_name = "[KEY=]FILE")]
         from_file: Vec<String>,
         #[command(flatten)]
-        write: Write,
+        write: WriteFlags,
     },
 }
 
@@ -156,7 +156,7 @@ pub fn report(origin: &str, error: CliError) -> Result<()> {
     Ok(())
 }
 
-impl Write {
+impl WriteFlags {
     /// For the client.
     pub fn options(&self) -> WriteOptions {
         WriteOptions { dry_run: self.dry_run == "server", ..WriteOptions::default() }
@@ -174,11 +174,11 @@ impl Write {
         } else {
             client.create(&value, &self.options()).await?.value
         };
-        self.say(&value, "created")
+        self.print_result(&value, "created")
     }
 
     /// Prints what happened to an object, or the object.
-    pub fn say(&self, value: &Value, verb: &str) -> Result<()> {
+    pub fn print_result(&self, value: &Value, verb: &str) -> Result<()> {
         let name = reference(kind_of(value)?, json::name(value));
         match &self.output {
             None | Some(Format::Wide) => {
@@ -198,8 +198,8 @@ impl Write {
     }
 }
 
-impl What {
-    async fn object(self, client: &Client, namespace: &str) -> Result<(Value, Write)> {
+impl Resource {
+    async fn object(self, client: &Client, namespace: &str) -> Result<(Value, WriteFlags)> {
         match self {
             Self::Job { name, from: Some(from), write, .. } => {
                 let target = [from];

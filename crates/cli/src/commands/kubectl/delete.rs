@@ -15,8 +15,8 @@ use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::{duration, json, manifests, resource};
 
-/// When `--timeout` says nothing.
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+/// Used in place of a timeout of 0, so that nothing waits forever.
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `quorate delete`.
 #[derive(Args, Debug)]
@@ -66,14 +66,14 @@ pub struct Delete {
     output: Option<String>,
 }
 
-struct Victim {
+struct ObjectRef {
     kind: &'static Kind,
     namespace: String,
     name: String,
 }
 
-struct Dying {
-    victim: Victim,
+struct PendingDeletion {
+    victim: ObjectRef,
     uid: String,
 }
 
@@ -94,7 +94,7 @@ impl Delete {
         for victim in victims {
             match self.delete(&client, &victim, grace).await {
                 Ok(None) => {}
-                Ok(Some(uid)) => dying.push(Dying { victim, uid }),
+                Ok(Some(uid)) => dying.push(PendingDeletion { victim, uid }),
                 Err(error) if error.is_not_found() && self.may_be_gone() => {}
                 Err(CliError::BrokenPipe) => return Err(CliError::BrokenPipe),
                 Err(error) => {
@@ -132,14 +132,14 @@ impl Delete {
     }
 
     /// What the files name and the label selector leaves; and whether a document was wrong.
-    fn victims_in_files(&self, namespace: Option<&str>) -> Result<(Vec<Victim>, bool)> {
+    fn victims_in_files(&self, namespace: Option<&str>) -> Result<(Vec<ObjectRef>, bool)> {
         let found = manifests::read(&self.filename, self.recursive, namespace)?;
         for problem in &found.problems {
             eprintln!("{problem}");
         }
         let selector = self.selectors.labels()?;
         let selected = |item: &&manifests::Item| selector.matches(&json::labels(&item.value));
-        let victim = |item: &manifests::Item| Victim {
+        let victim = |item: &manifests::Item| ObjectRef {
             kind: item.kind,
             namespace: json::namespace(&item.value).to_owned(),
             name: json::name(&item.value).to_owned(),
@@ -148,7 +148,7 @@ impl Delete {
         Ok((victims, !found.problems.is_empty()))
     }
 
-    async fn victims(&self, context: &Context, client: &Client) -> Result<Vec<Victim>> {
+    async fn victims(&self, context: &Context, client: &Client) -> Result<Vec<ObjectRef>> {
         let mut victims = Vec::new();
         for target in resource::parse(&self.what)? {
             let kind = target.kind;
@@ -160,7 +160,7 @@ impl Delete {
                     ));
                 }
                 let (namespace, name) = (namespace.to_owned(), name.to_owned());
-                victims.push(Victim { kind, namespace, name });
+                victims.push(ObjectRef { kind, namespace, name });
                 continue;
             }
             if !self.all && !self.selectors.any() {
@@ -170,8 +170,11 @@ impl Delete {
                 ));
             }
             let (_, found) = list_all(client, kind, self.selectors.options(namespace)).await?;
-            let victim =
-                |o: quorate_client::Object| Victim { kind, namespace: o.namespace, name: o.name };
+            let victim = |o: quorate_client::Object| ObjectRef {
+                kind,
+                namespace: o.namespace,
+                name: o.name,
+            };
             victims.extend(found.into_iter().map(victim));
         }
         Ok(victims)
@@ -181,7 +184,7 @@ impl Delete {
     async fn delete(
         &self,
         client: &Client,
-        victim: &Victim,
+        victim: &ObjectRef,
         grace: Option<u32>,
     ) -> Result<Option<String>> {
         let options = DeleteOptions {
@@ -217,8 +220,8 @@ impl Delete {
         Ok((!deleted.gone).then_some(deleted.object.uid))
     }
 
-    async fn wait_gone(&self, client: &Client, dying: &[Dying]) -> Result<()> {
-        let limit = if self.timeout.is_zero() { LONGEST } else { self.timeout };
+    async fn wait_gone(&self, client: &Client, dying: &[PendingDeletion]) -> Result<()> {
+        let limit = if self.timeout.is_zero() { MAX_TIMEOUT } else { self.timeout };
         let deadline = Instant::now() + limit;
         for one in dying {
             timeout_at(deadline, gone(client, one)).await.map_err(|_| {
@@ -233,8 +236,8 @@ impl Delete {
 }
 
 /// Waits until the object is gone, or another one has its name.
-async fn gone(client: &Client, dying: &Dying) -> Result<()> {
-    let Victim { kind, namespace, name } = &dying.victim;
+async fn gone(client: &Client, dying: &PendingDeletion) -> Result<()> {
+    let ObjectRef { kind, namespace, name } = &dying.victim;
     let watch = || {
         let options = WatchOptions {
             namespace: namespace.clone(),

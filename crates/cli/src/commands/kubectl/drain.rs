@@ -16,10 +16,11 @@ use crate::output::print;
 use crate::{duration, resource};
 
 /// Between attempts to evict a pod that a disruption budget keeps.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Between looks whether a pod is gone.
-const POLL: Duration = Duration::from_millis(200);
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Used in place of a timeout of 0, so that nothing waits forever.
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `quorate drain`.
 #[derive(Args, Debug)]
@@ -62,7 +63,7 @@ enum Verdict {
 impl Drain {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let client = context.client()?;
-        let limit = if self.timeout.is_zero() { LONGEST } else { self.timeout };
+        let limit = if self.timeout.is_zero() { MAX_TIMEOUT } else { self.timeout };
         let deadline = Instant::now() + limit;
         cordon::set(context, &self.nodes, true).await?;
         for name in &self.nodes {
@@ -151,11 +152,11 @@ impl Drain {
                 }
                 Err(error) => return Err(error.into()),
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         loop {
             match client.get(kind, namespace, name).await {
-                Ok(now) if now.uid == pod.uid => tokio::time::sleep(POLL).await,
+                Ok(now) if now.uid == pod.uid => tokio::time::sleep(POLL_INTERVAL).await,
                 Ok(_) => break,
                 Err(error) if error.is_not_found() => break,
                 Err(error) => return Err(error.into()),

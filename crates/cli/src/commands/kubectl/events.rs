@@ -10,7 +10,7 @@ use crate::commands::kubectl::get::View;
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json;
-use crate::output::table::{self, Growing};
+use crate::output::table::{self, StreamingTable};
 use crate::output::{Format, print};
 use crate::resource;
 
@@ -62,7 +62,7 @@ impl Events {
             self.print(&view, &found, namespace)?;
             return Ok(ExitCode::SUCCESS);
         }
-        let mut table = Growing::default();
+        let mut table = StreamingTable::default();
         let mut first = !self.no_headers;
         self.stream(&view, &mut table, &mut first, &found)?;
         let watch = WatchOptions {
@@ -124,7 +124,7 @@ impl Events {
     fn stream(
         &self,
         view: &View,
-        table: &mut Growing,
+        table: &mut StreamingTable,
         first: &mut bool,
         events: &[Value],
     ) -> Result<()> {

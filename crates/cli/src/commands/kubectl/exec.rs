@@ -8,7 +8,7 @@ use quorate_client::v1::{AttachOptions, ExecOptions};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::terminal::{self, Joined};
+use crate::terminal::{self, StreamOptions};
 use crate::{duration, json, pods};
 
 /// Which container, and how our side is joined to it.
@@ -52,7 +52,7 @@ pub struct Attach {
 }
 
 /// A container that runs.
-struct Found {
+struct RunningContainer {
     namespace: String,
     pod: String,
     container: String,
@@ -60,17 +60,17 @@ struct Found {
 }
 
 impl Target {
-    async fn find(&self, context: &Context) -> Result<Found> {
+    async fn find(&self, context: &Context) -> Result<RunningContainer> {
         let client = context.client()?;
         let pod = pods::one(context, &client, &self.what).await?;
         let container = pods::container(&pod, self.container.as_deref())?;
         let (namespace, name) = (pod.namespace.clone(), pod.name.clone());
-        let patience = self.pod_running_timeout;
-        let pod = pods::wait_begun(&client, &namespace, &name, &container, patience).await?;
+        let timeout = self.pod_running_timeout;
+        let pod = pods::wait_started(&client, &namespace, &name, &container, timeout).await?;
         let spec = json::list(&pod.value, "/spec/containers").iter();
         let mut spec = spec.filter(|c| json::text(c, "/name") == container);
         let tty = spec.next().and_then(|c| c.pointer("/tty")?.as_bool()) == Some(true);
-        Ok(Found { namespace, pod: name, container, tty })
+        Ok(RunningContainer { namespace, pod: name, container, tty })
     }
 }
 
@@ -88,8 +88,8 @@ impl Exec {
         };
         let client = context.client()?;
         let stream = client.exec(&found.namespace, &found.pod, options).await?;
-        let joined = Joined { stdin: self.target.stdin, tty };
-        match terminal::join(stream, joined).await? {
+        let streams = StreamOptions { stdin: self.target.stdin, tty };
+        match terminal::join(stream, streams).await? {
             Some(0) => Ok(ExitCode::SUCCESS),
             Some(code) => {
                 if !self.target.quiet {
@@ -124,7 +124,7 @@ impl Attach {
         }
         let client = context.client()?;
         let stream = client.attach(&found.namespace, &found.pod, options).await?;
-        terminal::join(stream, Joined { stdin: self.target.stdin, tty }).await?;
+        terminal::join(stream, StreamOptions { stdin: self.target.stdin, tty }).await?;
         Ok(ExitCode::SUCCESS)
     }
 }

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::json;
-use crate::output::table::{self, Growing};
+use crate::output::table::{self, StreamingTable};
 use crate::output::{Format, print};
 use crate::resource::{self, Target, reference};
 
@@ -235,7 +235,7 @@ impl Get {
             client.get_with(kind, &list.namespace, name, self.stale).await?;
         }
         let view = self.view(kind, false);
-        let mut printer = Stream { table: Growing::default(), headings: !self.no_headers };
+        let mut printer = Stream { table: StreamingTable::default(), headings: !self.no_headers };
         let (revision, items) = list_all(client, kind, list.clone()).await?;
         if !self.watch_only {
             let items: Vec<Value> = items.into_iter().map(|object| object.value).collect();
@@ -264,7 +264,7 @@ impl Get {
 
 /// Prints objects as they change.
 struct Stream {
-    table: Growing,
+    table: StreamingTable,
     headings: bool,
 }
 

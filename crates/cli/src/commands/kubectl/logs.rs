@@ -13,8 +13,8 @@ use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::{duration, pods, resource};
 
-/// Lines of each pod that a selector finds, unless --tail says otherwise.
-const TAIL_OF_MANY: i64 = 10;
+/// Default for --tail when a selector is given.
+const SELECTOR_DEFAULT_TAIL: i64 = 10;
 
 /// Arguments of `quorate logs`.
 #[derive(Args, Debug)]
@@ -142,14 +142,15 @@ impl Logs {
             follow: self.follow,
             previous: self.previous,
             timestamps: self.timestamps,
-            tail_lines: self.tail.unwrap_or(if many { TAIL_OF_MANY } else { -1 }),
+            tail_lines: self.tail.unwrap_or(if many { SELECTOR_DEFAULT_TAIL } else { -1 }),
             since_seconds: self.since.map_or(0, |since| since.as_secs().max(1)),
             limit_bytes: self.limit_bytes,
             since_time: self.since_time.map(|time| time.to_string()).unwrap_or_default(),
             stream: String::new(),
         };
         if self.follow {
-            pods::wait_begun(&client, namespace, pod, container, self.pod_running_timeout).await?;
+            pods::wait_started(&client, namespace, pod, container, self.pod_running_timeout)
+                .await?;
         }
         let mut stream = client.logs(namespace, pod, options).await?;
         if !self.prefix {

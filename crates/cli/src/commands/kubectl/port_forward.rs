@@ -20,9 +20,9 @@ use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::{duration, json, pods, resource};
 
-/// Connections at the same time.
-const CONNECTIONS: usize = 512;
-const PIECE: usize = 64 * 1024;
+/// Maximum number of concurrent connections.
+const MAX_CONNECTIONS: usize = 512;
+const CHUNK_BYTES: usize = 64 * 1024;
 
 /// Arguments of `quorate port-forward`.
 #[derive(Args, Debug)]
@@ -67,13 +67,13 @@ impl PortForward {
             .collect::<Result<_>>()?;
         let first = pods::container(&pod, None)?;
         let (namespace, name) = (pod.namespace.clone(), pod.name.clone());
-        pods::wait_begun(&client, &namespace, &name, &first, self.pod_running_timeout).await?;
+        pods::wait_started(&client, &namespace, &name, &first, self.pod_running_timeout).await?;
         let to = Arc::new(Destination { client, namespace, pod: name });
         let mut listeners = Vec::new();
         for pair in &pairs {
             listeners.extend(self.listen(pair).await?);
         }
-        let limit = Arc::new(Semaphore::new(CONNECTIONS));
+        let limit = Arc::new(Semaphore::new(MAX_CONNECTIONS));
         let serving = listeners
             .into_iter()
             .map(|(listener, port)| serve(listener, port, Arc::clone(&to), Arc::clone(&limit)));
@@ -198,12 +198,12 @@ async fn forward(connection: TcpStream, port: u16, to: &Destination) -> Result<(
     let PodStream { input, mut output } = opened?;
     let (mut reader, mut writer) = connection.into_split();
     let upwards = async {
-        let mut buffer = BytesMut::with_capacity(PIECE);
+        let mut buffer = BytesMut::with_capacity(CHUNK_BYTES);
         while reader.read_buf(&mut buffer).await.is_ok_and(|count| count > 0) {
             if input.write(buffer.split().freeze()).await.is_err() {
                 return;
             }
-            buffer.reserve(PIECE);
+            buffer.reserve(CHUNK_BYTES);
         }
         let _ = input.end().await;
         // The pod may still have something to say.

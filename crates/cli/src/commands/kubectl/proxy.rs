@@ -23,12 +23,12 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
 
-/// Connections at the same time.
-const CONNECTIONS: usize = 512;
-/// More than a master takes.
-const BODY: usize = 8 << 20;
-/// What is about one connection, and not about the request.
-const HOP: [HeaderName; 5] =
+/// Maximum number of concurrent connections.
+const MAX_CONNECTIONS: usize = 512;
+/// Request body limit; larger than any request that a master accepts.
+const MAX_BODY_BYTES: usize = 8 << 20;
+/// Headers that apply to one connection and are not forwarded.
+const HOP_BY_HOP_HEADERS: [HeaderName; 5] =
     [CONNECTION, HOST, TRANSFER_ENCODING, UPGRADE, HeaderName::from_static("keep-alive")];
 
 /// Arguments of `quorate proxy`.
@@ -67,15 +67,15 @@ impl Proxy {
 }
 
 async fn accept(listener: TcpListener, client: Client) -> Result<()> {
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
-        // The places are never closed.
-        let place = Arc::clone(&places).acquire_owned().await;
+        // The semaphore is never closed.
+        let permit = Arc::clone(&permits).acquire_owned().await;
         let (stream, _) = listener.accept().await?;
         let client = client.clone();
         // Task "proxied connection": ends with its connection, and what fails is the client's matter.
         tokio::spawn(async move {
-            let _place = place;
+            let _permit = permit;
             let _ = serve(stream, client).await;
         });
     }
@@ -100,10 +100,10 @@ async fn serve(stream: TcpStream, client: Client) -> hyper::Result<()> {
 
 async fn pass(client: &Client, request: Request<Incoming>) -> Response<Body> {
     let (mut parts, body) = request.into_parts();
-    let Ok(body) = Limited::new(body, BODY).collect().await else {
+    let Ok(body) = Limited::new(body, MAX_BODY_BYTES).collect().await else {
         return refuse(StatusCode::PAYLOAD_TOO_LARGE, "the request body is too large or truncated");
     };
-    HOP.iter().for_each(|name| drop(parts.headers.remove(name)));
+    HOP_BY_HOP_HEADERS.iter().for_each(|name| drop(parts.headers.remove(name)));
     parts.version = Version::HTTP_2;
     let answer = client.http(Request::from_parts(parts, body.to_bytes())).await;
     match answer {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
-use crate::commands::kubectl::create::Write;
+use crate::commands::kubectl::create::WriteFlags;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 
@@ -36,7 +36,7 @@ pub struct Run {
     #[arg(long)]
     command: bool,
     #[command(flatten)]
-    write: Write,
+    write: WriteFlags,
     /// Arguments for the container, after --
     #[arg(last = true, value_name = "ARGS")]
     args: Vec<String>,

@@ -13,7 +13,7 @@ use crate::output::print;
 use crate::resource::{self, reference};
 use crate::{duration, json};
 
-const POLL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Arguments of `quorate scale`.
 #[derive(Args, Debug)]
@@ -96,7 +96,7 @@ impl Scale {
                 if ready == i64::from(self.replicas) && all == ready {
                     return Ok::<_, CliError>(());
                 }
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(self.timeout, done)

@@ -43,11 +43,11 @@ impl Set {
             let Some(name) = target.name else {
                 return Err(CliError::local("required resource not specified: TYPE/NAME"));
             };
-            let Some(place) = place_of(kind.kind) else {
+            let Some(path) = pod_spec_path(kind.kind) else {
                 return Err(CliError::local(format!("a {} has no containers", kind.singular)));
             };
             let object = client.get(kind, context.namespace(), name).await?;
-            let Some(patch) = patch(&object.value, place, &images)? else { continue };
+            let Some(patch) = patch(&object.value, path, &images)? else { continue };
             let options = PatchOptions::default();
             let (namespace, how) = (context.namespace(), PatchType::Strategic);
             client.patch(kind, namespace, name, how, &patch, &options).await?;
@@ -58,7 +58,7 @@ impl Set {
 }
 
 /// Where the pod spec of a kind is.
-fn place_of(kind: &str) -> Option<&'static [&'static str]> {
+fn pod_spec_path(kind: &str) -> Option<&'static [&'static str]> {
     match kind {
         "Pod" => Some(&["spec"]),
         "Deployment" | "ReplicaSet" | "StatefulSet" | "DaemonSet" | "Job" => {
@@ -70,8 +70,8 @@ fn place_of(kind: &str) -> Option<&'static [&'static str]> {
 }
 
 /// The patch that sets the images; `None`: they are so already.
-fn patch(object: &Value, place: &[&str], images: &[String]) -> Result<Option<Value>> {
-    let pointer = format!("/{}", place.join("/"));
+fn patch(object: &Value, path: &[&str], images: &[String]) -> Result<Option<Value>> {
+    let pointer = format!("/{}", path.join("/"));
     let mut spec = json!({});
     for image in images {
         let (name, image) = image.split_once('=').unwrap_or((image, ""));
@@ -100,7 +100,7 @@ fn patch(object: &Value, place: &[&str], images: &[String]) -> Result<Option<Val
     if spec.as_object().is_none_or(serde_json::Map::is_empty) {
         return Ok(None);
     }
-    Ok(Some(place.iter().rev().fold(spec, |inner, field| json!({*field: inner}))))
+    Ok(Some(path.iter().rev().fold(spec, |inner, field| json!({*field: inner}))))
 }
 
 #[cfg(test)]
@@ -111,9 +111,9 @@ mod tests {
     fn patches_name_what_changes() {
         let containers = json!([{"name": "a", "image": "x:1"}, {"name": "b", "image": "y:1"}]);
         let web = json!({"spec": {"template": {"spec": {"containers": containers}}}});
-        let place = place_of("Deployment").unwrap();
+        let path = pod_spec_path("Deployment").unwrap();
         let of = |images: &[&str]| {
-            patch(&web, place, &images.iter().map(|i| (*i).to_owned()).collect::<Vec<_>>())
+            patch(&web, path, &images.iter().map(|i| (*i).to_owned()).collect::<Vec<_>>())
         };
         let one = of(&["a=x:2"]).unwrap().unwrap();
         let changed = json!([{"name": "a", "image": "x:2"}]);

@@ -16,21 +16,21 @@ use crate::{json, resource};
 #[derive(Args, Debug)]
 pub struct Top {
     #[command(subcommand)]
-    what: What,
+    what: Resource,
 }
 
 #[derive(Subcommand, Debug)]
-enum What {
+enum Resource {
     /// Show CPU and memory usage of nodes
     #[command(visible_aliases = ["nodes", "no"])]
-    Node(Which),
+    Node(UsageArgs),
     /// Show CPU and memory usage of pods
     #[command(visible_aliases = ["pods", "po"])]
     Pod(Pods),
 }
 
 #[derive(Args, Debug)]
-struct Which {
+struct UsageArgs {
     /// Show only the object with this name
     name: Option<String>,
     #[command(flatten)]
@@ -46,7 +46,7 @@ struct Which {
 #[derive(Args, Debug)]
 struct Pods {
     #[command(flatten)]
-    which: Which,
+    which: UsageArgs,
     /// Include objects in all namespaces
     #[arg(long, short = 'A')]
     all_namespaces: bool,
@@ -86,14 +86,14 @@ type Row = (Vec<String>, Usage);
 impl Top {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         match self.what {
-            What::Node(which) => nodes(context, &which).await?,
-            What::Pod(pods) => self::pods(context, &pods).await?,
+            Resource::Node(which) => nodes(context, &which).await?,
+            Resource::Pod(pods) => self::pods(context, &pods).await?,
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-async fn nodes(context: &Context, which: &Which) -> Result<()> {
+async fn nodes(context: &Context, which: &UsageArgs) -> Result<()> {
     let client = context.client()?;
     let used: BTreeMap<String, Usage> = client
         .usage()
@@ -192,7 +192,7 @@ async fn pods(context: &Context, pods: &Pods) -> Result<()> {
     show(&titles, rows, which)
 }
 
-fn show(titles: &[&str], mut rows: Vec<Row>, which: &Which) -> Result<()> {
+fn show(titles: &[&str], mut rows: Vec<Row>, which: &UsageArgs) -> Result<()> {
     match which.sort_by {
         Some(Sort::Cpu) => rows.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.cpu_nanocores)),
         Some(Sort::Memory) => rows.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.memory_bytes)),

@@ -30,7 +30,7 @@ pub struct Wait {
     #[arg(long = "for", value_name = "WHAT", value_parser = Goal::parse)]
     goal: Goal,
     /// How long to wait; 0 checks once, and a negative value waits for a week
-    #[arg(long, default_value = "30s", allow_hyphen_values = true, value_parser = patience)]
+    #[arg(long, default_value = "30s", allow_hyphen_values = true, value_parser = parse_timeout)]
     timeout: Duration,
     #[command(flatten)]
     selectors: Selectors,
@@ -42,7 +42,7 @@ pub struct Wait {
     all_namespaces: bool,
 }
 
-fn patience(text: &str) -> Result<Duration, String> {
+fn parse_timeout(text: &str) -> Result<Duration, String> {
     match text.strip_prefix('-') {
         Some(negative) => duration::parse(negative).map(|_| WEEK),
         None => duration::parse(text),
@@ -253,9 +253,9 @@ mod tests {
 
     #[test]
     fn less_than_no_time_is_a_week() {
-        assert_eq!(patience("0"), Ok(Duration::ZERO));
-        assert_eq!(patience("1m"), Ok(Duration::from_secs(60)));
-        assert_eq!(patience("-1s"), Ok(WEEK));
-        assert!(patience("-").is_err() && patience("soon").is_err());
+        assert_eq!(parse_timeout("0"), Ok(Duration::ZERO));
+        assert_eq!(parse_timeout("1m"), Ok(Duration::from_secs(60)));
+        assert_eq!(parse_timeout("-1s"), Ok(WEEK));
+        assert!(parse_timeout("-").is_err() && parse_timeout("soon").is_err());
     }
 }

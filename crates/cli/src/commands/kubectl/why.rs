@@ -28,14 +28,14 @@ pub struct Why {
     output: Option<Format>,
 }
 
-/// All that is known.
-struct Known {
+/// Everything known about a pod's scheduling.
+struct Explanation {
     namespace: String,
     name: String,
     /// `None`: it does not exist (any more).
     pod: Option<Value>,
     /// `None`: the scheduler does not know it.
-    told: Option<v1::ExplainResponse>,
+    response: Option<v1::ExplainResponse>,
     events: Vec<Value>,
 }
 
@@ -49,25 +49,25 @@ impl Why {
                 return Err(CliError::local(text));
             }
         };
-        let known = Known::ask(&context.client()?, context.namespace(), name).await?;
+        let known = Explanation::ask(&context.client()?, context.namespace(), name).await?;
         match &self.output {
             Some(Format::Json) => print::text(&print::to_json(&known.json())?)?,
             Some(Format::Yaml) => print::text(&print::to_yaml(&known.json())?)?,
             Some(Format::JsonPath(path)) => print::text(&print::to_path(path, &known.json())?)?,
             Some(_) => return Err(CliError::local("-o must be json, yaml or jsonpath=TEMPLATE")),
-            None => print::text(&known.words(quorate_objects::time::timestamp()))?,
+            None => print::text(&known.render(quorate_objects::time::timestamp()))?,
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-impl Known {
+impl Explanation {
     async fn ask(client: &Client, namespace: &str, name: &str) -> Result<Self> {
-        let told = client.explain(namespace, name).await.map_err(CliError::from);
-        let told = match told {
+        let response = client.explain(namespace, name).await.map_err(CliError::from);
+        let response = match response {
             // Another scheduler's pod has a status and events all the same.
             Err(error) if error.is("BadRequest") => None,
-            told => unless_absent(told)?,
+            response => unless_absent(response)?,
         };
         let pod = client.get(resource::by_name("pods")?, namespace, name).await;
         let pod = unless_absent(pod.map(|pod| pod.value).map_err(CliError::from))?;
@@ -79,15 +79,15 @@ impl Known {
         let events = list_all(client, resource::by_name("events")?, options).await?.1;
         let mut events: Vec<Value> = events.into_iter().map(|event| event.value).collect();
         sort(&mut events);
-        if told.is_none() && pod.is_none() && events.is_empty() {
+        if response.is_none() && pod.is_none() && events.is_empty() {
             let message = format!("pods \"{name}\" not found");
             return Err(CliError::Server { reason: "NotFound".into(), message });
         }
-        Ok(Self { namespace: namespace.to_owned(), name: name.to_owned(), pod, told, events })
+        Ok(Self { namespace: namespace.to_owned(), name: name.to_owned(), pod, response, events })
     }
 
     fn decision(&self) -> Option<&v1::SchedulingDecision> {
-        self.told.as_ref()?.decision.as_ref()
+        self.response.as_ref()?.decision.as_ref()
     }
 
     fn status(&self) -> &str {
@@ -108,8 +108,8 @@ impl Known {
     fn conditions(&self) -> impl Iterator<Item = &Value> {
         let all = self.pod.as_ref().map_or(&[][..], |pod| list(pod, "/status/conditions"));
         all.iter().filter(|condition| {
-            let told = ["PodScheduled", "DisruptionTarget"].contains(&text(condition, "/type"));
-            told && !text(condition, "/reason").is_empty()
+            let relevant = ["PodScheduled", "DisruptionTarget"].contains(&text(condition, "/type"));
+            relevant && !text(condition, "/reason").is_empty()
         })
     }
 
@@ -133,21 +133,21 @@ impl Known {
                 "preemption": preemption,
             })
         });
-        let history = self.told.iter().flat_map(|told| &told.history).map(|h| {
+        let history = self.response.iter().flat_map(|response| &response.history).map(|h| {
             json!({"first": time(h.first_ms), "last": time(h.last_ms), "count": h.count,
                    "what": h.what})
         });
-        let decided = self.told.as_ref().and_then(|told| told.decided_at_ms);
+        let decided = self.response.as_ref().and_then(|response| response.decided_at_ms);
         json!({
             "namespace": self.namespace, "name": self.name, "status": self.status(),
-            "node": self.node(), "term": self.told.as_ref().map(|told| told.term),
+            "node": self.node(), "term": self.response.as_ref().map(|response| response.term),
             "recorded": decided.is_some(), "decidedAt": decided.map(time), "decision": decision,
             "conditions": self.conditions().collect::<Vec<_>>(),
             "history": history.collect::<Vec<_>>(), "events": self.events,
         })
     }
 
-    fn words(&self, now: Timestamp) -> String {
+    fn render(&self, now: Timestamp) -> String {
         let mut w = Writer::new(now);
         w.field("Pod", &format!("{}/{}", self.namespace, self.name));
         w.field("Status", self.status());
@@ -158,16 +158,16 @@ impl Known {
                 &format!("{}: {}", text(condition, "/reason"), text(condition, "/message")),
             );
         }
-        if let (Some(told), Some(decision)) = (&self.told, self.decision()) {
-            let when = match told.decided_at_ms {
-                Some(at) => format!("{} ago, in term {}", ago(at, now), told.term),
+        if let (Some(response), Some(decision)) = (&self.response, self.decision()) {
+            let when = match response.decided_at_ms {
+                Some(at) => format!("{} ago, in term {}", ago(at, now), response.term),
                 None => "just now, by simulation: the current leader has no record of \
                          the decision"
                     .to_owned(),
             };
             w.field("Decided", &when);
             show_decision(decision, &mut w);
-            show_history(&told.history, now, &mut w);
+            show_history(&response.history, now, &mut w);
         } else {
             w.field("Decided", "by another scheduler, or too long ago to be on record");
         }

@@ -1,6 +1,6 @@
 use super::*;
 
-fn told() -> v1::ExplainResponse {
+fn response() -> v1::ExplainResponse {
     let part = |name: &str, points| v1::SchedulingScorePart { name: name.into(), points };
     let score = |node: &str, spread| v1::SchedulingScore {
         node: node.into(),
@@ -35,17 +35,23 @@ fn told() -> v1::ExplainResponse {
     }
 }
 
-fn known(pod: Option<Value>, told: Option<v1::ExplainResponse>) -> Known {
+fn known(pod: Option<Value>, response: Option<v1::ExplainResponse>) -> Explanation {
     let event = json!({"reason": "Preempted", "message": "Preempted by default/big on node n2",
                        "count": 1, "lastTimestamp": "1970-01-01T00:00:05Z"});
-    Known { namespace: "default".into(), name: "web".into(), pod, told, events: vec![event] }
+    Explanation {
+        namespace: "default".into(),
+        name: "web".into(),
+        pod,
+        response,
+        events: vec![event],
+    }
 }
 
 #[test]
 fn a_running_pod() {
     let pod = json!({"spec": {"nodeName": "n2"}, "status": {"phase": "Running"}});
     let now = Timestamp::from_millisecond(61_000).expect("a time");
-    let words = known(Some(pod), Some(told())).words(now);
+    let output = known(Some(pod), Some(response())).render(now);
     for line in [
         "Status:                 Running",
         "Decided:                60s ago, in term 3",
@@ -56,19 +62,19 @@ fn a_running_pod() {
         "  60s    2       assigned to n2",
         "  56s    1       Preempted   Preempted by default/big on node n2",
     ] {
-        assert!(words.lines().any(|l| l == line), "{line:?} is not in\n{words}");
+        assert!(output.lines().any(|l| l == line), "{line:?} is not in\n{output}");
     }
 }
 
 #[test]
 fn a_pod_that_is_gone_and_whose_record_is_gone() {
-    let words = known(None, None).words(Timestamp::UNIX_EPOCH);
-    assert!(words.contains("Status:                 gone"), "{words}");
-    assert!(words.contains("Preempted by default/big"), "{words}");
-    let mut told = told();
-    told.decided_at_ms = None;
-    let known = known(None, Some(told));
-    assert!(known.words(Timestamp::UNIX_EPOCH).contains("no record of the decision"));
+    let output = known(None, None).render(Timestamp::UNIX_EPOCH);
+    assert!(output.contains("Status:                 gone"), "{output}");
+    assert!(output.contains("Preempted by default/big"), "{output}");
+    let mut response = response();
+    response.decided_at_ms = None;
+    let known = known(None, Some(response));
+    assert!(known.render(Timestamp::UNIX_EPOCH).contains("no record of the decision"));
     assert_eq!(known.json()["recorded"], json!(false));
     assert_eq!(known.json()["decision"]["scores"][0]["parts"]["ReplicaSpread"], json!(1_000));
 }

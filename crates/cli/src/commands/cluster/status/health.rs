@@ -3,15 +3,15 @@
 
 use quorate_client::v1::StatusResponse;
 
-use super::report::{Asked, Master};
+use super::report::{Master, MasterResponse};
 
-/// A follower that the leader has not heard from for this long is cut off.
-const CONTACT_MS: u64 = 2_000;
+/// A follower without contact to the leader for this long counts as unreachable.
+const CONTACT_TIMEOUT_MS: u64 = 2_000;
 /// Without a probe, a follower that is this many entries behind does not count.
 const MAX_LAG: u64 = 4_096;
 
 /// Why a master that answers does not serve, if it does not.
-pub fn failure(master: &Asked, leader: Option<&StatusResponse>) -> Option<String> {
+pub fn failure(master: &MasterResponse, leader: Option<&StatusResponse>) -> Option<String> {
     let status = master.answer.as_ref().ok()?;
     if status.alarms.iter().any(|alarm| alarm == "CORRUPT") {
         return Some("its data is corrupt".into());
@@ -24,7 +24,7 @@ pub fn failure(master: &Asked, leader: Option<&StatusResponse>) -> Option<String
         return Some("it belongs to another cluster with the same id".into());
     }
     let member = leader.members.iter().find(|member| member.name == status.name)?;
-    if member.last_contact_ms.is_none_or(|ms| ms > CONTACT_MS) {
+    if member.last_contact_ms.is_none_or(|ms| ms > CONTACT_TIMEOUT_MS) {
         return Some("the leader cannot reach it".into());
     }
     // A master of release 0.1 cannot be probed. One that has gone back in time has less than the
@@ -39,7 +39,7 @@ fn other_incarnation(one: &StatusResponse, other: &StatusResponse) -> bool {
 }
 
 /// Masters that answer for another cluster under the same id as the `leader`'s.
-pub fn rivals<'a>(asked: &'a [Asked], leader: &StatusResponse) -> Vec<&'a str> {
+pub fn rivals<'a>(asked: &'a [MasterResponse], leader: &StatusResponse) -> Vec<&'a str> {
     let knows = |status: &StatusResponse, name: &str| status.members.iter().any(|m| m.name == name);
     let is_rival = |status: &&StatusResponse| {
         // A deposed leader has no quorum, and is a member.

@@ -3,8 +3,8 @@
 
 mod health;
 mod problems;
+mod render;
 mod report;
-mod screen;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -21,11 +21,11 @@ use crate::error::{CliError, Result};
 use crate::local::process;
 use crate::output::print;
 use crate::resource;
-use report::{Asked, Report};
-pub(super) use screen::bytes;
+pub(super) use render::bytes;
+use report::{MasterResponse, Report};
 
-/// How long a master may take to answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+/// Timeout for a status request to one master.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it may take to try a read and its peers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -51,7 +51,7 @@ impl Status {
         match self.output {
             Some(Format::Json) => print::text(&print::to_json(&value()?)?)?,
             Some(Format::Yaml) => print::text(&print::to_yaml(&value()?)?)?,
-            None => print::text(&screen::render(&report))?,
+            None => print::text(&render::render(&report))?,
         }
         Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
@@ -59,7 +59,7 @@ impl Status {
 
 /// Prints the screen to standard error, beside an error of another verb.
 pub async fn show(file: &ClusterFile) -> Result<()> {
-    eprint!("{}", screen::render(&gather(file, Depth::Health).await?));
+    eprint!("{}", render::render(&gather(file, Depth::Health).await?));
     Ok(())
 }
 
@@ -80,17 +80,18 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     let tls = tls.as_ref();
     let mut asked = ask_all(file.masters.clone(), tls).await;
     // The file may not know masters that came later.
-    let mut unknown = report::unasked(&asked, &asked);
+    let mut unknown = report::unqueried_members(&asked, &asked);
     if let Some(url) = file.fallback().filter(|_| asked.iter().all(|one| one.answer.is_err())) {
         let somebody = ask(MasterEntry { url, ..MasterEntry::default() }, tls).await;
-        unknown = report::unasked(&[somebody], &asked);
+        unknown = report::unqueried_members(&[somebody], &asked);
     }
     asked.extend(ask_all(unknown, tls).await);
     if depth == Depth::Health {
         join_all(asked.iter_mut().map(|master| probe(master, tls))).await;
     }
     // Any master that answers has nodes and pods in its caches; old is better than nothing.
-    let revision = |master: &&Asked| master.answer.as_ref().ok().map(|status| status.revision);
+    let revision =
+        |master: &&MasterResponse| master.answer.as_ref().ok().map(|status| status.revision);
     let answering = asked.iter().filter(|master| master.answer.is_ok()).max_by_key(revision);
     let mut nodes = Vec::new();
     let mut pods = Vec::new();
@@ -111,28 +112,32 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
 
 /// A client of one master only, in a hurry.
 fn client(url: &str, tls: Option<&Tls>) -> Result<Client, quorate_client::ClientError> {
-    let options = ClientOptions { timeout: PATIENCE, attempt_timeout: PATIENCE, tls: tls.cloned() };
+    let options = ClientOptions {
+        timeout: STATUS_TIMEOUT,
+        attempt_timeout: STATUS_TIMEOUT,
+        tls: tls.cloned(),
+    };
     Client::new(vec![url.to_owned()], options)
 }
 
-async fn ask_all(entries: Vec<MasterEntry>, tls: Option<&Tls>) -> Vec<Asked> {
+async fn ask_all(entries: Vec<MasterEntry>, tls: Option<&Tls>) -> Vec<MasterResponse> {
     join_all(entries.into_iter().map(|entry| ask(entry, tls))).await
 }
 
 /// Asks one master how it is.
-async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> Asked {
+async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> MasterResponse {
     let status = async { client(&entry.url, tls)?.statuses().await.remove(0).1 };
-    // Twice the patience: a limit on everything, whatever a connection does.
-    let answer = match timeout(2 * PATIENCE, status).await {
+    // Twice the timeout: a limit on everything, whatever a connection does.
+    let answer = match timeout(2 * STATUS_TIMEOUT, status).await {
         Ok(answer) => answer.map_err(|error| error.message),
         Err(_) => Err("request timed out".into()),
     };
     let pid = process::find(entry.pid.unwrap_or_default(), &entry.data_dir);
-    Asked { entry, pid, learner: false, answer, probe: None }
+    MasterResponse { entry, pid, learner: false, answer, probe: None }
 }
 
 /// Has a master that answers try a read and its peers.
-async fn probe(master: &mut Asked, tls: Option<&Tls>) {
+async fn probe(master: &mut MasterResponse, tls: Option<&Tls>) {
     if master.answer.is_err() {
         return;
     }
@@ -150,7 +155,7 @@ async fn probe(master: &mut Asked, tls: Option<&Tls>) {
 async fn list(client: &Client, resource: &str) -> Vec<Object> {
     let Ok(kind) = resource::by_name(resource) else { return Vec::new() };
     let options = quorate_client::ListOptions { stale: true, ..Default::default() };
-    match timeout(2 * PATIENCE, client.list(kind, &options)).await {
+    match timeout(2 * STATUS_TIMEOUT, client.list(kind, &options)).await {
         Ok(Ok(list)) => list.items,
         _ => Vec::new(),
     }

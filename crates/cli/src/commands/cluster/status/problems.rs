@@ -8,7 +8,7 @@ use quorate_client::v1::StatusResponse;
 
 use super::report::{Master, Node};
 
-fn alarming(master: &str, alarm: &str) -> String {
+fn alarm_message(master: &str, alarm: &str) -> String {
     match alarm {
         "CORRUPT" => format!(
             "{master} has diverged from the other masters (CORRUPT) and refuses requests: stop \
@@ -24,7 +24,7 @@ fn alarming(master: &str, alarm: &str) -> String {
 }
 
 /// What to do about a master that does not answer.
-fn revive(master: &Master, restart: &str) -> String {
+fn unreachable_remedy(master: &Master, restart: &str) -> String {
     match master.pid {
         Some(pid) => format!("its process (pid {pid}) is running: see its log"),
         None if master.ours => format!("it is not running: start it with {restart}"),
@@ -40,7 +40,7 @@ fn revive(master: &Master, restart: &str) -> String {
 }
 
 /// What keeps the masters from deciding anything.
-fn undecided(
+fn quorum_problem(
     dir: &Path,
     masters: &[Master],
     restart: &str,
@@ -97,12 +97,15 @@ pub fn problems(
     let restart = format!("`quorate up --dir {}`", dir.display());
     for master in masters.iter().filter(|master| !master.reachable) {
         let (name, error) = (&master.name, &master.error);
-        problems.push(format!("{name} is unreachable ({error}); {}", revive(master, &restart)));
+        problems.push(format!(
+            "{name} is unreachable ({error}); {}",
+            unreachable_remedy(master, &restart)
+        ));
     }
     for master in masters {
-        problems.extend(master.alarms.iter().map(|alarm| alarming(&master.name, alarm)));
+        problems.extend(master.alarms.iter().map(|alarm| alarm_message(&master.name, alarm)));
     }
-    problems.extend(undecided(dir, masters, &restart, quorum, leader));
+    problems.extend(quorum_problem(dir, masters, &restart, quorum, leader));
     if !quorum {
         return problems;
     }

@@ -11,8 +11,8 @@ use super::health;
 use super::problems::{problems, warnings};
 use crate::json::{self, text};
 
-/// A master, and what it said.
-pub struct Asked {
+/// A master and its response to the status request.
+pub struct MasterResponse {
     pub entry: MasterEntry,
     pub pid: Option<u32>,
     /// Has it no vote?
@@ -22,7 +22,7 @@ pub struct Asked {
     pub probe: Option<ProbeResponse>,
 }
 
-impl Asked {
+impl MasterResponse {
     /// Is it this member? A file that somebody wrote by hand may call it otherwise.
     fn is(&self, member: &Member) -> bool {
         let name = self.answer.as_ref().map_or(&self.entry.name, |status| &status.name);
@@ -31,11 +31,11 @@ impl Asked {
 }
 
 /// The members of the cluster as the newest answer has them: the leader's, if there is one.
-fn members(asked: &[Asked]) -> &[Member] {
+fn members(asked: &[MasterResponse]) -> &[Member] {
     newest(asked).map(|answer| answer.members.as_slice()).unwrap_or_default()
 }
 
-fn newest(asked: &[Asked]) -> Option<&StatusResponse> {
+fn newest(asked: &[MasterResponse]) -> Option<&StatusResponse> {
     let answers = asked.iter().filter_map(|master| master.answer.as_ref().ok());
     answers
         .filter(|answer| !answer.members.is_empty())
@@ -48,13 +48,13 @@ fn entry(member: &Member) -> MasterEntry {
 }
 
 /// Members that `answers` tell of, and that nobody has asked.
-pub fn unasked(answers: &[Asked], asked: &[Asked]) -> Vec<MasterEntry> {
+pub fn unqueried_members(answers: &[MasterResponse], asked: &[MasterResponse]) -> Vec<MasterEntry> {
     let unknown = members(answers).iter().filter(|member| !asked.iter().any(|one| one.is(member)));
     unknown.map(entry).collect()
 }
 
 /// The masters as they are now. Whom the file names counts only while nobody tells the members.
-fn current(mut asked: Vec<Asked>) -> Vec<Asked> {
+fn current(mut asked: Vec<MasterResponse>) -> Vec<MasterResponse> {
     let members = members(&asked).to_vec();
     if members.is_empty() {
         return asked;
@@ -62,7 +62,7 @@ fn current(mut asked: Vec<Asked>) -> Vec<Asked> {
     let of = |member: Member| {
         let found = asked.iter().position(|one| one.is(&member)).map(|at| asked.swap_remove(at));
         let answer = Err("a different master responds at its URL".to_owned());
-        let mut one = found.unwrap_or(Asked {
+        let mut one = found.unwrap_or(MasterResponse {
             entry: entry(&member),
             pid: None,
             learner: false,
@@ -136,7 +136,7 @@ pub struct Master {
 }
 
 impl Master {
-    fn new(master: &Asked, leader: Option<&StatusResponse>) -> Self {
+    fn new(master: &MasterResponse, leader: Option<&StatusResponse>) -> Self {
         let status = master.answer.as_ref().ok();
         let lag = |status: &StatusResponse| {
             let leader = leader?;
@@ -193,7 +193,7 @@ pub struct Node {
 
 pub fn build(
     dir: &Path,
-    asked: Vec<Asked>,
+    asked: Vec<MasterResponse>,
     agents: &[(NodeEntry, Option<u32>)],
     nodes: &[Object],
     pods: &[Object],

@@ -3,16 +3,16 @@ use serde_json::json;
 use super::*;
 
 /// One that `quorate up` has started.
-fn master(name: &str, answer: Result<StatusResponse, String>) -> Asked {
+fn master(name: &str, answer: Result<StatusResponse, String>) -> MasterResponse {
     let (url, data_dir) = (format!("http://{name}"), format!("/c/{name}/data").into());
     let entry = MasterEntry { name: name.into(), url, data_dir, ..MasterEntry::default() };
-    Asked { entry, pid: None, learner: false, answer, probe: None }
+    MasterResponse { entry, pid: None, learner: false, answer, probe: None }
 }
 
 /// One that somebody has started on another machine.
-fn elsewhere(asked: Asked) -> Asked {
+fn elsewhere(asked: MasterResponse) -> MasterResponse {
     let entry = MasterEntry { data_dir: "".into(), ..asked.entry };
-    Asked { entry, ..asked }
+    MasterResponse { entry, ..asked }
 }
 
 fn answer(name: &str, role: &str, term: u64) -> StatusResponse {
@@ -27,15 +27,15 @@ fn answer(name: &str, role: &str, term: u64) -> StatusResponse {
     }
 }
 
-fn alive(name: &str, role: &str) -> Asked {
+fn alive(name: &str, role: &str) -> MasterResponse {
     master(name, Ok(answer(name, role, 5)))
 }
 
-fn dead(name: &str) -> Asked {
+fn dead(name: &str) -> MasterResponse {
     master(name, Err("connection refused".into()))
 }
 
-fn report(masters: Vec<Asked>) -> Report {
+fn report(masters: Vec<MasterResponse>) -> Report {
     build(Path::new("/c"), masters, &[], &[], &[])
 }
 
@@ -64,9 +64,12 @@ fn an_alarm_is_a_problem_with_a_remedy() {
     assert_eq!(r.tolerance, 0, "a corrupt master is no spare");
 }
 
-fn probed(asked: Asked, read_error: &str, unreachable: &[&str]) -> Asked {
+fn probed(asked: MasterResponse, read_error: &str, unreachable: &[&str]) -> MasterResponse {
     let unreachable = unreachable.iter().map(|name| (*name).to_owned()).collect();
-    Asked { probe: Some(ProbeResponse { read_error: read_error.into(), unreachable }), ..asked }
+    MasterResponse {
+        probe: Some(ProbeResponse { read_error: read_error.into(), unreachable }),
+        ..asked
+    }
 }
 
 #[test]
@@ -182,10 +185,11 @@ fn the_members_count_and_not_the_file() {
     let members: Vec<_> = voters.into_iter().chain([("m5", true)]).map(member).collect();
     let leader = master("m1", Ok(StatusResponse { members, ..answer("m1", "leader", 5) }));
     let mut asked = vec![leader, alive("m2", "follower"), dead("m3")];
-    let unknown: Vec<_> = unasked(&asked, &asked).into_iter().map(|entry| entry.url).collect();
+    let unknown: Vec<_> =
+        unqueried_members(&asked, &asked).into_iter().map(|entry| entry.url).collect();
     assert_eq!(unknown, ["http://m4", "http://m5"]);
     asked.extend([elsewhere(alive("m4", "follower")), elsewhere(dead("m5"))]);
-    assert!(unasked(&asked, &asked).is_empty());
+    assert!(unqueried_members(&asked, &asked).is_empty());
 
     let r = report(asked);
     let names: Vec<_> = r.masters.iter().map(|m| (m.name.as_str(), m.learner)).collect();

@@ -11,18 +11,18 @@ use clap::Args;
 use quorate_client::{Client, ClientOptions, ClusterFile};
 use quorate_objects::net::Ipv4Net;
 
-use crate::context::{Context, Subnets};
+use crate::context::{Context, SubnetsHook};
 use crate::duration;
 use crate::error::{CliError, Result};
 use crate::local::kubeconfig::{self, KUBECONFIG};
-use crate::local::layout::{self, Wanted};
+use crate::local::layout::{self, ClusterOptions};
 use crate::local::{self, LocalCluster, Member, Role, docker, pki, process};
 use progress::Progress;
 use ready::Started;
 
 const LOG_LINES: usize = 12;
 
-const NO_DOCKER: &str =
+const NO_DOCKER_REMEDY: &str =
     "start Docker, pass another socket with --docker, or start only masters with --nodes 0";
 
 /// Arguments of `quorate up`.
@@ -87,7 +87,7 @@ impl Up {
             .map_err(|e| CliError::local(format!("cannot create {}: {e}", dir.display())))?;
         let dir = local::absolute(&dir)?;
         let lock = LocalCluster::lock(&dir)?;
-        let planned = self.plan(&dir, known, &context.host.subnets).await;
+        let planned = self.plan(&dir, known, &context.hooks.subnets).await;
         let mut cluster = match planned {
             Ok(cluster) => cluster,
             Err(error) => {
@@ -124,12 +124,13 @@ impl Up {
 
     /// The cluster of the folder, or a new one with its files written. Everything that can be
     /// known to fail fails here, before anything is started.
-    async fn plan(&self, dir: &Path, known: bool, subnets: &Subnets) -> Result<LocalCluster> {
+    async fn plan(&self, dir: &Path, known: bool, subnets: &SubnetsHook) -> Result<LocalCluster> {
         if known {
             let cluster = LocalCluster::open(dir)?;
-            self.agrees(&cluster)?;
+            self.check_flags_match(&cluster)?;
             if cluster.spec.nodes.iter().any(|node| node.hollow == 0) {
-                docker::ping(&docker::address(Some(&cluster.spec.docker)), NO_DOCKER).await?;
+                docker::ping(&docker::address(Some(&cluster.spec.docker)), NO_DOCKER_REMEDY)
+                    .await?;
             }
             for member in cluster.members().iter().filter(|member| member.pid.is_none()) {
                 match (member.role, &cluster.spec.endpoint) {
@@ -140,7 +141,7 @@ impl Up {
             }
             return Ok(cluster);
         }
-        let mut wanted = Wanted {
+        let mut wanted = ClusterOptions {
             masters: self.masters.unwrap_or(3),
             // Whoever asks for hollow nodes alone needs no Docker.
             nodes: self.nodes.unwrap_or(if self.hollow.is_some() { 0 } else { 2 }),
@@ -158,7 +159,7 @@ impl Up {
             text.as_deref().map(|text| range(flag, text)).transpose()?;
         }
         if wanted.nodes > 0 {
-            docker::ping(&wanted.docker, NO_DOCKER).await?;
+            docker::ping(&wanted.docker, NO_DOCKER_REMEDY).await?;
             let taken = subnets(wanted.docker.clone()).await.map_err(CliError::local)?;
             wanted.pod_cidr = Some(self.pod_range(wanted.port_base, &taken)?);
         }
@@ -187,7 +188,7 @@ impl Up {
     }
 
     /// Flags that say something else than the cluster in the folder is.
-    fn agrees(&self, cluster: &LocalCluster) -> Result<()> {
+    fn check_flags_match(&self, cluster: &LocalCluster) -> Result<()> {
         let spec = &cluster.spec;
         let count = |list: usize| u16::try_from(list).unwrap_or(u16::MAX);
         let differs = |flag: Option<u16>, is: u16| flag.is_some_and(|flag| flag != is);

@@ -15,7 +15,7 @@ use crate::error::{CliError, Result};
 use crate::local::{LocalCluster, Member, Role};
 use crate::{json, resource};
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The processes that this command started.
 #[derive(Default)]
@@ -77,10 +77,10 @@ pub async fn wait(
     limit: Duration,
 ) -> Result<()> {
     let deadline = Instant::now() + limit;
-    let mut seen = Seen::default();
+    let mut seen = Readiness::default();
     loop {
         started.check(cluster)?;
-        let missing = seen.look(client, cluster, progress).await;
+        let missing = seen.check(client, cluster, progress).await;
         let Some(missing) = missing else { return Ok(()) };
         progress.waiting(&missing.what);
         if Instant::now() >= deadline {
@@ -90,30 +90,30 @@ pub async fn wait(
                 missing.what
             )));
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What is still missing, and whose fault it may be.
-struct Missing {
+/// What the cluster is still waiting for, and the process responsible.
+struct Blocker {
     what: String,
     role: Option<Role>,
 }
 
 #[derive(Default)]
-struct Seen {
+struct Readiness {
     masters: HashSet<usize>,
     leader: Option<String>,
     nodes: HashSet<usize>,
 }
 
-impl Seen {
-    async fn look(
+impl Readiness {
+    async fn check(
         &mut self,
         client: &Client,
         cluster: &LocalCluster,
         progress: &mut Progress,
-    ) -> Option<Missing> {
+    ) -> Option<Blocker> {
         let statuses = client.statuses().await;
         for (i, (_, status)) in statuses.iter().enumerate() {
             if status.is_ok() && self.masters.insert(i) {
@@ -127,13 +127,13 @@ impl Seen {
         if let Some((i, _)) = answers.find(|(i, (_, status))| status.is_err() && ours(*i)) {
             let role = Role::Master(i);
             let what = format!("waiting for {}", name(cluster, role));
-            return Some(Missing { what, role: Some(role) });
+            return Some(Blocker { what, role: Some(role) });
         }
         let answers = || statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
         let leads = |s: &&StatusResponse| s.role == "leader" && s.leader_work_running;
         let Some(leader) = answers().find(leads) else {
             let role = Some(Role::Master(0));
-            return Some(Missing { what: "waiting for a leader".into(), role });
+            return Some(Blocker { what: "waiting for a leader".into(), role });
         };
         if self.leader.as_ref() != Some(&leader.name) {
             progress.step(&format!("{} is the leader in term {}", leader.name, leader.term));
@@ -147,14 +147,14 @@ impl Seen {
         client: &Client,
         cluster: &LocalCluster,
         progress: &mut Progress,
-    ) -> Option<Missing> {
+    ) -> Option<Blocker> {
         if cluster.spec.nodes.is_empty() {
             return None;
         }
         let waiting = |i: usize, why: String| {
             let role = Role::Node(i);
             let what = format!("waiting for node {}: {why}", cluster.spec.nodes[i].name);
-            Some(Missing { what, role: Some(role) })
+            Some(Blocker { what, role: Some(role) })
         };
         let kind = match resource::by_name("nodes") {
             Ok(kind) => kind,

@@ -13,7 +13,7 @@ fn up(line: &str) -> Up {
 }
 
 /// A Docker Engine with these networks.
-fn docker_with(networks: &[(&str, &str)]) -> Subnets {
+fn docker_with(networks: &[(&str, &str)]) -> SubnetsHook {
     let of = |(name, range): &(&str, &str)| ((*name).to_owned(), range.parse().unwrap());
     let networks: Vec<(String, Ipv4Net)> = networks.iter().map(of).collect();
     Box::new(move |_| {

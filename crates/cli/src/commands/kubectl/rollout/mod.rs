@@ -22,7 +22,8 @@ use progress::{Progress, progress};
 const REVISION: &str = "deployment.kubernetes.io/revision";
 const CAUSE: &str = "kubernetes.io/change-cause";
 const NO_CAUSE: &str = "<none>";
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+/// Used in place of a timeout of 0, so that nothing waits forever.
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `quorate rollout`.
 #[derive(Args, Debug)]
@@ -103,7 +104,7 @@ impl Rollout {
                 return Err(CliError::local("required resource not specified: deploy/NAME"));
             };
             let object = client.get(kind, context.namespace(), name).await?;
-            let rollout = One { client: &client, kind, object };
+            let rollout = Workload { client: &client, kind, object };
             match &self.verb {
                 Verb::Status { timeout, watch, .. } => rollout.status(*timeout, *watch).await?,
                 Verb::History { .. } => rollout.history().await?,
@@ -161,19 +162,19 @@ fn undo_patch(object: &Object, to: &Revision) -> Value {
     patch.into()
 }
 
-struct One<'a> {
+struct Workload<'a> {
     client: &'a Client,
     kind: &'static Kind,
     object: Object,
 }
 
-impl One<'_> {
+impl Workload<'_> {
     async fn status(&self, limit: Duration, wait: bool) -> Result<()> {
         if !wait {
             let (Progress::Waiting(text) | Progress::Done(text)) = progress(&self.object.value)?;
             return print::line(&text);
         }
-        let limit = if limit.is_zero() { LONGEST } else { limit };
+        let limit = if limit.is_zero() { MAX_TIMEOUT } else { limit };
         let done = timeout(limit, self.finished())
             .await
             .map_err(|_| CliError::local("timed out waiting for the rollout"))??;
@@ -346,7 +347,7 @@ mod tests {
         let client = Client::new(vec!["http://127.0.0.1:1".into()], options).unwrap();
         let object = deployment(json!({"spec": {"paused": true, "template": {}}}));
         let kind = &quorate_objects::kinds::DEPLOYMENT;
-        let rollout = One { client: &client, kind, object };
+        let rollout = Workload { client: &client, kind, object };
         for refused in [rollout.restart().await, rollout.undo(0).await] {
             let text = refused.unwrap_err().to_string();
             assert!(text.contains("quorate rollout resume deployment.apps/web"), "{text}");

@@ -17,14 +17,14 @@ use crate::Client;
 use crate::membership::Membership;
 use crate::v1::StatusResponse;
 
-/// Masters are asked for a sign of life this often.
-const PROBE: Duration = Duration::from_millis(500);
-/// How long a master may take to take a connection.
-const CONNECT: Duration = Duration::from_secs(1);
+/// How often the masters are health-checked.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for connecting to a master.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Connections passed on at once; more are refused.
 const MAX_CONNECTIONS: usize = 4096;
-/// Pause when the system has no more file descriptors for us.
-const EXHAUSTED: Duration = Duration::from_millis(100);
+/// Delay after a failed accept, usually for lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Masters by address, with whether they answered last.
 type Alive = BTreeMap<String, bool>;
@@ -67,7 +67,7 @@ async fn probe(first: Client, alive: watch::Sender<Alive>, mut changed: impl FnM
                 client = follow(&first, client, &members);
             }
         }
-        sleep(PROBE).await;
+        sleep(HEALTH_CHECK_INTERVAL).await;
     }
 }
 
@@ -90,7 +90,7 @@ fn follow(first: &Client, present: Client, members: &BTreeSet<String>) -> Client
 }
 
 async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
-    let places = Arc::new(Semaphore::new(MAX_CONNECTIONS));
+    let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let next = Arc::new(AtomicUsize::new(0));
     // Ends all connections when this future is dropped.
     let mut connections = tokio::task::JoinSet::new();
@@ -103,11 +103,11 @@ async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
             Ok((stream, _)) => stream,
             Err(error) => {
                 tracing::warn!(%error, "failed to accept connection");
-                sleep(EXHAUSTED).await;
+                sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+        let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else {
             tracing::warn!(
                 limit = MAX_CONNECTIONS,
                 "rejected connection: connection limit reached"
@@ -117,14 +117,18 @@ async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
         let (alive, next) = (alive.clone(), Arc::clone(&next));
         // Task "forwarded connection": ends with its connection.
         connections.spawn(async move {
-            let _place = place;
-            pass(stream, alive, &next).await;
+            let _permit = permit;
+            proxy_connection(stream, alive, &next).await;
         });
     }
 }
 
 /// Passes one connection on, until either side closes it or the master is dead.
-async fn pass(mut stream: TcpStream, mut alive: watch::Receiver<Alive>, next: &AtomicUsize) {
+async fn proxy_connection(
+    mut stream: TcpStream,
+    mut alive: watch::Receiver<Alive>,
+    next: &AtomicUsize,
+) {
     let now = alive.borrow().clone();
     let Some((address, mut master)) = connect(&now, next).await else {
         tracing::warn!("failed to connect to any master");
@@ -155,7 +159,7 @@ async fn connect(alive: &Alive, next: &AtomicUsize) -> Option<(String, TcpStream
     order.rotate_left(first);
     order.sort_by_key(|(_, lives)| !**lives);
     for (address, _) in order {
-        if let Ok(Ok(stream)) = timeout(CONNECT, TcpStream::connect(address)).await {
+        if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             return Some((address.clone(), stream));
         }
     }
@@ -169,5 +173,5 @@ fn address(url: &str) -> String {
 }
 
 #[cfg(test)]
-#[path = "forwarder_test.rs"]
+#[path = "load_balancer_test.rs"]
 mod tests;

@@ -3,7 +3,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::*;
 use crate::ClientOptions;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server that says its name on every connection, until it is dropped.
 async fn server(name: &'static str) -> (String, tokio::task::AbortHandle) {
@@ -47,12 +47,12 @@ async fn connections_go_to_whoever_takes_them_even_if_none_answers_as_a_master()
             }
         }
     };
-    let answers = timeout(PATIENCE, async { [named().await, named().await] });
+    let answers = timeout(TEST_TIMEOUT, async { [named().await, named().await] });
     let answers = answers.await.expect("nobody takes connections");
     assert!(answers.iter().all(|answer| answer == "m1" || answer == "m2"), "{answers:?}");
     one.abort();
     let left = async { while ask(&endpoint).await != "m2" || ask(&endpoint).await != "m2" {} };
-    timeout(PATIENCE, left).await.expect("never only the living one");
+    timeout(TEST_TIMEOUT, left).await.expect("never only the living one");
     forward.abort();
 }
 

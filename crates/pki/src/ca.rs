@@ -111,19 +111,19 @@ fn base(common_name: &str, hosts: Vec<String>) -> Result<CertificateParams, rcge
     Ok(params)
 }
 
-/// Signs the certificates of one cluster. Who has its key can do everything there.
-pub struct Authority {
+/// The cluster CA. Whoever holds its key has full control of the cluster.
+pub struct CertificateAuthority {
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl std::fmt::Debug for Authority {
+impl std::fmt::Debug for CertificateAuthority {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Authority { key: <secret> }")
+        f.write_str("CertificateAuthority { key: <secret> }")
     }
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// A new one.
     ///
     /// # Errors
@@ -222,7 +222,7 @@ mod tests {
 
     #[test]
     fn a_request_gets_a_certificate_for_what_the_signer_says() {
-        let authority = Authority::new().unwrap();
+        let authority = CertificateAuthority::new().unwrap();
         let (key, request) = request().unwrap();
         let signed = authority.sign(&Profile::node("n1"), &request).unwrap();
         let organisations = vec![NODES.to_owned()];
@@ -244,14 +244,14 @@ mod tests {
     #[test]
     fn an_authority_is_read_again_as_it_was() {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::new().unwrap();
+        let authority = CertificateAuthority::new().unwrap();
         std::fs::write(dir.path().join("ca.crt"), authority.certificate()).unwrap();
-        assert!(Authority::load(dir.path()).unwrap().is_none(), "without its key");
+        assert!(CertificateAuthority::load(dir.path()).unwrap().is_none(), "without its key");
         std::fs::write(dir.path().join("ca.key"), authority.key()).unwrap();
-        let again = Authority::load(dir.path()).unwrap().unwrap();
+        let again = CertificateAuthority::load(dir.path()).unwrap().unwrap();
         assert_eq!((again.certificate(), again.key()), (authority.certificate(), authority.key()));
         std::fs::write(dir.path().join("ca.key"), "x").unwrap();
-        let error = Authority::load(dir.path()).unwrap_err().to_string();
+        let error = CertificateAuthority::load(dir.path()).unwrap_err().to_string();
         assert!(error.contains("ca.key"), "{error}");
     }
 }

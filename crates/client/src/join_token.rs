@@ -16,21 +16,22 @@ use tokio::time::{Instant, sleep};
 use tonic::Code;
 use tonic::metadata::{Ascii, MetadataValue};
 
-use crate::call::{Repeat, call};
+use crate::call::{RetryPolicy, call};
 use crate::pool::Pool;
 use crate::{ClientError, ClientOptions};
 
-/// With what the word begins, so that people and scanners for secrets know it.
+/// Prefix of an encoded token, so that people and secret scanners recognise it.
 const PREFIX: &str = "quorate-join-";
 
 /// How long a refusal of the token is not believed: a master may not have a new token in its cache
 /// yet, nor one of version 0.1 the default roles.
 const REFUSAL_GRACE: Duration = Duration::from_secs(2);
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Where the masters are, how to know them, and what to show them.
+/// What a machine needs to join: the masters' URLs, the CA to verify them, and a bootstrap token to
+/// authenticate with.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invitation {
+pub struct JoinToken {
     /// URLs for clients.
     pub masters: Vec<String>,
     /// The certificate of the cluster's authority, in PEM.
@@ -41,20 +42,20 @@ pub struct Invitation {
     pub master: bool,
 }
 
-impl fmt::Debug for Invitation {
+impl fmt::Debug for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Invitation").field("masters", &self.masters).finish_non_exhaustive()
+        f.debug_struct("JoinToken").field("masters", &self.masters).finish_non_exhaustive()
     }
 }
 
-impl fmt::Display for Invitation {
+impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = serde_json::to_vec(self).map_err(|_| fmt::Error)?;
         write!(f, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(text))
     }
 }
 
-impl FromStr for Invitation {
+impl FromStr for JoinToken {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -65,7 +66,7 @@ impl FromStr for Invitation {
     }
 }
 
-impl Invitation {
+impl JoinToken {
     /// Asks for what `machine` needs to take part; see `Cluster.Join`. Waits up to the timeout of
     /// `options` for masters that are still starting.
     ///
@@ -86,9 +87,9 @@ impl Invitation {
             )
         })?;
         // A certificate may be made twice, a member not.
-        let repeat = match machine {
-            Machine::Node(_) => Repeat::Safe,
-            Machine::Master(_) => Repeat::Unsafe,
+        let retry_policy = match machine {
+            Machine::Node(_) => RetryPolicy::Safe,
+            Machine::Master(_) => RetryPolicy::Unsafe,
         };
         let request = v1::JoinRequest { machine: Some(machine) };
         let send = |channel, mut request: tonic::Request<v1::JoinRequest>| {
@@ -98,12 +99,13 @@ impl Invitation {
         let deadline = Instant::now() + options.timeout;
         let (mut refusals, mut first_refusal) = (0, None);
         loop {
-            let timeout = deadline.saturating_duration_since(Instant::now()).max(RETRY);
+            let timeout = deadline.saturating_duration_since(Instant::now()).max(RETRY_INTERVAL);
             let options = ClientOptions { timeout, ..options.clone() };
-            let error = match call(&pool, &options, "join", repeat, request.clone(), &send).await {
-                Ok(joined) => return Ok(joined),
-                Err(error) => error,
-            };
+            let error =
+                match call(&pool, &options, "join", retry_policy, request.clone(), &send).await {
+                    Ok(joined) => return Ok(joined),
+                    Err(error) => error,
+                };
             let retry = if [Code::Unauthenticated, Code::PermissionDenied].contains(&error.code) {
                 pool.prefer(pool.preferred() + 1);
                 refusals += 1;
@@ -113,10 +115,10 @@ impl Invitation {
                 error.retryable()
             };
             // The last attempt needs time to produce an error worth showing.
-            if !retry || Instant::now() + 2 * RETRY >= deadline {
+            if !retry || Instant::now() + 2 * RETRY_INTERVAL >= deadline {
                 return Err(error);
             }
-            sleep(RETRY).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }
@@ -127,19 +129,19 @@ mod tests {
 
     #[test]
     fn an_invitation_is_one_word() {
-        let invitation = Invitation {
+        let join_token = JoinToken {
             masters: vec!["https://192.0.2.1:7001".into()],
             ca: "-----BEGIN CERTIFICATE-----\n".into(),
             token: "abcdef.0123456789abcdef".into(),
             master: true,
         };
-        let word = invitation.to_string();
+        let word = join_token.to_string();
         assert!(word.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)), "{word}");
-        assert_eq!(word.parse(), Ok(invitation.clone()));
-        assert_eq!(format!("{word}\n").parse(), Ok(invitation.clone()));
-        assert!(!format!("{invitation:?}").contains("0123"), "{invitation:?}");
+        assert_eq!(word.parse(), Ok(join_token.clone()));
+        assert_eq!(format!("{word}\n").parse(), Ok(join_token.clone()));
+        assert!(!format!("{join_token:?}").contains("0123"), "{join_token:?}");
         for wrong in ["", "abcdef.0123456789abcdef", &word[..word.len() - 9]] {
-            assert!(wrong.parse::<Invitation>().is_err(), "{wrong}");
+            assert!(wrong.parse::<JoinToken>().is_err(), "{wrong}");
         }
     }
 }
