@@ -67,9 +67,9 @@ impl BootstrapToken {
         })
     }
 
-    /// Is its time over?
+    /// Whether the token has expired.
     #[must_use]
-    pub fn is_over(&self, now: Timestamp) -> bool {
+    pub fn is_expired(&self, now: Timestamp) -> bool {
         self.expires.is_some_and(|expires| expires <= now)
     }
 
@@ -120,8 +120,8 @@ mod tests {
             authenticates: true,
         };
         assert_eq!(BootstrapToken::of(&stored(&token)), Some(token.clone()));
-        assert!(token.is_over("2026-01-31T12:00:00Z".parse().unwrap()));
-        assert!(!token.is_over("2026-01-31T11:59:59Z".parse().unwrap()));
+        assert!(token.is_expired("2026-01-31T12:00:00Z".parse().unwrap()));
+        assert!(!token.is_expired("2026-01-31T11:59:59Z".parse().unwrap()));
         let endless = BootstrapToken { expires: None, ..token.clone() };
         assert_eq!(BootstrapToken::of(&stored(&endless)), Some(endless));
         let other = Secret { type_: Some("Opaque".into()), ..stored(&token) };
@@ -140,6 +140,6 @@ mod tests {
         secret.data.get_or_insert_default().insert("expiration".into(), soon);
         let read = BootstrapToken::of(&secret).unwrap();
         assert_eq!(read.groups, ["system:bootstrappers:a"]);
-        assert!(read.is_over(Timestamp::MIN));
+        assert!(read.is_expired(Timestamp::MIN));
     }
 }

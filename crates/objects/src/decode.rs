@@ -47,8 +47,8 @@ pub fn decode_with(
     if errors.is_empty() { Ok(known) } else { Err(invalid(errors)) }
 }
 
-/// What [`decode_complete`] makes of an object.
-pub struct Complete {
+/// The result of [`decode_complete`]: a decoded and defaulted object, and its validation result.
+pub struct Defaulted {
     /// As its kind knows it, with its defaults.
     pub value: Value,
     /// What [`Kind::validate`] says of that.
@@ -65,7 +65,7 @@ pub fn decode_complete(
     value: &Value,
     kind: &Kind,
     validation: FieldValidation,
-) -> Result<Complete, Invalid> {
+) -> Result<Defaulted, Invalid> {
     let invalid = |errors| Invalid::new(kind, name_of(value), errors);
     let errors = identity(value, kind);
     if !errors.is_empty() {
@@ -77,7 +77,7 @@ pub fn decode_complete(
         decode_with(value.clone(), kind, validation)?;
     }
     let verdict = kind.verdict(&complete, errors);
-    Ok(Complete { value: complete, verdict, decoded })
+    Ok(Defaulted { value: complete, verdict, decoded })
 }
 
 /// Has `known` everything that `given` has? [`unknown_fields`] then finds nothing.
@@ -148,15 +148,15 @@ pub(crate) fn from_text<T: DeserializeOwned>(text: &str) -> Result<T, Vec<FieldE
         serde_json::from_slice(text.as_bytes()).map_err(|error| vec![type_error(text, &error)])
     };
     // Whoever writes as he should pays nothing for those who do not.
-    parse(text).or_else(|wrong| match as_go_reads(text) {
+    parse(text).or_else(|wrong| match normalize_like_go(text) {
         Some(read) => parse(&read),
         None => Err(wrong),
     })
 }
 
-/// What Go's decoder makes of things that charts leave in manifests: a null among texts or
-/// quantities is an empty one, and base64 may be broken into lines. `None`: there is none of it.
-fn as_go_reads(text: &str) -> Option<String> {
+/// Applies the leniencies of Go's decoder that Helm charts rely on: a null among strings or
+/// quantities is a zero value, and base64 may contain line breaks. `None` if nothing changes.
+fn normalize_like_go(text: &str) -> Option<String> {
     let mut value: Value = serde_json::from_str(text).ok()?;
     fill_nulls(&mut value);
     // Where members are texts, and where base64. Nothing is at "/".

@@ -108,8 +108,8 @@ pub trait Typed:
 {
     /// Set for kinds with the subresource `scale`.
     const SCALE: Option<ScalePaths> = None;
-    /// Set for kinds that nothing here acts on: what whoever writes such an object should know.
-    const IDLE: Option<&'static str> = None;
+    /// Set for kinds that are stored but have no effect: the warning for clients that write one.
+    const NO_EFFECT_WARNING: Option<&'static str> = None;
 
     /// The kind.
     fn kind() -> &'static Kind;
@@ -352,11 +352,11 @@ impl Kind {
         }
     }
 
-    /// What whoever writes such an object should know, when nothing here acts on it.
+    /// The warning for clients that write such an object, if the kind is stored but has no effect.
     #[must_use]
-    pub fn idle(&self) -> Option<&'static str> {
+    pub fn no_effect_warning(&self) -> Option<&'static str> {
         match &self.ops {
-            Ops::Typed(ops) => ops.idle,
+            Ops::Typed(ops) => ops.no_effect_warning,
             Ops::Custom(_) => None,
         }
     }

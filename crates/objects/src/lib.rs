@@ -30,7 +30,7 @@ mod template;
 pub mod time;
 mod yaml_scan;
 
-pub use decode::{Complete, FieldValidation, decode, decode_complete, decode_with};
+pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_with};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use hash::fnv;
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};

@@ -81,13 +81,13 @@ pub fn parse(text: &str) -> Result<Vec<Document>, Vec<ManifestError>> {
     let mut documents = Vec::new();
     let mut errors = Vec::new();
     for (index, (line, source)) in split(text.trim_start_matches(BOM)).into_iter().enumerate() {
-        let place = Place { index: index + 1, line };
+        let position = DocumentPosition { index: index + 1, line };
         match source_value(&source) {
             Ok(Value::Null) => {}
-            Ok(value) => collect(value, place, &mut documents, &mut errors),
+            Ok(value) => collect(value, position, &mut documents, &mut errors),
             Err((offset, message)) => {
                 let line = line + offset;
-                errors.push(Place { line, ..place }.error(Problem::Syntax(message)));
+                errors.push(DocumentPosition { line, ..position }.error(Problem::Syntax(message)));
             }
         }
     }
@@ -95,12 +95,12 @@ pub fn parse(text: &str) -> Result<Vec<Document>, Vec<ManifestError>> {
 }
 
 #[derive(Clone, Copy)]
-struct Place {
+struct DocumentPosition {
     index: usize,
     line: usize,
 }
 
-impl Place {
+impl DocumentPosition {
     fn error(self, problem: Problem) -> ManifestError {
         ManifestError { document: self.index, line: self.line, problem }
     }
@@ -109,21 +109,21 @@ impl Place {
 /// One object, or the items of a List.
 fn collect(
     value: Value,
-    place: Place,
+    position: DocumentPosition,
     documents: &mut Vec<Document>,
     errors: &mut Vec<ManifestError>,
 ) {
     if value["kind"] == "List" && value["apiVersion"] == "v1" {
         for item in value["items"].as_array().into_iter().flatten() {
-            collect(item.clone(), place, documents, errors);
+            collect(item.clone(), position, documents, errors);
         }
         return;
     }
     match object(value) {
         Ok((value, kind)) => {
-            documents.push(Document { index: place.index, line: place.line, value, kind });
+            documents.push(Document { index: position.index, line: position.line, value, kind });
         }
-        Err(problem) => errors.push(place.error(problem)),
+        Err(problem) => errors.push(position.error(problem)),
     }
 }
 
@@ -148,8 +148,8 @@ fn decode(mut value: Value, kind: &Kind) -> Result<Value, Invalid> {
             Err(invalid) => invalid,
         };
         let Some((pointer, number)) = octal(&invalid.errors) else { return Err(invalid) };
-        let Some(place) = value.pointer_mut(&pointer) else { return Err(invalid) };
-        *place = number.into();
+        let Some(position) = value.pointer_mut(&pointer) else { return Err(invalid) };
+        *position = number.into();
     }
 }
 
@@ -228,9 +228,9 @@ fn source_value(source: &str) -> Result<Value, (usize, String)> {
 /// # Errors
 /// When it is no JSON, or a field is given twice.
 pub fn parse_json(text: &[u8]) -> Result<Value, serde_json::Error> {
-    let budget = Budget::of(text);
+    let budget = ExpansionBudget::of(text);
     let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let value = Unique::new(&budget).deserialize(&mut deserializer)?;
+    let value = StrictVisitor::new(&budget).deserialize(&mut deserializer)?;
     deserializer.end()?;
     Ok(value)
 }
@@ -251,40 +251,40 @@ pub fn parse_yaml(text: &[u8]) -> Result<Value, serde_yaml_ng::Error> {
     }
     crate::yaml_scan::check(&String::from_utf8_lossy(text))
         .map_err(<serde_yaml_ng::Error as de::Error>::custom)?;
-    let budget = Budget::of(text);
-    Unique::new(&budget).deserialize(serde_yaml_ng::Deserializer::from_slice(text))
+    let budget = ExpansionBudget::of(text);
+    StrictVisitor::new(&budget).deserialize(serde_yaml_ng::Deserializer::from_slice(text))
 }
 
-/// What may still be made of a text. Each alias of YAML is a copy of what it names, so that a
-/// small text can stand for more than any memory holds.
-struct Budget {
+/// Limit on the size of a parsed document. Every YAML alias is expanded to a copy, so a small input
+/// could otherwise exhaust memory.
+struct ExpansionBudget {
     limit: usize,
     left: Cell<usize>,
     /// Counted apart, as the smallest map takes over 600 bytes of memory.
     maps_left: Cell<usize>,
 }
 
-impl Budget {
-    /// What one value costs besides its text.
-    const VALUE: usize = 4;
-    /// More, for each byte, than any text costs without aliases: at worst `a,` in a map, a key of
-    /// one byte and its null, costs 9 for 2 bytes.
-    const TIMES: usize = 5;
-    /// Small texts may use their aliases as they like.
-    const FLOOR: usize = 1 << 20;
-    const FLOOR_MAPS: usize = 20_000;
+impl ExpansionBudget {
+    /// Cost of one value, in addition to its text.
+    const VALUE_COST: usize = 4;
+    /// Budget per input byte, more than any input costs without aliases: the worst case, `a,` in a
+    /// map (a one-byte key and its null), costs 9 for 2 bytes.
+    const EXPANSION_FACTOR: usize = 5;
+    /// Minimum budget, so that small documents can use aliases freely.
+    const MIN_BYTES: usize = 1 << 20;
+    const MIN_MAPS: usize = 20_000;
 
     fn of(text: &[u8]) -> Self {
-        let limit = text.len().saturating_mul(Self::TIMES).max(Self::FLOOR);
+        let limit = text.len().saturating_mul(Self::EXPANSION_FACTOR).max(Self::MIN_BYTES);
         // A map that is written out takes at least two bytes.
-        let maps = (text.len() / 2).max(Self::FLOOR_MAPS);
+        let maps = (text.len() / 2).max(Self::MIN_MAPS);
         Self { limit, left: Cell::new(limit), maps_left: Cell::new(maps) }
     }
 
     fn map<E: de::Error>(&self) -> Result<(), E> {
         let left = self.maps_left.get().checked_sub(1);
         self.maps_left.set(left.ok_or_else(|| E::custom("aliases expand to too many maps"))?);
-        self.spend(Self::VALUE)
+        self.spend(Self::VALUE_COST)
     }
 
     fn spend<E: de::Error>(&self, cost: usize) -> Result<(), E> {
@@ -297,23 +297,23 @@ impl Budget {
     }
 
     fn value<E: de::Error>(&self, value: impl Into<Value>) -> Result<Value, E> {
-        self.spend::<E>(Self::VALUE)?;
+        self.spend::<E>(Self::VALUE_COST)?;
         Ok(value.into())
     }
 }
 
-/// Makes a value in which no map has the same key twice, within a budget.
+/// Builds a value within an [`ExpansionBudget`], rejecting duplicate keys.
 #[derive(Clone, Copy)]
-struct Unique<'b> {
-    budget: &'b Budget,
+struct StrictVisitor<'b> {
+    budget: &'b ExpansionBudget,
     depth: usize,
 }
 
-impl<'b> Unique<'b> {
+impl<'b> StrictVisitor<'b> {
     /// The most that `serde_json` reads back.
     const MAX_DEPTH: usize = 127;
 
-    fn new(budget: &'b Budget) -> Self {
+    fn new(budget: &'b ExpansionBudget) -> Self {
         Self { budget, depth: 0 }
     }
 
@@ -327,7 +327,7 @@ impl<'b> Unique<'b> {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Unique<'_> {
+impl<'de> DeserializeSeed<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
@@ -335,7 +335,7 @@ impl<'de> DeserializeSeed<'de> for Unique<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Unique<'_> {
+impl<'de> Visitor<'de> for StrictVisitor<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -372,7 +372,7 @@ impl<'de> Visitor<'de> for Unique<'_> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
-        self.budget.spend::<A::Error>(Budget::VALUE)?;
+        self.budget.spend::<A::Error>(ExpansionBudget::VALUE_COST)?;
         let (inner, mut items) = (self.inner::<A::Error>()?, Vec::new());
         while let Some(item) = seq.next_element_seed(inner)? {
             items.push(item);

@@ -192,8 +192,8 @@ fn scaled(digits: &str, multiplier: i128, power: i32) -> i128 {
     }
     // Digits so far behind the point that only "more than nothing" remains of them are cut
     // off first, so that the rest fits.
-    const KEPT: usize = 19;
-    let surplus = digits.len().saturating_sub(KEPT);
+    const MAX_DIGITS: usize = 19;
+    let surplus = digits.len().saturating_sub(MAX_DIGITS);
     let drop = surplus.min(power.unsigned_abs() as usize);
     let (head, tail) = digits.split_at(digits.len() - drop);
     let sticky = i128::from(tail.bytes().any(|b| b != b'0'));

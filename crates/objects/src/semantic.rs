@@ -11,14 +11,14 @@ use serde_json::Value;
 
 use crate::quantity::Quantity;
 
-/// Fields of pods that are false when they are left out. Others may be true then, or be what the pod
-/// says for all of its containers.
-const FLAGS: [&str; 7] =
+/// Pod fields that are false when omitted. Other booleans may default to true, or inherit a
+/// pod-level setting.
+const DEFAULT_FALSE_FIELDS: [&str; 7] =
     ["hostIPC", "hostNetwork", "hostPID", "readOnly", "stdin", "stdinOnce", "tty"];
-/// Fields of pods that are 0 when they are left out.
-const NUMBERS: [&str; 2] = ["hostPort", "initialDelaySeconds"];
-/// Fields that Go always writes, and be it as `{}`.
-const STRUCTS: [&str; 3] = ["metadata", "resources", "status"];
+/// Pod fields that are 0 when omitted.
+const DEFAULT_ZERO_FIELDS: [&str; 2] = ["hostPort", "initialDelaySeconds"];
+/// Fields that Go always serialises, if only as `{}`.
+const ALWAYS_WRITTEN_FIELDS: [&str; 3] = ["metadata", "resources", "status"];
 
 /// Do both mean the same? They are parts of objects, with their defaults.
 #[must_use]
@@ -56,7 +56,7 @@ fn alike(one: &Value, other: &Value, parent: &str, field: &str) -> bool {
             items.len() == others.len()
                 && pairs.all(|(one, other)| alike(one, other, parent, field))
         }
-        (Value::Null, given) | (given, Value::Null) => says_nothing(given, parent, field),
+        (Value::Null, given) | (given, Value::Null) => is_zero_value(given, parent, field),
         _ => {
             one == other
                 || (["divisor", "sizeLimit"].contains(&field) && is_same_amount(one, other))
@@ -64,18 +64,19 @@ fn alike(one: &Value, other: &Value, parent: &str, field: &str) -> bool {
     }
 }
 
-/// Is it as good as absent?
-fn says_nothing(value: &Value, parent: &str, field: &str) -> bool {
+/// Whether the value is equivalent to omitting the field.
+fn is_zero_value(value: &Value, parent: &str, field: &str) -> bool {
     match value {
         Value::Null => true,
-        Value::Bool(set) => !set && FLAGS.contains(&field),
-        Value::Number(number) => number.as_i64() == Some(0) && NUMBERS.contains(&field),
+        Value::Bool(set) => !set && DEFAULT_FALSE_FIELDS.contains(&field),
+        Value::Number(number) => number.as_i64() == Some(0) && DEFAULT_ZERO_FIELDS.contains(&field),
         Value::String(text) if field == "divisor" => text == "0",
         // An empty one forbids the default class.
         Value::String(text) => text.is_empty() && field != "storageClassName",
         Value::Array(items) => items.is_empty(),
         Value::Object(members) => {
-            let known = STRUCTS.contains(&field) || empty_member(parent, field).is_some();
+            let known =
+                ALWAYS_WRITTEN_FIELDS.contains(&field) || empty_member(parent, field).is_some();
             members.is_empty() && known
         }
     }
@@ -86,9 +87,9 @@ fn is_same_amount(one: &Value, other: &Value) -> bool {
     amount(one).is_some_and(|one| Some(one) == amount(other))
 }
 
-/// Fields whose members are texts or quantities and no fields, for users name them or they are a list:
-/// the field around it ("": any), the field, and what an empty member is.
-const FREE: [(&str, &str, &str); 10] = [
+/// Maps and lists of strings or quantities: the parent field ("" for any), the field, and the zero
+/// value of a member.
+const FREE_FORM_FIELDS: [(&str, &str, &str); 10] = [
     ("metadata", "annotations", ""),
     ("metadata", "labels", ""),
     ("resources", "limits", "0"),
@@ -107,7 +108,7 @@ pub(crate) fn empty_member(parent: &str, field: &str) -> Option<&'static str> {
     if parent == "properties" {
         return None;
     }
-    let mut free = FREE.iter();
+    let mut free = FREE_FORM_FIELDS.iter();
     let of = free.find(|(around, name, _)| *name == field && ["", parent].contains(around));
     of.map(|(_, _, empty)| *empty)
 }

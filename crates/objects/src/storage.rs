@@ -118,9 +118,12 @@ pub fn capacity(volume: &PersistentVolume) -> i64 {
     capacity.and_then(|capacity| capacity.get("storage")).map_or(0, quantity::bytes)
 }
 
-/// Why our provisioner cannot make a volume for the claim, with what to do about it.
+/// Why the built-in provisioner cannot create a volume for the PVC, and how to fix that.
 #[must_use]
-pub fn impossible(claim: &PersistentVolumeClaim, class: &StorageClass) -> Option<String> {
+pub fn unprovisionable_reason(
+    claim: &PersistentVolumeClaim,
+    class: &StorageClass,
+) -> Option<String> {
     if class.provisioner != PROVISIONER {
         return None;
     }

@@ -36,7 +36,7 @@ fn a_provisioned_volume_suits_its_claim_and_stays_on_its_node() {
 #[test]
 fn what_cannot_be_provided_says_what_to_do() {
     let ours = class(PROVISIONER);
-    assert_eq!(impossible(&claim(|_| {}), &ours), None);
+    assert_eq!(unprovisionable_reason(&claim(|_| {}), &ours), None);
     let cases: [(&str, Value, &str); 4] = [
         ("/spec/accessModes", json!(["ReadWriteMany"]), "use ReadWriteOnce"),
         ("/spec/volumeMode", json!("Block"), "use Filesystem"),
@@ -46,9 +46,13 @@ fn what_cannot_be_provided_says_what_to_do() {
     for (pointer, value, says) in cases {
         let (parent, field) = pointer.rsplit_once('/').unwrap();
         let claim = claim(|object| object.pointer_mut(parent).unwrap()[field] = value);
-        let why = impossible(&claim, &ours).unwrap();
+        let why = unprovisionable_reason(&claim, &ours).unwrap();
         assert!(why.contains(says), "{why}");
-        assert_eq!(impossible(&claim, &class("example.com/disk")), None, "not ours to say");
+        assert_eq!(
+            unprovisionable_reason(&claim, &class("example.com/disk")),
+            None,
+            "not ours to say"
+        );
     }
 }
 

@@ -25,8 +25,8 @@ pub const DEFAULT_SERVICE_ACCOUNT: &str = "default";
 const SYSTEM_CLASSES: [(&str, i32); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
-/// The preemption policy of classes that name none.
-const PREEMPTS: &str = "PreemptLowerPriority";
+/// The preemption policy of a PriorityClass that specifies none.
+const DEFAULT_PREEMPTION_POLICY: &str = "PreemptLowerPriority";
 
 impl Registry {
     /// What does not depend on a pod's defaults is filled in before them, so that one look at the
@@ -143,11 +143,11 @@ impl Registry {
                 .min_by_key(|class| class.value),
         };
         let mut priority = system.map_or(0, |(_, priority)| *priority);
-        let mut policy = PREEMPTS;
+        let mut policy = DEFAULT_PREEMPTION_POLICY;
         if let Some(class) = &class {
             value["spec"]["priorityClassName"] = class.metadata.name.clone().into();
             priority = class.value.unwrap_or_default();
-            policy = class.preemption_policy.as_deref().unwrap_or(PREEMPTS);
+            policy = class.preemption_policy.as_deref().unwrap_or(DEFAULT_PREEMPTION_POLICY);
         }
         computed(value, "priority", "integer value of priority", priority.into())?;
         computed(value, "preemptionPolicy", "string value of PreemptionPolicy", policy.into())

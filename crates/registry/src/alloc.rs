@@ -11,15 +11,15 @@ use quorate_objects::{FieldError, Invalid, Kind, kinds};
 use quorate_store::KeyValue;
 use serde_json::Value;
 
-use crate::commit::Plan;
+use crate::commit::TxnBuilder;
 use crate::error::RegistryError;
 use crate::object::ObjectKey;
 use crate::registry::Registry;
 
-/// Random tries before the range is searched from its start.
-const TRIES: usize = 64;
+/// Random picks before the range is searched sequentially.
+const RANDOM_ATTEMPTS: usize = 64;
 
-struct Taken {
+struct Allocation {
     key: Bytes,
     /// Where the user asked for exactly this one.
     asked_at: Option<(String, Value)>,
@@ -29,7 +29,7 @@ struct Taken {
 /// What a write takes and gives back.
 #[derive(Default)]
 pub(crate) struct Allocations {
-    take: Vec<Taken>,
+    take: Vec<Allocation>,
     release: Vec<Bytes>,
 }
 
@@ -62,21 +62,21 @@ impl Allocations {
     }
 
     /// The expectations come after those that the caller has made.
-    pub fn plan(&self, plan: &mut Plan, owner: &ObjectKey) {
+    pub fn add_to(&self, txn: &mut TxnBuilder, owner: &ObjectKey) {
         for taken in &self.take {
-            plan.expect(taken.key.clone(), 0);
-            plan.put(taken.key.clone(), owner.store_key());
+            txn.expect(taken.key.clone(), 0);
+            txn.put(taken.key.clone(), owner.store_key());
         }
         for key in &self.release {
-            plan.delete(key.clone());
+            txn.delete(key.clone());
         }
     }
 
     /// Releases everything that a deleted object holds (what an update in the same transaction
     /// releases already excepted).
-    pub fn release_all(kind: &Kind, old: &Value, plan: &mut Plan) {
+    pub fn release_all(kind: &Kind, old: &Value, txn: &mut TxnBuilder) {
         if kind == &kinds::SERVICE {
-            held_keys(old).into_iter().for_each(|key| plan.delete(key));
+            held_keys(old).into_iter().for_each(|key| txn.delete(key));
         }
     }
 
@@ -113,7 +113,7 @@ impl Allocations {
         let asked = new["spec"]["clusterIP"].as_str().unwrap_or_default().to_owned();
         if asked.is_empty() {
             let address = free_address(registry).ok_or_else(|| exhausted("a ClusterIP"))?;
-            self.take.push(Taken {
+            self.take.push(Allocation {
                 key: address_key(&address.to_string()),
                 asked_at: None,
                 what: "IP",
@@ -135,7 +135,7 @@ impl Allocations {
             return Err(Invalid::new(&kinds::SERVICE, name, vec![error]).into());
         }
         let asked_at = Some(("spec.clusterIP".to_owned(), Value::from(asked)));
-        self.take.push(Taken { key, asked_at, what: "IP" });
+        self.take.push(Allocation { key, asked_at, what: "IP" });
         Ok(())
     }
 
@@ -179,7 +179,7 @@ impl Allocations {
                 return Err(Invalid::new(&kinds::SERVICE, &name, vec![error]).into());
             }
             let asked_at = asked.map(|number| (path, Value::from(number)));
-            self.take.push(Taken { key, asked_at, what: "port" });
+            self.take.push(Allocation { key, asked_at, what: "port" });
         }
         Ok(())
     }
@@ -319,7 +319,7 @@ fn free_address(registry: &Registry) -> Option<Ipv4Addr> {
     if last < 2 {
         return None;
     }
-    let random = (0..TRIES).map(|_| rand::random_range(2..=last));
+    let random = (0..RANDOM_ATTEMPTS).map(|_| rand::random_range(2..=last));
     random
         .chain(2..=last)
         .filter_map(|offset| network.nth(offset))
@@ -339,7 +339,7 @@ fn used_ports(registry: &Registry) -> BTreeSet<u16> {
 }
 
 fn free_port(range: &std::ops::RangeInclusive<u16>, used: &BTreeSet<u16>) -> Option<u16> {
-    let random = (0..TRIES).map(|_| rand::random_range(range.clone()));
+    let random = (0..RANDOM_ATTEMPTS).map(|_| rand::random_range(range.clone()));
     random.chain(range.clone()).find(|port| !used.contains(port))
 }
 

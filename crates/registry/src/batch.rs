@@ -11,7 +11,7 @@ use quorate_store::Term;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::options::{DeleteOptions, Subresource, Write, WriteOptions};
-use crate::part::{Edited, Part};
+use crate::part::{Edited, PodStatusPatch};
 use crate::placement::scheduled;
 use crate::precondition::uid_mismatch;
 use crate::registry::Registry;
@@ -69,7 +69,7 @@ impl Registry {
             if old.field("spec.nodeName") != Some(node) {
                 return Err(key.conflict(format!("pod is not assigned to node {node:?}")));
             }
-            Ok(Some(Edited::Part(Part::read(key, status, old)?)))
+            Ok(Some(Edited::PodStatusPatch(PodStatusPatch::read(key, status, old)?)))
         })
         .await
     }
@@ -101,7 +101,10 @@ impl Registry {
                 }
                 None => {}
             }
-            Ok(Some(Edited::Part(Part::new(&scheduled(&old), Some(node.to_owned()))?)))
+            Ok(Some(Edited::PodStatusPatch(PodStatusPatch::new(
+                &scheduled(&old),
+                Some(node.to_owned()),
+            )?)))
         })
         .await
     }

@@ -26,8 +26,8 @@ pub(crate) struct Change {
     pub new: Option<Arc<Object>>,
 }
 
-/// A change from before the first list.
-pub(crate) struct Past {
+/// A change that happened before the initial list.
+pub(crate) struct HistoricChange {
     pub kind: &'static Kind,
     pub revision: u64,
     pub old: Option<Arc<Object>>,
@@ -63,10 +63,10 @@ pub struct Cache {
     capacity: usize,
 }
 
-/// Somebody who waits for a revision.
-struct Waits<'c>(&'c watch::Sender<usize>);
+/// Counts one task as waiting for a revision, until dropped.
+struct WaiterGuard<'c>(&'c watch::Sender<usize>);
 
-impl<'c> Waits<'c> {
+impl<'c> WaiterGuard<'c> {
     fn count(waiting: &'c watch::Sender<usize>) -> Self {
         waiting.send_if_modified(|waiting| {
             *waiting += 1;
@@ -76,7 +76,7 @@ impl<'c> Waits<'c> {
     }
 }
 
-impl Drop for Waits<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.send_if_modified(|waiting| {
             *waiting -= 1;
@@ -170,7 +170,7 @@ impl Cache {
         if reached(&receiver.borrow()) {
             return Ok(());
         }
-        let _waits = Waits::count(&self.waiting);
+        let _waits = WaiterGuard::count(&self.waiting);
         let wait = receiver.wait_for(reached);
         match tokio::time::timeout(timeout, wait).await {
             Ok(Ok(_)) => Ok(()),
@@ -191,7 +191,7 @@ impl Cache {
         revision: u64,
         list: BTreeMap<ObjectKey, Arc<Object>>,
         floor: u64,
-        history: Vec<Past>,
+        history: Vec<HistoricChange>,
     ) {
         let mut state = self.state.write();
         for kind in kinds() {
@@ -200,7 +200,7 @@ impl Cache {
         for (key, object) in list {
             state.view.replace(&key, Some(object));
         }
-        for Past { kind, revision, old, new } in history {
+        for HistoricChange { kind, revision, old, new } in history {
             state.record(kind, revision, (old, new), self.capacity);
         }
         state.synced = true;
@@ -219,7 +219,7 @@ impl Cache {
         for (key, at, new) in changes {
             state.apply_one(&key, at, new, self.capacity);
             if *key.kind == kinds::CUSTOM_RESOURCE_DEFINITION {
-                state.view.renew(&key.name);
+                state.view.refresh_custom_resources(&key.name);
             }
         }
         state.view.revision = state.view.revision.max(revision);

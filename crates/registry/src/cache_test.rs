@@ -6,7 +6,7 @@ use serde_json::json;
 use super::*;
 use crate::{EventKind, ObjectWatcher, WatchOptions};
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Config maps by name, uid and revision.
 fn list(maps: &[(&str, &str, u64)]) -> BTreeMap<ObjectKey, Arc<Object>> {
@@ -26,11 +26,11 @@ async fn what_was_made_anew_before_a_new_list_was_deleted_first() {
     cache.begin(3, list(&[("gone", "u1", 1), ("kept", "u2", 2), ("new", "u3", 3)]), 0, Vec::new());
     let kind = Some(&kinds::CONFIG_MAP);
     let options = WatchOptions { kind, from_revision: 3, ..WatchOptions::default() };
-    let mut watcher = ObjectWatcher::start(Arc::clone(&cache), options, PATIENCE).unwrap();
+    let mut watcher = ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT).unwrap();
     cache.reset(9, list(&[("kept", "u2", 5), ("new", "u4", 7)]));
     let mut seen = Vec::new();
     for _ in 0..4 {
-        let event = tokio::time::timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+        let event = tokio::time::timeout(TEST_TIMEOUT, watcher.next()).await.unwrap().unwrap();
         let uid = event.object.map(|object| object.uid().to_owned());
         seen.push((event.kind, uid.unwrap_or_default()));
     }

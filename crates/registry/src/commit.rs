@@ -13,17 +13,17 @@ use quorate_store::{
 use serde_json::Value;
 
 use crate::error::RegistryError;
-use crate::object::{Object, ObjectKey, look, without_revision};
+use crate::object::{Object, ObjectKey, scan_metadata, without_revision};
 use crate::proposer::Conditions;
 use crate::registry::Registry;
-use crate::stored::Stored;
+use crate::stored::ScannedObject;
 
-/// Room for what a command holds besides the object.
-const OVERHEAD: usize = 16 * 1024;
+/// Space reserved in a command for everything but the object.
+const COMMAND_OVERHEAD_BYTES: usize = 16 * 1024;
 
-/// A transaction in the making.
+/// Builder of a compare-and-swap transaction.
 #[derive(Debug, Default)]
-pub(crate) struct Plan {
+pub(crate) struct TxnBuilder {
     compare: Vec<Compare>,
     success: Vec<Op>,
     failure: Vec<Op>,
@@ -31,7 +31,7 @@ pub(crate) struct Plan {
     pub essential: bool,
 }
 
-impl Plan {
+impl TxnBuilder {
     /// The key must be at this revision (0: must not exist). When it is not, what is there is
     /// returned: see [`Outcome::Failed`].
     pub fn expect(&mut self, key: Bytes, revision: u64) {
@@ -49,7 +49,7 @@ impl Plan {
     }
 }
 
-/// What came of a [`Plan`].
+/// What came of a [`TxnBuilder`].
 pub(crate) enum Outcome {
     /// Done, at this revision.
     Done(u64),
@@ -61,18 +61,18 @@ impl Registry {
     /// Carries out a plan, once, whatever happens to leaders meanwhile.
     pub(crate) async fn commit(
         &self,
-        plan: Plan,
+        txn: TxnBuilder,
         fence: Option<Term>,
     ) -> Result<Outcome, RegistryError> {
-        let txn = TxnRequest {
-            compare: plan.compare,
-            success: plan.success.into_iter().map(Into::into).collect(),
-            failure: plan.failure.into_iter().map(Into::into).collect(),
+        let request = TxnRequest {
+            compare: txn.compare,
+            success: txn.success.into_iter().map(Into::into).collect(),
+            failure: txn.failure.into_iter().map(Into::into).collect(),
         };
         let response = self
             .inner
             .proposer
-            .propose(txn, Conditions { fence, essential: plan.essential })
+            .propose(request, Conditions { fence, essential: txn.essential })
             .await?;
         if response.succeeded {
             return Ok(Outcome::Done(response.revision));
@@ -84,27 +84,31 @@ impl Registry {
         Ok(Outcome::Failed(found.collect()))
     }
 
-    /// Carries out a plan that puts the object of this key. What a look at its text has shown is
-    /// returned, and is there for the cache when the change comes, as is `pod`: the object as its
-    /// type, if it is known.
+    /// Commits a transaction that puts the object at `key`. Returns the parsed metadata and stashes
+    /// it for the watch cache, along with the decoded `pod` if there is one.
     pub(crate) async fn commit_object(
         &self,
         key: &ObjectKey,
-        plan: Plan,
+        txn: TxnBuilder,
         stored: &Bytes,
         pod: Option<Arc<Pod>>,
         fence: Option<Term>,
-    ) -> Result<(Outcome, Stored), RegistryError> {
-        let seen = Arc::new(look(key.kind, stored)?);
+    ) -> Result<(Outcome, ScannedObject), RegistryError> {
+        let seen = Arc::new(scan_metadata(key.kind, stored)?);
         let store_key = key.store_key();
         if key.kind == &kinds::POD {
-            self.inner.fresh.note(store_key.clone(), stored.clone(), Arc::clone(&seen), pod);
+            self.inner.pending_writes.note(
+                store_key.clone(),
+                stored.clone(),
+                Arc::clone(&seen),
+                pod,
+            );
         }
-        let outcome = self.commit(plan, fence).await;
+        let outcome = self.commit(txn, fence).await;
         if !matches!(outcome, Ok(Outcome::Done(_))) {
-            self.inner.fresh.take(&store_key, stored);
+            self.inner.pending_writes.take(&store_key, stored);
         }
-        let seen = Arc::try_unwrap(seen).unwrap_or_else(|shared| Stored::clone(&shared));
+        let seen = Arc::try_unwrap(seen).unwrap_or_else(|shared| ScannedObject::clone(&shared));
         Ok((outcome?, seen))
     }
 
@@ -148,7 +152,7 @@ pub(crate) fn encode(value: &mut Value) -> Result<Bytes, RegistryError> {
 
 /// Refuses text that is too large to be stored.
 pub(crate) fn check_length(kind: &str, stored: &[u8]) -> Result<(), RegistryError> {
-    let limit = MAX_COMMAND_BYTES - OVERHEAD;
+    let limit = MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES;
     if stored.len() > limit {
         let what = format!("{kind} as JSON");
         return Err(RegistryError::TooLarge { what, size: stored.len(), limit });
@@ -159,7 +163,11 @@ pub(crate) fn check_length(kind: &str, stored: &[u8]) -> Result<(), RegistryErro
 /// Refuses what is too large before anything is done with it. What is slightly too large may
 /// pass: [`encode`] is exact.
 pub(crate) fn check_size(value: &mut Value) -> Result<(), RegistryError> {
-    if at_least(value) > MAX_COMMAND_BYTES - OVERHEAD { encode(value).map(|_| ()) } else { Ok(()) }
+    if at_least(value) > MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES {
+        encode(value).map(|_| ())
+    } else {
+        Ok(())
+    }
 }
 
 /// A lower bound of the length of the JSON text.

@@ -11,7 +11,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::*;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Fixture {
     store: Arc<MemoryStore>,
@@ -28,9 +28,9 @@ async fn fixture() -> Fixture {
 
 async fn open(store: &Arc<MemoryStore>) -> (Registry, DropGuard) {
     let cancel = CancellationToken::new();
-    let options = RegistryOptions { request_timeout: PATIENCE, ..RegistryOptions::default() };
+    let options = RegistryOptions { request_timeout: TEST_TIMEOUT, ..RegistryOptions::default() };
     let registry = Registry::start(Arc::clone(store) as _, options, cancel.clone());
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     (registry, cancel.drop_guard())
 }
 
@@ -86,7 +86,7 @@ impl Fixture {
         accepted["status"]["conditions"] = json!([{"type": "Established", "status": "True"}]);
         accepted["status"]["acceptedNames"] = accepted["spec"]["names"].clone();
         self.registry.update_status(accepted, &WriteOptions::default()).await.unwrap();
-        self.registry.freshen(Consistency::Linearizable).await.unwrap();
+        self.registry.sync_cache(Consistency::Linearizable).await.unwrap();
         Kind::by_gvk(&format!("{group}/v1"), "Box").unwrap()
     }
 }
@@ -142,7 +142,7 @@ async fn objects_follow_their_definition() {
     let mut changed = definition(group, "v2");
     changed["spec"]["versions"][1]["selectableFields"] = json!([{"jsonPath": ".spec.mode"}]);
     f.registry.update(changed, &WriteOptions::default()).await.unwrap();
-    f.registry.freshen(Consistency::Linearizable).await.unwrap();
+    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
     let now = Kind::by_gvk(&format!("{group}/v2"), "Box").unwrap();
     assert_eq!(kind, now, "the same kind, in another version");
     let shown = f.registry.cache().get(now, "default", "a").unwrap();
@@ -185,7 +185,7 @@ async fn lists_of_custom_kinds_merge_as_their_schema_says() {
         },
     });
     f.registry.update(changed, &WriteOptions::default()).await.unwrap();
-    f.registry.freshen(Consistency::Linearizable).await.unwrap();
+    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
     let apply = async |manager: &str, id: &str, weight: i64| {
         let mut value = custom(group, "a", 1);
         value["spec"]["rules"] = json!([{"id": id, "weight": weight}]);

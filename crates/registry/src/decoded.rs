@@ -1,7 +1,7 @@
 //! Cache of decoded objects: an object's typed form is kept from its first use until it is evicted.
 //!
 //! A decoded object takes about five times the memory of its JSON, so the cache is bounded by a
-//! process-wide [`Budget`]. Eviction prefers objects that have not been read recently.
+//! process-wide [`MemoryBudget`]. Eviction prefers objects that have not been read recently.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -9,28 +9,28 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use quorate_objects::Decoded;
 
-/// Of all objects in this process: 15,000 pods or so, as many as 500 machines have.
-static PROCESS: Budget = Budget::new(32 * 1024 * 1024);
-/// Entries of what is kept no longer that are not worth a look through all.
-const DEAD: usize = 64 * 1024;
+/// The budget shared by the whole process: about 15,000 pods, or a cluster of 500 nodes.
+static PROCESS_BUDGET: MemoryBudget = MemoryBudget::new(32 * 1024 * 1024);
+/// Stale queue entries that are tolerated before the queue is swept.
+const MAX_DEAD_ENTRIES: usize = 64 * 1024;
 
-/// How much may be kept decoded, in bytes of text.
-pub(crate) struct Budget {
+/// Limit on the objects that are kept decoded, measured in bytes of their JSON.
+pub(crate) struct MemoryBudget {
     limit: usize,
-    kept: Mutex<Kept>,
+    kept: Mutex<BudgetUsage>,
 }
 
-struct Kept {
+struct BudgetUsage {
     /// Of what is kept, in the order in which it is looked at next; and some that is gone.
     order: VecDeque<Weak<Slot>>,
     objects: usize,
     bytes: usize,
 }
 
-impl Budget {
+impl MemoryBudget {
     const fn new(limit: usize) -> Self {
         let order = VecDeque::new();
-        Self { limit, kept: Mutex::new(Kept { order, objects: 0, bytes: 0 }) }
+        Self { limit, kept: Mutex::new(BudgetUsage { order, objects: 0, bytes: 0 }) }
     }
 
     fn has_room(&self, size: usize) -> bool {
@@ -49,7 +49,7 @@ impl Budget {
     fn enter(&self, slot: &Arc<Slot>) {
         let mut kept = self.kept.lock();
         kept.order.push_back(Arc::downgrade(slot));
-        if kept.order.len() > 2 * kept.objects + DEAD {
+        if kept.order.len() > 2 * kept.objects + MAX_DEAD_ENTRIES {
             kept.order.retain(|slot| slot.strong_count() > 0);
         }
         let all = kept.order.len();
@@ -64,7 +64,7 @@ impl Budget {
             drop(kept);
             let Some(slot) = next.upgrade() else { continue };
             // In the second round there is no pardon.
-            if !slot.give_up(looked_at >= all) {
+            if !slot.evict(looked_at >= all) {
                 self.kept.lock().order.push_back(next);
             }
         }
@@ -85,20 +85,20 @@ struct State {
     /// Somebody has asked for it again.
     read: bool,
     /// Something newer is in the object's place.
-    is_old: bool,
+    superseded: bool,
 }
 
 struct Slot {
     state: Mutex<State>,
     /// Bytes of the object's text.
     size: usize,
-    budget: &'static Budget,
+    budget: &'static MemoryBudget,
 }
 
 impl Slot {
-    /// Forgets the decoded object. Says whether that is so: not when it was read lately and that
-    /// counts.
-    fn give_up(&self, even_if_read: bool) -> bool {
+    /// Drops the decoded object, unless it was read recently and `even_if_read` is false. Returns
+    /// whether the slot is now empty.
+    fn evict(&self, even_if_read: bool) -> bool {
         let mut state = self.state.lock();
         if std::mem::take(&mut state.read) && !even_if_read && state.decoded.is_some() {
             return false;
@@ -114,20 +114,20 @@ impl Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.give_up(true);
+        self.evict(true);
     }
 }
 
-/// An object as its type, if it is kept.
-pub(crate) struct Form(Arc<Slot>);
+/// The decoded form of an object, while it is cached.
+pub(crate) struct LazyTyped(Arc<Slot>);
 
-impl Form {
+impl LazyTyped {
     /// Of an object with so many bytes of text.
     pub fn new(size: usize) -> Self {
-        Self::within(&PROCESS, size)
+        Self::within(&PROCESS_BUDGET, size)
     }
 
-    fn within(budget: &'static Budget, size: usize) -> Self {
+    fn within(budget: &'static MemoryBudget, size: usize) -> Self {
         Self(Arc::new(Slot { state: Mutex::default(), size, budget }))
     }
 
@@ -145,7 +145,7 @@ impl Form {
         // Before anybody can take it away again.
         budget.reserve(size);
         let mut state = self.0.state.lock();
-        let first = if state.is_old { Some(decoded.clone()) } else { state.decoded.clone() };
+        let first = if state.superseded { Some(decoded.clone()) } else { state.decoded.clone() };
         if let Some(first) = first {
             drop(state);
             budget.release(size);
@@ -158,17 +158,17 @@ impl Form {
         decoded
     }
 
-    /// Something newer is in the object's place. The history keeps its text only: hardly anybody
-    /// asks for it any more.
-    pub fn grow_old(&self) {
-        self.0.state.lock().is_old = true;
-        self.0.give_up(true);
+    /// Drops the decoded object for good, because a newer version exists. The change history keeps
+    /// only the JSON, which is rarely read again.
+    pub fn mark_superseded(&self) {
+        self.0.state.lock().superseded = true;
+        self.0.evict(true);
     }
 
     /// Is it worth decoding before anybody asks? Not at the cost of what was asked for.
     pub fn is_wanted(&self) -> bool {
         let state = self.0.state.lock();
-        let wanted = !state.is_old && state.decoded.is_none();
+        let wanted = !state.superseded && state.decoded.is_none();
         drop(state);
         wanted && self.0.budget.has_room(self.0.size)
     }

@@ -2,19 +2,19 @@
 
 use super::*;
 
-fn budget(limit: usize) -> &'static Budget {
-    Box::leak(Box::new(Budget::new(limit)))
+fn budget(limit: usize) -> &'static MemoryBudget {
+    Box::leak(Box::new(MemoryBudget::new(limit)))
 }
 
 fn object(number: usize) -> Decoded {
     Arc::new(number)
 }
 
-fn number(form: &Form) -> Option<usize> {
+fn number(form: &LazyTyped) -> Option<usize> {
     form.get().map(|decoded| *decoded.downcast::<usize>().unwrap())
 }
 
-fn held(budget: &Budget) -> (usize, usize) {
+fn held(budget: &MemoryBudget) -> (usize, usize) {
     let kept = budget.kept.lock();
     (kept.objects, kept.bytes)
 }
@@ -22,7 +22,7 @@ fn held(budget: &Budget) -> (usize, usize) {
 #[test]
 fn what_is_read_again_stays_and_the_rest_makes_room() {
     let budget = budget(40);
-    let forms: Vec<_> = (0..100).map(|_| Form::within(budget, 10)).collect();
+    let forms: Vec<_> = (0..100).map(|_| LazyTyped::within(budget, 10)).collect();
     forms[0].keep(object(0));
     for (at, form) in forms.iter().enumerate().skip(1) {
         form.keep(object(at));
@@ -41,13 +41,13 @@ fn what_is_read_again_stays_and_the_rest_makes_room() {
 #[test]
 fn the_limit_holds_when_all_was_read() {
     let budget = budget(30);
-    let forms: Vec<_> = (0..10).map(|_| Form::within(budget, 10)).collect();
+    let forms: Vec<_> = (0..10).map(|_| LazyTyped::within(budget, 10)).collect();
     for (at, form) in forms.iter().enumerate() {
         form.keep(object(at));
         forms.iter().for_each(|form| drop(form.get()));
     }
     assert_eq!(held(budget), (3, 30));
-    let large = Form::within(budget, 31);
+    let large = LazyTyped::within(budget, 31);
     large.keep(object(77));
     assert_eq!((number(&large), held(budget)), (None, (3, 30)), "it would never fit");
 }
@@ -55,13 +55,13 @@ fn the_limit_holds_when_all_was_read() {
 #[test]
 fn what_is_old_or_gone_counts_no_more() {
     let budget = budget(100);
-    let (old, gone) = (Form::within(budget, 10), Form::within(budget, 20));
+    let (old, gone) = (LazyTyped::within(budget, 10), LazyTyped::within(budget, 20));
     let first = old.keep(object(1));
     let second = old.keep(object(2));
     assert!(Arc::ptr_eq(&first, &second), "the first one is everybody's");
     gone.keep(object(3));
     assert_eq!(held(budget), (2, 30));
-    old.grow_old();
+    old.mark_superseded();
     assert_eq!((number(&old), held(budget)), (None, (1, 20)));
     old.keep(object(4));
     assert!(!old.is_wanted());
@@ -73,16 +73,16 @@ fn what_is_old_or_gone_counts_no_more() {
 #[test]
 fn entries_of_what_is_gone_do_not_pile_up() {
     let budget = budget(100);
-    for number in 0..3 * DEAD {
-        Form::within(budget, 1).keep(object(number));
+    for number in 0..3 * MAX_DEAD_ENTRIES {
+        LazyTyped::within(budget, 1).keep(object(number));
     }
-    assert!(budget.kept.lock().order.len() <= DEAD + 1);
+    assert!(budget.kept.lock().order.len() <= MAX_DEAD_ENTRIES + 1);
 }
 
 #[test]
 fn many_threads_agree_on_what_is_kept() {
     let budget = budget(500);
-    let forms: Vec<_> = (0..200).map(|_| Form::within(budget, 10)).collect();
+    let forms: Vec<_> = (0..200).map(|_| LazyTyped::within(budget, 10)).collect();
     std::thread::scope(|scope| {
         for thread in 0..4 {
             let forms = &forms;

@@ -8,7 +8,7 @@ use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
 use crate::alloc::Allocations;
-use crate::commit::{Loaded, Outcome, Plan, decode_kv, encode};
+use crate::commit::{Loaded, Outcome, TxnBuilder, decode_kv, encode};
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::options::{DeleteOptions, Propagation, Subresource, WriteOptions};
@@ -18,9 +18,9 @@ use crate::registry::Registry;
 use crate::system::SYSTEM_NAMESPACES;
 use crate::write::busy;
 
-const ATTEMPTS: usize = 32;
-/// What keeps a namespace until its content is gone.
-const CONTENT: &str = "kubernetes";
+const MAX_ATTEMPTS: usize = 32;
+/// The finalizer that keeps a namespace until its contents are deleted.
+const NAMESPACE_FINALIZER: &str = "kubernetes";
 const DEFAULT_GRACE: u64 = 30;
 
 /// What came of a deletion.
@@ -54,7 +54,7 @@ impl Registry {
             )));
         }
         let mut base = self.load(&key).await?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             if let Err(error) = check_preconditions(&key, &base.object, options) {
                 if base.verified {
                     return Err(error);
@@ -64,7 +64,7 @@ impl Registry {
             }
             let old = base.object.value();
             let new = marked(kind, &old, options);
-            let gone = may_go(kind, &new);
+            let gone = can_delete(kind, &new);
             if new == old && !gone {
                 return Ok(Deleted { object: base.object, gone: false });
             }
@@ -85,19 +85,19 @@ impl Registry {
         gone: bool,
         options: &DeleteOptions,
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
-        let mut plan = Plan::default();
-        plan.essential = true;
-        plan.expect(key.store_key(), old.revision);
+        let mut txn = TxnBuilder::default();
+        txn.essential = true;
+        txn.expect(key.store_key(), old.revision);
         if gone {
-            plan.delete(key.store_key());
-            Allocations::release_all(key.kind, &old.value(), &mut plan);
+            txn.delete(key.store_key());
+            Allocations::release_all(key.kind, &old.value(), &mut txn);
         } else {
-            plan.put(key.store_key(), encode(&mut new)?);
+            txn.put(key.store_key(), encode(&mut new)?);
         }
         if options.dry_run {
             return Ok(Ok(Arc::clone(old)));
         }
-        match self.commit(plan, options.fence).await? {
+        match self.commit(txn, options.fence).await? {
             Outcome::Done(revision) if gone => Ok(Ok(Arc::new(old.at_revision(revision)))),
             Outcome::Done(revision) => {
                 Ok(Ok(Arc::new(Object::from_value(key.kind, new, revision)?)))
@@ -149,11 +149,11 @@ impl Registry {
         let mut finalize = |old: &Object| {
             let mut new = old.value();
             let list = new["spec"]["finalizers"].as_array_mut();
-            list.into_iter().for_each(|list| list.retain(|one| one != CONTENT));
+            list.into_iter().for_each(|list| list.retain(|one| one != NAMESPACE_FINALIZER));
             Ok(Some(new.into()))
         };
         match self.edit(&key, Subresource::Finalize, &options, &mut finalize).await {
-            Ok(namespace) => Ok(may_go(key.kind, &namespace.value())),
+            Ok(namespace) => Ok(can_delete(key.kind, &namespace.value())),
             Err(error) if error.is_not_found() => Ok(true),
             Err(error) => Err(error),
         }
@@ -226,8 +226,8 @@ fn grace(kind: &Kind, old: &Value, options: &DeleteOptions) -> u64 {
     old["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(DEFAULT_GRACE)
 }
 
-/// Is an object in this state to be removed now?
-pub(crate) fn may_go(kind: &Kind, value: &Value) -> bool {
+/// Whether an object in this state is to be removed from the store now.
+pub(crate) fn can_delete(kind: &Kind, value: &Value) -> bool {
     let meta = &value["metadata"];
     let empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
     meta["deletionTimestamp"].is_string()

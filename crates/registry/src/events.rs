@@ -20,22 +20,22 @@ use crate::object::Object;
 use crate::options::{DeleteOptions, Write, WriteOptions};
 use crate::registry::Registry;
 
-/// Events waiting to be written; more are dropped.
-const QUEUE: usize = 1024;
-/// Events whose repetition is recognised.
-const KNOWN: usize = 4096;
-/// Events taken from the queue at once.
-const BATCH: usize = 128;
-/// Events that [`Registry::expire_events`] looks at, and removes, at once.
-const EXPIRE_AT_ONCE: usize = 500;
-const LIFETIME: SignedDuration = SignedDuration::from_hours(1);
-/// More events of one object for one reason than this, with different messages, are combined into
-/// one that counts them and shows the last.
-const SIMILAR: usize = 10;
-/// Within this time.
-const SIMILAR_WINDOW: Duration = Duration::from_secs(600);
-/// How such an event's message begins (kubectl's users know it).
-const COMBINED: &str = "(combined from similar events): ";
+/// Events that can be queued for writing; further ones are dropped.
+const QUEUE_CAPACITY: usize = 1024;
+/// Events that are remembered to detect repetitions.
+const MAX_TRACKED_EVENTS: usize = 4096;
+/// Events taken from the queue at a time.
+const BATCH_SIZE: usize = 128;
+/// Events that [`Registry::expire_events`] checks and deletes at a time.
+const EXPIRE_BATCH_SIZE: usize = 500;
+const EVENT_TTL: SignedDuration = SignedDuration::from_hours(1);
+/// Distinct messages per object and reason. Further ones are aggregated into one Event that counts
+/// them and shows the latest.
+const AGGREGATE_THRESHOLD: usize = 10;
+/// The period over which [`AGGREGATE_THRESHOLD`] applies.
+const AGGREGATE_WINDOW: Duration = Duration::from_secs(600);
+/// Message prefix of an aggregated Event, as in Kubernetes.
+const AGGREGATE_PREFIX: &str = "(combined from similar events): ";
 /// Normal events written in a second, when there are many for long: a thousand pods that start at
 /// once would cost as many writes as the pods themselves. Warnings are always written.
 const NORMAL_PER_SECOND: u32 = 100;
@@ -123,14 +123,16 @@ pub struct EventRecorder {
 
 impl EventRecorder {
     pub(crate) fn new() -> (Self, mpsc::Receiver<EventRecord>) {
-        let (queue, receiver) = mpsc::channel(QUEUE);
+        let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
         (Self { queue, dropped: Arc::default() }, receiver)
     }
 
     /// Records an event, when there is room. The second half of the queue is for warnings.
     pub fn record(&self, record: EventRecord) {
         let normal = record.event_type == EventType::Normal;
-        if (normal && self.queue.capacity() < QUEUE / 2) || self.queue.try_send(record).is_err() {
+        if (normal && self.queue.capacity() < QUEUE_CAPACITY / 2)
+            || self.queue.try_send(record).is_err()
+        {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -142,10 +144,10 @@ impl EventRecorder {
     }
 }
 
-/// What makes two events the same.
-type Sameness = (String, String, String, String, String, String, &'static str);
+/// The fields that identify repetitions of one event.
+type EventKey = (String, String, String, String, String, String, &'static str);
 
-fn sameness(record: &EventRecord) -> Sameness {
+fn event_key(record: &EventRecord) -> EventKey {
     let object = &record.object;
     (
         object.kind.clone().unwrap_or_default(),
@@ -162,49 +164,52 @@ fn sameness(record: &EventRecord) -> Sameness {
     )
 }
 
-/// Events about one object for one reason, told apart by their messages.
-struct Similar {
+/// The distinct messages of recent events with the same object and reason.
+struct EventAggregate {
     since: Instant,
     messages: HashSet<String>,
 }
 
-/// Recognises floods: a workload that makes a thousand pods says so in a few events.
+/// Aggregates floods of similar events, so that a workload that creates a thousand pods produces
+/// only a few Events.
 #[derive(Default)]
-struct Combiner {
-    groups: HashMap<Sameness, Similar>,
+struct EventAggregator {
+    groups: HashMap<EventKey, EventAggregate>,
 }
 
-impl Combiner {
+impl EventAggregator {
     /// The event as it is to be written, and what makes it the same as others.
-    fn combine(&mut self, mut record: EventRecord, now: Instant) -> (Sameness, EventRecord) {
-        let same = sameness(&record);
+    fn combine(&mut self, mut record: EventRecord, now: Instant) -> (EventKey, EventRecord) {
+        let same = event_key(&record);
         let mut group = same.clone();
         group.4.clear();
-        if self.groups.len() >= KNOWN {
+        if self.groups.len() >= MAX_TRACKED_EVENTS {
             self.groups.clear();
         }
-        let fresh = || Similar { since: now, messages: HashSet::new() };
+        let fresh = || EventAggregate { since: now, messages: HashSet::new() };
         let similar = self.groups.entry(group.clone()).or_insert_with(fresh);
-        if now.saturating_duration_since(similar.since) >= SIMILAR_WINDOW {
+        if now.saturating_duration_since(similar.since) >= AGGREGATE_WINDOW {
             *similar = fresh();
         }
-        if similar.messages.len() < SIMILAR || similar.messages.contains(&record.message) {
+        if similar.messages.len() < AGGREGATE_THRESHOLD
+            || similar.messages.contains(&record.message)
+        {
             similar.messages.insert(record.message.clone());
             return (same, record);
         }
-        record.message.insert_str(0, COMBINED);
-        COMBINED.clone_into(&mut group.4);
+        record.message.insert_str(0, AGGREGATE_PREFIX);
+        AGGREGATE_PREFIX.clone_into(&mut group.4);
         (group, record)
     }
 }
 
-/// How many normal events may be written now.
-struct Budget {
+/// Rate limiter for Normal events.
+struct TokenBucket {
     left: f64,
     at: Instant,
 }
 
-impl Budget {
+impl TokenBucket {
     fn new(now: Instant) -> Self {
         Self { left: f64::from(NORMAL_BURST), at: now }
     }
@@ -233,32 +238,32 @@ pub(crate) async fn run(
     mut queue: mpsc::Receiver<EventRecord>,
     cancel: CancellationToken,
 ) {
-    let mut known: HashMap<Sameness, String> = HashMap::new();
-    let mut combiner = Combiner::default();
-    let mut budget = Budget::new(Instant::now());
-    let mut batch = Vec::with_capacity(BATCH);
+    let mut known: HashMap<EventKey, String> = HashMap::new();
+    let mut aggregator = EventAggregator::default();
+    let mut budget = TokenBucket::new(Instant::now());
+    let mut batch = Vec::with_capacity(BATCH_SIZE);
     loop {
         let taken = tokio::select! {
             () = cancel.cancelled() => return,
-            taken = queue.recv_many(&mut batch, BATCH) => taken,
+            taken = queue.recv_many(&mut batch, BATCH_SIZE) => taken,
         };
         if taken == 0 {
             return;
         }
         let now = Instant::now();
         // Repetitions within the batch cost one write together.
-        let mut counts: HashMap<Sameness, (EventRecord, i32)> = HashMap::new();
+        let mut counts: HashMap<EventKey, (EventRecord, i32)> = HashMap::new();
         for record in batch.drain(..) {
             if record.event_type == EventType::Normal && !budget.take(now) {
                 registry.events().dropped.fetch_add(1, Ordering::Relaxed);
                 continue;
             }
-            let (same, record) = combiner.combine(record, now);
+            let (same, record) = aggregator.combine(record, now);
             let (last, count) = counts.entry(same).or_insert_with(|| (record.clone(), 0));
             *last = record;
             *count += 1;
         }
-        if known.len() + counts.len() > KNOWN {
+        if known.len() + counts.len() > MAX_TRACKED_EVENTS {
             known.clear();
         }
         let writes = counts.into_iter().map(|(same, (record, count))| {
@@ -345,7 +350,7 @@ impl Registry {
     pub async fn expire_events(&self, now: Timestamp, fence: Option<Term>) -> usize {
         let events = self.inner.cache.list(&kinds::EVENT, None);
         let mut expired = 0;
-        for some in events.chunks(EXPIRE_AT_ONCE) {
+        for some in events.chunks(EXPIRE_BATCH_SIZE) {
             let old = some.iter().filter(|object| is_old(object, now));
             let writes: Vec<Write> = old.map(|object| removal(object)).collect();
             let any = !writes.is_empty();
@@ -367,7 +372,7 @@ fn is_old(object: &Object, now: Timestamp) -> bool {
     let Ok(event) = object.typed::<Event>() else { return false };
     let created = event.metadata.creation_timestamp.as_ref();
     let last = event.last_timestamp.as_ref().or(created);
-    last.is_some_and(|last| now.duration_since(last.0) >= LIFETIME)
+    last.is_some_and(|last| now.duration_since(last.0) >= EVENT_TTL)
 }
 
 fn removal(object: &Object) -> Write {
@@ -386,8 +391,8 @@ mod tests {
     #[test]
     fn normal_events_have_a_budget_that_grows_again() {
         let start = Instant::now();
-        let mut budget = Budget::new(start);
-        let taken = |budget: &mut Budget, at| (0..5_000).filter(|_| budget.take(at)).count();
+        let mut budget = TokenBucket::new(start);
+        let taken = |budget: &mut TokenBucket, at| (0..5_000).filter(|_| budget.take(at)).count();
         assert_eq!(taken(&mut budget, start), NORMAL_BURST as usize);
         let later = start + Duration::from_secs(2);
         assert_eq!(taken(&mut budget, later), 2 * NORMAL_PER_SECOND as usize);
@@ -408,17 +413,17 @@ mod tests {
 
     #[test]
     fn a_flood_becomes_a_few_events() {
-        let (mut combiner, start) = (Combiner::default(), Instant::now());
+        let (mut aggregator, start) = (EventAggregator::default(), Instant::now());
         let mut different = HashSet::new();
         for pod in 0..1000 {
-            let (same, record) = combiner.combine(created(pod), start);
-            assert_eq!(record.message.starts_with(COMBINED), pod >= SIMILAR);
+            let (same, record) = aggregator.combine(created(pod), start);
+            assert_eq!(record.message.starts_with(AGGREGATE_PREFIX), pod >= AGGREGATE_THRESHOLD);
             different.insert(same);
         }
-        assert_eq!(different.len(), SIMILAR + 1);
-        let (_, known) = combiner.combine(created(3), start);
+        assert_eq!(different.len(), AGGREGATE_THRESHOLD + 1);
+        let (_, known) = aggregator.combine(created(3), start);
         assert_eq!(known.message, "Created pod: web-3", "a repetition is none of the flood");
-        let (_, later) = combiner.combine(created(2000), start + SIMILAR_WINDOW);
+        let (_, later) = aggregator.combine(created(2000), start + AGGREGATE_WINDOW);
         assert_eq!(later.message, "Created pod: web-2000");
     }
 }

@@ -15,16 +15,16 @@ use crate::object::{Object, ObjectKey};
 use crate::options::{DeleteOptions, WriteOptions};
 use crate::registry::Registry;
 
-/// Attempts against others who change the same budget, or the pod.
-const ATTEMPTS: usize = 32;
+/// Attempts of one eviction when the budget or the pod changes concurrently.
+const MAX_ATTEMPTS: usize = 32;
 
-/// Why a pod goes that is evicted.
-const EVICTED: (&str, &str) = ("EvictionByEvictionAPI", "Eviction API: evicting");
+/// Reason and message of an evicted pod's `DisruptionTarget` condition.
+const EVICTION_CONDITION: (&str, &str) = ("EvictionByEvictionAPI", "Eviction API: evicting");
 
 /// What a budget says to an eviction.
 enum Verdict {
     /// It is none of its business: the pod is not one of those it keeps.
-    Free,
+    Exempt,
     /// It allows one, and is so written.
     Counted(Box<PodDisruptionBudget>),
 }
@@ -45,18 +45,18 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<Deleted, RegistryError> {
         let key = ObjectKey::new(&kinds::POD, namespace, name);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             // What another master wrote a moment ago counts: that the pod is ready, or a budget.
-            self.freshen(Consistency::Linearizable).await?;
+            self.sync_cache(Consistency::Linearizable).await?;
             let object = self.load(&key).await?.object;
             check_preconditions(&key, &object, options)?;
             let typed = object.typed::<Pod>()?;
-            let granted = needs_leave(&typed) && self.take_leave(&typed, options).await?;
+            let granted = needs_budget(&typed) && self.charge_budget(&typed, options).await?;
             let mut exact = DeleteOptions { uid: Some(object.uid().to_owned()), ..options.clone() };
             if !granted {
                 exact.revision = Some(object.revision);
             }
-            match self.let_go(&key, &typed, granted, exact).await {
+            match self.delete_evicted(&key, &typed, granted, exact).await {
                 // It is not as it was, and may need leave by now.
                 Err(error) if error.is_conflict() && !granted => {}
                 done => return done,
@@ -66,26 +66,27 @@ impl Registry {
     }
 
     /// Deletes the pod that the options name; `granted`: whatever has become of it meanwhile.
-    async fn let_go(
+    async fn delete_evicted(
         &self,
         key: &ObjectKey,
         object: &Pod,
         granted: bool,
         mut options: DeleteOptions,
     ) -> Result<Deleted, RegistryError> {
-        if needs_leave(object) && !options.dry_run {
+        if needs_budget(object) && !options.dry_run {
             let DeleteOptions { fence, revision, .. } = options;
             let write = WriteOptions { fence, revision, ..WriteOptions::default() };
-            let marked = self.mark_disrupted(object, EVICTED, &write).await?;
+            let marked = self.mark_disrupted(object, EVICTION_CONDITION, &write).await?;
             // The mark is a change, too.
             options.revision = (!granted).then_some(marked.revision);
         }
         self.delete(key.kind, &key.namespace, &key.name, &options).await
     }
 
-    /// Asks the pod's budget. Says whether the answer holds whatever becomes of the pod: one that
-    /// may go because it is not ready may do so only while it is not.
-    async fn take_leave(
+    /// Charges the eviction to the pod's PodDisruptionBudget. Returns whether the permission holds
+    /// regardless of later changes to the pod: a pod that is exempt because it is unready may be
+    /// evicted only while it stays unready.
+    async fn charge_budget(
         &self,
         object: &Pod,
         options: &DeleteOptions,
@@ -108,9 +109,9 @@ impl Registry {
         let node = pod::node_name(object).unwrap_or_default();
         let ready = pod::is_ready(object) && !self.inner.cache.lost_nodes().contains(node);
         let mut budget = Arc::clone(budget);
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             let typed = budget.typed::<PodDisruptionBudget>()?;
-            let Verdict::Counted(counted) = judge(&typed, object, ready)? else {
+            let Verdict::Counted(counted) = check_budget(&typed, object, ready)? else {
                 return Ok(false);
             };
             let value =
@@ -156,8 +157,9 @@ impl Registry {
     }
 }
 
-/// Pods that do no work (any more, or yet) may always go.
-fn needs_leave(object: &Pod) -> bool {
+/// Whether evicting the pod is subject to a budget. Pending, finished and terminating pods are
+/// exempt.
+fn needs_budget(object: &Pod) -> bool {
     pod::is_active(object) && pod::phase(object) != "Pending"
 }
 
@@ -171,7 +173,7 @@ fn selects(budget: &Object, object: &Pod) -> bool {
 }
 
 /// `ready`: the pod says so, and its node answers.
-fn judge(
+fn check_budget(
     budget: &PodDisruptionBudget,
     object: &Pod,
     ready: bool,
@@ -185,7 +187,7 @@ fn judge(
         spec.and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref()) == Some("AlwaysAllow");
     // A pod that is not ready is no loss, as long as the others are enough.
     if !ready && (always || (healthy >= desired && desired > 0)) {
-        return Ok(Verdict::Free);
+        return Ok(Verdict::Exempt);
     }
     if status.observed_generation < budget.metadata.generation {
         return Err(RegistryError::TooManyRequests {

@@ -13,34 +13,34 @@ use quorate_store::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::cache::{Cache, Past};
-use crate::fresh::Fresh;
+use crate::cache::{Cache, HistoricChange};
+use crate::fresh::PendingWrites;
 use crate::object::{Object, ObjectKey, PREFIX};
-use crate::stored::Stored;
-use crate::warm::Warmer;
+use crate::stored::ScannedObject;
+use crate::warm::Prefetcher;
 
-/// Keys read at once, at least.
-const PAGE: u64 = 1000;
-/// Pages after the first, at most: for each one the store counts all the keys that are left.
-const PAGES: u64 = 8;
-const RETRY: Duration = Duration::from_millis(200);
+/// Minimum number of keys per page of a list.
+const MIN_PAGE_SIZE: u64 = 1000;
+/// Limit on the pages after the first, because the store counts all remaining keys for each page.
+const MAX_PAGES: u64 = 8;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Runs until cancelled. Failures are logged and retried: reads of the cache then time out.
 pub(crate) async fn run(
     store: SharedStore,
     cache: Arc<Cache>,
-    fresh: Arc<Fresh>,
+    pending_writes: Arc<PendingWrites>,
     cancel: CancellationToken,
 ) {
-    let warmer = Warmer::start(cancel.clone());
+    let prefetcher = Prefetcher::start(cancel.clone());
     let mut listed = false;
     loop {
         let step = async {
             if !listed {
-                relist(&store, &cache, &warmer).await?;
+                relist(&store, &cache, &prefetcher).await?;
                 listed = true;
             }
-            follow(&store, &cache, &fresh, &warmer).await
+            follow(&store, &cache, &pending_writes, &prefetcher).await
         };
         let result = tokio::select! {
             () = cancel.cancelled() => return,
@@ -54,26 +54,30 @@ pub(crate) async fn run(
         }
         tokio::select! {
             () = cancel.cancelled() => return,
-            () = tokio::time::sleep(RETRY) => {}
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
         }
     }
 }
 
-async fn relist(store: &SharedStore, cache: &Cache, warmer: &Warmer) -> Result<(), StoreError> {
-    learn_all(store).await?;
+async fn relist(
+    store: &SharedStore,
+    cache: &Cache,
+    prefetcher: &Prefetcher,
+) -> Result<(), StoreError> {
+    load_crds(store).await?;
     let everything = KeyRange::prefix(PREFIX);
-    let mut request = RangeRequest { limit: PAGE, ..RangeRequest::new(everything) };
+    let mut request = RangeRequest { limit: MIN_PAGE_SIZE, ..RangeRequest::new(everything) };
     let mut list = BTreeMap::new();
     loop {
         // The first page fixes the revision of the others.
         let page = store.range(request.clone(), Consistency::Serializable).await?;
         if request.revision == 0 {
             request.revision = page.revision;
-            request.limit = PAGE.max(page.count / PAGES);
+            request.limit = MIN_PAGE_SIZE.max(page.count / MAX_PAGES);
         }
         for kv in &page.kvs {
             if let Some((key, object)) = decode(&kv.key, &kv.value, kv.mod_revision) {
-                warmer.note(&object);
+                prefetcher.note(&object);
                 list.insert(key, object);
             }
         }
@@ -103,7 +107,7 @@ async fn history(
     list: &BTreeMap<ObjectKey, Arc<Object>>,
     revision: u64,
     capacity: usize,
-) -> Result<(u64, Vec<Past>), StoreError> {
+) -> Result<(u64, Vec<HistoricChange>), StoreError> {
     let oldest = revision.saturating_sub(u64::try_from(capacity).unwrap_or(u64::MAX));
     let floor = oldest.max(store.status().compact_revision).min(revision);
     let mut watcher = store.watch(WatchRequest {
@@ -135,30 +139,30 @@ async fn history(
             };
             if old.is_some() || new.is_some() {
                 let revision = event.kv.mod_revision;
-                history.push(Past { kind: key.kind, revision, old, new });
+                history.push(HistoricChange { kind: key.kind, revision, old, new });
             }
         }
     }
     Ok((floor, history))
 }
 
-/// Reads the definitions of custom kinds: without them the keys of their objects say nothing. One
-/// that is made between this and the list has no objects before its names are accepted, and that
-/// is a change that comes later.
-async fn learn_all(store: &SharedStore) -> Result<(), StoreError> {
+/// Registers all CRDs, without which the keys of custom resources cannot be parsed. A CRD created
+/// between this call and the list has no objects until its names are accepted, and that arrives as
+/// a later change.
+async fn load_crds(store: &SharedStore) -> Result<(), StoreError> {
     let resource = kinds::CUSTOM_RESOURCE_DEFINITION.resource();
     let range = KeyRange::prefix(format!("{PREFIX}{resource}/"));
     let found = store.range(RangeRequest::new(range), Consistency::Serializable).await?;
     for kv in &found.kvs {
         if let Some((key, definition)) = decode(&kv.key, &kv.value, kv.mod_revision) {
-            learn(&key, Some(&definition));
+            sync_crd(&key, Some(&definition));
         }
     }
     Ok(())
 }
 
-/// Keeps the table of custom kinds as the cluster has it.
-fn learn(key: &ObjectKey, definition: Option<&Object>) {
+/// Updates the table of custom kinds for a CRD that was written or deleted.
+fn sync_crd(key: &ObjectKey, definition: Option<&Object>) {
     if *key.kind != kinds::CUSTOM_RESOURCE_DEFINITION {
         return;
     }
@@ -172,8 +176,8 @@ fn learn(key: &ObjectKey, definition: Option<&Object>) {
 async fn follow(
     store: &SharedStore,
     cache: &Cache,
-    fresh: &Fresh,
-    warmer: &Warmer,
+    pending_writes: &PendingWrites,
+    prefetcher: &Prefetcher,
 ) -> Result<(), StoreError> {
     let mut watcher = store.watch(WatchRequest {
         range: KeyRange::prefix(PREFIX),
@@ -192,17 +196,20 @@ async fn follow(
             batch = watcher.next() => batch?,
             () = asked => watcher.next().await?,
         };
-        let changes = batch.events.iter().filter_map(|event| change(event, fresh));
-        let noted = changes.inspect(|(_, _, new)| new.iter().for_each(|new| warmer.note(new)));
+        let changes = batch.events.iter().filter_map(|event| change(event, pending_writes));
+        let noted = changes.inspect(|(_, _, new)| new.iter().for_each(|new| prefetcher.note(new)));
         cache.apply(batch.revision, noted.collect::<Vec<_>>());
     }
 }
 
-fn change(event: &Event, fresh: &Fresh) -> Option<(ObjectKey, u64, Option<Arc<Object>>)> {
+fn change(
+    event: &Event,
+    pending_writes: &PendingWrites,
+) -> Option<(ObjectKey, u64, Option<Arc<Object>>)> {
     let revision = event.kv.mod_revision;
     match event.kind {
         EventType::Put => {
-            let (key, object) = match fresh.take(&event.kv.key, &event.kv.value) {
+            let (key, object) = match pending_writes.take(&event.kv.key, &event.kv.value) {
                 Some((seen, pod)) => {
                     let (key, object) = of_seen(&event.kv.key, seen, &event.kv.value, revision)?;
                     if let Some(pod) = pod {
@@ -213,12 +220,12 @@ fn change(event: &Event, fresh: &Fresh) -> Option<(ObjectKey, u64, Option<Arc<Ob
                 None => decode(&event.kv.key, &event.kv.value, revision)?,
             };
             // Before the objects of its kind, which come later.
-            learn(&key, Some(&object));
+            sync_crd(&key, Some(&object));
             Some((key, revision, Some(object)))
         }
         EventType::Delete => {
             let key = ObjectKey::parse(&event.kv.key)?;
-            learn(&key, None);
+            sync_crd(&key, None);
             Some((key, revision, None))
         }
     }
@@ -227,7 +234,7 @@ fn change(event: &Event, fresh: &Fresh) -> Option<(ObjectKey, u64, Option<Arc<Ob
 /// What this master has written itself.
 fn of_seen(
     key: &[u8],
-    seen: Stored,
+    seen: ScannedObject,
     value: &[u8],
     revision: u64,
 ) -> Option<(ObjectKey, Arc<Object>)> {

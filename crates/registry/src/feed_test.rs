@@ -7,16 +7,16 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::{
-    At, Code, DeleteOptions, EventKind, ListOptions, Registry, RegistryError, RegistryOptions,
-    WriteOptions,
+    Code, DeleteOptions, EventKind, ListOptions, ListRevision, Registry, RegistryError,
+    RegistryOptions, WriteOptions,
 };
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn start(store: &Arc<MemoryStore>, watch_ring: usize) -> Registry {
     let options = RegistryOptions { watch_ring, ..RegistryOptions::default() };
     let registry = Registry::start(store.clone(), options, CancellationToken::new());
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry
 }
 
@@ -38,7 +38,7 @@ async fn live(registry: &Registry) -> (u64, u64) {
     let options_of_deletion = DeleteOptions::default();
     registry.delete(kind, "default", "b", &options_of_deletion).await.unwrap();
     let last = registry.create(map("b", "x"), &options).await.unwrap().revision;
-    registry.cache().wait(last, PATIENCE).await.unwrap();
+    registry.cache().wait(last, TEST_TIMEOUT).await.unwrap();
     (first - 1, last)
 }
 
@@ -50,7 +50,7 @@ async fn watched(registry: &Registry, from: u64, to: u64) -> Result<Vec<Seen>, R
     let mut watcher = registry.watch(Some(&kinds::CONFIG_MAP), None, x, from)?;
     let mut seen = Vec::new();
     while seen.last().is_none_or(|(_, revision, _)| *revision < to) {
-        let event = tokio::time::timeout(PATIENCE, watcher.next()).await.unwrap()?;
+        let event = tokio::time::timeout(TEST_TIMEOUT, watcher.next()).await.unwrap()?;
         let value = event.object.map(|object| object.value());
         seen.push((event.kind, event.revision, value));
     }
@@ -63,7 +63,7 @@ async fn a_revision_that_changed_no_object_is_there_for_who_waits_for_it() {
     let registry = start(&store, 1024).await;
     for _ in 0..3 {
         let revision = store.txn(TxnRequest::put("elsewhere", "")).await.unwrap().revision;
-        registry.cache().wait(revision, PATIENCE).await.unwrap();
+        registry.cache().wait(revision, TEST_TIMEOUT).await.unwrap();
         assert_eq!(registry.cache().revision(), revision);
     }
 }
@@ -90,7 +90,7 @@ async fn a_cache_that_starts_knows_how_it_came_to_this() {
     assert_eq!(watched(&after, from, to).await.unwrap(), seen);
     assert!(seen.iter().any(|(kind, ..)| *kind == EventKind::Deleted), "{seen:?}");
     for revision in from..=to {
-        let options = ListOptions { at: At::Exactly(revision), ..ListOptions::default() };
+        let options = ListOptions { at: ListRevision::Exactly(revision), ..ListOptions::default() };
         let list = async |registry: &Registry| {
             let kind = &kinds::CONFIG_MAP;
             let read = registry.list(kind, None, &options, Consistency::Serializable);

@@ -8,23 +8,23 @@ use bytes::Bytes;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
 
-use crate::stored::Stored;
+use crate::stored::ScannedObject;
 
-/// Entries for writes whose change has not come yet; beyond that all are forgotten.
-const MOST: usize = 16 * 1024;
+/// Limit on pending entries; when it is reached, all are dropped.
+const MAX_ENTRIES: usize = 16 * 1024;
 
-/// A text, what a look at it has shown, and what it says as its type, if that is known.
-type Noted = (Bytes, Arc<Stored>, Option<Arc<Pod>>);
+/// The JSON being written, its parsed metadata, and the decoded pod if available.
+type PendingWrite = (Bytes, Arc<ScannedObject>, Option<Arc<Pod>>);
 
-/// Looks at texts that are on their way through the store, by key.
+/// Parsed metadata of in-flight writes, by store key.
 #[derive(Default)]
-pub(crate) struct Fresh(Mutex<HashMap<Bytes, Noted>>);
+pub(crate) struct PendingWrites(Mutex<HashMap<Bytes, PendingWrite>>);
 
-impl Fresh {
+impl PendingWrites {
     /// Before it is proposed.
-    pub fn note(&self, key: Bytes, text: Bytes, seen: Arc<Stored>, pod: Option<Arc<Pod>>) {
+    pub fn note(&self, key: Bytes, text: Bytes, seen: Arc<ScannedObject>, pod: Option<Arc<Pod>>) {
         let mut entries = self.0.lock();
-        if entries.len() >= MOST {
+        if entries.len() >= MAX_ENTRIES {
             // Of changes that were read in a list, not followed.
             entries.clear();
         }
@@ -32,14 +32,14 @@ impl Fresh {
     }
 
     /// When it has come, or never will.
-    pub fn take(&self, key: &[u8], text: &[u8]) -> Option<(Stored, Option<Arc<Pod>>)> {
+    pub fn take(&self, key: &[u8], text: &[u8]) -> Option<(ScannedObject, Option<Arc<Pod>>)> {
         let mut entries = self.0.lock();
         if entries.get(key).is_none_or(|(noted, ..)| *noted != text) {
             return None;
         }
         let (_, seen, pod) = entries.remove(key)?;
         drop(entries);
-        Some((Arc::try_unwrap(seen).unwrap_or_else(|shared| Stored::clone(&shared)), pod))
+        Some((Arc::try_unwrap(seen).unwrap_or_else(|shared| ScannedObject::clone(&shared)), pod))
     }
 }
 
@@ -48,18 +48,21 @@ mod tests {
     use quorate_objects::kinds;
 
     use super::*;
-    use crate::object::look;
+    use crate::object::scan_metadata;
 
     #[test]
     fn only_the_very_text_is_taken_and_only_once() {
-        let fresh = Fresh::default();
+        let pending_writes = PendingWrites::default();
         let text = Bytes::from_static(br#"{"metadata":{"name":"a"}}"#);
-        let seen = Arc::new(look(&kinds::CONFIG_MAP, &text).unwrap());
-        fresh.note(Bytes::from_static(b"k"), text.clone(), seen, None);
-        assert!(fresh.take(b"other", &text).is_none());
-        assert!(fresh.take(b"k", br#"{"metadata":{"name":"b"}}"#).is_none(), "another's write");
-        let (taken, _) = fresh.take(b"k", &text).unwrap();
+        let seen = Arc::new(scan_metadata(&kinds::CONFIG_MAP, &text).unwrap());
+        pending_writes.note(Bytes::from_static(b"k"), text.clone(), seen, None);
+        assert!(pending_writes.take(b"other", &text).is_none());
+        assert!(
+            pending_writes.take(b"k", br#"{"metadata":{"name":"b"}}"#).is_none(),
+            "another's write"
+        );
+        let (taken, _) = pending_writes.take(b"k", &text).unwrap();
         assert_eq!(taken.meta.name.as_deref(), Some("a"));
-        assert!(fresh.take(b"k", &text).is_none());
+        assert!(pending_writes.take(b"k", &text).is_none());
     }
 }

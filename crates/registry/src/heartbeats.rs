@@ -14,28 +14,29 @@ use tokio::sync::watch;
 /// Liveness of nodes, fed by their sessions with this master, and by what other masters say when
 /// they are asked; read by the node monitor.
 pub struct Heartbeats {
-    nodes: RwLock<HashMap<String, Heard>>,
+    nodes: RwLock<HashMap<String, LastHeartbeat>>,
     changes: watch::Sender<u64>,
 }
 
-/// When a node was last heard.
+/// The time of a node's last heartbeat.
 #[derive(Clone, Copy)]
-struct Heard {
+struct LastHeartbeat {
     /// By this master, if it ever was.
     here: Option<Instant>,
     /// By any master; never before `here`.
     anywhere: Instant,
 }
 
-/// What a master asks the others: which of these nodes do they hear?
+/// Asks another master for the last heartbeats of these nodes.
 #[derive(Serialize, Deserialize)]
-struct Question {
+struct HeartbeatQuery {
     nodes: Vec<String>,
 }
 
-/// The answer: milliseconds since each was heard there. Those that never were are left out.
+/// Response to a [`HeartbeatQuery`]: milliseconds since each node's last heartbeat. Nodes that the
+/// master has never seen are omitted.
 #[derive(Serialize, Deserialize)]
-struct Answer {
+struct HeartbeatAges {
     ages_ms: HashMap<String, u64>,
 }
 
@@ -53,7 +54,7 @@ impl Heartbeats {
 
     /// All of these nodes were heard here at `when`.
     pub fn record_all<'a>(&self, nodes: impl IntoIterator<Item = &'a str>, when: Instant) {
-        let heard = Heard { here: Some(when), anywhere: when };
+        let heard = LastHeartbeat { here: Some(when), anywhere: when };
         let mut known = self.nodes.write();
         let mut new = false;
         for node in nodes {
@@ -93,29 +94,29 @@ impl Heartbeats {
         self.changes.subscribe()
     }
 
-    /// Lets the other masters ask this one.
-    pub(crate) fn answer_through(self: &Arc<Self>, store: &dyn Store) {
+    /// Registers the handler for heartbeat queries from other masters.
+    pub(crate) fn serve_peer_queries(self: &Arc<Self>, store: &dyn Store) {
         let heartbeats = Arc::clone(self);
         store.answer_members(Arc::new(move |question| heartbeats.answer(&question)));
     }
 
-    /// Asks the other masters for nodes that are not heard here, and notes what they say. Returns
-    /// how many of them each master has heard within `recent`. A node that nobody hears costs a
-    /// round trip, and a master that does not answer at most `patience`.
-    pub(crate) async fn ask(
+    /// Queries the other masters for the last heartbeats of `nodes`, and records their responses.
+    /// Returns how many of the nodes each master has seen within `recent`. Takes one round trip, or
+    /// `timeout` if a master does not respond.
+    pub(crate) async fn query_peers(
         &self,
         store: &dyn Store,
         nodes: Vec<String>,
         recent: Duration,
-        patience: Duration,
+        timeout: Duration,
     ) -> Vec<(MemberId, usize)> {
         // A list of texts can be written as JSON.
-        let question = serde_json::to_vec(&Question { nodes }).unwrap_or_default();
+        let question = serde_json::to_vec(&HeartbeatQuery { nodes }).unwrap_or_default();
         // Ages count from here: a little too old is on the safe side.
         let asked = Instant::now();
-        let answers = store.ask_members(question.into(), patience).await;
+        let answers = store.ask_members(question.into(), timeout).await;
         let count = |(member, answer): (MemberId, Bytes)| {
-            let answer = serde_json::from_slice::<Answer>(&answer)
+            let answer = serde_json::from_slice::<HeartbeatAges>(&answer)
                 .inspect_err(|error| tracing::warn!(member, %error, "failed to decode heartbeat query response"))
                 .ok()?;
             Some((member, self.note(answer, asked, recent)))
@@ -124,7 +125,7 @@ impl Heartbeats {
     }
 
     fn answer(&self, question: &[u8]) -> Bytes {
-        let Ok(Question { nodes }) = serde_json::from_slice(question) else {
+        let Ok(HeartbeatQuery { nodes }) = serde_json::from_slice(question) else {
             tracing::warn!("failed to decode heartbeat query from another master");
             return Bytes::new();
         };
@@ -135,17 +136,17 @@ impl Heartbeats {
             Some((node, u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
         };
         let ages_ms = nodes.into_iter().filter_map(age).collect();
-        serde_json::to_vec(&Answer { ages_ms }).unwrap_or_default().into()
+        serde_json::to_vec(&HeartbeatAges { ages_ms }).unwrap_or_default().into()
     }
 
-    fn note(&self, answer: Answer, asked: Instant, recent: Duration) -> usize {
+    fn note(&self, answer: HeartbeatAges, asked: Instant, recent: Duration) -> usize {
         let mut known = self.nodes.write();
         let mut heard = 0;
         for (node, age) in answer.ages_ms {
             let age = Duration::from_millis(age);
             // Before this machine was started: as good as never.
             let Some(when) = asked.checked_sub(age) else { continue };
-            let entry = known.entry(node).or_insert(Heard { here: None, anywhere: when });
+            let entry = known.entry(node).or_insert(LastHeartbeat { here: None, anywhere: when });
             entry.anywhere = entry.anywhere.max(when);
             heard += usize::from(age < recent);
         }

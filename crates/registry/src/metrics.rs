@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
 
-/// Figures that are older than this say nothing any more.
-pub const STALE: Duration = Duration::from_secs(60);
+/// Measurements older than this are ignored.
+pub const MAX_AGE: Duration = Duration::from_secs(60);
 
 /// A use of processor and memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,14 +73,14 @@ impl Metrics {
     #[must_use]
     pub fn node(&self, node: &str) -> Option<Arc<NodeUsage>> {
         let nodes = self.nodes.read();
-        nodes.get(node).filter(|(at, _)| at.elapsed() < STALE).map(|(_, usage)| Arc::clone(usage))
+        nodes.get(node).filter(|(at, _)| at.elapsed() < MAX_AGE).map(|(_, usage)| Arc::clone(usage))
     }
 
     /// The last measurement of each node that is not too old, in order of their names.
     #[must_use]
     pub fn all(&self) -> Vec<(String, Arc<NodeUsage>)> {
         let nodes = self.nodes.read();
-        let fresh = nodes.iter().filter(|(_, (at, _))| at.elapsed() < STALE);
+        let fresh = nodes.iter().filter(|(_, (at, _))| at.elapsed() < MAX_AGE);
         let mut all: Vec<_> =
             fresh.map(|(name, (_, usage))| (name.clone(), Arc::clone(usage))).collect();
         drop(nodes);

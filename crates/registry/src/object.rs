@@ -12,11 +12,11 @@ use k8s_openapi::jiff::Timestamp;
 use quorate_objects::{FieldSelector, Kind, Typed};
 use serde_json::Value;
 
-use crate::decoded::Form;
+use crate::decoded::LazyTyped;
 use crate::error::RegistryError;
-use crate::part::Part;
+use crate::part::PodStatusPatch;
 use crate::prepare::metadata_mut;
-use crate::stored::{self, Fields, Places, Stored};
+use crate::stored::{self, FieldOffsets, Fields, ScannedObject};
 
 /// Everything that is an object is below this prefix.
 pub(crate) const PREFIX: &str = "/registry/";
@@ -91,10 +91,10 @@ pub struct Object {
     inside: usize,
     behind: usize,
     /// In `json` as well.
-    places: Places,
+    offsets: FieldOffsets,
     /// Fields that selectors and indexes ask for.
     fields: Fields,
-    typed: Form,
+    typed: LazyTyped,
 }
 
 impl Object {
@@ -121,7 +121,7 @@ impl Object {
         revision: u64,
     ) -> Result<Self, RegistryError> {
         if !kind.is_custom()
-            && let Some(seen) = stored::look(kind, stored).map_err(|e| broken(kind, &e))?
+            && let Some(seen) = stored::scan_metadata(kind, stored).map_err(|e| broken(kind, &e))?
             && seen.inside.is_some()
             && seen.meta.resource_version.is_none()
         {
@@ -134,19 +134,19 @@ impl Object {
 
     /// From text as the registry writes it.
     fn of_text(kind: &'static Kind, text: &[u8], revision: u64) -> Result<Self, RegistryError> {
-        Self::of_stored(kind, look(kind, text)?, text, revision)
+        Self::of_stored(kind, scan_metadata(kind, text)?, text, revision)
     }
 
     /// From text and what a look at it has shown.
     pub(crate) fn of_stored(
         kind: &'static Kind,
-        seen: Stored,
+        seen: ScannedObject,
         text: &[u8],
         revision: u64,
     ) -> Result<Self, RegistryError> {
         let Some(inside) = seen.inside else { return Err(without_metadata(kind)) };
-        let Stored { meta, fields, places, .. } = seen;
-        Ok(Self::assemble(kind, meta, fields, places, (text, inside), revision))
+        let ScannedObject { meta, fields, offsets, .. } = seen;
+        Ok(Self::assemble(kind, meta, fields, offsets, (text, inside), revision))
     }
 
     /// `text` with the place inside its metadata where the resourceVersion goes.
@@ -154,7 +154,7 @@ impl Object {
         kind: &'static Kind,
         mut meta: ObjectMeta,
         fields: Fields,
-        places: Places,
+        offsets: FieldOffsets,
         (text, inside): (&[u8], usize),
         revision: u64,
     ) -> Self {
@@ -169,14 +169,14 @@ impl Object {
         json.put_slice(after);
         // What is not behind the metadata is not where it is expected.
         let moved = |place: usize| (place >= inside).then(|| place - inside + behind);
-        let places = Places {
-            spec: places.spec.and_then(moved),
-            status: places.status.and_then(|(begin, end)| Some((moved(begin)?, moved(end)?))),
+        let offsets = FieldOffsets {
+            spec: offsets.spec.and_then(moved),
+            status: offsets.status.and_then(|(begin, end)| Some((moved(begin)?, moved(end)?))),
         };
         meta.resource_version = Some(number);
-        let typed = Form::new(json.len());
+        let typed = LazyTyped::new(json.len());
         let json = json.freeze();
-        Self { kind, meta, revision, json, inside, behind, places, fields, typed }
+        Self { kind, meta, revision, json, inside, behind, offsets, fields, typed }
     }
 
     /// The same object with another revision: events of deletion carry the deletion's.
@@ -184,16 +184,16 @@ impl Object {
         let text = [&self.json[..self.inside], &self.json[self.behind..]].concat();
         let (meta, fields) = (self.meta.clone(), self.fields.clone());
         // Of what is deleted no part is written any more.
-        let places = Places::default();
-        Self::assemble(self.kind, meta, fields, places, (&text, self.inside), revision)
+        let offsets = FieldOffsets::default();
+        Self::assemble(self.kind, meta, fields, offsets, (&text, self.inside), revision)
     }
 
-    /// The text to store when only this part changes: `Some(None)` when it does not, and `None`
-    /// when that has to be found out the long way.
-    pub(crate) fn with_part(&self, part: &Part) -> Option<Option<Bytes>> {
+    /// Splices the patch into this pod's JSON and returns the bytes to store. `Some(None)`: nothing
+    /// changes. `None`: the fast path does not apply, so the caller must decode the pod.
+    pub(crate) fn splice_status(&self, part: &PodStatusPatch) -> Option<Option<Bytes>> {
         let end = self.json.len().checked_sub(1)?;
-        let (from, to) = self.places.status.unwrap_or((end, end));
-        let spec = self.places.spec.filter(|spec| *spec <= from)?;
+        let (from, to) = self.offsets.status.unwrap_or((end, end));
+        let spec = self.offsets.spec.filter(|spec| *spec <= from)?;
         // Something else may have to happen to what is being deleted.
         if self.is_deleting() || (part.node.is_some() && self.field("spec.nodeName").is_some()) {
             return None;
@@ -217,7 +217,7 @@ impl Object {
 
     /// The text of the status, when it is where it is expected.
     pub(crate) fn status_text(&self) -> Option<&[u8]> {
-        let (from, to) = self.places.status?;
+        let (from, to) = self.offsets.status?;
         self.json.get(from..to)
     }
 
@@ -300,9 +300,9 @@ impl Object {
         self.typed.keep(pod);
     }
 
-    /// Something newer is in its place.
-    pub(crate) fn grow_old(&self) {
-        self.typed.grow_old();
+    /// Called when a newer version has replaced this object in the cache.
+    pub(crate) fn mark_superseded(&self) {
+        self.typed.mark_superseded();
     }
 
     /// So that [`Self::typed`] has nothing left to do. What cannot be decoded is left to it.
@@ -353,9 +353,12 @@ impl Object {
     }
 }
 
-/// Looks at text as the registry writes it.
-pub(crate) fn look(kind: &'static Kind, text: &[u8]) -> Result<Stored, RegistryError> {
-    let seen = stored::look(kind, text).map_err(|e| broken(kind, &e))?;
+/// Scans JSON that the registry has serialised; missing metadata is an error.
+pub(crate) fn scan_metadata(
+    kind: &'static Kind,
+    text: &[u8],
+) -> Result<ScannedObject, RegistryError> {
+    let seen = stored::scan_metadata(kind, text).map_err(|e| broken(kind, &e))?;
     seen.ok_or_else(|| without_metadata(kind))
 }
 

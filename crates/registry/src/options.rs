@@ -122,9 +122,9 @@ pub struct DeleteOptions {
     pub dry_run: bool,
 }
 
-/// Which state a list shows.
+/// The revision that a list is served at.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum At {
+pub enum ListRevision {
     /// As fresh as the list's consistency asks for.
     #[default]
     Newest,
@@ -146,7 +146,7 @@ pub struct ListOptions {
     /// From [`crate::List::continue_token`]: goes on at the revision of the first page.
     pub continue_token: Option<String>,
     /// Which state.
-    pub at: At,
+    pub at: ListRevision,
 }
 
 /// How a patch is to be read.

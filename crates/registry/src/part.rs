@@ -13,15 +13,15 @@ use serde_json::{Value, json};
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 
-/// What of a pod is to change.
-pub(crate) struct Part {
+/// A change to a pod's status and, for a binding, its node name.
+pub(crate) struct PodStatusPatch {
     /// The JSON text of its status.
     pub status: Bytes,
     /// The node that it is bound to from now on.
     pub node: Option<String>,
 }
 
-impl Part {
+impl PodStatusPatch {
     pub fn new(status: &PodStatus, node: Option<String>) -> Result<Self, RegistryError> {
         let text = serde_json::to_vec(status);
         let text = text.map_err(|error| RegistryError::Internal(error.to_string()))?;
@@ -90,7 +90,7 @@ pub(crate) enum Edited {
     /// All of it.
     Object(Value),
     /// A part of a pod.
-    Part(Part),
+    PodStatusPatch(PodStatusPatch),
 }
 
 impl From<Value> for Edited {

@@ -11,13 +11,13 @@ fn object(value: Value) -> Object {
     Object::from_value(&kinds::POD, value, 7).unwrap()
 }
 
-fn part(status: &Value, node: Option<&str>) -> Part {
-    Part { status: status.to_string().into(), node: node.map(str::to_owned) }
+fn part(status: &Value, node: Option<&str>) -> PodStatusPatch {
+    PodStatusPatch { status: status.to_string().into(), node: node.map(str::to_owned) }
 }
 
 /// What the text is after the change, as an object.
 fn changed(value: &Value, status: &Value, node: Option<&str>) -> Value {
-    let text = object(value.clone()).with_part(&part(status, node)).unwrap().unwrap();
+    let text = object(value.clone()).splice_status(&part(status, node)).unwrap().unwrap();
     serde_json::from_slice(&text).unwrap()
 }
 
@@ -39,8 +39,8 @@ fn a_part_takes_the_place_of_what_was_there() {
             wanted["spec"]["nodeName"] = json!("n\"1");
             assert_eq!(changed(&value, &next, Some("n\"1")), wanted);
             let again = object(wanted);
-            assert!(again.with_part(&part(&next, None)).unwrap().is_none(), "nothing changes");
-            assert!(again.with_part(&part(&next, Some("n2"))).is_none(), "it has a node");
+            assert!(again.splice_status(&part(&next, None)).unwrap().is_none(), "nothing changes");
+            assert!(again.splice_status(&part(&next, Some("n2"))).is_none(), "it has a node");
         }
     }
 }
@@ -50,11 +50,13 @@ fn what_is_not_as_usual_goes_the_long_way() {
     let status = json!({"phase": "Running"});
     let going = json!({"metadata": {"name": "p", "deletionTimestamp": "2026-01-01T00:00:00Z"},
         "spec": {}, "status": {}});
-    assert!(object(going).with_part(&part(&status, None)).is_none());
-    assert!(object(json!({"metadata": {"name": "p"}})).with_part(&part(&status, None)).is_none());
+    assert!(object(going).splice_status(&part(&status, None)).is_none());
+    assert!(
+        object(json!({"metadata": {"name": "p"}})).splice_status(&part(&status, None)).is_none()
+    );
     let known = |text: &[u8]| {
         let object = Object::decode(&kinds::POD, text, 7).unwrap();
-        object.with_part(&part(&status, None)).is_some()
+        object.splice_status(&part(&status, None)).is_some()
     };
     assert!(known(br#"{"metadata":{"name":"p"},"spec":{},"status":{}}"#));
     for text in [
@@ -134,9 +136,9 @@ proptest! {
             "metadata": {"name": name, "annotations": {key: message}},
             "spec": {"containers": [], "hostname": message}, "status": {"message": message}});
         let status = PodStatus { phase: Some(phase), message: Some(message), ..Default::default() };
-        let part = Part::new(&status, bound.then(|| "n1".to_owned())).unwrap();
+        let part = PodStatusPatch::new(&status, bound.then(|| "n1".to_owned())).unwrap();
         let old = object(value);
-        let text = old.with_part(&part).unwrap().unwrap();
+        let text = old.splice_status(&part).unwrap().unwrap();
         let mut wanted = Pod::clone(&old.typed::<Pod>().unwrap());
         wanted.status = Some(status);
         wanted.metadata.resource_version = None;
@@ -146,7 +148,7 @@ proptest! {
         let found: Pod = serde_json::from_slice(&text).unwrap();
         prop_assert_eq!(found, wanted);
         let next = Object::decode(&kinds::POD, &text, 8).unwrap();
-        let part = Part { node: None, ..part };
-        prop_assert!(next.with_part(&part).unwrap().is_none());
+        let part = PodStatusPatch { node: None, ..part };
+        prop_assert!(next.splice_status(&part).unwrap().is_none());
     }
 }

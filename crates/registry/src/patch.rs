@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::options::{PatchKind, Subresource, WriteOptions};
-use crate::precondition::{self, MODIFIED};
+use crate::precondition::{self, MODIFIED_MESSAGE};
 use crate::registry::Registry;
 
 /// Operations of one JSON patch, as in Kubernetes.
@@ -51,7 +51,7 @@ impl Registry {
             precondition::same_uid(&key, &patched, old)?;
             // What the patch has not set is the object's own.
             if precondition::revision(&key, &patched)?.is_some_and(|given| given != old.revision) {
-                return Err(key.conflict(MODIFIED));
+                return Err(key.conflict(MODIFIED_MESSAGE));
             }
             Ok(Some(decode_with(patched, kind, options.field_validation)?.into()))
         })

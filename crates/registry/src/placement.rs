@@ -16,11 +16,11 @@ use crate::error::RegistryError;
 use crate::options::WriteOptions;
 use crate::registry::Registry;
 
-/// Pods that wait for an answer. More are written without a node: then they wait in the
-/// scheduler's own queue.
-const WAITING: usize = 1024;
-/// How long a pod waits for its answer before it is written without a node.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Pods that can wait for a placement. Further pods are written without a node and go through the
+/// scheduler's regular queue.
+const QUEUE_CAPACITY: usize = 1024;
+/// How long a create waits for the scheduler before writing the pod without a node.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A pod that is about to be created, and is bound nowhere.
 pub struct NewPod {
@@ -41,8 +41,8 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Says what came of the write.
-    pub(crate) fn tell<T>(self, written: &Result<(Outcome, T), RegistryError>) {
+    /// Reports to the scheduler whether the pod was written.
+    pub(crate) fn report_outcome<T>(self, written: &Result<(Outcome, T), RegistryError>) {
         let written = match written {
             Ok((outcome, _)) => matches!(outcome, Outcome::Done(_)),
             Err(RegistryError::OutcomeUnknown(_) | RegistryError::Internal(_)) => return,
@@ -53,16 +53,16 @@ impl Placement {
     }
 }
 
-/// Who decides.
+/// The channel to the scheduler, if one runs on this master.
 #[derive(Default)]
-pub(crate) struct Placements(RwLock<Option<mpsc::Sender<NewPod>>>);
+pub(crate) struct PlacementChannel(RwLock<Option<mpsc::Sender<NewPod>>>);
 
-impl Placements {
+impl PlacementChannel {
     async fn ask(&self, pod: &Arc<Pod>) -> Option<Placement> {
         let decider = self.0.read().clone()?;
         let (answer, answered) = oneshot::channel();
         decider.try_send(NewPod { pod: Arc::clone(pod), answer }).ok()?;
-        tokio::time::timeout(PATIENCE, answered).await.ok()?.ok()
+        tokio::time::timeout(PLACEMENT_TIMEOUT, answered).await.ok()?.ok()
     }
 }
 
@@ -71,7 +71,7 @@ impl Registry {
     /// is dropped, or somebody else calls this.
     #[must_use]
     pub fn place_new_pods(&self) -> mpsc::Receiver<NewPod> {
-        let (sender, receiver) = mpsc::channel(WAITING);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         *self.inner.placements.0.write() = Some(sender);
         receiver
     }

@@ -7,13 +7,13 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::options::RegistryOptions;
 
-const LONG: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn registry() -> (Arc<MemoryStore>, Registry) {
     let store = MemoryStore::new();
     let shared = Arc::clone(&store) as quorate_store::SharedStore;
     let registry = Registry::start(shared, RegistryOptions::default(), CancellationToken::new());
-    registry.wait_synced(LONG).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(Some(1)).await.unwrap();
     (store, registry)
 }

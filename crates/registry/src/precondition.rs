@@ -7,7 +7,7 @@ use serde_json::Value;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 
-pub(crate) const MODIFIED: &str =
+pub(crate) const MODIFIED_MESSAGE: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
 /// The revision that it was made of; `None`: it is to be written whatever is there.

@@ -18,14 +18,14 @@ use tokio::time::Instant;
 
 use crate::error::RegistryError;
 
-const BACKOFF_FIRST: Duration = Duration::from_millis(20);
-const BACKOFF_MOST: Duration = Duration::from_millis(500);
-/// Commands on their way at once.
-const IN_FLIGHT: usize = 2;
-/// A command with several transactions is no larger than this, nearly.
-const BATCH_BYTES: usize = 512 * 1024;
+const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// Commands in flight at a time.
+const MAX_IN_FLIGHT: usize = 2;
+/// Approximate size limit of a command with several transactions.
+const MAX_BATCH_BYTES: usize = 512 * 1024;
 
-type Answer = Result<TxnResponse, RegistryError>;
+type TxnResult = Result<TxnResponse, RegistryError>;
 
 /// Under which conditions the store accepts a transaction.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,49 +36,49 @@ pub(crate) struct Conditions {
     pub essential: bool,
 }
 
-/// A transaction that waits for its turn.
-struct Waiting {
+/// A transaction that is queued for the next batch.
+struct PendingTxn {
     txn: TxnRequest,
     conditions: Conditions,
     deadline: Instant,
-    done: oneshot::Sender<Answer>,
+    done: oneshot::Sender<TxnResult>,
 }
 
-type Outcome = Result<CommandResult, StoreError>;
-/// What carries a command out: the store.
-type CarryOut = Arc<dyn Fn(Command) -> BoxFuture<'static, Outcome> + Send + Sync>;
+type ProposeResult = Result<CommandResult, StoreError>;
+/// Proposes a command to the store; replaceable in tests.
+type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, ProposeResult> + Send + Sync>;
 
 /// Proposes what the registry writes. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
-    carry_out: CarryOut,
+    propose_fn: ProposeFn,
     timeout: Duration,
-    waiting: Arc<Mutex<Gather<Waiting>>>,
+    waiting: Arc<Mutex<Gather<PendingTxn>>>,
 }
 
 impl Proposer {
     pub fn new(store: SharedStore, timeout: Duration) -> Self {
-        let carry_out = move |command| {
+        let propose_fn = move |command| {
             let store = Arc::clone(&store);
             async move { store.propose(command).await }.boxed()
         };
-        Self::over(Arc::new(carry_out), timeout)
+        Self::over(Arc::new(propose_fn), timeout)
     }
 
-    fn over(carry_out: CarryOut, timeout: Duration) -> Self {
+    fn over(propose_fn: ProposeFn, timeout: Duration) -> Self {
         Self {
-            carry_out,
+            propose_fn,
             timeout,
-            waiting: Arc::new(Mutex::new(Gather::patient(IN_FLIGHT, MAX_BATCH))),
+            waiting: Arc::new(Mutex::new(Gather::patient(MAX_IN_FLIGHT, MAX_BATCH))),
         }
     }
 
     /// Carries out a transaction, once, whatever happens to leaders meanwhile, and independently
     /// of those that travel with it.
-    pub async fn propose(&self, txn: TxnRequest, conditions: Conditions) -> Answer {
+    pub async fn propose(&self, txn: TxnRequest, conditions: Conditions) -> TxnResult {
         let deadline = Instant::now() + self.timeout;
         let (done, mut answer) = oneshot::channel();
-        let mut start = self.waiting.lock().push(Waiting { txn, conditions, deadline, done }, 1);
+        let mut start = self.waiting.lock().push(PendingTxn { txn, conditions, deadline, done }, 1);
         let lost = |text: &str| Err(RegistryError::OutcomeUnknown(text.to_owned()));
         loop {
             if start {
@@ -117,7 +117,7 @@ impl Proposer {
     }
 
     /// The next ones, those with a fence all with the same; `None` when nothing waits.
-    fn take(&self) -> Option<Vec<Waiting>> {
+    fn take(&self) -> Option<Vec<PendingTxn>> {
         let mut bytes = 0;
         let mut fence = None;
         self.waiting.lock().take(
@@ -130,7 +130,7 @@ impl Proposer {
                 }
                 let theirs = next.conditions.fence;
                 let other = theirs.is_some() && fence.is_some() && theirs != fence;
-                if other || (!group.is_empty() && bytes + size > BATCH_BYTES) {
+                if other || (!group.is_empty() && bytes + size > MAX_BATCH_BYTES) {
                     return Fit::No;
                 }
                 bytes += size;
@@ -140,7 +140,7 @@ impl Proposer {
         )
     }
 
-    async fn send(&self, group: Vec<Waiting>) {
+    async fn send(&self, group: Vec<PendingTxn>) {
         let now = Instant::now();
         let deadline = group.iter().map(|waiting| waiting.deadline).max().unwrap_or(now);
         let (txns, waiting): (Vec<_>, Vec<_>) = group
@@ -155,11 +155,15 @@ impl Proposer {
     }
 
     /// Carries out transactions, each with its fence, in one command if they allow it.
-    async fn answers(&self, txns: Vec<(TxnRequest, Conditions)>, deadline: Instant) -> Vec<Answer> {
+    async fn answers(
+        &self,
+        txns: Vec<(TxnRequest, Conditions)>,
+        deadline: Instant,
+    ) -> Vec<TxnResult> {
         let count = txns.len();
         let alone = |(txn, conditions)| async move {
             let answer = self.command(Command::from(txn), conditions, deadline).await;
-            answer.map_err(Failure::into_error)
+            answer.map_err(ProposeError::into_error)
         };
         if count == 1 {
             return join_all(txns.into_iter().map(alone)).await;
@@ -183,8 +187,8 @@ impl Proposer {
                 (0..count).map(answer).collect()
             }
             // Perhaps only one of them is: that must be no harm to the others.
-            Err(Failure::Refused(_)) => join_all(txns.into_iter().map(alone)).await,
-            Err(Failure::Other(error)) => vec![Err(error); count],
+            Err(ProposeError::Refused(_)) => join_all(txns.into_iter().map(alone)).await,
+            Err(ProposeError::Other(error)) => vec![Err(error); count],
         }
     }
 
@@ -195,26 +199,26 @@ impl Proposer {
         mut command: Command,
         conditions: Conditions,
         deadline: Instant,
-    ) -> Result<TxnResponse, Failure> {
+    ) -> Result<TxnResponse, ProposeError> {
         command.fence = conditions.fence.unwrap_or(0);
         command.essential = conditions.essential;
         command.request_id = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
-        let mut backoff = BACKOFF_FIRST;
+        let mut backoff = INITIAL_BACKOFF;
         let mut unknown: Option<RegistryError> = None;
         loop {
-            let attempt = (self.carry_out)(command.clone());
+            let attempt = (self.propose_fn)(command.clone());
             let error = match tokio::time::timeout_at(deadline, attempt).await {
                 Ok(Ok(result)) => {
                     return result.txn.ok_or_else(|| {
                         let text = "store response is missing the transaction result".to_owned();
-                        Failure::Other(RegistryError::Internal(text))
+                        ProposeError::Other(RegistryError::Internal(text))
                     });
                 }
                 Ok(Err(error)) => error,
                 Err(_) => {
                     let text = "timed out waiting for the store to respond".to_owned();
                     let error = unknown.unwrap_or(RegistryError::OutcomeUnknown(text));
-                    return Err(Failure::Other(error));
+                    return Err(ProposeError::Other(error));
                 }
             };
             let lost = matches!(error, StoreError::OutcomeUnknown(_));
@@ -224,37 +228,37 @@ impl Proposer {
                 // written, and ask elsewhere. Only an old fence is refused where the attempt would
                 // have been found, and nothing with that fence is ever applied after it.
                 let unknown = unknown.filter(|_| !matches!(error, StoreError::Fenced(_)));
-                return Err(unknown.map_or_else(|| Failure::of(error), Failure::Other));
+                return Err(unknown.map_or_else(|| ProposeError::of(error), ProposeError::Other));
             }
             // The store has sought a leader for as long as it may, and nothing was written: to go
             // on would turn a definite answer into an open one.
             let definite = matches!(error, StoreError::Unavailable { .. }) && unknown.is_none();
             let error = RegistryError::from(error);
             if definite {
-                return Err(Failure::Other(error));
+                return Err(ProposeError::Other(error));
             }
             if lost {
                 unknown = Some(error.clone());
             }
             let pause = backoff.mul_f64(0.5 + rand::random::<f64>() / 2.0);
             if Instant::now() + pause >= deadline {
-                return Err(Failure::Other(unknown.unwrap_or(error)));
+                return Err(ProposeError::Other(unknown.unwrap_or(error)));
             }
             tokio::time::sleep(pause).await;
-            backoff = (backoff * 2).min(BACKOFF_MOST);
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }
 
-/// Why a command was not carried out.
-enum Failure {
+/// Why a command failed.
+enum ProposeError {
     /// Because of what is in it.
     Refused(RegistryError),
     /// Because of how things are: any other would have fared alike.
     Other(RegistryError),
 }
 
-impl Failure {
+impl ProposeError {
     fn of(error: StoreError) -> Self {
         match error {
             StoreError::NoSpace(_)

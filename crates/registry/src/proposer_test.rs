@@ -58,7 +58,7 @@ async fn a_refusal_after_a_lost_answer_is_an_unknown_outcome() {
         let store = MemoryStore::new();
         let asked = Arc::new(Mutex::new(0));
         let (count, behind) = (Arc::clone(&asked), Arc::clone(&store));
-        let carry_out = move |command| {
+        let propose_fn = move |command| {
             let store = Arc::clone(&behind);
             *count.lock() += 1;
             let first = *count.lock() == 1;
@@ -71,7 +71,7 @@ async fn a_refusal_after_a_lost_answer_is_an_unknown_outcome() {
             }
             .boxed()
         };
-        let proposer = Proposer::over(Arc::new(carry_out), Duration::from_secs(5));
+        let proposer = Proposer::over(Arc::new(propose_fn), Duration::from_secs(5));
         let keys = ["a", "b"].into_iter().take(together);
         let answers =
             join_all(keys.map(|key| proposer.propose(put(key, 0), Conditions::default()))).await;
@@ -115,10 +115,10 @@ async fn what_waits_for_a_leader_that_has_gone_holds_nobody_up() {
     let asked = Arc::new(Mutex::new(0));
     let count = Arc::clone(&asked);
     // The first ones are never answered.
-    let carry_out = move |command| {
+    let propose_fn = move |command| {
         let store = Arc::clone(&store);
         *count.lock() += 1;
-        let hangs = *count.lock() <= IN_FLIGHT;
+        let hangs = *count.lock() <= MAX_IN_FLIGHT;
         async move {
             if hangs {
                 std::future::pending::<()>().await;
@@ -127,7 +127,7 @@ async fn what_waits_for_a_leader_that_has_gone_holds_nobody_up() {
         }
         .boxed()
     };
-    let proposer = Proposer::over(Arc::new(carry_out), Duration::from_secs(5));
+    let proposer = Proposer::over(Arc::new(propose_fn), Duration::from_secs(5));
     let mut hanging = Vec::new();
     for key in ["a", "b"] {
         let proposer = proposer.clone();
@@ -143,7 +143,7 @@ async fn what_waits_for_a_leader_that_has_gone_holds_nobody_up() {
     );
     assert!(c.is_ok() && d.is_ok());
     assert!(start.elapsed() < 2 * STUCK, "{:?}", start.elapsed());
-    assert_eq!(*asked.lock(), IN_FLIGHT + 1, "together");
+    assert_eq!(*asked.lock(), MAX_IN_FLIGHT + 1, "together");
     for hanging in hanging {
         let answer = hanging.await.unwrap();
         assert!(matches!(answer, Err(RegistryError::OutcomeUnknown(_))), "{answer:?}");

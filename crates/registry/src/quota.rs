@@ -16,7 +16,7 @@ use quorate_objects::quantity::{self, Quantity, parsed};
 use quorate_objects::{Kind, Typed, kinds, pod};
 use serde_json::Value;
 
-use crate::commit::{Plan, encode};
+use crate::commit::{TxnBuilder, encode};
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::registry::Registry;
@@ -27,8 +27,8 @@ type Quantities = BTreeMap<String, ApiQuantity>;
 /// The requests or the limits.
 type Pick = fn(&ResourceRequirements) -> Option<&Quantities>;
 
-/// Kinds that quotas know by their bare name; all others only as `count/…`.
-const NAMED: [&str; 7] = [
+/// Resources that a quota can count by their bare name; all others need `count/…`.
+const BARE_NAME_RESOURCES: [&str; 7] = [
     "configmaps",
     "persistentvolumeclaims",
     "pods",
@@ -38,22 +38,21 @@ const NAMED: [&str; 7] = [
     "services",
 ];
 
-/// Kinds of which a change may use more than before. (What containers of a pod request does not
-/// change.)
-static GROWING: [&Kind; 2] = [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM];
+/// Kinds whose quota usage can grow in an update. A pod's resource requests are immutable.
+static RECHECKED_ON_UPDATE: [&Kind; 2] = [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM];
 
-/// The quotas that a creation or change counts in, as they will be.
+/// The ResourceQuotas that a write is charged to, with their new usage.
 #[derive(Default)]
-pub(crate) struct Counted {
+pub(crate) struct QuotaUpdates {
     /// Key, revision that it was decided on, new content.
     quotas: Vec<(ObjectKey, u64, Value)>,
 }
 
-impl Counted {
-    pub fn plan(self, plan: &mut Plan) -> Result<(), RegistryError> {
+impl QuotaUpdates {
+    pub fn add_to(self, txn: &mut TxnBuilder) -> Result<(), RegistryError> {
         for (key, revision, mut value) in self.quotas {
-            plan.expect(key.store_key(), revision);
-            plan.put(key.store_key(), encode(&mut value)?);
+            txn.expect(key.store_key(), revision);
+            txn.put(key.store_key(), encode(&mut value)?);
         }
         Ok(())
     }
@@ -70,19 +69,19 @@ impl Registry {
                 .read(|view| view.iter(&kinds::RESOURCE_QUOTA, Some(namespace)).next().is_some())
     }
 
-    /// Checks a new object against the quotas of its namespace. `fresh`: read them from the
+    /// Checks a new object against the quotas of its namespace. `bypass_cache`: read them from the
     /// store, because they have changed meanwhile.
     pub(crate) async fn count(
         &self,
         key: &ObjectKey,
         value: &Value,
-        fresh: bool,
-    ) -> Result<Counted, RegistryError> {
+        bypass_cache: bool,
+    ) -> Result<QuotaUpdates, RegistryError> {
         if !key.kind.namespaced || !self.has_quotas(&key.namespace) {
-            return Ok(Counted::default());
+            return Ok(QuotaUpdates::default());
         }
         let object = Object::from_value(key.kind, value.clone(), 0)?;
-        self.admit_more(key, &object, &usage(&object), fresh).await
+        self.admit_more(key, &object, &usage(&object), bypass_cache).await
     }
 
     /// Checks what an object would use more than before. (What it uses less is counted by the
@@ -92,9 +91,9 @@ impl Registry {
         key: &ObjectKey,
         old: &Object,
         new: &Value,
-    ) -> Result<Counted, RegistryError> {
-        if !GROWING.contains(&key.kind) || !self.has_quotas(&key.namespace) {
-            return Ok(Counted::default());
+    ) -> Result<QuotaUpdates, RegistryError> {
+        if !RECHECKED_ON_UPDATE.contains(&key.kind) || !self.has_quotas(&key.namespace) {
+            return Ok(QuotaUpdates::default());
         }
         let object = Object::from_value(key.kind, new.clone(), 0)?;
         let before = usage(old);
@@ -104,7 +103,7 @@ impl Registry {
         };
         let more: Amounts = usage(&object).into_iter().filter_map(grown).collect();
         if more.is_empty() {
-            return Ok(Counted::default());
+            return Ok(QuotaUpdates::default());
         }
         self.admit_more(key, &object, &more, true).await
     }
@@ -114,11 +113,11 @@ impl Registry {
         key: &ObjectKey,
         object: &Object,
         used: &Amounts,
-        fresh: bool,
-    ) -> Result<Counted, RegistryError> {
-        let mut counted = Counted::default();
+        bypass_cache: bool,
+    ) -> Result<QuotaUpdates, RegistryError> {
+        let mut counted = QuotaUpdates::default();
         for quota in self.inner.cache.list(&kinds::RESOURCE_QUOTA, Some(&key.namespace)) {
-            let quota = if fresh {
+            let quota = if bypass_cache {
                 match self.reload(&quota.key()).await {
                     Ok(loaded) => loaded.object,
                     Err(error) if error.is_not_found() => continue,
@@ -165,7 +164,7 @@ pub fn usage(object: &Object) -> Amounts {
         }
         return used;
     }
-    if object.kind.group.is_empty() && NAMED.contains(&object.kind.plural) {
+    if object.kind.group.is_empty() && BARE_NAME_RESOURCES.contains(&object.kind.plural) {
         used.insert(object.kind.plural.into(), one);
     }
     if *object.kind == kinds::SERVICE
@@ -418,18 +417,18 @@ fn unspecified(object: &Pod, hard: &Quantities) -> Vec<String> {
     missing
 }
 
-/// Turns of creations in namespaces with quotas: on one master they go one after the other,
-/// because they would only refuse each other's transactions.
+/// Per-namespace locks that serialise this master's creates in namespaces with quotas. Concurrent
+/// creates there would only make each other's transactions fail.
 #[derive(Default)]
-pub(crate) struct Turns {
-    turns: parking_lot::Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+pub(crate) struct NamespaceLocks {
+    locks: parking_lot::Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-impl Turns {
+impl NamespaceLocks {
     pub fn of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
-        let mut turns = self.turns.lock();
+        let mut locks = self.locks.lock();
         // Those that nobody waits for are forgotten.
-        turns.retain(|_, turn| Arc::strong_count(turn) > 1);
-        Arc::clone(turns.entry(namespace.to_owned()).or_default())
+        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+        Arc::clone(locks.entry(namespace.to_owned()).or_default())
     }
 }

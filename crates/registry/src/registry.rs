@@ -10,14 +10,14 @@ use tokio_util::sync::CancellationToken;
 use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::events::EventRecorder;
-use crate::fresh::Fresh;
+use crate::fresh::PendingWrites;
 use crate::heartbeats::Heartbeats;
 use crate::metrics::Metrics;
 use crate::object::{Object, ObjectKey};
-use crate::options::{At, ListOptions, RegistryOptions};
-use crate::placement::Placements;
+use crate::options::{ListOptions, ListRevision, RegistryOptions};
+use crate::placement::PlacementChannel;
 use crate::proposer::Proposer;
-use crate::quota::Turns;
+use crate::quota::NamespaceLocks;
 use crate::system::cidrs::Cidrs;
 use crate::watcher::{ObjectWatcher, WatchOptions};
 
@@ -35,9 +35,9 @@ pub(crate) struct Inner {
     pub heartbeats: Arc<Heartbeats>,
     pub metrics: Metrics,
     pub events: EventRecorder,
-    pub quota_turns: Turns,
-    pub fresh: Arc<Fresh>,
-    pub placements: Placements,
+    pub quota_locks: NamespaceLocks,
+    pub pending_writes: Arc<PendingWrites>,
+    pub placements: PlacementChannel,
     pub cidrs: Cidrs,
 }
 
@@ -61,13 +61,13 @@ impl Registry {
         let cache = Arc::new(Cache::new(options.watch_ring));
         let (events, queue) = EventRecorder::new();
         // Task "registry cache": ends with `cancel` only; it logs and retries its failures.
-        let fresh = Arc::<Fresh>::default();
-        let known = Arc::clone(&fresh);
+        let pending_writes = Arc::<PendingWrites>::default();
+        let known = Arc::clone(&pending_writes);
         let feed = crate::feed::run(Arc::clone(&store), Arc::clone(&cache), known, cancel.clone());
         tokio::spawn(feed);
         let (heartbeats, metrics) = <(Arc<Heartbeats>, _)>::default();
-        heartbeats.answer_through(&*store);
-        let quota_turns = Turns::default();
+        heartbeats.serve_peer_queries(&*store);
+        let quota_locks = NamespaceLocks::default();
         let proposer = Proposer::new(Arc::clone(&store), options.request_timeout);
         let registry = Self {
             inner: Arc::new(Inner {
@@ -78,9 +78,9 @@ impl Registry {
                 heartbeats,
                 metrics,
                 events,
-                quota_turns,
-                fresh,
-                placements: Placements::default(),
+                quota_locks,
+                pending_writes,
+                placements: PlacementChannel::default(),
                 cidrs: Cidrs::default(),
             }),
         };
@@ -110,23 +110,23 @@ impl Registry {
         Arc::clone(&self.inner.heartbeats)
     }
 
-    /// Asks the other masters for nodes that this one has not heard; what they say is in
-    /// [`Registry::heartbeats`] afterwards. Returns how many of them each master has heard within
-    /// `recent`; who does not answer within `patience` is left out.
-    pub async fn ask_who_is_heard(
+    /// Queries the other masters for the last heartbeats of `nodes`, and records the responses in
+    /// [`Registry::heartbeats`]. Returns how many of the nodes each master has seen within
+    /// `recent`; masters that do not respond within `timeout` are omitted.
+    pub async fn query_peer_heartbeats(
         &self,
         nodes: Vec<String>,
         recent: Duration,
-        patience: Duration,
+        timeout: Duration,
     ) -> Vec<(MemberId, usize)> {
-        self.inner.heartbeats.ask(&*self.inner.store, nodes, recent, patience).await
+        self.inner.heartbeats.query_peers(&*self.inner.store, nodes, recent, timeout).await
     }
 
-    /// Hands leadership to another master.
+    /// Transfers leadership to another master.
     ///
     /// # Errors
     /// [`RegistryError::Unavailable`] when it does not take over.
-    pub async fn hand_over(&self, to: MemberId) -> Result<(), RegistryError> {
+    pub async fn transfer_leadership(&self, to: MemberId) -> Result<(), RegistryError> {
         Ok(self.inner.store.transfer_leadership(Some(to)).await?)
     }
 
@@ -148,11 +148,11 @@ impl Registry {
         &self.inner.options
     }
 
-    /// Waits until the cache is as fresh as asked for.
+    /// Waits until the cache is recent enough for a read with this consistency.
     ///
     /// # Errors
     /// [`RegistryError::Unavailable`] when a linearizable read finds no quorum.
-    pub async fn freshen(&self, consistency: Consistency) -> Result<(), RegistryError> {
+    pub async fn sync_cache(&self, consistency: Consistency) -> Result<(), RegistryError> {
         let timeout = self.inner.options.request_timeout;
         let revision = match consistency {
             Consistency::Linearizable => self.inner.store.read_revision().await?,
@@ -174,7 +174,7 @@ impl Registry {
         name: &str,
         consistency: Consistency,
     ) -> Result<Arc<Object>, RegistryError> {
-        self.freshen(consistency).await?;
+        self.sync_cache(consistency).await?;
         let found = self.inner.cache.get(kind, namespace, name);
         found.ok_or_else(|| ObjectKey::new(kind, namespace, name).not_found())
     }
@@ -194,14 +194,14 @@ impl Registry {
         let page = options.continue_token.as_deref().map(Page::parse).transpose()?;
         let exactly = match (&page, options.at) {
             (Some(page), _) => Some(page.revision),
-            (None, At::Exactly(revision)) => Some(revision),
+            (None, ListRevision::Exactly(revision)) => Some(revision),
             _ => None,
         };
         match (exactly, options.at) {
-            (Some(revision), _) | (None, At::NotOlderThan(revision)) => {
+            (Some(revision), _) | (None, ListRevision::NotOlderThan(revision)) => {
                 self.inner.cache.wait(revision, self.inner.options.request_timeout).await?;
             }
-            _ => self.freshen(consistency).await?,
+            _ => self.sync_cache(consistency).await?,
         }
         let (objects, revision) = self.inner.cache.objects_at(kind, namespace, exactly)?;
         let limit = if options.limit == 0 { usize::MAX } else { options.limit };

@@ -17,7 +17,7 @@ use tokio_util::sync::DropGuard;
 
 use crate::*;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Fixture {
     store: Arc<MemoryStore>,
@@ -26,14 +26,15 @@ pub(crate) struct Fixture {
 }
 
 pub(crate) async fn fixture() -> Fixture {
-    fixture_with(RegistryOptions { request_timeout: PATIENCE, ..RegistryOptions::default() }).await
+    fixture_with(RegistryOptions { request_timeout: TEST_TIMEOUT, ..RegistryOptions::default() })
+        .await
 }
 
 async fn fixture_with(options: RegistryOptions) -> Fixture {
     let store = MemoryStore::new();
     let cancel = CancellationToken::new();
     let registry = Registry::start(store.clone(), options, cancel.clone());
-    registry.wait_synced(PATIENCE).await.unwrap();
+    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(Some(1)).await.unwrap();
     Fixture { store, registry, _stop: cancel.drop_guard() }
 }
@@ -530,7 +531,7 @@ async fn lists_page_and_select() {
 }
 
 async fn next(watcher: &mut ObjectWatcher) -> (EventKind, String) {
-    let event = tokio::time::timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+    let event = tokio::time::timeout(TEST_TIMEOUT, watcher.next()).await.unwrap().unwrap();
     let name = event.object.as_ref().map(|object| object.name().to_owned()).unwrap_or_default();
     if let Some(object) = &event.object {
         assert_eq!(object.revision, event.revision);
@@ -543,7 +544,7 @@ async fn watches_see_selectors_come_and_go() {
     let f = fixture().await;
     f.create(config_map("a", "x")).await.unwrap();
     let before = f.create(config_map("b", "y")).await.unwrap().revision;
-    f.registry.cache().wait(before, PATIENCE).await.unwrap();
+    f.registry.cache().wait(before, TEST_TIMEOUT).await.unwrap();
     let selector = Selector::parse("app=x").unwrap();
     let kind = Some(&kinds::CONFIG_MAP);
     let mut all = f.registry.watch(kind, None, selector.clone(), 0).unwrap();
@@ -582,7 +583,7 @@ async fn slow_watchers_are_told() {
     for index in 1..8 {
         last = f.create(config_map(&format!("a{index}"), "v")).await.unwrap().revision;
     }
-    f.registry.cache().wait(last, PATIENCE).await.unwrap();
+    f.registry.cache().wait(last, TEST_TIMEOUT).await.unwrap();
     assert_eq!(slow.next().await.unwrap_err().code(), Code::Gone);
     let old = f.registry.watch(kind, None, Selector::everything(), first);
     assert_eq!(old.err().unwrap().code(), Code::Gone);
@@ -618,7 +619,7 @@ async fn events_are_counted() {
             revisions.changed().await.unwrap();
         }
     };
-    tokio::time::timeout(PATIENCE, settled).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, settled).await.unwrap();
     let events = f.registry.cache().list(&kinds::EVENT, Some("default"));
     assert_eq!(events.len(), 2);
     assert_eq!(f.registry.expire_events(quorate_objects::time::timestamp(), Some(1)).await, 0);
@@ -637,7 +638,7 @@ async fn however_many_events_are_old_they_all_go() {
     };
     let written = f.registry.write_batch((0..1_200).map(event).collect(), None).await;
     let last = written.into_iter().map(|event| event.unwrap().revision).max().unwrap();
-    f.registry.cache().wait(last, PATIENCE).await.unwrap();
+    f.registry.cache().wait(last, TEST_TIMEOUT).await.unwrap();
     let later = quorate_objects::time::timestamp() + SignedDuration::from_hours(2);
     assert_eq!(f.registry.expire_events(later, Some(1)).await, 1_200);
 }
@@ -653,13 +654,13 @@ async fn the_cache_has_indexes() {
     let results = f.registry.write_batch(vec![bind("owned", "n1")], None).await;
     let revision = results[0].as_ref().unwrap().revision;
     let cache = f.registry.cache();
-    cache.wait(revision, PATIENCE).await.unwrap();
+    cache.wait(revision, TEST_TIMEOUT).await.unwrap();
     assert_eq!(cache.by_owner(owner.uid()).len(), 1);
     assert_eq!(cache.pods_on("n1").len(), 1);
     assert_eq!(cache.pods_on("n2").len(), 0);
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     let gone = f.delete(&kinds::POD, "owned", now).await.unwrap().object.revision;
-    cache.wait(gone, PATIENCE).await.unwrap();
+    cache.wait(gone, TEST_TIMEOUT).await.unwrap();
     assert!(cache.by_owner(owner.uid()).is_empty() && cache.pods_on("n1").is_empty());
 }
 
@@ -683,7 +684,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 async fn replay(watcher: &mut ObjectWatcher, until: u64) -> BTreeMap<String, u64> {
     let mut seen = BTreeMap::new();
     loop {
-        let event = tokio::time::timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+        let event = tokio::time::timeout(TEST_TIMEOUT, watcher.next()).await.unwrap().unwrap();
         match (event.kind, event.object) {
             (EventKind::Deleted, Some(object)) => {
                 assert!(seen.remove(object.name()).is_some(), "deleted what was not there");

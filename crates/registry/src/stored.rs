@@ -15,33 +15,36 @@ use serde_json::Value;
 /// Fields by the paths that selectors name.
 pub(crate) type Fields = Vec<(&'static str, String)>;
 
-/// Where the parts are that are written most.
+/// Byte offsets of the most frequently written parts of an object's JSON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Places {
+pub(crate) struct FieldOffsets {
     /// Where the members of `spec` begin, behind the brace.
     pub spec: Option<usize>,
     /// Where the value of `status` begins and ends.
     pub status: Option<(usize, usize)>,
 }
 
-/// What is needed of an object's JSON at once.
+/// The parts of an object's JSON that are extracted on every write.
 #[derive(Clone, Debug)]
-pub(crate) struct Stored {
+pub(crate) struct ScannedObject {
     pub meta: ObjectMeta,
     pub fields: Fields,
     /// Where the members of `metadata` begin, behind the brace; `None` when the text is not as
     /// the registry writes it.
     pub inside: Option<usize>,
-    pub places: Places,
+    pub offsets: FieldOffsets,
 }
 
-/// Looks at the text of an object. `None`: it has no metadata.
+/// Scans an object's JSON. `None` if it has no metadata.
 ///
 /// # Errors
 /// When it is not JSON, or its metadata is not that of an object.
-pub(crate) fn look(kind: &'static Kind, text: &[u8]) -> Result<Option<Stored>, serde_json::Error> {
+pub(crate) fn scan_metadata(
+    kind: &'static Kind,
+    text: &[u8],
+) -> Result<Option<ScannedObject>, serde_json::Error> {
     let mut deserializer = serde_json::Deserializer::from_slice(text);
-    let stored = (&mut deserializer).deserialize_map(Top { kind, text })?;
+    let stored = (&mut deserializer).deserialize_map(RootVisitor { kind, text })?;
     deserializer.end()?;
     Ok(stored)
 }
@@ -50,21 +53,21 @@ pub(crate) fn look(kind: &'static Kind, text: &[u8]) -> Result<Option<Stored>, s
 #[derive(Deserialize)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
-struct Top<'a> {
+struct RootVisitor<'a> {
     kind: &'static Kind,
     text: &'a [u8],
 }
 
-impl<'a> Visitor<'a> for Top<'a> {
-    type Value = Option<Stored>;
+impl<'a> Visitor<'a> for RootVisitor<'a> {
+    type Value = Option<ScannedObject>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
     fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let mut stored: Option<Stored> = None;
-        let mut places = Places::default();
+        let mut stored: Option<ScannedObject> = None;
+        let mut offsets = FieldOffsets::default();
         let (mut status, mut odd) = (None, false);
         let mut fields = Fields::new();
         let wanted = self.kind.selectable.iter().map(|path| (*path, place(self.kind, path)));
@@ -73,33 +76,33 @@ impl<'a> Visitor<'a> for Top<'a> {
             if let Some(begin) = status.take() {
                 // In front of the comma and the quote.
                 let end = place_in(self.text, &key).and_then(|start| start.checked_sub(2));
-                places.status = end.map(|end| (begin, end));
+                offsets.status = end.map(|end| (begin, end));
                 odd |= end.is_none();
             }
             match &*key {
                 "metadata" => {
                     let inside = behind(self.text, &key, b"\":{");
                     let (meta, fields) = (map.next_value()?, Fields::new());
-                    stored = Some(Stored { meta, fields, inside, places });
+                    stored = Some(ScannedObject { meta, fields, inside, offsets });
                     continue;
                 }
-                "spec" => places.spec = behind(self.text, &key, b"\":{"),
+                "spec" => offsets.spec = behind(self.text, &key, b"\":{"),
                 "status" => {
                     status = behind(self.text, &key, b"\":");
                     odd |= status.is_none();
                 }
                 _ => {}
             }
-            map.next_value_seed(Pick { wanted: below(&wanted, &key), fields: &mut fields })?;
+            map.next_value_seed(FieldPicker { wanted: below(&wanted, &key), fields: &mut fields })?;
         }
         if let (Some(begin), Some((b'}', before))) = (status, self.text.split_last()) {
-            places.status = Some((begin, before.len()));
+            offsets.status = Some((begin, before.len()));
         }
         if odd {
             // A status that is somewhere else must not get a second one beside it.
-            places = Places::default();
+            offsets = FieldOffsets::default();
         }
-        Ok(stored.map(|stored| Stored { fields, places, ..stored }))
+        Ok(stored.map(|stored| ScannedObject { fields, offsets, ..stored }))
     }
 }
 
@@ -151,14 +154,14 @@ fn below<'p>(wanted: &[(&'static str, &'p str)], key: &str) -> Vec<(&'static str
     below.collect()
 }
 
-/// Takes the wanted fields out of a value, and skips the rest.
-struct Pick<'p, 'f> {
+/// Extracts the wanted fields from a value and skips the rest.
+struct FieldPicker<'p, 'f> {
     /// Each path, and what of it is left below this value.
     wanted: Vec<(&'static str, &'p str)>,
     fields: &'f mut Fields,
 }
 
-impl<'de> DeserializeSeed<'de> for Pick<'_, '_> {
+impl<'de> DeserializeSeed<'de> for FieldPicker<'_, '_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -182,7 +185,7 @@ impl<'de> DeserializeSeed<'de> for Pick<'_, '_> {
     }
 }
 
-impl<'de> Visitor<'de> for Pick<'_, '_> {
+impl<'de> Visitor<'de> for FieldPicker<'_, '_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -192,7 +195,7 @@ impl<'de> Visitor<'de> for Pick<'_, '_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         while let Some(Key(key)) = map.next_key()? {
             let wanted = below(&self.wanted, &key);
-            map.next_value_seed(Pick { wanted, fields: &mut *self.fields })?;
+            map.next_value_seed(FieldPicker { wanted, fields: &mut *self.fields })?;
         }
         Ok(())
     }

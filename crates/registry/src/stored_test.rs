@@ -7,7 +7,7 @@ use super::*;
 use crate::Object;
 
 fn fields(kind: &'static Kind, value: &Value) -> Fields {
-    look(kind, value.to_string().as_bytes()).unwrap().unwrap().fields
+    scan_metadata(kind, value.to_string().as_bytes()).unwrap().unwrap().fields
 }
 
 #[test]
@@ -17,7 +17,7 @@ fn the_place_for_the_resource_version_is_inside_the_metadata_of_the_object_itsel
     let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": data,
                        "metadata": {"name": "a", "labels": {"metadata": "{"}}});
     let text = value.to_string();
-    let stored = look(&kinds::CONFIG_MAP, text.as_bytes()).unwrap().unwrap();
+    let stored = scan_metadata(&kinds::CONFIG_MAP, text.as_bytes()).unwrap().unwrap();
     assert_eq!(stored.meta.name.as_deref(), Some("a"));
     let inside = stored.inside.unwrap();
     assert_eq!(&text[inside - 12..inside], "\"metadata\":{");
@@ -27,14 +27,14 @@ fn the_place_for_the_resource_version_is_inside_the_metadata_of_the_object_itsel
 #[test]
 fn text_that_others_have_written_has_no_known_place() {
     let text = br#"{ "metadata" : { "name": "a" } }"#;
-    assert_eq!(look(&kinds::CONFIG_MAP, text).unwrap().unwrap().inside, None);
+    assert_eq!(scan_metadata(&kinds::CONFIG_MAP, text).unwrap().unwrap().inside, None);
     let text = br#"{"metad\u0061ta":{"name":"a"}}"#;
-    let stored = look(&kinds::CONFIG_MAP, text).unwrap().unwrap();
+    let stored = scan_metadata(&kinds::CONFIG_MAP, text).unwrap().unwrap();
     assert_eq!((stored.inside, stored.meta.name.as_deref()), (None, Some("a")));
-    assert!(look(&kinds::CONFIG_MAP, b"{}").unwrap().is_none());
-    assert!(look(&kinds::CONFIG_MAP, b"{\"metadata\":7}").is_err());
-    assert!(look(&kinds::CONFIG_MAP, b"{\"metadata\":{}} x").is_err());
-    assert!(look(&kinds::CONFIG_MAP, b"[]").is_err());
+    assert!(scan_metadata(&kinds::CONFIG_MAP, b"{}").unwrap().is_none());
+    assert!(scan_metadata(&kinds::CONFIG_MAP, b"{\"metadata\":7}").is_err());
+    assert!(scan_metadata(&kinds::CONFIG_MAP, b"{\"metadata\":{}} x").is_err());
+    assert!(scan_metadata(&kinds::CONFIG_MAP, b"[]").is_err());
 }
 
 #[test]

@@ -8,8 +8,8 @@ const GROUP: &str = "rbac.authorization.k8s.io/v1";
 const READ: [&str; 3] = ["get", "list", "watch"];
 const WRITE: [&str; 5] = ["create", "delete", "deletecollection", "patch", "update"];
 
-/// What can be seen in a namespace, but for secrets, roles and bindings.
-const VIEWED: &[(&str, &[&str])] = &[
+/// Resources that the `view` role can read: all in a namespace except Secrets, roles and bindings.
+const VIEW_RESOURCES: &[(&str, &[&str])] = &[
     (
         "",
         &[
@@ -62,8 +62,8 @@ const VIEWED: &[(&str, &[&str])] = &[
     ("quorate.dev", &["decisions"]),
 ];
 
-/// What can be changed in a namespace by whoever works in it.
-const EDITED: &[(&str, &[&str])] = &[
+/// Resources that the `edit` role can write.
+const EDIT_RESOURCES: &[(&str, &[&str])] = &[
     (
         "",
         &[
@@ -158,7 +158,7 @@ fn binding(name: &str, role: &str, groups: &[&str]) -> Value {
 
 /// All of them; roles before the bindings that name them.
 pub(crate) fn all() -> Vec<Value> {
-    let mut to_edit = rules(EDITED, &WRITE);
+    let mut to_edit = rules(EDIT_RESOURCES, &WRITE);
     let read_too =
         ["pods/attach", "pods/exec", "pods/portforward", "pods/proxy", "secrets", "services/proxy"];
     to_edit.push(json!({"apiGroups": [""], "resources": read_too, "verbs": READ}));
@@ -227,7 +227,7 @@ pub(crate) fn all() -> Vec<Value> {
         aggregate("view", "aggregate-to-view", &["aggregate-to-edit"]),
         role("system:aggregate-to-admin", to_admin, &["aggregate-to-admin"]),
         role("system:aggregate-to-edit", to_edit, &["aggregate-to-edit"]),
-        role("system:aggregate-to-view", rules(VIEWED, &READ), &["aggregate-to-view"]),
+        role("system:aggregate-to-view", rules(VIEW_RESOURCES, &READ), &["aggregate-to-view"]),
         role("system:auth-delegator", delegated, &[]),
         role("system:basic-user", reviews, &[]),
         role("system:discovery", paths(&discovery), &[]),

@@ -83,7 +83,7 @@ impl View {
         }
         if let Some(old) = &old {
             self.index(key, old, false);
-            old.grow_old();
+            old.mark_superseded();
         }
         if let Some(new) = &new {
             self.index(key, new, true);
@@ -91,8 +91,8 @@ impl View {
         old
     }
 
-    /// After a change of a definition: its objects are shown as it says now.
-    pub(crate) fn renew(&mut self, definition: &str) {
+    /// Re-decodes the custom resources of a CRD that has changed.
+    pub(crate) fn refresh_custom_resources(&mut self, definition: &str) {
         let Some(kind) = kinds::find(|kind| kind.is_custom() && kind.resource() == definition)
         else {
             return;

@@ -14,22 +14,22 @@ use tokio_util::sync::CancellationToken;
 
 use crate::object::Object;
 
-/// What changes again within this time is not worth the effort yet.
-const SETTLED: Duration = Duration::from_secs(2);
-/// Changes that wait for that; more are decoded when they are read.
-const QUEUE: usize = 256 * 1024;
-/// Objects decoded before others get their turn.
-const AT_ONCE: usize = 64;
+/// How long an object must stay unchanged before it is worth decoding.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// Objects that can be queued; further ones are decoded when they are first read.
+const QUEUE_CAPACITY: usize = 256 * 1024;
+/// Objects decoded before yielding to other tasks.
+const DECODES_PER_YIELD: usize = 64;
 
-type Noted = (Instant, Weak<Object>);
+type QueuedObject = (Instant, Weak<Object>);
 
-/// Where the cache's feed notes what is new.
-pub(crate) struct Warmer(mpsc::Sender<Noted>);
+/// Queue through which the reflector submits new objects for prefetching.
+pub(crate) struct Prefetcher(mpsc::Sender<QueuedObject>);
 
-impl Warmer {
+impl Prefetcher {
     /// Starts the task "cache warmer"; it ends with `cancel`.
     pub fn start(cancel: CancellationToken) -> Self {
-        let (sender, noted) = mpsc::channel(QUEUE);
+        let (sender, noted) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(cancel.run_until_cancelled_owned(run(noted)));
         Self(sender)
     }
@@ -42,16 +42,16 @@ impl Warmer {
     }
 }
 
-async fn run(mut noted: mpsc::Receiver<Noted>) {
+async fn run(mut noted: mpsc::Receiver<QueuedObject>) {
     let mut decoded = 0;
     while let Some((at, object)) = noted.recv().await {
-        tokio::time::sleep_until(at + SETTLED).await;
+        tokio::time::sleep_until(at + SETTLE_TIME).await;
         // Replaced and forgotten meanwhile: nobody will read it. (What the history still has is
         // not decoded either.)
         let Some(object) = object.upgrade() else { continue };
         object.decode_ahead();
         decoded += 1;
-        if decoded % AT_ONCE == 0 {
+        if decoded % DECODES_PER_YIELD == 0 {
             tokio::task::yield_now().await;
         }
     }

@@ -11,8 +11,8 @@ use crate::cache::{Cache, Change, Cursor};
 use crate::error::RegistryError;
 use crate::object::Object;
 
-/// Changes taken from the ring at once.
-const CHUNK: usize = 256;
+/// Changes that a watcher reads from the ring buffer at a time.
+const MAX_CHANGES_PER_READ: usize = 256;
 
 /// What happened, as the watcher's selectors see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -153,7 +153,8 @@ impl ObjectWatcher {
             // This master has not applied that revision yet.
             return Ok(());
         }
-        let (changes, seq, revision) = self.cache.changes(self.options.kind, self.cursor, CHUNK)?;
+        let (changes, seq, revision) =
+            self.cache.changes(self.options.kind, self.cursor, MAX_CHANGES_PER_READ)?;
         let events: Vec<_> = changes.iter().filter_map(|change| self.event(change)).collect();
         self.pending.extend(events);
         let revision = revision.max(self.progress());

@@ -4,31 +4,31 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_objects::{
-    Complete, FieldError, Invalid, Kind, Typed, decode_complete, decode_with, kinds,
+    Defaulted, FieldError, Invalid, Kind, Typed, decode_complete, decode_with, kinds,
 };
 use quorate_store::KeyValue;
 use serde_json::Value;
 
 use crate::alloc::Allocations;
-use crate::commit::{Loaded, Outcome, Plan, check_length, check_size, decode_kv, encode};
+use crate::commit::{Loaded, Outcome, TxnBuilder, check_length, check_size, decode_kv, encode};
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::options::{Subresource, WriteOptions};
 use crate::part::Edited;
 use crate::placement::as_pod;
-use crate::precondition::{self, MODIFIED, uid_mismatch};
+use crate::precondition::{self, MODIFIED_MESSAGE, uid_mismatch};
 use crate::prepare::{metadata_mut, prepare_create, prepare_update};
 use crate::registry::Registry;
 
-/// Attempts of one request against concurrent writers.
-const ATTEMPTS: usize = 32;
-const SUFFIX: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+/// Attempts of one request when it conflicts with concurrent writers.
+const MAX_ATTEMPTS: usize = 32;
+const NAME_SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
 /// What a change makes of an object; `None` means "leave it".
 pub(crate) type Edit<'a> = dyn FnMut(&Object) -> Result<Option<Edited>, RegistryError> + Send + 'a;
 
-/// What is to be in an object's place.
-enum New {
+/// The new content of an updated object.
+enum Replacement {
     Object(Value),
     /// As it will be stored.
     Text(Bytes),
@@ -53,13 +53,13 @@ impl Registry {
         }
         let generated = prepare_create(kind, &mut value);
         let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default();
-        let turn = self.has_quotas(namespace).then(|| self.inner.quota_turns.of(namespace));
-        let _turn = match &turn {
-            Some(turn) => Some(turn.lock().await),
+        let lock = self.has_quotas(namespace).then(|| self.inner.quota_locks.of(namespace));
+        let _guard = match &lock {
+            Some(lock) => Some(lock.lock().await),
             None => None,
         };
         let mut first = None;
-        for round in 0..ATTEMPTS {
+        for round in 0..MAX_ATTEMPTS {
             if let Some(prefix) = &generated {
                 value["metadata"]["name"] = format!("{prefix}{}", random_suffix()).into();
             }
@@ -104,12 +104,12 @@ impl Registry {
     async fn create_once(
         &self,
         kind: &'static Kind,
-        complete: Complete,
+        complete: Defaulted,
         admitted: bool,
-        fresh: bool,
+        bypass_cache: bool,
         options: &WriteOptions,
     ) -> Result<Option<Arc<Object>>, RegistryError> {
-        let Complete { mut value, verdict, decoded } = complete;
+        let Defaulted { mut value, verdict, decoded } = complete;
         if kind == &kinds::SERVICE {
             self.service_cidr().await?;
         }
@@ -124,30 +124,30 @@ impl Registry {
         let metadata = &value["metadata"];
         let text = |field: &str| metadata[field].as_str().unwrap_or_default().to_owned();
         let key = ObjectKey::new(kind, &text("namespace"), &text("name"));
-        let mut plan = Plan::default();
-        plan.essential = options.fence.is_some();
-        plan.expect(key.store_key(), 0);
+        let mut txn = TxnBuilder::default();
+        txn.essential = options.fence.is_some();
+        txn.expect(key.store_key(), 0);
         if kind.namespaced {
-            let (ns_key, revision) = self.namespace_revision(&key, fresh).await?;
-            plan.expect(ns_key.store_key(), revision);
+            let (ns_key, revision) = self.namespace_revision(&key, bypass_cache).await?;
+            txn.expect(ns_key.store_key(), revision);
         }
-        allocations.plan(&mut plan, &key);
+        allocations.add_to(&mut txn, &key);
         // After the allocations: what is found there is looked at by its place.
-        let counted = self.count(&key, &value, fresh).await?;
-        counted.plan(&mut plan)?;
+        let counted = self.count(&key, &value, bypass_cache).await?;
+        counted.add_to(&mut txn)?;
         // Last: nobody looks at what is found there.
-        if let Some((definition, revision)) = self.definition_revision(&key, fresh).await? {
-            plan.expect(definition.store_key(), revision);
+        if let Some((definition, revision)) = self.definition_revision(&key, bypass_cache).await? {
+            txn.expect(definition.store_key(), revision);
         }
         let mut pod = as_pod(kind, &value, decoded.filter(|_| admitted));
         // Last, when nobody else has anything to say against the pod. Who tries again leaves it to
         // the scheduler's own queue.
         let placement = match &mut pod {
-            Some(pod) if !fresh => self.place(&mut value, pod, options).await,
+            Some(pod) if !bypass_cache => self.place(&mut value, pod, options).await,
             _ => None,
         };
         let stored = encode(&mut value)?;
-        plan.put(key.store_key(), stored.clone());
+        txn.put(key.store_key(), stored.clone());
         if options.dry_run {
             let taken = self.load(&key).await;
             if taken.is_ok() {
@@ -156,9 +156,9 @@ impl Registry {
             return Ok(Some(Arc::new(Object::decode(kind, &stored, 0)?)));
         }
         let fence = options.fence.or(placement.as_ref().map(|placement| placement.fence));
-        let written = self.commit_object(&key, plan, &stored, pod, fence).await;
+        let written = self.commit_object(&key, txn, &stored, pod, fence).await;
         if let Some(placement) = placement {
-            placement.tell(&written);
+            placement.report_outcome(&written);
         }
         let (outcome, seen) = match written {
             // It is the placement's term that is over.
@@ -188,11 +188,11 @@ impl Registry {
     async fn namespace_revision(
         &self,
         key: &ObjectKey,
-        fresh: bool,
+        bypass_cache: bool,
     ) -> Result<(ObjectKey, u64), RegistryError> {
         let ns_key = ObjectKey::new(&kinds::NAMESPACE, "", &key.namespace);
         let cached = self.inner.cache.get(&kinds::NAMESPACE, "", &key.namespace);
-        let namespace = match cached.filter(|namespace| !fresh && !namespace.is_deleting()) {
+        let namespace = match cached.filter(|namespace| !bypass_cache && !namespace.is_deleting()) {
             Some(namespace) => namespace,
             None => self.reload(&ns_key).await?.object,
         };
@@ -206,14 +206,14 @@ impl Registry {
     async fn definition_revision(
         &self,
         key: &ObjectKey,
-        fresh: bool,
+        bypass_cache: bool,
     ) -> Result<Option<(ObjectKey, u64)>, RegistryError> {
         if !key.kind.is_custom() {
             return Ok(None);
         }
         let kind = &kinds::CUSTOM_RESOURCE_DEFINITION;
         let definition = ObjectKey::new(kind, "", &key.kind.resource());
-        let cached = self.inner.cache.get(kind, "", &definition.name).filter(|_| !fresh);
+        let cached = self.inner.cache.get(kind, "", &definition.name).filter(|_| !bypass_cache);
         let found = match cached {
             Some(found) => found,
             None => self.reload(&definition).await?.object,
@@ -322,12 +322,12 @@ impl Registry {
         edit: &mut Edit<'_>,
     ) -> Result<Arc<Object>, RegistryError> {
         let mut base = self.load(key).await?;
-        for _ in 0..ATTEMPTS {
+        for _ in 0..MAX_ATTEMPTS {
             if let Some(wanted) = options.revision
                 && base.object.revision != wanted
             {
                 if base.verified || base.object.revision > wanted {
-                    return Err(key.conflict(MODIFIED));
+                    return Err(key.conflict(MODIFIED_MESSAGE));
                 }
                 base = self.reload(key).await?;
                 continue;
@@ -351,7 +351,7 @@ impl Registry {
                     continue;
                 }
             };
-            if let New::Object(new) = &new {
+            if let Replacement::Object(new) = &new {
                 options.admit(new)?;
             }
             match self.write(key, &base.object, new, options).await? {
@@ -360,7 +360,7 @@ impl Registry {
                 Err(Some(object)) => base = Loaded { object, verified: true },
             }
         }
-        Err(key.conflict(MODIFIED))
+        Err(key.conflict(MODIFIED_MESSAGE))
     }
 
     /// One transaction that replaces `old` by `new`. The inner error is what is there instead.
@@ -368,19 +368,19 @@ impl Registry {
         &self,
         key: &ObjectKey,
         old: &Object,
-        new: New,
+        new: Replacement,
         options: &WriteOptions,
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
         let mut new = match new {
-            New::Object(new) => new,
-            New::Text(stored) => {
+            Replacement::Object(new) => new,
+            Replacement::Text(stored) => {
                 check_length(key.kind.kind, &stored)?;
-                let mut plan = Plan::default();
-                plan.essential = is_essential(old, &Value::Null, options);
-                plan.expect(key.store_key(), old.revision);
-                plan.put(key.store_key(), stored.clone());
+                let mut txn = TxnBuilder::default();
+                txn.essential = is_essential(old, &Value::Null, options);
+                txn.expect(key.store_key(), old.revision);
+                txn.put(key.store_key(), stored.clone());
                 let allocations = Allocations::default();
-                return self.finish(key, old, plan, &stored, &allocations, options).await;
+                return self.finish(key, old, txn, &stored, &allocations, options).await;
             }
         };
         // Only Services hold allotments; the others are spared the parsing.
@@ -390,28 +390,28 @@ impl Registry {
             old_value = old.value();
         }
         let allocations = Allocations::for_update(self, key.kind, &mut new, &old_value)?;
-        let gone = crate::delete::may_go(key.kind, &new);
-        let mut plan = Plan::default();
-        plan.essential = is_essential(old, &new, options);
-        plan.expect(key.store_key(), old.revision);
+        let gone = crate::delete::can_delete(key.kind, &new);
+        let mut txn = TxnBuilder::default();
+        txn.essential = is_essential(old, &new, options);
+        txn.expect(key.store_key(), old.revision);
         let stored = encode(&mut new)?;
         if gone {
-            plan.delete(key.store_key());
-            Allocations::release_all(key.kind, &old_value, &mut plan);
+            txn.delete(key.store_key());
+            Allocations::release_all(key.kind, &old_value, &mut txn);
         } else {
-            allocations.plan(&mut plan, key);
+            allocations.add_to(&mut txn, key);
             // After the allocations: what is found there is looked at by its place.
-            self.count_change(key, old, &new).await?.plan(&mut plan)?;
-            plan.put(key.store_key(), stored.clone());
+            self.count_change(key, old, &new).await?.add_to(&mut txn)?;
+            txn.put(key.store_key(), stored.clone());
         }
-        self.finish(key, old, plan, &stored, &allocations, options).await
+        self.finish(key, old, txn, &stored, &allocations, options).await
     }
 
     async fn finish(
         &self,
         key: &ObjectKey,
         old: &Object,
-        plan: Plan,
+        txn: TxnBuilder,
         stored: &Bytes,
         allocations: &Allocations,
         options: &WriteOptions,
@@ -419,7 +419,7 @@ impl Registry {
         if options.dry_run {
             return Ok(Ok(Arc::new(Object::decode(key.kind, stored, old.revision)?)));
         }
-        let (outcome, seen) = self.commit_object(key, plan, stored, None, options.fence).await?;
+        let (outcome, seen) = self.commit_object(key, txn, stored, None, options.fence).await?;
         match outcome {
             Outcome::Done(revision) => {
                 Ok(Ok(Arc::new(Object::of_stored(key.kind, seen, stored, revision)?)))
@@ -453,16 +453,16 @@ fn changed(
     edited: Edited,
     subresource: Subresource,
     options: &WriteOptions,
-) -> Result<Option<New>, RegistryError> {
+) -> Result<Option<Replacement>, RegistryError> {
     let value = match edited {
         Edited::Object(value) => value,
-        Edited::Part(part) => match old.with_part(&part) {
-            Some(text) => return Ok(text.map(New::Text)),
+        Edited::PodStatusPatch(part) => match old.splice_status(&part) {
+            Some(text) => return Ok(text.map(Replacement::Text)),
             None => part.value(),
         },
     };
     let manager = options.field_manager.as_deref();
-    Ok(prepare_update(kind, value, old.value(), subresource, manager)?.map(New::Object))
+    Ok(prepare_update(kind, value, old.value(), subresource, manager)?.map(Replacement::Object))
 }
 
 fn change_typed<T: Typed>(
@@ -506,7 +506,11 @@ pub(crate) fn kind_of(value: &Value) -> Result<&'static Kind, RegistryError> {
 }
 
 fn random_suffix() -> String {
-    (0..5).map(|_| char::from(SUFFIX[rand::random_range(0..SUFFIX.len())])).collect()
+    (0..5)
+        .map(|_| {
+            char::from(NAME_SUFFIX_ALPHABET[rand::random_range(0..NAME_SUFFIX_ALPHABET.len())])
+        })
+        .collect()
 }
 
 fn check_namespace(key: &ObjectKey, found: Option<&KeyValue>) -> Result<(), RegistryError> {

@@ -31,26 +31,27 @@ use crate::kind::{Column, Kind, Ops, ScalePaths};
 use crate::time;
 
 pub(crate) use schema::Schema;
-pub(crate) use structural::{Budget, check};
+pub(crate) use structural::{SchemaBudget, check};
 
 /// What only custom kinds have.
 pub(crate) struct Custom {
     schema: RwLock<Arc<Schema>>,
-    columns: Vec<Printed>,
+    columns: Vec<PrinterColumn>,
     scale: Option<ScalePaths>,
     /// Do clients get this version? Objects may be stored in one that they do not.
     pub served: bool,
 }
 
-/// A column beside the name.
-struct Printed {
+/// A table column other than the name.
+struct PrinterColumn {
     path: JsonPath,
     /// Is it a time, shown as an age?
     date: bool,
 }
 
-/// The head of a definition: what makes two kinds the same.
-type Head = String;
+/// The names, scope and version of a CRD, without the schema. Kinds with the same identity are
+/// reused.
+type CrdIdentity = String;
 
 /// A version of a custom kind beside the one in which its objects are stored.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +68,7 @@ struct Table {
     served: Vec<&'static Kind>,
     others: Vec<OtherVersion>,
     /// All that ever were, by their head.
-    known: Vec<(Head, &'static Kind)>,
+    known: Vec<(CrdIdentity, &'static Kind)>,
 }
 
 impl Table {
@@ -85,11 +86,11 @@ impl Table {
         let root = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
         let root = root.and_then(|root| serde_json::to_value(root).ok()).unwrap_or_default();
         let schema = Arc::new(Schema::new(root));
-        let head = head(definition, version);
-        let known = self.known.iter().find(|(other, _)| *other == head).map(|(_, kind)| *kind);
+        let identity = identity(definition, version);
+        let known = self.known.iter().find(|(other, _)| *other == identity).map(|(_, kind)| *kind);
         let kind = known.unwrap_or_else(|| {
             let kind: &'static Kind = Box::leak(Box::new(make(definition, version)));
-            self.known.push((head, kind));
+            self.known.push((identity, kind));
             kind
         });
         if let Ops::Custom(custom) = &kind.ops {
@@ -169,7 +170,10 @@ fn names(definition: &CustomResourceDefinition) -> &CustomResourceDefinitionName
     accepted.filter(|names| !names.kind.is_empty()).unwrap_or(&definition.spec.names)
 }
 
-fn head(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Head {
+fn identity(
+    definition: &CustomResourceDefinition,
+    version: &CustomResourceDefinitionVersion,
+) -> CrdIdentity {
     let mut version = version.clone();
     version.schema = None;
     let (spec, names) = (&definition.spec, names(definition));
@@ -186,13 +190,13 @@ fn make(definition: &CustomResourceDefinition, version: &CustomResourceDefinitio
         let name = leak(&column.name.to_uppercase());
         let wide = column.priority.unwrap_or(0) > 0;
         columns.push(if wide { Column::wide(name) } else { Column::new(name) });
-        printed.push(Printed { path, date: column.type_ == "date" });
+        printed.push(PrinterColumn { path, date: column.type_ == "date" });
     }
     if printed.is_empty()
         && let Ok(path) = "{.metadata.creationTimestamp}".parse()
     {
         columns.push(Column::new("AGE"));
-        printed.push(Printed { path, date: true });
+        printed.push(PrinterColumn { path, date: true });
     }
     let fields = version.selectable_fields.iter().flatten();
     let fields: Vec<String> =

@@ -16,8 +16,8 @@ pub(super) const MAX_DEPTH: usize = 64;
 /// the store accepts, so an object that reaches it is refused as too large.
 const MAX_DEFAULT_BYTES: usize = 2 << 20;
 
-/// What is checked of every object before its schema is asked.
-pub(super) const HEAD: [&str; 3] = ["apiVersion", "kind", "metadata"];
+/// Top-level fields that are checked for every object, independently of its schema.
+pub(super) const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
 /// The schema of one version of a custom kind, ready for use.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl Schema {
     pub fn prune(&self, object: &mut Value) {
         let Some(map) = object.as_object_mut() else { return };
         let kept: Vec<(String, Value)> =
-            HEAD.into_iter().filter_map(|field| map.remove_entry(field)).collect();
+            COMMON_FIELDS.into_iter().filter_map(|field| map.remove_entry(field)).collect();
         prune(object, &self.root, 0);
         if let Some(map) = object.as_object_mut() {
             map.extend(kept);
@@ -68,7 +68,7 @@ fn prune(value: &mut Value, schema: &Value, depth: usize) {
                     Some(inner) => !value.is_null() || inner["nullable"] == true,
                     None => {
                         keep || more == Some(&Value::Bool(true))
-                            || (embedded && HEAD.contains(&field.as_str()))
+                            || (embedded && COMMON_FIELDS.contains(&field.as_str()))
                     }
                 }
             });

@@ -35,9 +35,9 @@ const NOT_IN_JUNCTORS: [&str; 8] = [
     "x-kubernetes-embedded-resource",
 ];
 
-/// What the versions of one CRD have used of the limits that they share.
+/// Usage of the limits that all versions of one CRD share.
 #[derive(Default)]
-pub(crate) struct Budget {
+pub(crate) struct SchemaBudget {
     patterns: HashSet<String>,
     pattern_bytes: usize,
     /// Checks the defaults.
@@ -45,7 +45,7 @@ pub(crate) struct Budget {
 }
 
 /// Checks the schema of a version; `place` is its path in the definition.
-pub(crate) fn check(root: &Value, place: &str, budget: &mut Budget, errors: &mut Errors) {
+pub(crate) fn check(root: &Value, place: &str, budget: &mut SchemaBudget, errors: &mut Errors) {
     let size = root.to_string().len();
     if size > MAX_BYTES {
         let text = format!("may not be more than {MAX_BYTES} bytes, is {size}");
@@ -65,20 +65,21 @@ pub(crate) fn check(root: &Value, place: &str, budget: &mut Budget, errors: &mut
         errors.invalid(path, "", message);
         return;
     }
-    let mut check = Check { validator: &budget.validator, count: 0, errors: Errors::default() };
+    let mut check =
+        SchemaChecker { validator: &budget.validator, count: 0, errors: Errors::default() };
     check.visit(root, place, false, 0);
     for error in check.errors.0.into_iter().take(MAX_ERRORS) {
         errors.push(error);
     }
 }
 
-struct Check<'a> {
+struct SchemaChecker<'a> {
     validator: &'a Validator,
     count: usize,
     errors: Errors,
 }
 
-impl Check<'_> {
+impl SchemaChecker<'_> {
     fn visit(&mut self, schema: &Value, place: &str, in_junctor: bool, depth: usize) {
         self.count += 1;
         if self.count > MAX_SCHEMAS {
@@ -242,7 +243,7 @@ fn is_set(value: &Value) -> bool {
 fn check_patterns(
     schema: &Value,
     path: &str,
-    budget: &mut Budget,
+    budget: &mut SchemaBudget,
     depth: usize,
 ) -> Result<(), (String, String)> {
     if depth > MAX_DEPTH {

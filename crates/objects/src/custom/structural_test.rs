@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{Budget, check};
+use super::{SchemaBudget, check};
 use crate::error::Errors;
 
 fn wrong(properties: Value) -> Vec<String> {
@@ -10,7 +10,7 @@ fn wrong(properties: Value) -> Vec<String> {
     check(
         &json!({"type": "object", "properties": properties}),
         "s",
-        &mut Budget::default(),
+        &mut SchemaBudget::default(),
         &mut errors,
     );
     errors.0.iter().map(ToString::to_string).collect()

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::pattern::Pattern;
-use super::schema::{HEAD, MAX_DEPTH};
+use super::schema::{COMMON_FIELDS, MAX_DEPTH};
 use crate::error::{Errors, FieldError, FieldErrorKind, MAX_ERRORS};
 
 /// Steps of one validation, which would otherwise grow with the size of the object times that of
@@ -45,8 +45,8 @@ impl Validator {
         self.steps.get() <= MAX_STEPS
     }
 
-    /// Counts making the path of one more member; false once there are too many steps.
-    fn go_on(&self, path: &str) -> bool {
+    /// Charges for building the path of one more member; false once the step limit is exceeded.
+    fn charge_path(&self, path: &str) -> bool {
         self.spend(path.len() / TEXT_STEPS)
     }
 
@@ -119,7 +119,9 @@ impl Validator {
                 self.spend(check_list(items, schema, path, errors) * TEXT_STEPS);
                 let inner = &schema["items"];
                 if inner.is_object() {
-                    for (index, item) in items.iter().enumerate().take_while(|_| self.go_on(path)) {
+                    for (index, item) in
+                        items.iter().enumerate().take_while(|_| self.charge_path(path))
+                    {
                         self.check(item, inner, &format!("{path}[{index}]"), errors, depth + 1);
                     }
                 }
@@ -193,8 +195,8 @@ impl Validator {
             }
         }
         let top = depth == 0;
-        let fields = map.iter().filter(|(field, _)| !top || !HEAD.contains(&&***field));
-        for (field, value) in fields.take_while(|_| self.go_on(path)) {
+        let fields = map.iter().filter(|(field, _)| !top || !COMMON_FIELDS.contains(&&***field));
+        for (field, value) in fields.take_while(|_| self.charge_path(path)) {
             let own = schema["properties"].get(field);
             let inner = own.or_else(|| schema.get("additionalProperties"));
             if let Some(inner) = inner.filter(|inner| inner.is_object()) {

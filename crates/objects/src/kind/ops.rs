@@ -34,7 +34,7 @@ pub(crate) struct TypedOps {
     pub parse: fn(&[u8]) -> Result<Decoded, serde_json::Error>,
     pub cells: fn(&(dyn Any + Send + Sync), Timestamp) -> Option<Vec<String>>,
     pub scale: Option<ScalePaths>,
-    pub idle: Option<&'static str>,
+    pub no_effect_warning: Option<&'static str>,
     pub schema: fn(&mut SchemaGenerator) -> Schema,
 }
 
@@ -50,7 +50,7 @@ impl Ops {
             parse: parse_json::<T>,
             cells: cells_of::<T>,
             scale: T::SCALE,
-            idle: T::IDLE,
+            no_effect_warning: T::NO_EFFECT_WARNING,
             schema: SchemaGenerator::subschema_for::<T>,
         })
     }
@@ -83,14 +83,14 @@ fn complete_json<T: Typed>(value: &Value) -> Result<Value, Vec<FieldError>> {
 fn check_complete_json<T: Typed>(value: &Value) -> Result<Checked, Vec<FieldError>> {
     let mut object: T = typed(value)?;
     object.set_defaults();
-    Ok((untyped(&object)?, wrong_in(&object), Some(Arc::new(object))))
+    Ok((untyped(&object)?, validation_errors(&object), Some(Arc::new(object))))
 }
 
 fn validate_json<T: Typed>(value: &Value) -> Vec<FieldError> {
-    typed::<T>(value).map_or_else(|wrong| wrong, |object| wrong_in(&object))
+    typed::<T>(value).map_or_else(|wrong| wrong, |object| validation_errors(&object))
 }
 
-fn wrong_in<T: Typed>(object: &T) -> Vec<FieldError> {
+fn validation_errors<T: Typed>(object: &T) -> Vec<FieldError> {
     let mut errors = Errors::default();
     crate::meta::validate(T::kind(), object.metadata(), &mut errors);
     object.validate(&mut errors);

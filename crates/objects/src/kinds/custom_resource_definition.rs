@@ -16,8 +16,8 @@ use crate::{names, rbac};
 /// Keeps a definition until its objects are gone.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
 
-/// What definitions in Kubernetes' own groups have to carry.
-const APPROVED: &str = "api-approved.kubernetes.io";
+/// The annotation required on CRDs in Kubernetes' own API groups.
+const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 
 /// Versions of one kind.
 const MAX_VERSIONS: usize = 32;
@@ -78,12 +78,12 @@ impl Typed for CustomResourceDefinition {
             errors.invalid("spec.group", &spec.group, "should be a domain with at least one dot");
         }
         let annotations = self.metadata.annotations.as_ref();
-        let approved = annotations.is_some_and(|all| all.contains_key(APPROVED));
+        let approved = annotations.is_some_and(|all| all.contains_key(APPROVAL_ANNOTATION));
         if is_protected(&spec.group) && !approved {
             let text = "protected groups must have approval annotation \
                         \"api-approved.kubernetes.io\", see \
                         https://github.com/kubernetes/enhancements/pull/1111";
-            errors.required(format!("metadata.annotations[{APPROVED}]"), text);
+            errors.required(format!("metadata.annotations[{APPROVAL_ANNOTATION}]"), text);
         }
         errors.one_of("spec.scope", Some(&spec.scope), &["Cluster", "Namespaced"]);
         if spec.preserve_unknown_fields == Some(true) {
@@ -193,7 +193,7 @@ fn validate_versions(versions: &[CustomResourceDefinitionVersion], errors: &mut 
 }
 
 fn validate_schemas(versions: &[CustomResourceDefinitionVersion], errors: &mut Errors) {
-    let mut budget = crate::custom::Budget::default();
+    let mut budget = crate::custom::SchemaBudget::default();
     for (index, version) in versions.iter().enumerate() {
         let schema = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
         let place = format!("spec.versions[{index}].schema.openAPIV3Schema");

@@ -68,11 +68,11 @@ impl Typed for EndpointSlice {
 
 /// At most three, and how many more.
 fn shortened(list: Vec<String>) -> String {
-    const SHOWN: usize = 3;
+    const MAX_SHOWN: usize = 3;
     match list.len() {
         0 => "<unset>".into(),
-        count if count > SHOWN => {
-            format!("{} + {} more...", list[..SHOWN].join(","), count - SHOWN)
+        count if count > MAX_SHOWN => {
+            format!("{} + {} more...", list[..MAX_SHOWN].join(","), count - MAX_SHOWN)
         }
         _ => list.join(","),
     }

@@ -44,7 +44,7 @@ impl Typed for Endpoints {
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
-        const SHOWN: usize = 3;
+        const MAX_SHOWN: usize = 3;
         let mut shown = Vec::new();
         for subset in self.subsets.iter().flatten() {
             let addresses = subset.addresses.as_deref().unwrap_or_default();
@@ -58,8 +58,8 @@ impl Typed for Endpoints {
         }
         let text = match shown.len() {
             0 => "<none>".to_owned(),
-            count if count > SHOWN => {
-                format!("{} + {} more...", shown[..SHOWN].join(","), count - SHOWN)
+            count if count > MAX_SHOWN => {
+                format!("{} + {} more...", shown[..MAX_SHOWN].join(","), count - MAX_SHOWN)
             }
             _ => shown.join(","),
         };

@@ -213,7 +213,7 @@ fn validate_rules(rules: &HPAScalingRules, path: &str, errors: &mut Errors) {
 
 /// `cpu: 12%/80%, memory: <unknown>/200Mi`
 fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
-    const SHOWN: usize = 2;
+    const MAX_SHOWN: usize = 2;
     let metrics = this.spec.metrics.as_ref();
     let current = this.status.as_ref().and_then(|status| status.current_metrics.clone());
     let current = current.unwrap_or_default();
@@ -235,8 +235,8 @@ fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
     let shown: Vec<String> = metrics.into_iter().flatten().enumerate().map(one).collect();
     match shown.len() {
         0 => "<none>".into(),
-        count if count > SHOWN => {
-            format!("{} + {} more...", shown[..SHOWN].join(", "), count - SHOWN)
+        count if count > MAX_SHOWN => {
+            format!("{} + {} more...", shown[..MAX_SHOWN].join(", "), count - MAX_SHOWN)
         }
         _ => shown.join(", "),
     }

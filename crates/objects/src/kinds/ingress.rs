@@ -34,7 +34,7 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for Ingress {
-    const IDLE: Option<&'static str> = Some(
+    const NO_EFFECT_WARNING: Option<&'static str> = Some(
         "ingresses are stored, but no ingress controller is built in: nothing is routed, unless you \
          run one",
     );

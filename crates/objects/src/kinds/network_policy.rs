@@ -30,7 +30,7 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for NetworkPolicy {
-    const IDLE: Option<&'static str> =
+    const NO_EFFECT_WARNING: Option<&'static str> =
         Some("networkpolicies are stored, but not enforced: no traffic is blocked");
 
     fn kind() -> &'static Kind {

@@ -7,8 +7,8 @@ use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::{template, time};
 
-/// Above this only the system's own classes are.
-const HIGHEST: i32 = 1_000_000_000;
+/// Higher priorities are reserved for the system classes.
+const MAX_USER_PRIORITY: i32 = 1_000_000_000;
 const SYSTEM: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
 
 /// PriorityClass.
@@ -50,8 +50,8 @@ impl Typed for PriorityClass {
                             use only. error: unknown system priority class";
                 errors.push(FieldError::forbidden("metadata.name", text));
             }
-        } else if self.value.unwrap_or(0) > HIGHEST {
-            let text = format!("maximum allowed value of a user defined priority is {HIGHEST}");
+        } else if self.value.unwrap_or(0) > MAX_USER_PRIORITY {
+            let text = format!("maximum allowed value of a user defined priority is {MAX_USER_PRIORITY}");
             errors.push(FieldError::forbidden("value", text));
         }
         errors.one_of(

@@ -37,7 +37,7 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for ReplicationController {
-    const IDLE: Option<&'static str> = Some(
+    const NO_EFFECT_WARNING: Option<&'static str> = Some(
         "replicationcontrollers are stored, but not acted on: no pods are created; use a Deployment",
     );
 

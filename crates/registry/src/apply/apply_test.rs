@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::managed::{ApplyError, ConflictCause, Writer, begin, conflict_text, record_update};
 use super::merge::{compare, fields_of, merge};
 use super::set::FieldSet;
-use super::shape::Place;
+use super::shape::SchemaCursor;
 use crate::options::Subresource;
 
 fn writer(manager: &str, apply: bool) -> Writer<'_> {
@@ -16,7 +16,7 @@ fn writer(manager: &str, apply: bool) -> Writer<'_> {
         api_version: "apps/v1",
         subresource: Subresource::Main,
         has_status: true,
-        place: Place::TOP,
+        place: SchemaCursor::TOP,
         now: "2026-01-01T00:00:00Z",
     }
 }
@@ -163,7 +163,7 @@ fn order_of_lists_is_the_configurations() {
         |names: &[&str]| -> Value { names.iter().map(|name| json!({"name": name})).collect() };
     let containers = |names: &[&str]| deployment(None, named(names));
     let merged =
-        merge(&containers(&["x", "a", "y", "b"]), &containers(&["b", "n", "a"]), Place::TOP);
+        merge(&containers(&["x", "a", "y", "b"]), &containers(&["b", "n", "a"]), SchemaCursor::TOP);
     let names: Vec<&str> = merged["spec"]["template"]["spec"]["containers"]
         .as_array()
         .unwrap()
@@ -186,7 +186,7 @@ fn items_need_their_keys_once() {
             ".spec.template.spec.containers: duplicate entries for key [name=\"a\"]",
         ),
     ] {
-        let error = fields_of(&deployment(None, containers), Place::TOP).unwrap_err();
+        let error = fields_of(&deployment(None, containers), SchemaCursor::TOP).unwrap_err();
         assert_eq!(error.to_string(), problem);
     }
 }
@@ -194,9 +194,9 @@ fn items_need_their_keys_once() {
 #[test]
 fn selectors_are_one_whole() {
     let with = |labels: Value| json!({"spec": {"selector": {"matchLabels": labels}}});
-    let merged = merge(&with(json!({"a": "1"})), &with(json!({"b": "2"})), Place::TOP);
+    let merged = merge(&with(json!({"a": "1"})), &with(json!({"b": "2"})), SchemaCursor::TOP);
     assert_eq!(merged, with(json!({"b": "2"})));
-    let paths = fields_of(&merged, Place::TOP).unwrap().paths();
+    let paths = fields_of(&merged, SchemaCursor::TOP).unwrap().paths();
     assert_eq!(paths, [".spec.selector"]);
 }
 
@@ -210,7 +210,7 @@ fn custom_schemas_say_how_lists_merge() {
         "tags": {"x-kubernetes-list-type": "set"},
         "plain": {},
     }}}});
-    let place = Place::CustomTop(&schema);
+    let place = SchemaCursor::CustomTop(&schema);
     let one = json!({
         "metadata": {"finalizers": ["a/b"]},
         "spec": {"rules": [{"id": 1, "port": 2}], "tags": ["x"], "plain": [1]},
@@ -312,8 +312,8 @@ proptest! {
             };
         }
         let applied = apply(&object, &last, "last", true).unwrap();
-        let wanted = fields_of(&last, Place::TOP).unwrap();
-        let merged = merge(&content(&applied), &last, Place::TOP);
+        let wanted = fields_of(&last, SchemaCursor::TOP).unwrap();
+        let merged = merge(&content(&applied), &last, SchemaCursor::TOP);
         prop_assert_eq!(&merged["spec"], &applied["spec"]);
         let mine = owned(&applied, "last");
         for path in wanted.paths() {
@@ -323,7 +323,7 @@ proptest! {
         let again = apply(&applied, &last, "last", false).unwrap();
         prop_assert_eq!(&again, &applied);
         // Nobody else's fields are gone.
-        let gone = compare(&content(&object), &content(&applied), Place::TOP).removed;
+        let gone = compare(&content(&object), &content(&applied), SchemaCursor::TOP).removed;
         prop_assert_eq!(gone.paths(), Vec::<String>::new());
     }
 
@@ -341,7 +341,7 @@ proptest! {
 
     #[test]
     fn sets_survive_their_text(config in config()) {
-        let set = fields_of(&config, Place::TOP).unwrap();
+        let set = fields_of(&config, SchemaCursor::TOP).unwrap();
         prop_assert_eq!(&FieldSet::decode(&set.encode()), &set);
     }
 }

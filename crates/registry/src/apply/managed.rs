@@ -6,11 +6,11 @@ use serde_json::{Map, Value, json};
 use super::last_applied;
 use super::merge::{MergeError, compare, fields_of, merge, prune};
 use super::set::{Element, FieldSet};
-use super::shape::Place;
+use super::shape::SchemaCursor;
 use crate::options::Subresource;
 
-/// Older entries of plain updates are joined into one of this name.
-const ANCIENT: &str = "ancient-changes";
+/// The manager name under which the oldest update entries are merged.
+const ANCIENT_MANAGER: &str = "ancient-changes";
 /// Entries of plain updates that are kept apart.
 const MAX_UPDATE_ENTRIES: usize = 10;
 /// Fields of the metadata that nobody owns: the system sets them, or they are the identity.
@@ -131,7 +131,9 @@ fn join_ancient(managers: &mut Vec<Manager>) {
         }
         manager.apply
     });
-    updates.sort_by(|a, b| (a.name != ANCIENT, &a.time).cmp(&(b.name != ANCIENT, &b.time)));
+    updates.sort_by(|a, b| {
+        (a.name != ANCIENT_MANAGER, &a.time).cmp(&(b.name != ANCIENT_MANAGER, &b.time))
+    });
     while updates.len() > MAX_UPDATE_ENTRIES {
         let oldest = updates.remove(0);
         let version = oldest.api_version.clone();
@@ -139,7 +141,7 @@ fn join_ancient(managers: &mut Vec<Manager>) {
         let partner = updates.iter().position(|other| other.api_version == version).unwrap_or(0);
         if let Some(partner) = updates.get_mut(partner) {
             partner.fields.add(&oldest.fields);
-            ANCIENT.clone_into(&mut partner.name);
+            ANCIENT_MANAGER.clone_into(&mut partner.name);
             partner.subresource.clear();
         }
     }
@@ -155,7 +157,7 @@ pub(crate) struct Writer<'a> {
     pub subresource: Subresource,
     /// Does the kind keep its status apart?
     pub has_status: bool,
-    pub place: Place<'a>,
+    pub place: SchemaCursor<'a>,
     /// RFC 3339.
     pub now: &'a str,
 }

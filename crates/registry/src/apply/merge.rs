@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value};
 
 use super::set::{Element, FieldSet};
-use super::shape::{Place, Shape, element};
+use super::shape::{SchemaCursor, Shape, element};
 
 /// An applied configuration that cannot be merged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,11 +20,11 @@ pub(crate) struct MergeError {
 ///
 /// # Errors
 /// When an item has no key, or two have the same.
-pub(crate) fn fields_of(value: &Value, place: Place<'_>) -> Result<FieldSet, MergeError> {
+pub(crate) fn fields_of(value: &Value, place: SchemaCursor<'_>) -> Result<FieldSet, MergeError> {
     fields_at(value, place, "")
 }
 
-fn fields_at(value: &Value, place: Place<'_>, path: &str) -> Result<FieldSet, MergeError> {
+fn fields_at(value: &Value, place: SchemaCursor<'_>, path: &str) -> Result<FieldSet, MergeError> {
     let shape = place.shape(value);
     match (value, &shape) {
         (Value::Object(map), Shape::Granular) if !map.is_empty() => {
@@ -61,7 +61,7 @@ fn fields_at(value: &Value, place: Place<'_>, path: &str) -> Result<FieldSet, Me
 }
 
 /// `applied` over `live`.
-pub(crate) fn merge(live: &Value, applied: &Value, place: Place<'_>) -> Value {
+pub(crate) fn merge(live: &Value, applied: &Value, place: SchemaCursor<'_>) -> Value {
     let shape = place.shape(applied);
     match (live, applied, &shape) {
         (Value::Object(old), Value::Object(new), Shape::Granular) => {
@@ -85,7 +85,7 @@ pub(crate) fn merge(live: &Value, applied: &Value, place: Place<'_>) -> Value {
 /// Items in the order of the applied list, as structured-merge-diff (`typed/merge.go`) orders them:
 /// what is only in the live list comes where the walk through it to the next applied item meets it,
 /// and items of both that are met too early wait for their turn in the applied list.
-fn merge_lists(old: &[Value], new: &[Value], place: Place<'_>, shape: &Shape) -> Vec<Value> {
+fn merge_lists(old: &[Value], new: &[Value], place: SchemaCursor<'_>, shape: &Shape) -> Vec<Value> {
     // An item without a key is an error that `fields_of` has reported; here it is only itself.
     let name = |item: &Value| element(shape, item).unwrap_or(Element::Item(item.to_string()));
     let applied: Vec<Element> = new.iter().map(name).collect();
@@ -128,7 +128,7 @@ pub(crate) struct Difference {
 }
 
 /// Compares; both are states of one object.
-pub(crate) fn compare(old: &Value, new: &Value, place: Place<'_>) -> Difference {
+pub(crate) fn compare(old: &Value, new: &Value, place: SchemaCursor<'_>) -> Difference {
     let mut out = Difference::default();
     if old == new {
         return out;
@@ -157,7 +157,7 @@ pub(crate) fn compare(old: &Value, new: &Value, place: Place<'_>) -> Difference 
 fn compare_maps(
     before: &Map<String, Value>,
     after: &Map<String, Value>,
-    place: Place<'_>,
+    place: SchemaCursor<'_>,
     out: &mut Difference,
 ) {
     for (name, value) in after {
@@ -182,7 +182,7 @@ fn compare_maps(
 fn compare_lists(
     before: &[Value],
     after: &[Value],
-    place: Place<'_>,
+    place: SchemaCursor<'_>,
     shape: &Shape,
     out: &mut Difference,
 ) -> bool {
@@ -223,7 +223,7 @@ fn compare_lists(
 
 /// Removes the fields `gone`, but for those that are in `kept` or have something of it in them.
 /// Objects and lists that become empty by it go too.
-pub(crate) fn prune(value: &mut Value, gone: &FieldSet, kept: &FieldSet, place: Place<'_>) {
+pub(crate) fn prune(value: &mut Value, gone: &FieldSet, kept: &FieldSet, place: SchemaCursor<'_>) {
     let none = FieldSet::default();
     let shape = place.shape(value);
     match value {

@@ -31,7 +31,7 @@ use crate::registry::Registry;
 pub use managed::ConflictCause;
 
 use managed::{ApplyError, Writer};
-use shape::Place;
+use shape::SchemaCursor;
 
 /// Longest name of a field manager, in bytes.
 const MANAGER_MAX: usize = 128;
@@ -57,8 +57,8 @@ pub struct Applied {
 }
 
 /// Where merging begins in objects of a kind: a custom one has a schema.
-fn top(structure: Option<&Value>) -> Place<'_> {
-    structure.map_or(Place::TOP, Place::CustomTop)
+fn top(structure: Option<&Value>) -> SchemaCursor<'_> {
+    structure.map_or(SchemaCursor::TOP, SchemaCursor::CustomTop)
 }
 
 /// Checks the name of a field manager.

@@ -51,9 +51,9 @@ const ATOMIC: &[&str] = &[
     "nodeSelectorTerms",
 ];
 
-/// A place in objects of a kind.
+/// A position in the schema of a kind.
 #[derive(Clone, Copy)]
-pub(crate) enum Place<'a> {
+pub(crate) enum SchemaCursor<'a> {
     /// In a built-in kind: the field, and the field that contains it.
     Builtin { parent: &'a str, field: &'a str },
     /// The top of a custom kind, with its schema.
@@ -62,21 +62,23 @@ pub(crate) enum Place<'a> {
     Custom(Option<&'a Value>),
 }
 
-impl<'a> Place<'a> {
+impl<'a> SchemaCursor<'a> {
     /// The top of a built-in kind.
-    pub(crate) const TOP: Place<'static> = Place::Builtin { parent: "", field: "" };
+    pub(crate) const TOP: SchemaCursor<'static> = SchemaCursor::Builtin { parent: "", field: "" };
 
     /// A field of the object at this place.
-    pub(crate) fn child<'b>(self, name: &'b str) -> Place<'b>
+    pub(crate) fn child<'b>(self, name: &'b str) -> SchemaCursor<'b>
     where
         'a: 'b,
     {
         match self {
-            Self::Builtin { field, .. } => Place::Builtin { parent: field, field: name },
+            Self::Builtin { field, .. } => SchemaCursor::Builtin { parent: field, field: name },
             // Metadata is the same in every kind, and schemas say nothing of it.
-            Self::CustomTop(_) if name == "metadata" => Place::Builtin { parent: "", field: name },
-            Self::CustomTop(schema) => Place::Custom(Some(schema)).child(name),
-            Self::Custom(schema) => Place::Custom(schema.and_then(|schema| {
+            Self::CustomTop(_) if name == "metadata" => {
+                SchemaCursor::Builtin { parent: "", field: name }
+            }
+            Self::CustomTop(schema) => SchemaCursor::Custom(Some(schema)).child(name),
+            Self::Custom(schema) => SchemaCursor::Custom(schema.and_then(|schema| {
                 let own = schema.get("properties").and_then(|all| all.get(name));
                 own.or_else(|| schema.get("additionalProperties").filter(|more| more.is_object()))
             })),

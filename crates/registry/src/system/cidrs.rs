@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_objects::net::Ipv4Net;
 use quorate_store::{Consistency, KeyValue, RangeRequest};
 
-use crate::commit::{Outcome, Plan};
+use crate::commit::{Outcome, TxnBuilder};
 use crate::error::RegistryError;
 use crate::registry::Registry;
 
@@ -79,11 +79,11 @@ impl Registry {
             self.inner.store.range(RangeRequest::key(key.clone()), Consistency::Linearizable);
         let mut found = read.await?.kvs.pop();
         if found.is_none() {
-            let mut plan = Plan::default();
-            plan.essential = true;
-            plan.expect(key.clone(), 0);
-            plan.put(key, configured.to_string().into());
-            if let Outcome::Failed(mut others) = self.commit(plan, None).await? {
+            let mut txn = TxnBuilder::default();
+            txn.essential = true;
+            txn.expect(key.clone(), 0);
+            txn.put(key, configured.to_string().into());
+            if let Outcome::Failed(mut others) = self.commit(txn, None).await? {
                 found = others.pop().flatten();
             }
         }
