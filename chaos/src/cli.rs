@@ -1,4 +1,4 @@
-//! The command line.
+//! Command line of `quorate chaos`: the `run`, `failover`, `judge` and `scenarios` subcommands.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -16,7 +16,7 @@ use crate::report::verdict_lines;
 use crate::run::{Cluster, Config, run};
 use crate::verdicts;
 
-/// Breaks a Quorate cluster on purpose, and judges what its clients saw.
+/// Injects faults into a Quorate cluster and checks what its clients observed.
 #[derive(Debug, Parser)]
 #[command(name = "quorate chaos", bin_name = "quorate chaos", version, max_term_width = 100)]
 pub struct Cli {
@@ -26,129 +26,130 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Start a local cluster, break it, and judge; exits with 1 when a promise is broken
+    /// Start a local cluster, inject faults and check invariants; exits with 1 on a violation
     Run(Box<Run>),
-    /// Measure how long it takes after the leader is gone until clients are served again
+    /// Measure the failover time: from the loss of the leader until clients are served again
     Failover(Failover),
-    /// Judge the evidence of an earlier run again
+    /// Check the recorded history of an earlier run again
     Judge {
-        /// evidence.json of a run
+        /// The evidence.json file of that run
         evidence: PathBuf,
     },
     /// List the named scenarios
     Scenarios,
 }
 
-/// What to run.
+/// Arguments of `quorate chaos run`.
 #[derive(Args, Debug)]
 struct Run {
     /// Named scenario (see `quorate chaos scenarios`)
     #[arg(long, conflicts_with_all = ["plan", "steps"])]
     scenario: Option<String>,
-    /// Plan in YAML, as an earlier run has written it or by hand
+    /// Fault plan in YAML: your own, or the plan.yaml of an earlier run
     #[arg(long, conflicts_with = "steps")]
     plan: Option<PathBuf>,
-    /// Random faults (the default), of every kind that is possible
+    /// Inject random faults from every group that the cluster supports
     #[arg(long, conflicts_with_all = ["plan", "scenario"])]
     random: bool,
     /// Number of random steps [default: 20]
     #[arg(long)]
     steps: Option<usize>,
-    /// Draw random steps for so many minutes, instead of a number of them
+    /// Run random steps for this many minutes, instead of a fixed number of steps
     #[arg(long, conflicts_with_all = ["plan", "scenario", "steps"],
           value_parser = clap::value_parser!(u64).range(1..=10_080))]
     minutes: Option<u64>,
-    /// What random faults may use [default: everything but members and disks, with --random
-    /// everything]
+    /// Fault groups for random steps [default: all but members, disks and clock; with --random,
+    /// all]
     #[arg(long, value_enum, value_delimiter = ',', conflicts_with_all = ["plan", "scenario"])]
     faults: Vec<Ability>,
-    /// Seed of all choices [default: a fresh one, which is printed]
+    /// Seed of the random number generator [default: random; the seed is printed]
     #[arg(long)]
     seed: Option<u64>,
-    /// Break this running cluster, by its folder (`quorate up --dir`), instead of one that is
-    /// started for the purpose; it must be said what may be broken, with --allow
+    /// Test the running cluster in this directory (`quorate up --dir`) instead of starting a
+    /// temporary one; requires --allow
     #[arg(long, value_name = "DIR", requires = "allow",
           conflicts_with_all = ["masters", "nodes", "hollow", "tls"])]
     cluster: Option<PathBuf>,
-    /// With --cluster: what may be broken. Leadership is handed over in any case
+    /// With --cluster: the fault groups to allow (processes, nodes, pods). Leadership transfers are
+    /// always allowed
     #[arg(long, value_enum, value_delimiter = ',', requires = "cluster")]
     allow: Vec<Ability>,
     /// Number of masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     masters: u16,
-    /// Number of nodes on this machine's Docker
+    /// Number of nodes; by default they share this machine's Docker daemon
     #[arg(long, default_value_t = 0)]
     nodes: u16,
-    /// Give each node a host of its own: a network namespace with an address, a link that can be
-    /// cut, and a Docker daemon that can be killed and paused. Needs root, and about 120 MB for
-    /// each
+    /// Run each node on a simulated host: a network namespace with its own address, a link that can
+    /// be cut, and a Docker daemon that can be killed and paused. Needs root and about 120 MB per
+    /// node
     #[arg(long, conflicts_with_all = ["cluster", "tls", "no_links"])]
     own_docker: bool,
-    /// Build the cluster with `quorate init` and `quorate join`, every master and node on a host of
-    /// its own, and add the faults that operators cause. Needs root
+    /// Install the cluster with `quorate init` and `quorate join`, each master and node on a
+    /// simulated host, and add the faults that operators cause. Needs root
     #[arg(long, conflicts_with_all = ["cluster", "hollow", "tls", "no_links"])]
     installed: bool,
     /// The binary to test [default: this one]
     #[arg(long, value_name = "FILE", conflicts_with = "cluster", value_parser = binary)]
     binary: Option<PathBuf>,
-    /// Number of hollow nodes: pods only pretend to run there
+    /// Number of hollow nodes, which report pods as running without starting containers
     #[arg(long, default_value_t = 0)]
     hollow: u32,
     /// Number of clients
     #[arg(long, default_value_t = 9)]
     clients: u32,
-    /// Steps after which everything is judged and forgotten: a long run needs no more memory than
-    /// a short one
+    /// Check and discard the history after this many steps, which bounds the memory of a long run
     #[arg(long, default_value_t = 25)]
     window: usize,
-    /// After a violation keep its evidence and go on with a new cluster
+    /// After a violation, save its history and logs and continue with a new cluster
     #[arg(long)]
     keep_going: bool,
-    /// Do not put a proxy between the processes (no partitions then)
+    /// Run without the proxy between processes; disables network faults
     #[arg(long)]
     no_links: bool,
-    /// Disks lose new names in directories that were not synced, even of files that were: POSIX
-    /// allows it, though file systems of Linux do not do it
+    /// On a simulated power loss, lose a new file unless its directory was synced, even if the file
+    /// was. POSIX allows this; Linux file systems do not do it
     #[arg(long)]
     posix_disks: bool,
-    /// Start the cluster with this binary, of an older version for instance; what is started
-    /// again later is of this one's. With --scenario rolling that is an upgrade
+    /// Start the cluster with this binary, such as an older release; restarted processes use the
+    /// binary under test. With --scenario rolling this tests an upgrade
     #[arg(long, value_name = "FILE", conflicts_with = "cluster")]
     from_binary: Option<PathBuf>,
-    /// Speak TLS, and not etcd's API
+    /// Use mTLS; disables the workloads that use the etcd API
     #[arg(long)]
     tls: bool,
-    /// Folder for report, evidence and logs [default: quorate-chaos-SEED]
+    /// Directory for the report, history and logs [default: quorate-chaos-SEED]
     #[arg(long)]
     out: Option<PathBuf>,
-    /// Keep the logs of all processes even when all is well
+    /// Keep the logs of all processes even if the run passes
     #[arg(long)]
     keep_logs: bool,
 }
 
-/// What to measure.
+/// Arguments of `quorate chaos failover`.
 #[derive(Args, Debug)]
 struct Failover {
-    /// How often, for each way of --how
+    /// Number of failovers for each value of --how
     #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     kills: u32,
-    /// What happens to the leader; several with commas
+    /// How the leader fails; a comma-separated list
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,terminate,cut")]
     how: Vec<How>,
-    /// Measure this system the same way in the same run
+    /// Also measure this system, in the same run and with the same client
     #[arg(long)]
     peer: Option<Peer>,
-    /// Measure this other `quorate` binary too, in turns, and print the ratio of the medians
+    /// Also measure this other `quorate` binary, alternating with it, and print the ratio of the
+    /// medians
     #[arg(long, value_name = "FILE", value_parser = binary)]
     versus: Option<PathBuf>,
-    /// With --versus: exit with 1 when this binary's median time to the next write is more than so
-    /// many times the other's
+    /// With --versus: exit with 1 if this binary's median time to the next write, divided by the
+    /// other's, exceeds this ratio
     #[arg(long, value_name = "RATIO", requires = "versus")]
     max_ratio: Option<f64>,
-    /// Do not measure until the next pod is bound
+    /// Do not measure the time until the next pod is scheduled
     #[arg(long)]
     no_pods: bool,
-    /// Write the figures here too, as JSON
+    /// Also write the results to this file, as JSON
     #[arg(long)]
     json: Option<PathBuf>,
 }
@@ -172,7 +173,7 @@ impl Failover {
         let figures = failover::measure(&options).await?;
         if let Some(path) = &self.json {
             std::fs::write(path, serde_json::to_vec_pretty(&figures)?)
-                .with_context(|| format!("writing {}", path.display()))?;
+                .with_context(|| format!("failed to write {}", path.display()))?;
         }
         print!("{}", figures.table());
         let Some(limit) = self.max_ratio else { return Ok(ExitCode::SUCCESS) };
@@ -237,12 +238,13 @@ impl Run {
         }
         let own_docker = self.own_docker || needs.contains(&Ability::Docker);
         if own_docker && self.nodes == 0 {
-            bail!("--nodes: hosts are for nodes; say how many");
+            bail!("--own-docker and Docker faults need nodes; set --nodes to 1 or more");
         }
         let installed = self.installed || needs.contains(&Ability::Operators);
         if installed && (self.hollow > 0 || self.tls || self.no_links) {
             bail!(
-                "operators' faults need --installed, which excludes --hollow, --tls and --no-links"
+                "operator faults need --installed, which cannot be combined with --hollow, --tls \
+                 or --no-links"
             );
         }
         let options = Options {
@@ -274,7 +276,7 @@ impl Run {
         let fitting = |duration: Duration| duration.div_duration_f64(SHORTEST_STEP) as usize + 1;
         let steps = self.duration().map(fitting).or(self.steps).unwrap_or(20);
         if steps == 0 {
-            bail!("--steps: at least 1");
+            bail!("--steps must be at least 1");
         }
         Ok(Plan::random(seed, steps, &self.abilities()))
     }
@@ -320,17 +322,17 @@ fn check_allowed(allow: &[Ability]) -> Result<()> {
     match allow.iter().find(|ability| !matches!(ability, Nodes | Pods | Processes)) {
         None => Ok(()),
         Some(ability) => bail!(
-            "--allow: {} can only be broken in a cluster that is started for the purpose (leave \
-             out --cluster); here there are processes, nodes and pods",
+            "--allow: the fault group {} needs a cluster started by the harness (omit --cluster); \
+             with --cluster, use processes, nodes or pods",
             format!("{ability:?}").to_lowercase()
         ),
     }
 }
 
 fn judge(path: &PathBuf) -> Result<ExitCode> {
-    let text = std::fs::read(path).with_context(|| format!("reading {}", path.display()))?;
+    let text = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     let evidence: Evidence = serde_json::from_slice(&text)
-        .with_context(|| format!("{} is no evidence of a run", path.display()))?;
+        .with_context(|| format!("{} is not a valid evidence.json file", path.display()))?;
     let verdicts = verdicts::judge(&evidence);
     println!("{}", verdict_lines(&verdicts).join("\n"));
     Ok(exit_code(!verdicts::any_violation(&verdicts)))

@@ -1,5 +1,5 @@
-//! A small client of etcd's v3 API: the same one for Quorate and for etcd, so that neither is
-//! measured or judged by a better client.
+//! Minimal etcd v3 client. It is used against both Quorate and etcd, so that differences between
+//! clients do not affect measurements or checks.
 
 use std::time::Duration;
 
@@ -59,7 +59,7 @@ impl Etcd {
         first: usize,
         patience: Duration,
     ) -> Result<Self> {
-        ensure!(!urls.is_empty(), "no endpoint");
+        ensure!(!urls.is_empty(), "no etcd endpoint given");
         let channels = urls.iter().map(|url| connect(url, tls)).collect::<Result<_>>()?;
         Ok(Self { channels, current: first % urls.len(), patience })
     }
@@ -89,7 +89,7 @@ impl Etcd {
             }
             Err(_) => {
                 self.move_on();
-                Ended::Unknown("no answer in time".to_owned())
+                Ended::Unknown("request timed out".to_owned())
             }
         }
     }
@@ -195,7 +195,9 @@ impl Etcd {
         let mut kv = KvClient::new(self.channel());
         match self.ended(async { kv.range(range).await }).await {
             Ended::Done(response) => Ok(response.count),
-            Ended::Refused(text) | Ended::Unknown(text) => bail!("counting {prefix}: {text}"),
+            Ended::Refused(text) | Ended::Unknown(text) => {
+                bail!("failed to count the keys under {prefix}: {text}")
+            }
         }
     }
 
@@ -208,7 +210,7 @@ impl Etcd {
         let error = match opened {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error,
-            Err(_) => anyhow::anyhow!("no answer in time"),
+            Err(_) => anyhow::anyhow!("request timed out"),
         };
         self.move_on();
         Err(error)
@@ -227,12 +229,16 @@ impl Etcd {
             request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)),
         };
         let (requests, outgoing) = mpsc::channel(1);
-        requests.send(request).await.context("the stream is closed")?;
+        requests.send(request).await.context("the watch stream is closed")?;
         let mut watch = WatchClient::new(self.channel());
         let incoming = watch.watch(ReceiverStream::new(outgoing)).await?.into_inner();
         let mut stream = WatchStream { requests, incoming };
         let created = stream.next().await?;
-        ensure!(created.created && !created.canceled, "refused: {}", created.cancel_reason);
+        ensure!(
+            created.created && !created.canceled,
+            "the server rejected the watch: {}",
+            created.cancel_reason
+        );
         Ok(stream)
     }
 
@@ -319,7 +325,7 @@ impl WatchStream {
     pub async fn next(&mut self) -> Result<pb::WatchResponse> {
         match self.incoming.message().await? {
             Some(response) => Ok(response),
-            None => bail!("the server ended the watch"),
+            None => bail!("the server closed the watch"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! All that a run has seen, in one value: what the verdicts judge, and what is kept for replay.
+//! Recorded history of a run: everything that clients and observers saw. It is the only input of
+//! the invariant checkers, and is saved as `evidence.json` so that it can be checked again.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Carries faults out, and mends them.
+//! Fault injection: applies the faults of a plan to the cluster, and heals them afterwards.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -276,7 +276,7 @@ async fn disks(
         Fault::SlowDisk { who, delay_ms } => {
             (who, (Trouble::SlowSyncs(Duration::from_millis(*delay_ms)), false))
         }
-        other => bail!("{other} is no trouble of a disk"),
+        other => bail!("{other} is not a disk fault"),
     };
     let victims = target.resolve(who, random).await?;
     for name in &victims {
@@ -318,14 +318,14 @@ async fn members(
     random: &mut StdRng,
     mends: &mut Vec<Mend>,
 ) -> Result<Vec<String>> {
-    let Some(who) = fault.replaces() else { bail!("{fault} replaces nobody") };
+    let Some(who) = fault.replaces() else { bail!("{fault} is not a membership fault") };
     if *fault == Fault::Grow {
         let place = target.spare_place()?;
         // It may be there though nobody has said so in time.
         mends.extend([Mend::Shrink(place.next()), Mend::FillPlaces]);
         return target.grow(place).await.map(|name| vec![name]);
     }
-    let name = target.resolve(who, random).await?.pop().context("nobody to replace")?;
+    let name = target.resolve(who, random).await?.pop().context("no master to replace")?;
     if matches!(fault, Fault::Replace(_)) {
         mends.push(Mend::FillPlaces);
         let new = target.replace(&name).await?;
@@ -350,7 +350,10 @@ const ANSWER: Duration = Duration::from_millis(500);
 const CUT: Rule = Rule { cut: true, delay: Duration::ZERO, loss: 0.0 };
 
 fn links(target: &Target) -> Result<&Links> {
-    target.cluster().links().context("this cluster has no proxy between its processes")
+    target
+        .cluster()
+        .links()
+        .context("network faults need the proxy, which this cluster runs without")
 }
 
 pub(crate) fn set(

@@ -1,4 +1,5 @@
-//! What clients asked, what they were answered, and when: the raw material of all verdicts.
+//! Operation history: each client request with its response and timestamps. This is the input of
+//! the linearizability checker.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;

@@ -1,4 +1,5 @@
-//! SIGINT and SIGTERM end a run early: what it has started is stopped, and what it has found is told.
+//! Signal handling. SIGINT or SIGTERM stops a run early: it shuts down what it started and reports
+//! the results so far.
 
 use anyhow::{Context as _, Result};
 use tokio::signal::unix::{SignalKind, signal};
@@ -12,8 +13,10 @@ const AT_ONCE: i32 = 130;
 /// # Errors
 /// When no handler can be set.
 pub(crate) fn token() -> Result<CancellationToken> {
-    let mut interrupt = signal(SignalKind::interrupt()).context("handling SIGINT")?;
-    let mut terminate = signal(SignalKind::terminate()).context("handling SIGTERM")?;
+    let mut interrupt =
+        signal(SignalKind::interrupt()).context("failed to install the SIGINT handler")?;
+    let mut terminate =
+        signal(SignalKind::terminate()).context("failed to install the SIGTERM handler")?;
     let token = CancellationToken::new();
     let cancel = token.clone();
     // Task "interrupt": it ends with the process.
@@ -22,7 +25,9 @@ pub(crate) fn token() -> Result<CancellationToken> {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        eprintln!("\ninterrupted: ending with what there is; once more ends it at once");
+        eprintln!(
+            "\ninterrupted: finishing with the results so far; interrupt again to exit immediately"
+        );
         cancel.cancel();
         tokio::select! {
             _ = interrupt.recv() => {}

@@ -1,5 +1,5 @@
-//! Reads from the logs of masters and agents which decisions of leader work had an effect, and
-//! whether anything panicked.
+//! Log parser. Extracts two things from master and agent logs: panics, and whether each fenced
+//! write of the scheduler and controllers took effect.
 
 use std::path::Path;
 

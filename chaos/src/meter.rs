@@ -1,4 +1,4 @@
-//! Throughput, latency and errors over time.
+//! Request statistics: throughput, latency and errors per time bucket.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,4 +1,5 @@
-//! Looks at masters and containers while the run goes on, past every rule of the proxy.
+//! Cluster observer: polls masters, containers and `quorate status` during a run. It queries
+//! masters directly, so injected network faults do not hide their state.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Faults that operators cause on an installed cluster: empty and outdated disks, cloned machines,
-//! firewalls, mismatched options, and backups from the wrong master.
+//! Operator faults on an installed cluster: empty and outdated disks, cloned machines, firewalls,
+//! mismatched options, and backups from the wrong master.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -62,7 +62,9 @@ pub(crate) async fn strike(
 ) -> Result<Vec<String>> {
     // Each of these is the one fault that the cluster tolerates.
     target.wait_caught_up(&target.masters(), RECOVERY).await?;
-    let mut one = async |who: &Who| target.resolve(who, random).await?.pop().context("no victim");
+    let mut one = async |who: &Who| {
+        target.resolve(who, random).await?.pop().context("no process matches the fault's target")
+    };
     let victim = match fault {
         Fault::EmptyDisk { who, first } => {
             return empty_disk(target, one(who).await?, *first, mends).await;
@@ -81,7 +83,7 @@ pub(crate) async fn strike(
         Fault::CutOffBackup(who) => backup(target, one(who).await?, mends).await?,
         Fault::CloneNode => clone_node(target, one(&Who::Node).await?, mends).await?,
         Fault::JoinTwice => join_twice(target, one(&Who::Node).await?).await?,
-        other => bail!("{other} is not an operator's fault"),
+        other => bail!("{other} is not an operator fault"),
     };
     Ok(vec![victim])
 }
@@ -239,7 +241,7 @@ async fn other_options(target: &Target, name: String, mends: &mut Vec<Mend>) -> 
     let other = with_other_options(&own);
     mends.push(Mend::Operator(Undo::Arguments(name.clone(), own)));
     restart_with(target, &name, &other).await?;
-    wait_for(&format!("{name} leads"), RECOVERY, async || {
+    wait_for(&format!("{name} is the leader"), RECOVERY, async || {
         if target.leader().await? != name {
             target.observer()?.transfer_leader(Some(&name)).await?;
         }
@@ -338,7 +340,10 @@ async fn join_twice(target: &Target, node: String) -> Result<String> {
     for role in ["node", "master"] {
         let output = cluster.join_from_spare_host(role, &node).await?;
         let joined = output.code == Some(0);
-        ensure!(joined || output.stderr.contains(&node), "failed for another reason: {output}");
+        ensure!(
+            joined || output.stderr.contains(&node),
+            "the join failed for a reason other than the duplicate name: {output}"
+        );
         let failure = joined.then(|| format!("a second machine joined as the {role} {node}"));
         target.check(CheckKind::Names, failure);
         if joined && role == "master" {

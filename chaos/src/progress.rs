@@ -1,4 +1,4 @@
-//! What is shown while a run goes on: a live line on a terminal, a line per step elsewhere.
+//! Progress output of a run: one updating line on a terminal, otherwise one line per step.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
@@ -39,8 +39,8 @@ impl Progress {
         let bar: String = (0..WIDTH).map(|i| if i < filled { '#' } else { '-' }).collect();
         let (term, leader) = leader;
         self.line(&format!(
-            "[{bar}] {number}{of}  {what}  | term {term}, {leader} led | {} answers, {} refused, \
-             {} unknown",
+            "[{bar}] {number}{of}  {what}  | term {term}, leader {leader} | {} answered, {} \
+             refused, {} unknown",
             so_far.answered, so_far.refused, so_far.unknown
         ));
     }

@@ -1,4 +1,5 @@
-//! The fault-injecting file system, really mounted: needs root and `/dev/fuse`.
+//! Integration tests of the simulated disk, mounted through the kernel. They need root and
+//! `/dev/fuse`.
 #![allow(clippy::expect_used, reason = "helpers of tests")]
 
 use std::fs::{self, File, OpenOptions};

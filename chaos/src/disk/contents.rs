@@ -1,4 +1,5 @@
-//! The bytes of one file, and what of them a crash would leave.
+//! File contents on the simulated disk. Tracks which bytes have been synced, so that a simulated
+//! power loss can drop or tear the rest.
 
 use std::fs::{File, OpenOptions};
 use std::io;

@@ -1,5 +1,5 @@
-//! What the kernel asks of the disk: each call is one of the [`Tree`], unless the disk is in
-//! trouble.
+//! FUSE request handlers of the simulated disk. Each request is passed to the [`Tree`], unless an
+//! injected fault fails or delays it.
 
 use std::ffi::OsStr;
 use std::io;

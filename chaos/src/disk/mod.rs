@@ -1,7 +1,7 @@
-//! A disk that can be broken: a file system of ours (FUSE) that a master's data lies on.
+//! Simulated disk for fault injection: a FUSE file system that holds a master's data directory.
 //!
-//! It knows what a crash of the machine would leave: the bytes of each file as of its last
-//! `fsync` or `fdatasync`, and the names in each directory as [`Names`] says.
+//! It tracks what would survive a power loss: the bytes of each file as of its last `fsync` or
+//! `fdatasync`, and the directory entries according to [`Names`].
 
 mod contents;
 mod filesystem;
@@ -75,7 +75,7 @@ impl Disk {
     pub fn mount(at: &Path, names: Names) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("quorate-disk-").tempdir()?;
         let mut tree = Tree::new(folder.path(), names)?;
-        tree.import(at).with_context(|| format!("copying {}", at.display()))?;
+        tree.import(at).with_context(|| format!("failed to copy {}", at.display()))?;
         let shared = Arc::new(Shared {
             tree: Mutex::new(tree),
             syncs: AtomicU64::new(0),
@@ -93,7 +93,10 @@ impl Disk {
         config.n_threads = Some(THREADS);
         let served = Served(Arc::clone(&shared));
         let session = fuser::spawn_mount(served, at, &config).with_context(|| {
-            format!("mounting a disk at {} (it needs /dev/fuse, and root)", at.display())
+            format!(
+                "failed to mount a simulated disk at {} (needs root and /dev/fuse)",
+                at.display()
+            )
         })?;
         Ok(Self { at: at.to_owned(), shared, session: Some(session), _folder: folder })
     }
@@ -157,7 +160,7 @@ impl Drop for Disk {
     fn drop(&mut self) {
         // First: a process that still has files open cannot keep it mounted.
         if let Err(error) = mounts::unmount(&self.at) {
-            eprintln!("unmounting {}: {error}", self.at.display());
+            eprintln!("failed to unmount {}: {error}", self.at.display());
         }
         drop(self.session.take());
     }

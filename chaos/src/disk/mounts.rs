@@ -1,4 +1,5 @@
-//! Which disks of ours are mounted, also those that a harness left behind that was killed.
+//! Mount table helpers for simulated disks, including cleanup of the mounts that a killed run left
+//! behind.
 
 use std::path::{Path, PathBuf};
 
@@ -24,11 +25,11 @@ pub(super) fn unmount(at: &Path) -> nix::Result<()> {
 /// When the table of mounts cannot be read, or one cannot be unmounted.
 pub fn unmount_stale() -> Result<Vec<PathBuf>> {
     let table =
-        std::fs::read_to_string("/proc/self/mounts").context("reading /proc/self/mounts")?;
+        std::fs::read_to_string("/proc/self/mounts").context("failed to read /proc/self/mounts")?;
     let alive = |pid: u32| Path::new(&format!("/proc/{pid}")).exists();
     let stale = stale(&table, alive);
     for at in &stale {
-        unmount(at).with_context(|| format!("unmounting {}", at.display()))?;
+        unmount(at).with_context(|| format!("failed to unmount {}", at.display()))?;
     }
     Ok(stale)
 }

@@ -1,4 +1,5 @@
-//! Names and files of one disk: as programs see them, and as a crash would leave them.
+//! Inode tree of the simulated disk. Holds each directory twice: as programs see it, and as it
+//! would be after a power loss.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

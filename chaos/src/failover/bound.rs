@@ -1,4 +1,5 @@
-//! Pods that are created all the time, and when they are bound.
+//! Pod probe for the failover benchmark: creates pods continuously and records when each is bound
+//! to a node.
 
 use std::sync::Arc;
 use std::time::Duration;

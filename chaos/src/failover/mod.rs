@@ -1,5 +1,5 @@
-//! How long does it take after the leader is gone until clients are served again? The same
-//! measurement for Quorate and for etcd, by the same client, on the same machine, in one run.
+//! Failover benchmark: the time from the loss of the leader until clients are served again. Quorate
+//! and etcd are measured in one run, with the same client on the same machine.
 
 mod bound;
 mod probe;
@@ -41,9 +41,9 @@ const WRITE: &str = "write";
 pub enum How {
     /// SIGKILL.
     Kill,
-    /// SIGTERM: an orderly end.
+    /// SIGTERM: a graceful shutdown.
     Terminate,
-    /// Its host is cut off from everybody, silently.
+    /// A network partition that silently drops all of its packets.
     Cut,
 }
 
@@ -153,8 +153,10 @@ async fn series(
         let moment = probe.begin();
         system.strike(&leader, how).await?;
         let what = format!("{} after {} of {leader}", system.name(), how.name());
-        let (seen, _) =
-            wait_for(&what, LIMIT, async || probe.seen(moment).context("not yet")).await?;
+        let (seen, _) = wait_for(&what, LIMIT, async || {
+            probe.seen(moment).context("clients are not served yet")
+        })
+        .await?;
         sleep(AFTERMATH).await;
         let (gap, failed) = probe.aftermath(moment);
         let delays = [

@@ -1,4 +1,5 @@
-//! Clients that write and watch all the time, and note when each write is acknowledged and seen.
+//! Write and watch probes for the failover benchmark. They run continuously and record when each
+//! write is acknowledged and when its watch event arrives.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The two systems, behind one face.
+//! Common interface to the two systems that the failover benchmark measures, Quorate and etcd.
 
 use std::path::PathBuf;
 
@@ -82,7 +82,7 @@ impl System {
                 return Ok(name);
             }
         }
-        bail!("nobody leads")
+        bail!("no server is the leader")
     }
 
     /// Waits until all servers follow one leader and have applied what it has.
@@ -91,7 +91,7 @@ impl System {
             let mut applied = Vec::new();
             for (name, url) in self.servers()? {
                 let status = Etcd::status(&url).await.with_context(|| name.clone())?;
-                anyhow::ensure!(status.leader != 0, "{name} knows no leader");
+                anyhow::ensure!(status.leader != 0, "{name} has no leader");
                 applied.push((status.leader, status.raft_term, status.raft_applied_index));
             }
             let (leader, term, most) =

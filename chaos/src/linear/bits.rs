@@ -1,4 +1,4 @@
-//! A set of small numbers that can be hashed and compared.
+//! Fixed-size bit set that can be hashed and compared.
 
 /// A set of numbers below the size it was made for.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -1,4 +1,4 @@
-//! Lists that only grow: a read shows the whole history of appends in its order.
+//! Linearizability model of append-only lists: a read returns all appended elements in order.
 
 use serde::{Deserialize, Serialize};
 

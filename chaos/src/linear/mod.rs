@@ -1,11 +1,10 @@
-//! Is a history linearizable? The search of Wing & Gong with Lowe's memoisation of
-//! configurations, as in Porcupine, split into independent parts by key.
+//! Linearizability checker: the Wing & Gong search with Lowe's memoisation of configurations, as in
+//! Porcupine. The history is partitioned by key, and each partition is checked separately.
 //!
-//! Operations of unknown outcome are left open: they may take effect at any time after they
-//! were sent, which includes "never observed". A configuration in which such an operation has
-//! *not* been used yet can do everything that the same configuration can in which it has, so
-//! the memory keeps the smallest sets only; without that, a dozen lost answers make a failing
-//! history undecidable.
+//! An operation with an unknown outcome stays open: it may take effect at any time after it was
+//! sent, or never. A configuration that has not yet used such an operation can reach everything
+//! that the same configuration can reach after using it, so the memo keeps only the minimal sets of
+//! used operations. Without this, a dozen lost responses make a failing history undecidable.
 
 mod bits;
 mod lists;
@@ -171,7 +170,7 @@ impl<'h, M: Model> Search<'h, M> {
             let late = self.looked_at.is_multiple_of(1024) && start.elapsed() > self.budget.time;
             if late || self.looked_at > self.budget.configurations {
                 return Answer::NotDecided(format!(
-                    "undecided after {} configurations and {:.1?} ({} operations with an answer, \
+                    "undecided after {} configurations and {:.1?} ({} operations with a response, \
                      {} without)",
                     self.looked_at,
                     start.elapsed(),
@@ -257,8 +256,8 @@ impl<'h, M: Model> Search<'h, M> {
         let waiting: Vec<String> =
             candidates.iter().take(4).map(|index| describe(self.known[*index])).collect();
         format!(
-            "no order of the operations explains the answers; in the best attempt {finished} of \
-             {} fit, the state is {state:?}, and none of these can come next: {}",
+            "history is not linearizable: the longest valid order covers {finished} of {} \
+             operations and ends in state {state:?}; none of these can follow: {}",
             self.known.len(),
             waiting.join("; ")
         )

@@ -1,5 +1,5 @@
-//! Registers with a revision and compare-and-set on it: objects under a `resourceVersion`, or
-//! etcd's keys under their mod revision.
+//! Linearizability model of registers with compare-and-set on a revision: an object's
+//! `resourceVersion`, or an etcd key's mod revision.
 
 use serde::{Deserialize, Serialize};
 

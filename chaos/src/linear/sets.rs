@@ -1,4 +1,4 @@
-//! Sets: elements come and go, and a read shows all of them. An object list by label is one.
+//! Linearizability model of sets with add, remove and read-all. It models listing objects by label.
 
 use std::collections::BTreeSet;
 

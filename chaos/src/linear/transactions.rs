@@ -1,4 +1,5 @@
-//! Transactions over several keys of one group: conditions, then writes, then reads.
+//! Linearizability model of transactions over the keys of one group: conditions, then writes, then
+//! reads.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What can be broken.
+//! Fault types that a plan can contain, their targets, and what each requires of the cluster.
 
 use std::fmt;
 
@@ -7,23 +7,23 @@ use serde::{Deserialize, Serialize};
 /// What a fault needs of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Ability {
-    /// Processes that may be killed and stopped.
+    /// Kill, terminate and pause processes.
     Processes,
-    /// A proxy between the processes.
+    /// Partition and slow down the network.
     Network,
-    /// Masters whose data lies on disks of ours.
+    /// Inject power loss, I/O errors and corruption into masters' disks.
     Disks,
-    /// Masters that may be removed, added and replaced.
+    /// Remove, add and replace masters.
     Members,
-    /// Agents that may be killed, with and without their containers.
+    /// Kill agents, with or without their containers.
     Nodes,
-    /// Pods that may be deleted, and nodes that may be drained.
+    /// Delete pods and drain nodes.
     Pods,
-    /// Nodes on hosts of their own, whose Docker daemons may be killed and paused.
+    /// Kill and pause the Docker daemons of nodes on simulated hosts.
     Docker,
-    /// Processes built with fault injection, whose clocks may be skewed.
+    /// Skew clocks; needs a binary built with the fault-injection feature.
     Clock,
-    /// What operators do to a cluster that `init` and `join` have made.
+    /// Make operator mistakes on a cluster installed with `init` and `join`.
     Operators,
 }
 
@@ -32,13 +32,13 @@ impl Ability {
     pub(super) fn remedy(self) -> String {
         let remedy = match self {
             Self::Processes => "with --cluster: --allow processes",
-            Self::Network => "a cluster of its own, without --no-links",
-            Self::Disks => "a cluster of its own",
-            Self::Members => "a cluster of its own, with --masters 3 or more",
+            Self::Network => "neither --cluster nor --no-links",
+            Self::Disks => "not available with --cluster",
+            Self::Members => "--masters 3 or more, without --cluster",
             Self::Nodes => "--nodes or --hollow; with --cluster: --allow nodes",
             Self::Pods => "--nodes or --hollow; with --cluster: --allow pods",
             Self::Docker => "--nodes with --own-docker",
-            Self::Clock => "a cluster of its own, of a binary with the feature fault-injection",
+            Self::Clock => "no --cluster, and a binary built with the feature fault-injection",
             Self::Operators => "--installed, with --masters 3 or more",
         };
         format!("{} ({remedy})", format!("{self:?}").to_lowercase())

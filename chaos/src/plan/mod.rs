@@ -1,4 +1,5 @@
-//! What is to be broken, in which order: by name, by seed, or by file.
+//! Fault plans: which faults to inject, and in which order. A plan comes from a named scenario, a
+//! random seed or a YAML file.
 
 mod fault;
 mod random;
@@ -31,26 +32,30 @@ pub struct Step {
 
 impl Step {
     fn check(&self) -> Result<()> {
-        ensure!(!self.faults.is_empty(), "steps: one has no faults");
+        ensure!(!self.faults.is_empty(), "steps: a step has no faults");
         let replaced: Vec<_> = self.faults.iter().filter_map(Fault::replaces).collect();
         let one = replaced.iter().all(|who| !matches!(who, Who::Majority | Who::All));
         ensure!(
             replaced.len() <= 1 && one,
-            "steps: one costs more than one master its disk or its vote at a time; no cluster is \
-             made for that"
+            "steps: a step destroys the data or membership of more than one master, which a \
+             cluster is not designed to survive; split it into several steps"
         );
         let flips = self.faults.iter().any(|fault| matches!(fault, Fault::FlipBit(_)));
         ensure!(
             !flips || self.faults.len() == 1,
-            "steps: flip-bit goes alone: a flipped bit counts as the loss of a disk"
+            "steps: flip-bit must be the only fault in its step, because it counts as the loss of \
+             a disk"
         );
         for fault in self.faults.iter().filter(|fault| fault.needs().contains(&Ability::Operators))
         {
-            ensure!(self.faults.len() == 1, "steps: \"{fault}\" goes alone in its step");
+            ensure!(
+                self.faults.len() == 1,
+                "steps: \"{fault}\" must be the only fault in its step"
+            );
             let one = |who: &Who| who.is_master() && !matches!(who, Who::Majority | Who::All);
             ensure!(
                 fault.operators_master().is_none_or(one),
-                "steps: \"{fault}\": name one master"
+                "steps: \"{fault}\" must target exactly one master"
             );
         }
         Ok(())
@@ -92,8 +97,8 @@ impl Plan {
     /// When the file cannot be read, or says something else than a plan; names the field.
     pub fn load(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path)
-            .with_context(|| format!("reading the plan {}", path.display()))?;
-        Self::parse(&text).with_context(|| format!("the plan {}", path.display()))
+            .with_context(|| format!("failed to read the plan {}", path.display()))?;
+        Self::parse(&text).with_context(|| format!("invalid plan {}", path.display()))
     }
 
     /// The same from text.
@@ -102,9 +107,9 @@ impl Plan {
     /// When it is not a plan.
     pub fn parse(text: &str) -> Result<Self> {
         // By way of JSON: YAML's own form of enums is a tag, which nobody expects.
-        let value: serde_json::Value = serde_yaml_ng::from_str(text).context("not YAML")?;
+        let value: serde_json::Value = serde_yaml_ng::from_str(text).context("not valid YAML")?;
         let plan: Self = serde_json::from_value(value)?;
-        ensure!(!plan.steps.is_empty(), "steps: at least one is needed");
+        ensure!(!plan.steps.is_empty(), "steps: at least one step is required");
         plan.steps.iter().try_for_each(Step::check)?;
         Ok(plan)
     }
@@ -123,7 +128,7 @@ impl Plan {
     pub fn scenario(name: &str, seed: u64) -> Result<Self> {
         let Some((_, _, steps)) = SCENARIOS.iter().find(|(known, _, _)| *known == name) else {
             let names: Vec<_> = SCENARIOS.iter().map(|(name, _, _)| *name).collect();
-            bail!("there is no scenario {name:?}; there are: {}", names.join(", "));
+            bail!("unknown scenario {name:?}; available scenarios: {}", names.join(", "));
         };
         Ok(Self { seed, ..Self::parse(&format!("steps:\n{steps}"))? })
     }
@@ -141,7 +146,7 @@ impl Plan {
         self.steps.retain(|step| !step.faults.is_empty());
         ensure!(
             !self.steps.is_empty(),
-            "nothing of the plan can be broken in this cluster, which lacks: {}",
+            "this cluster supports none of the plan's faults; they need: {}",
             missing.join("; ")
         );
         Ok(self)

@@ -121,7 +121,7 @@ fn operators_faults_are_drawn_alone_and_only_on_request() {
         assert!(yaml.contains(fault), "{fault}");
     }
     for (text, part) in [
-        ("steps: [{faults: [{old-disk: m1}, {kill: m2}]}]", "goes alone"),
+        ("steps: [{faults: [{old-disk: m1}, {kill: m2}]}]", "must be the only fault"),
         ("steps: [{faults: [{old-disk: all}]}]", "one master"),
         ("steps: [{faults: [{reject: {who: n1}}]}]", "one master"),
     ] {

@@ -1,4 +1,4 @@
-//! Plans by chance.
+//! Random plan generator, driven by a seeded RNG.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Plans with a name.
+//! Named scenarios: the built-in fault plans.
 
 /// Name, what it is good for, and its steps.
 pub const SCENARIOS: &[(&str, &str, &str)] = &[
@@ -10,14 +10,14 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "pauses",
-        "SIGSTOP of the leader and of followers, for half an election time-out and for several",
+        "SIGSTOP of the leader and of followers, for half an election timeout and for several",
         "- {faults: [{pause: leader}], hold-ms: 500}\n- {faults: [{pause: leader}], hold-ms: 3000}\n\
          - {faults: [{pause: follower}], hold-ms: 2000}\n- {faults: [{pause: majority}], hold-ms: \
          2000}\n",
     ),
     (
         "planned",
-        "what an operator does: transfers, a rolling restart",
+        "planned maintenance: a leadership transfer and a rolling restart",
         "- {faults: [transfer]}\n- {faults: [{terminate: m1}]}\n- {faults: [{terminate: m2}]}\n\
          - {faults: [{terminate: m3}]}\n- {faults: [{terminate: leader}]}\n",
     ),
@@ -33,7 +33,8 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "partitions",
-        "the leader cut off from masters, clients, everybody; one way; bridged; slow and lossy",
+        "the leader partitioned from masters or everyone; one-way and partial partitions; packet \
+         loss",
         "- {faults: [{cut: {who: leader, from: everybody}}], hold-ms: 3000}\n\
          - {faults: [{cut: {who: leader, from: masters}}], hold-ms: 3000}\n\
          - {faults: [{cut: {who: leader, from: masters, direction: in}}], hold-ms: 3000}\n\
@@ -44,14 +45,14 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "deaf",
-        "the leader is long cut off from nodes and clients, but not from the other masters",
+        "the leader partitioned from nodes and clients, but not from the other masters",
         "- {faults: [{cut: {who: leader, from: clients, direction: in}}], hold-ms: 7000}\n\
          - {faults: [{cut: {who: leader, from: clients}}], hold-ms: 7000}\n\
          - {faults: [{cut: {who: leader, from: clients}}], hold-ms: 3000}\n",
     ),
     (
         "transfers",
-        "leadership goes round, many times; half of them while a pod is made anew, slowly",
+        "repeated leadership transfers, half of them while a pod is recreated over a slow network",
         "- {faults: [transfer], hold-ms: 200, rest-ms: 200}\n\
          - {faults: [{slow: {who: leader, delay-ms: 60}}, delete-pod, transfer], hold-ms: 500}\n\
          - {faults: [transfer], hold-ms: 200, rest-ms: 200}\n\
@@ -67,22 +68,21 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "blackout",
-        "all masters at once, three times",
+        "SIGKILL of all masters at once, three times",
         "- {faults: [{kill: all}], hold-ms: 200, rest-ms: 1000}\n\
          - {faults: [{kill: all}], hold-ms: 200, rest-ms: 1000}\n\
          - {faults: [{kill: all}], hold-ms: 200, rest-ms: 1000}\n",
     ),
     (
         "nodes",
-        "an agent dies, a node dies with its containers, is cut off, is drained; a pod is deleted",
+        "an agent is killed; a node is killed, partitioned and drained; a pod is deleted",
         "- {faults: [kill-agent], hold-ms: 2000}\n- {faults: [kill-node], hold-ms: 6000}\n\
          - {faults: [cut-node], hold-ms: 5000}\n- {faults: [drain], hold-ms: 1000}\n\
          - {faults: [delete-pod], hold-ms: 500}\n",
     ),
     (
         "docker",
-        "the Docker daemon of a node is killed, and paused; a node dies with everything; its cable \
-         is pulled",
+        "a node's Docker daemon is killed and paused; a node loses power; its link goes down",
         "- {faults: [{pause-docker: n1}], hold-ms: 6000, rest-ms: 3000}\n\
          - {faults: [{kill-docker: n2}, {kill: leader}], hold-ms: 3000, rest-ms: 3000}\n\
          - {faults: [{kill-docker: n1}], hold-ms: 4000, rest-ms: 3000}\n\
@@ -92,7 +92,7 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "clocks",
-        "clocks of masters and agents jump, forward and back, with leaders killed in between",
+        "clock skew on masters and agents, forward and back, with leader changes in between",
         "- {faults: [{clock: {who: leader, by-seconds: 7200}}], hold-ms: 3000, rest-ms: 1500}\n\
          - {faults: [{clock: {who: leader, by-seconds: -7200}}], hold-ms: 3000, rest-ms: 1500}\n\
          - {faults: [{clock: {who: follower, by-seconds: 86400}}, {kill: leader}], hold-ms: 3000}\n\
@@ -119,21 +119,21 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "power",
-        "the power of all masters fails, three times",
+        "power loss on all masters, three times",
         "- {faults: [{power-cut: {who: all}}], hold-ms: 200, rest-ms: 1000}\n\
          - {faults: [{power-cut: {who: all}}], hold-ms: 200, rest-ms: 1000}\n\
          - {faults: [{power-cut: {who: all, torn: prefix}}], hold-ms: 200, rest-ms: 1000}\n",
     ),
     (
         "torn-zeros",
-        "the power of all masters fails, and leaves files with zeros at the end",
+        "power loss on all masters that leaves files with zero-filled tails",
         "- {faults: [{power-cut: {who: all, torn: zeros}}], hold-ms: 200, rest-ms: 1500}\n\
          - {faults: [{power-cut: {who: all, torn: zeros}}], hold-ms: 200, rest-ms: 1500}\n\
          - {faults: [{power-cut: {who: all, torn: zeros}}], hold-ms: 200, rest-ms: 1500}\n",
     ),
     (
         "members",
-        "masters replaced, a disk wiped, one more and one less, with a leader killed in between",
+        "masters are replaced, wiped, added and removed, with leader changes in between",
         "- {faults: [{replace: follower}], hold-ms: 800, rest-ms: 1000}\n\
          - {faults: [{replace: leader}], hold-ms: 800, rest-ms: 1000}\n\
          - {faults: [{wipe: follower}], hold-ms: 1500, rest-ms: 1000}\n\
@@ -143,8 +143,8 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "operators",
-        "an installed cluster: firewalls, distance, clones, a full disk, other options, a backup, \
-         empty and older disks",
+        "an installed cluster: firewalls, latency, clones, a full disk, mismatched flags, a \
+         backup, empty and older disks",
         "- {faults: [{distance: {round-trip-ms: 20}}]}\n\
          - {faults: [{distance: {round-trip-ms: 100}}], hold-ms: 6000}\n\
          - {faults: [{reject: {who: follower, direction: out}}], hold-ms: 5000}\n\
@@ -163,15 +163,15 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
     ),
     (
         "founder",
-        "an installed cluster: the founding master comes back empty, first and last; a follower \
-         comes back from an older disk",
+        "an installed cluster: the first master restarts on an empty disk, before and after the \
+         others; a follower restarts from an older disk",
         "- {faults: [{empty-disk: {who: m1, first: true}}], hold-ms: 6000}\n\
          - {faults: [{empty-disk: {who: m1}}], hold-ms: 2000}\n\
          - {faults: [{old-disk: follower}], hold-ms: 2000}\n",
     ),
     (
         "short",
-        "a little of everything, for every build",
+        "a short mix of process and network faults, for every build",
         "- {faults: [{kill: leader}], hold-ms: 1200, rest-ms: 800}\n\
          - {faults: [{cut: {who: leader, from: everybody}}], hold-ms: 2500, rest-ms: 1000}\n\
          - {faults: [{pause: leader}], hold-ms: 2000, rest-ms: 800}\n\

@@ -1,5 +1,5 @@
-//! What a run leaves: a page for people, JSON for programs, and what is needed to judge or to
-//! repeat it.
+//! Run report: the terminal summary, `report.html`, `report.json`, and the files needed to check
+//! the run again (`evidence.json`) or repeat it (`plan.yaml`).
 
 mod page;
 
@@ -156,14 +156,14 @@ impl Report {
     pub fn line(&self, window: usize) -> String {
         let checked: usize = self.verdicts.iter().map(|verdict| verdict.checked).sum();
         format!(
-            "window {} judged: so far {} faults, {} promises kept, {} VIOLATED, {} not decided; \
-             {checked} things checked{}",
+            "window {} checked: so far {} faults, {} invariants held, {} VIOLATED, {} undecided; \
+             {checked} checks{}",
             window + 1,
             self.happened(),
             self.count(|outcome| matches!(outcome, Outcome::Kept)),
             self.count(|outcome| matches!(outcome, Outcome::Violated(_))),
             self.count(|outcome| matches!(outcome, Outcome::NotDecided(_))),
-            if self.error.is_some() { "; NOT CARRIED THROUGH" } else { "" },
+            if self.error.is_some() { "; RUN INCOMPLETE" } else { "" },
         )
     }
 
@@ -190,7 +190,8 @@ impl Report {
     pub fn write(&self, folder: &Path, evidence: &Evidence) -> Result<()> {
         let write = |name: &str, text: Vec<u8>| {
             let path = folder.join(name);
-            std::fs::write(&path, text).with_context(|| format!("writing {}", path.display()))
+            std::fs::write(&path, text)
+                .with_context(|| format!("failed to write {}", path.display()))
         };
         write("report.json", serde_json::to_vec(self)?)?;
         write("report.html", page::page(self).into_bytes())?;
@@ -206,20 +207,20 @@ impl Report {
         let happened = self.happened();
         if happened == 0 {
             let why = self.faults.iter().find_map(|fault| fault.skipped.as_deref());
-            lines.push(format!("nothing was broken: {}", why.unwrap_or("no step was begun")));
+            lines.push(format!("no fault was injected: {}", why.unwrap_or("no step was started")));
         }
         let answered: u32 = self.buckets.iter().map(|bucket| bucket.answered).sum();
         let unknown: u32 = self.buckets.iter().map(|bucket| bucket.unknown).sum();
         let refused: u32 = self.buckets.iter().map(|bucket| bucket.refused).sum();
         lines.push(format!(
-            "{happened} faults in {} s; {answered} calls answered, {refused} refused, {unknown} \
-             of unknown outcome; {} leaders seen; seed {}{}",
+            "{happened} faults in {} s; {answered} requests answered, {refused} refused, \
+             {unknown} with unknown outcome; {} leaders seen; seed {}{}",
             self.seconds,
             self.leaders.len(),
             self.seed,
             if self.interrupted { "; interrupted" } else { "" }
         ));
-        lines.extend(self.error.iter().map(|error| format!("not carried through: {error}")));
+        lines.extend(self.error.iter().map(|error| format!("run incomplete: {error}")));
         lines.join("\n")
     }
 }
@@ -230,9 +231,9 @@ pub fn verdict_lines(verdicts: &[Verdict]) -> Vec<String> {
     let mut lines = Vec::new();
     for verdict in verdicts {
         let word = match &verdict.outcome {
-            Outcome::Kept => "kept       ",
+            Outcome::Kept => "held       ",
             Outcome::Violated(_) => "VIOLATED   ",
-            Outcome::NotDecided(_) => "not decided",
+            Outcome::NotDecided(_) => "undecided  ",
             Outcome::NotChecked => "not checked",
         };
         lines.push(format!("{word}  {} ({})", verdict.name, verdict.extent()));

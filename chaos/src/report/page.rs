@@ -1,4 +1,4 @@
-//! The page: one file, no scripts, nothing loaded from elsewhere.
+//! HTML report: one self-contained file without scripts or external resources.
 
 use std::fmt::Write as _;
 
@@ -38,12 +38,12 @@ pub(super) fn page(report: &Report) -> String {
         summary = escape(report.summary().lines().last().unwrap_or_default()),
     );
     if let Some(error) = &report.error {
-        let _ = write!(html, "<h2>Not carried through</h2><pre>{}</pre>", escape(error));
+        let _ = write!(html, "<h2>Run incomplete</h2><pre>{}</pre>", escape(error));
     }
     let _ = write!(html, "<h2>Timeline</h2>{}", timeline(report));
-    let _ = write!(html, "<h2>Promises</h2>{}", verdicts(report));
+    let _ = write!(html, "<h2>Invariants</h2>{}", verdicts(report));
     let _ = write!(html, "<h2>Faults</h2>{}", faults(report));
-    let _ = write!(html, "<h2>Again</h2>{}", again(report));
+    let _ = write!(html, "<h2>Reproduce</h2>{}", again(report));
     html.push_str("</html>\n");
     html
 }
@@ -54,18 +54,18 @@ fn headline(report: &Report) -> (&'static str, String) {
     let unchecked = report.count(|outcome| matches!(outcome, Outcome::NotChecked));
     let kept = report.count(|outcome| matches!(outcome, Outcome::Kept));
     if any_violation(&report.verdicts) {
-        return ("violated", "a promise was broken".to_owned());
+        return ("violated", "an invariant was violated".to_owned());
     }
     if report.error.is_some() {
-        return ("violated", "the run was not carried through".to_owned());
+        return ("violated", "the run did not complete".to_owned());
     }
     if report.happened() == 0 {
-        return ("violated", "nothing was broken, and nothing is proved".to_owned());
+        return ("violated", "no fault was injected, so nothing was tested".to_owned());
     }
     match (open, unchecked) {
-        (0, 0) => ("kept", "every promise was kept".to_owned()),
-        (0, _) => ("kept", format!("{kept} promises kept, {unchecked} not checked")),
-        _ => ("open", format!("{kept} promises kept, {open} not decided, {unchecked} not checked")),
+        (0, 0) => ("kept", "all invariants held".to_owned()),
+        (0, _) => ("kept", format!("{kept} invariants held, {unchecked} not checked")),
+        _ => ("open", format!("{kept} invariants held, {open} undecided, {unchecked} not checked")),
     }
 }
 
@@ -99,11 +99,14 @@ fn timeline(report: &Report) -> String {
             escape(&fault.title())
         );
     }
-    chart(&mut svg, report, &scale, (20.0, "answers/s", "#2f6fb2", &throughput));
-    chart(&mut svg, report, &scale, (110.0, "slowest, ms", "#7a4fb0", &latency));
+    chart(&mut svg, report, &scale, (20.0, "responses/s", "#2f6fb2", &throughput));
+    chart(&mut svg, report, &scale, (110.0, "latency, ms", "#7a4fb0", &latency));
     chart(&mut svg, report, &scale, (200.0, "errors", "#c43b3b", &errors));
     reigns(&mut svg, report, &scale);
-    svg.push_str("</svg><p class=muted>Red: while a fault lasts. Hover for what it is.</p>");
+    svg.push_str(
+        "</svg><p class=muted>Red bands mark active faults; hover for details. Latency is the \
+         maximum per interval.</p>",
+    );
     svg
 }
 
@@ -140,8 +143,8 @@ fn reigns(svg: &mut String, report: &Report, scale: &Scale) {
         let (from, until) = (scale.x(reign.from), scale.x(reign.until));
         let _ = write!(
             svg,
-            "<rect x='{from:.1}' y='290' width='{:.1}' height='18' fill='{}'><title>{} led term \
-             {}</title></rect>",
+            "<rect x='{from:.1}' y='290' width='{:.1}' height='18' fill='{}'><title>{}: leader in \
+             term {}</title></rect>",
             (until - from).max(2.0),
             COLOURS[number % COLOURS.len()],
             escape(&reign.leader),
@@ -160,12 +163,12 @@ fn reigns(svg: &mut String, report: &Report, scale: &Scale) {
 }
 
 fn verdicts(report: &Report) -> String {
-    let mut html = String::from("<table><tr><th>Promise<th>Verdict<th>Extent</tr>");
+    let mut html = String::from("<table><tr><th>Invariant<th>Result<th>Coverage</tr>");
     for verdict in &report.verdicts {
         let (class, word, texts): (_, _, &[String]) = match &verdict.outcome {
-            Outcome::Kept => ("kept", "kept", &[]),
+            Outcome::Kept => ("kept", "held", &[]),
             Outcome::Violated(texts) => ("violated", "violated", texts),
-            Outcome::NotDecided(texts) => ("open", "not decided", texts),
+            Outcome::NotDecided(texts) => ("open", "undecided", texts),
             Outcome::NotChecked => ("muted", "not checked", &[]),
         };
         let _ = write!(
@@ -183,10 +186,10 @@ fn verdicts(report: &Report) -> String {
 }
 
 fn faults(report: &Report) -> String {
-    let mut html = String::from("<table><tr><th>At<th>For<th>Fault</tr>");
+    let mut html = String::from("<table><tr><th>Start<th>Duration<th>Fault</tr>");
     for fault in &report.faults {
         let seconds = |nanos: Nanos| nanos as f64 / 1e9;
-        let note = fault.skipped.as_ref().map(|why| format!(" (not possible: {why})"));
+        let note = fault.skipped.as_ref().map(|why| format!(" (skipped: {why})"));
         let _ = write!(
             html,
             "<tr><td>{:.2} s<td>{:.2} s<td>{}{}</tr>",
@@ -201,10 +204,10 @@ fn faults(report: &Report) -> String {
 
 fn again(report: &Report) -> String {
     format!(
-        "<p>The same faults with the same dice, on a new cluster (<code>plan.yaml</code> is beside \
-         this page; what the machine does in between is not repeated):</p><pre>quorate chaos run \
-         --plan plan.yaml --masters {} --nodes {}</pre><p>The same evidence, judged again:</p>\
-         <pre>quorate chaos judge evidence.json</pre><p class=muted>Version {}.</p>",
+        "<p>Repeat the same faults with the same seed on a new cluster (<code>plan.yaml</code> is \
+         next to this page; process timing is not reproduced):</p><pre>quorate chaos run --plan \
+         plan.yaml --masters {} --nodes {}</pre><p>Check the recorded history \
+         again:</p><pre>quorate chaos judge evidence.json</pre><p class=muted>Version {}.</p>",
         report.masters.len(),
         report.nodes.len(),
         escape(&report.version)

@@ -98,15 +98,15 @@ fn the_page_claims_no_more_than_was_judged() {
         assert!(page.contains(&format!(">{text}</span></h1>")), "{text}: {page}");
     };
     let mut kept = report(Outcome::Kept);
-    says(&kept, "every promise was kept");
+    says(&kept, "all invariants held");
     kept.verdicts.extend(report(Outcome::NotChecked).verdicts);
-    says(&kept, "1 promises kept, 1 not checked");
+    says(&kept, "1 invariants held, 1 not checked");
     kept.verdicts.extend(report(Outcome::NotDecided(vec!["too long".into()])).verdicts);
-    says(&kept, "1 promises kept, 1 not decided, 1 not checked");
+    says(&kept, "1 invariants held, 1 undecided, 1 not checked");
     kept.error = Some("no leader".into());
-    says(&kept, "the run was not carried through");
+    says(&kept, "the run did not complete");
     kept.verdicts.extend(report(Outcome::Violated(vec!["two leaders".into()])).verdicts);
-    says(&kept, "a promise was broken");
+    says(&kept, "an invariant was violated");
 }
 
 #[test]
@@ -114,8 +114,8 @@ fn a_run_that_broke_nothing_has_failed() {
     let mut report = report(Outcome::Kept);
     report.faults[0].skipped = Some("no master leads".into());
     assert!(report.failed());
-    assert!(report.summary().contains("nothing was broken: no master leads"));
-    assert!(page::page(&report).contains("nothing is proved"));
+    assert!(report.summary().contains("no fault was injected: no master leads"));
+    assert!(page::page(&report).contains("nothing was tested"));
     report.faults.clear();
     assert!(report.failed(), "no step was begun");
 }

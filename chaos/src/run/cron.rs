@@ -1,5 +1,5 @@
-//! A CronJob that is due every minute: clocks that jump must not make it run in bursts. Its Jobs
-//! are suspended: that they are made is all that counts.
+//! CronJob workload: a CronJob that is due every minute, to check that clock skew causes no burst
+//! of runs. Its Jobs are suspended, because only their creation matters.
 
 use anyhow::{Context as _, Result};
 use k8s_openapi::api::batch::v1::{CronJob, Job};
@@ -70,7 +70,7 @@ impl Cron {
         let (kind, options) = (<CronJob as Typed>::kind(), DeleteOptions::default());
         match target.client(0)?.delete(kind, "default", &self.name, &options).await {
             Err(error) if !error.is_not_found() => {
-                Err(error).with_context(|| format!("deleting the CronJob {}", self.name))
+                Err(error).with_context(|| format!("failed to delete the CronJob {}", self.name))
             }
             _ => Ok(()),
         }

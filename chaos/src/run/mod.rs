@@ -1,5 +1,5 @@
-//! One run: a cluster, clients, faults, and in the end a judgement. A long run is judged in
-//! windows, so that it needs no more memory and disk than a short one.
+//! Test runner: starts a cluster and clients, injects the plan's faults and checks the invariants.
+//! A long run is checked in windows of a few steps, which bounds its memory and disk use.
 
 mod cron;
 mod pods;
@@ -78,7 +78,7 @@ pub struct Config {
 /// cannot be written; not when a promise is broken: the report says that.
 pub async fn run(config: Config) -> Result<Report> {
     std::fs::create_dir_all(&config.out)
-        .with_context(|| format!("making the folder {}", config.out.display()))?;
+        .with_context(|| format!("failed to create the directory {}", config.out.display()))?;
     let interrupted = interrupt::token()?;
     let mut progress = Progress::new(config.plan.steps.len(), config.duration);
     progress.line("starting the cluster");
@@ -155,7 +155,7 @@ impl Run {
                 break;
             }
             if failed {
-                self.progress.line("going on with a new cluster");
+                self.progress.line("continuing with a new cluster");
                 drop(target);
                 target = start(&self.config).await?;
                 self.seen = Evidence::default();
@@ -182,7 +182,7 @@ impl Run {
         if target.is_ours() {
             logs::read(folder, &mut evidence);
         }
-        self.progress.line("judging");
+        self.progress.line("checking invariants");
         // It may take seconds, and everything else of this process waits on its own threads.
         let verdicts = tokio::task::block_in_place(|| verdicts::judge(&evidence));
         let failed = ended.is_err() || verdicts::any_violation(&verdicts);

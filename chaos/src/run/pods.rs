@@ -1,4 +1,5 @@
-//! What runs on the nodes of a cluster under test, and how it changes meanwhile.
+//! Pod workload: the Deployments, StatefulSet, Jobs and Service that run on the cluster under test,
+//! and the changes made to them during faults.
 
 use std::collections::BTreeMap;
 
@@ -177,7 +178,7 @@ pub(super) async fn settled(target: &Target) -> Result<()> {
     if !target.is_ours() {
         let short = deployments.iter().find(|d| d.status.as_ref().is_none_or(is_short));
         let name = short.and_then(|d| d.metadata.name.as_deref()).unwrap_or_default();
-        ensure!(short.is_none(), "the Deployment {name} has fewer pods available than it wants");
+        ensure!(short.is_none(), "the Deployment {name} has unavailable replicas");
         return Ok(());
     }
     let wanted = usize::try_from(deployed.chain(named).sum::<i32>()).unwrap_or(0);
@@ -187,7 +188,7 @@ pub(super) async fn settled(target: &Target) -> Result<()> {
     let ready = pods.iter().filter(|p| !pod::is_deleting(p) && pod::is_ready(p)).count();
     ensure!(
         ready == wanted && pods.len() == wanted,
-        "{ready} ready of {} pods, {wanted} wanted",
+        "{ready} of {} pods are ready; expected {wanted}",
         pods.len()
     );
     if !target.docker {
@@ -196,7 +197,7 @@ pub(super) async fn settled(target: &Target) -> Result<()> {
     let containers = observer::all_containers(target).await?;
     let alive = |c: &&Container| all.iter().any(|p| p.metadata.uid.as_ref() == Some(&c.pod_uid));
     let strangers = containers.iter().filter(|container| !alive(container)).count();
-    ensure!(strangers == 0, "{strangers} containers of pods that are gone");
+    ensure!(strangers == 0, "{strangers} containers belong to deleted pods");
     Ok(())
 }
 
@@ -247,7 +248,8 @@ pub(super) async fn remove_jobs(target: &Target) -> Result<()> {
         let how = DeleteOptions::default();
         match client.delete(kind, &job.namespace, &job.name, &how).await {
             Err(error) if !error.is_not_found() => {
-                return Err(error).with_context(|| format!("deleting the Job {}", job.name));
+                return Err(error)
+                    .with_context(|| format!("failed to delete the Job {}", job.name));
             }
             _ => {}
         }

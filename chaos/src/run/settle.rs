@@ -1,4 +1,5 @@
-//! After the faults: the cluster must reach its goals, and shows what it holds.
+//! Convergence phase. After all faults are healed, waits for the cluster to recover and records its
+//! final state.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -41,7 +42,10 @@ impl Window<'_> {
         self.goal("the leader does its work", async || {
             let leader = target.leader().await?;
             let work = target.observer_of(&leader)?.status().await?.leader_work_running;
-            ensure!(work, "{leader} leads, and neither schedules nor controls");
+            ensure!(
+                work,
+                "{leader} is the leader, but its scheduler and controllers are not running"
+            );
             Ok(())
         })
         .await;
@@ -54,10 +58,10 @@ impl Window<'_> {
             Ok(())
         })
         .await;
-        let marker = marker.context("no write is acknowledged after everything was mended")?;
+        let marker = marker.context("no write was acknowledged after all faults were healed")?;
         self.goal("every watcher has seen the last write", async || {
             let watched = book.watched().unwrap_or(marker);
-            ensure!(watched >= marker, "revision {watched} of {marker}");
+            ensure!(watched >= marker, "a watcher is at revision {watched} of {marker}");
             Ok(())
         })
         .await;
@@ -79,7 +83,7 @@ impl Window<'_> {
         if let Some(mut etcd) = target.etcd(0)? {
             self.goal("locks of clients that are gone are free", async || {
                 let held = etcd.count(LOCKS).await?;
-                ensure!(held == 0, "{held} are held");
+                ensure!(held == 0, "{held} locks are still held");
                 Ok(())
             })
             .await;
@@ -101,7 +105,7 @@ impl Window<'_> {
             members.extend(hashes);
             let revisions: BTreeSet<_> = members.iter().map(|m| (&m.part, m.revision)).collect();
             let seen: BTreeSet<_> = members.iter().map(|m| (&m.member, m.revision)).collect();
-            ensure!(revisions.len() == parts, "they answered as of {seen:?}");
+            ensure!(revisions.len() == parts, "members are at different revisions: {seen:?}");
             Ok(())
         })
         .await;

@@ -1,5 +1,5 @@
-//! How late this machine wakes those who sleep. Where it stands still, nobody keeps their times:
-//! not masters, not agents, not those who answer requests.
+//! Stall detector: measures how late a sleeping task is woken. While the test machine is stalled,
+//! masters, agents and pods all miss their deadlines, so timing checks are skipped for those steps.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

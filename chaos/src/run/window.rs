@@ -1,4 +1,4 @@
-//! Some steps of a run, with clients, watchers and observers of their own.
+//! Run window: a group of consecutive steps with its own clients, watchers, observer and history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,7 +106,7 @@ impl<'a> Window<'a> {
                 break;
             }
         }
-        self.run.progress.line("mending and converging");
+        self.run.progress.line("healing faults and waiting for convergence");
         let settled = self.settle(&mut running).await;
         running.stop().await;
         observer.stop(&mut self.evidence).await;
@@ -188,12 +188,12 @@ impl<'a> Window<'a> {
             cron.touch(&self.target, number).await;
         }
         pause(step.hold_ms, interrupted).await;
-        self.mend(step, first, mends).await.with_context(|| format!("mending: {names}"))?;
+        self.mend(step, first, mends).await.with_context(|| format!("failed to heal: {names}"))?;
         pause(step.rest_ms, interrupted).await;
         // As a supervisor does: a master that ended later because of its disk runs again.
         let ended = self.target.revive().await?;
         for name in &ended {
-            self.run.progress.line(&format!("{name} had ended by itself after: {names}"));
+            self.run.progress.line(&format!("{name} exited unexpectedly after: {names}"));
         }
         let spares_disks = !step.faults.iter().any(Fault::damages_disks);
         if std::mem::replace(&mut self.spared_disks, spares_disks) && spares_disks {
@@ -240,7 +240,7 @@ impl<'a> Window<'a> {
         let late = self.stalls.take_ms();
         let late_ms = late.max(std::mem::replace(&mut self.late_ms, late));
         if late_ms >= STALL_MS {
-            let text = format!("the machine stood still for {late_ms} ms around: {faults}");
+            let text = format!("the machine stalled for {late_ms} ms around: {faults}");
             self.run.progress.line(&text);
         }
         // An election that an earlier fault has caused may come late.

@@ -1,4 +1,5 @@
-//! The masters' disks, and masters that come and go.
+//! Disk and membership operations on the cluster under test: mounts the masters' simulated disks,
+//! and removes, adds and replaces masters.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -68,7 +69,7 @@ impl Target {
 
     fn on_disk<T>(&self, master: &str, act: impl FnOnce(&Disk) -> T) -> Result<T> {
         let disks = self.disks.lock();
-        Ok(act(disks.get(master).with_context(|| format!("{master} has no disk of ours"))?))
+        Ok(act(disks.get(master).with_context(|| format!("{master} has no simulated disk"))?))
     }
 
     /// The power of a machine fails whose master has ended.
@@ -149,7 +150,7 @@ impl Target {
     /// As [`Target::replace`].
     pub async fn fill_places(&self) -> Result<()> {
         let list = async || Ok(self.observer()?.members().await?);
-        let (members, _) = wait_for("a list of the members", LIST, list).await?;
+        let (members, _) = wait_for("the member list", LIST, list).await?;
         let masters = self.masters();
         for stray in members.iter().filter(|member| !masters.contains(&member.name)) {
             self.cluster.remove_member(&stray.name).await?;

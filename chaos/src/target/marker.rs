@@ -1,5 +1,6 @@
-//! The marker, an object that is created once and never deleted, and what the harness notes about
-//! its own faults. A master that denies the marker belongs to another cluster.
+//! Marker object, and the harness's bookkeeping of its own faults. The marker is a ConfigMap that
+//! is created once and never deleted, so a master that reports it missing serves a different
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::sync::{MutexGuard, PoisonError};

@@ -1,4 +1,5 @@
-//! What is broken: a cluster of processes on this machine, started for the purpose.
+//! Cluster under test: a handle to its local processes, with clients and leader lookup. The cluster
+//! is either started by the harness or already running (`--cluster`).
 
 mod disks;
 mod marker;
@@ -191,7 +192,7 @@ impl Target {
     /// # Errors
     /// When nobody does.
     pub async fn leader(&self) -> Result<String> {
-        leader_of(&self.statuses().await?).context("no master leads")
+        leader_of(&self.statuses().await?).context("no master is the leader")
     }
 
     /// The same once somebody does: after an earlier fault that may take a moment.
@@ -230,7 +231,8 @@ impl Target {
                 // A master that was replaced is meant by its place.
                 let all = self.processes();
                 let found = all.iter().find(|known| *known == name || place(known) == name);
-                let unknown = || format!("there is no {name}: there are {}", all.join(", "));
+                let unknown =
+                    || format!("unknown process {name}; the cluster has {}", all.join(", "));
                 vec![found.with_context(unknown)?.clone()]
             }
         })
@@ -266,7 +268,7 @@ impl Target {
         let leader = self.wait_leader().await?;
         match self.observer_of(&leader)?.transfer_leader(None).await {
             Ok(_) => Ok(leader),
-            Err(error) => bail!("transfer from {leader}: {error}"),
+            Err(error) => bail!("failed to transfer leadership from {leader}: {error}"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Nodes and pods of a cluster under test.
+//! Node and pod operations on the cluster under test: picks a node, deletes a pod, drains and
+//! uncordons.
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -26,7 +27,7 @@ impl Target {
     pub async fn any_node_object(&self, random: &mut StdRng) -> Result<String> {
         let nodes: Vec<Node> = self.observer()?.list_as(&ListOptions::default()).await?;
         let node = nodes.choose(random).context("the cluster has no nodes")?;
-        node.metadata.name.clone().context("a node without a name")
+        node.metadata.name.clone().context("a Node object has no name")
     }
 
     /// Deletes any pod; says which.

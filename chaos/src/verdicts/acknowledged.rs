@@ -1,4 +1,5 @@
-//! What was acknowledged is there in the end, unless something later replaced it.
+//! Durability checker: every acknowledged write is present at the end, unless a later write
+//! replaced it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,8 +8,8 @@ use crate::evidence::{Evidence, Write};
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no lost acknowledged write",
-    promise: "after every fault, the newest acknowledged write of each key is there, at the \
-              revision that the answer said, or a later write of that key is",
+    promise: "after all faults, each key holds its last acknowledged write at the acknowledged \
+              revision, or a later write",
     judge,
 };
 
@@ -32,7 +33,7 @@ fn judge(evidence: &Evidence) -> Findings {
             // A deletion whose answer was lost.
             (None, Some(_)) if open.contains(&(key, None)) => {}
             (None, Some(value)) => findings.violation(format!(
-                "{key}: value {value} was acknowledged at revision {} and is gone",
+                "{key}: value {value} was acknowledged at revision {} but is missing",
                 write.revision
             )),
             (Some((value, revision)), acknowledged) => {
@@ -40,8 +41,8 @@ fn judge(evidence: &Evidence) -> Findings {
                 let later = *revision > write.revision && open.contains(&(key, Some(*value)));
                 if !same && !later {
                     findings.violation(format!(
-                        "{key}: {acknowledged:?} was acknowledged at revision {}, and {value} at \
-                         revision {revision} is there",
+                        "{key}: {acknowledged:?} was acknowledged at revision {}, but the store \
+                         has {value} at revision {revision}",
                         write.revision
                     ));
                 }

@@ -1,11 +1,13 @@
-//! Without faults, everything converges in bounded time.
+//! Convergence checker: once all faults are healed, the cluster reaches its desired state within a
+//! time limit.
 
 use super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "bounded convergence",
-    promise: "once every fault is removed, the cluster reaches what was asked of it in time",
+    promise: "once all faults are healed, the cluster reaches its desired state within a time \
+              limit",
     judge,
 };
 

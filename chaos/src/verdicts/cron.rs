@@ -1,4 +1,4 @@
-//! A CronJob runs once for each time of its schedule, however clocks jump.
+//! CronJob checker: each scheduled time runs once, even under clock skew.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no burst of cron runs",
-    promise: "a CronJob that is due every minute runs once for each, and once more for each time \
-              that a clock is turned",
+    promise: "a CronJob that is due every minute runs at most once per minute, plus once per \
+              clock jump",
     judge,
 };
 
@@ -19,7 +19,7 @@ fn judge(evidence: &Evidence) -> Findings {
     let Some(cron) = &evidence.cron else { return findings };
     let mut seen = BTreeSet::new();
     for time in &cron.scheduled {
-        findings.expect(seen.insert(time), || format!("{time} was served twice"));
+        findings.expect(seen.insert(time), || format!("{time} ran twice"));
     }
     if cron.scheduled.is_empty() {
         return findings;
@@ -30,7 +30,7 @@ fn judge(evidence: &Evidence) -> Findings {
     let runs = cron.scheduled.len() as u64;
     findings.expect(runs <= most, || {
         format!(
-            "{runs} runs within {minutes} minutes, in which clocks were turned {} times: {}",
+            "{runs} runs within {minutes} minutes, in which clocks were skewed {} times: {}",
             cron.turns,
             cron.scheduled.join(", ")
         )

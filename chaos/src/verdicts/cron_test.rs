@@ -15,5 +15,5 @@ fn one_run_for_each_minute_and_each_turn() {
     let burst = runs(0, 1, &["12:01", "12:02", "12:03", "12:04", "12:05"]);
     assert!(burst.len() == 1 && burst[0].contains("5 runs"), "{burst:?}");
     let twice = runs(3, 0, &["12:01", "12:01"]);
-    assert!(twice.len() == 1 && twice[0].contains("12:01 was served twice"), "{twice:?}");
+    assert!(twice.len() == 1 && twice[0].contains("12:01 ran twice"), "{twice:?}");
 }

@@ -1,12 +1,12 @@
-//! No election without a cause.
+//! Leader stability checker: no election happens while the leader is running and reaches a quorum.
 
 use super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no election without cause",
-    promise: "a leader that runs and reaches a majority stays: neither load, nor clocks, nor nodes, \
-              nor a follower that comes and goes cost it its office",
+    promise: "a running leader that reaches a quorum keeps its leadership despite load, clock \
+              skew, node faults or the loss of one follower",
     judge,
 };
 

@@ -21,6 +21,6 @@ fn a_step_in_which_the_machine_stood_still_is_not_judged() {
     let quiet = vec![step(4, 0), step(5, STALL_MS), step(5, STALL_MS - 1)];
     let mixed = verdict(&PROMISE, judge(&Evidence { quiet, ..Evidence::default() }));
     assert!(matches!(&mixed.outcome, Outcome::Violated(texts) if texts.len() == 1));
-    let said = "2 checked in 2 steps; 1 not judged: the machine stood still";
+    let said = "2 checked in 2 steps; 1 skipped: the machine stalled";
     assert_eq!(mixed.extent(), said);
 }

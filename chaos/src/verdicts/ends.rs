@@ -1,12 +1,12 @@
-//! No process ends by itself.
+//! Crash checker: no master or agent exits unexpectedly.
 
 use super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no process ends by itself",
-    promise: "masters and agents end when they are killed or told to, or when their disk fails, \
-              and not otherwise",
+    promise: "masters and agents exit only when they are killed, asked to shut down, or their \
+              disk fails",
     judge,
 };
 
@@ -14,7 +14,7 @@ fn judge(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for step in &evidence.ends {
         findings.expect(step.ended.is_empty(), || {
-            format!("{} ended by itself after: {}", step.ended.join(", "), step.faults)
+            format!("{} exited unexpectedly after: {}", step.ended.join(", "), step.faults)
         });
     }
     findings

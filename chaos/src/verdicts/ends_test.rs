@@ -11,5 +11,5 @@ fn a_process_that_ended_by_itself_is_a_violation() {
     let mut evidence = Evidence { ends: vec![step(&[])], ..Evidence::default() };
     assert_eq!(violations(&PROMISE, &evidence), Vec::<String>::new());
     evidence.ends.push(step(&["m2"]));
-    assert!(violations(&PROMISE, &evidence)[0].starts_with("m2 ended by itself"));
+    assert!(violations(&PROMISE, &evidence)[0].starts_with("m2 exited unexpectedly"));
 }

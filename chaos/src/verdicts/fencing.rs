@@ -1,11 +1,12 @@
-//! A deposed leader's decisions have no effect.
+//! Fencing checker: writes of a deposed leader's scheduler and controllers have no effect.
 
 use super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "deposed leaders decide nothing",
-    promise: "no write that leader work decided in one term has an effect in a later term",
+    promise: "a write that the scheduler or a controller issued in one term has no effect in a \
+              later term",
     judge,
 };
 
@@ -15,7 +16,7 @@ fn judge(evidence: &Evidence) -> Findings {
     for write in evidence.fenced.iter().filter(|write| write.decided_in < write.committed_in) {
         findings.expect(!write.effective, || {
             format!(
-                "{}: the entry {} of term {} carried a decision of term {}, and it had an effect",
+                "{}: log entry {} of term {} held a write issued in term {}, and it took effect",
                 write.master, write.index, write.committed_in, write.decided_in
             )
         });

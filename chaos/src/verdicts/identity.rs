@@ -1,4 +1,4 @@
-//! A stateful identity is never used twice at the same time.
+//! StatefulSet checker: two pods with the same name never run at the same time.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "unique stateful identity",
-    promise: "at no moment do two pods of a StatefulSet run under one name",
+    promise: "two pods of a StatefulSet never run under the same name at the same time",
     judge,
 };
 

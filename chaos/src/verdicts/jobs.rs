@@ -1,12 +1,12 @@
-//! A Job is done exactly as often as was asked.
+//! Job checker: a completed Job has exactly the requested number of completions.
 
 use super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "jobs are done as often as asked",
-    promise: "a Job that is complete has counted exactly its completions, and no more pods of it \
-              have succeeded",
+    promise: "a completed Job has counted exactly its requested completions, and no additional \
+              pods succeeded",
     judge,
 };
 
@@ -15,7 +15,7 @@ fn judge(evidence: &Evidence) -> Findings {
     for job in &evidence.jobs {
         findings.expect(job.counted == job.wanted && job.succeeded <= job.wanted, || {
             format!(
-                "{}: {} completions wanted, {} counted, {} pods have succeeded",
+                "{}: {} completions requested, {} counted, {} pods have succeeded",
                 job.name, job.wanted, job.counted, job.succeeded
             )
         });

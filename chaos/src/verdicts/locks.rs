@@ -1,4 +1,5 @@
-//! A lock has one holder at a time, and a lease lives as long as it was promised.
+//! Lock and lease checkers: a lock has one holder at a time, and a lease does not expire before its
+//! TTL.
 
 use std::collections::BTreeMap;
 
@@ -7,14 +8,14 @@ use crate::evidence::{Evidence, Held};
 
 pub(super) const FENCED: Promise = Promise {
     name: "locks are fenced",
-    promise: "nobody writes under a lock after somebody else has taken it",
+    promise: "no write under a lock succeeds after another client has acquired the lock",
     judge: fenced,
 };
 
 pub(super) const LEASES: Promise = Promise {
     name: "leases live their time",
-    promise: "a lock whose holder has neither given it up nor lost its lease is taken by nobody \
-              else before the time since the last acknowledged renewal is over",
+    promise: "a lock that was not released is not acquired by another client until the TTL has \
+              passed since its last acknowledged renewal",
     judge: lived,
 };
 
@@ -56,7 +57,7 @@ fn lived(evidence: &Evidence) -> Findings {
             let until = one.renewed_at + one.ttl_ms * 1_000_000;
             findings.expect(next.taken_at >= until, || {
                 format!(
-                    "{lock}: the lease behind token {} had {} ms left when token {} was given out",
+                    "{lock}: the lease behind token {} had {} ms left when token {} was issued",
                     one.token,
                     (until - next.taken_at) / 1_000_000,
                     next.token

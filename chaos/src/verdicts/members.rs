@@ -1,4 +1,4 @@
-//! All members hold the same at the same revision.
+//! Replica consistency checker: members at the same revision hold the same data.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! One file per promise. Each looks at the [`Evidence`] of a run and says whether the promise
-//! was kept; each has a test with a history that breaks it.
+//! Invariant checkers, one file per topic. Each reads the [`Evidence`] of a run and reports whether
+//! its invariant held, and each has a test with a history that violates it.
 
 mod acknowledged;
 mod convergence;
@@ -88,7 +88,7 @@ impl Verdict {
             None => format!("{checked} checked"),
             Some(Steps { judged, stalled: 0 }) => format!("{checked} checked in {judged} steps"),
             Some(Steps { judged, stalled }) => format!(
-                "{checked} checked in {judged} steps; {stalled} not judged: the machine stood still"
+                "{checked} checked in {judged} steps; {stalled} skipped: the machine stalled"
             ),
         }
     }

@@ -1,4 +1,4 @@
-//! One cluster per id: no master founds a second one.
+//! Split-brain checker: no master bootstraps a second cluster under the same cluster id.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,8 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "one cluster per id",
-    promise: "every master that answers a linearizable read has the object that was created when \
-              the cluster was founded",
+    promise: "every master that answers a linearizable read has the marker object created at \
+              bootstrap",
     judge,
 };
 
@@ -18,8 +18,8 @@ fn judge(evidence: &Evidence) -> Findings {
     for read in &evidence.marker_reads {
         findings.expect(read.found || !reported.insert(&read.master), || {
             format!(
-                "{} serves another cluster under this one's id: at {:.1} s it denied an object that \
-                 was created at the founding",
+                "{} serves another cluster under this one's id: at {:.1} s it reported the marker \
+                 object, created at bootstrap, as not found",
                 read.master,
                 read.at as f64 / 1e9
             )

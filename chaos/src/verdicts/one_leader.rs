@@ -1,4 +1,4 @@
-//! At most one leader per term.
+//! Election safety checker: there is at most one leader per term.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "one leader per term",
-    promise: "no two masters ever call themselves the leader of one term",
+    promise: "no two masters ever claim to be the leader of the same term",
     judge,
 };
 
@@ -17,7 +17,10 @@ fn judge(evidence: &Evidence) -> Findings {
     for sighting in evidence.masters.iter().filter(|sighting| sighting.leads) {
         let first = *leaders.entry(sighting.term).or_insert(&sighting.master);
         findings.expect(first == sighting.master, || {
-            format!("term {}: both {first} and {} led", sighting.term, sighting.master)
+            format!(
+                "term {}: both {first} and {} claimed leadership",
+                sighting.term, sighting.master
+            )
         });
     }
     findings

@@ -1,4 +1,4 @@
-//! No pod on two nodes.
+//! Pod placement checker: no pod is bound to, or runs on, two nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no pod on two nodes",
-    promise: "a pod is bound to one node in its life, and its containers are on that node only",
+    promise: "a pod is only ever bound to one node, and its containers run only there",
     judge,
 };
 

@@ -1,4 +1,5 @@
-//! Invariants that operators' faults check while they are in place.
+//! Checkers for operator faults. The checks run while each fault is active; this module reports
+//! their recorded results.
 
 use super::{Findings, Promise};
 use crate::evidence::{CheckKind, Evidence};

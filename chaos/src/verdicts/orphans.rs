@@ -1,4 +1,4 @@
-//! No orphan containers.
+//! Orphan checker: after convergence, every container belongs to an existing pod.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no orphan containers",
-    promise: "once everything has settled, every container belongs to a pod that exists",
+    promise: "after convergence, every container belongs to an existing pod",
     judge,
 };
 
@@ -18,7 +18,7 @@ fn judge(evidence: &Evidence) -> Findings {
     for container in &evidence.final_containers {
         findings.expect(pods.contains(container.pod_uid.as_str()), || {
             format!(
-                "{} on {} is left of {} ({}), which does not exist",
+                "container {} on {} belongs to pod {} ({}), which does not exist",
                 container.id, container.node, container.pod, container.pod_uid
             )
         });

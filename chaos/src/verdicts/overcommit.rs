@@ -1,4 +1,4 @@
-//! No node is overcommitted.
+//! Overcommit checker: the pods bound to a node never request more than its allocatable resources.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use crate::evidence::{Evidence, Resources};
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no node overcommitted",
-    promise: "at no revision do the pods bound to a node ask for more than it offers",
+    promise: "at no revision do the pods bound to a node request more than its allocatable \
+              resources",
     judge,
 };
 

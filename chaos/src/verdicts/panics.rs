@@ -1,11 +1,11 @@
-//! Nothing panics.
+//! Panic checker: no master or agent logs a panic.
 
 use super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "nothing panics",
-    promise: "no task of a master or an agent panics, though the process may live on without it",
+    promise: "no task of a master or agent panics, even if the process survives it",
     judge,
 };
 

@@ -1,4 +1,5 @@
-//! A revision reads the same for as long as it can be read, and compaction ends just that.
+//! MVCC history checkers: reads at one revision always return the same data, and compaction removes
+//! exactly the revisions before the compacted one.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +8,15 @@ use crate::evidence::Evidence;
 
 pub(super) const STAYS: Promise = Promise {
     name: "the past stays",
-    promise: "every read of one revision finds the same keys, at any master, whatever was \
-              compacted before it",
+    promise: "all reads at one revision return the same keys, on every master and regardless of \
+              compaction of older revisions",
     judge: stays,
 };
 
 pub(super) const COMPACTION: Promise = Promise {
     name: "compaction is exact",
-    promise: "a revision is refused as compacted only when a later one was to be compacted, and \
-              always once that is acknowledged",
+    promise: "a read fails as compacted only if a compaction past its revision was requested, and \
+              always once that compaction is acknowledged",
     judge: exact,
 };
 
@@ -30,7 +31,7 @@ fn stays(evidence: &Evidence) -> Findings {
         };
         findings.expect(*before == digest, || {
             let (revision, at) = (reading.revision, reading.answered / 1_000_000);
-            format!("revision {revision} had other keys at {at} ms than when it was read first")
+            format!("revision {revision} returned different keys at {at} ms than on its first read")
         });
     }
     findings
@@ -48,7 +49,10 @@ fn exact(evidence: &Evidence) -> Findings {
             });
         } else {
             findings.expect(later.any(|later| later.sent < reading.answered), || {
-                format!("revision {revision} was refused at {at} ms, and nobody had compacted it")
+                format!(
+                    "revision {revision} was reported as compacted at {at} ms, but no such \
+                     compaction was requested"
+                )
             });
         }
     }

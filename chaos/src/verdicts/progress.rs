@@ -1,4 +1,4 @@
-//! Terms and revisions never go back.
+//! Monotonicity checker: a master's term and applied revision never decrease.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use crate::evidence::{Evidence, MasterSighting};
 
 pub(super) const PROMISE: Promise = Promise {
     name: "nothing goes back",
-    promise: "a master's term never goes back, not even by a restart, and its applied revision \
-              never does while it runs",
+    promise: "a master's term never decreases, even across restarts, and its applied revision \
+              never decreases while it runs",
     judge,
 };
 
@@ -22,10 +22,13 @@ fn judge(evidence: &Evidence) -> Findings {
             swap.master == now.master && swap.from <= now.at && before.at <= swap.until
         });
         findings.expect(now.term >= before.term || (swapped && !same_life), || {
-            format!("{}: from term {} back to {}", now.master, before.term, now.term)
+            format!("{}: term decreased from {} to {}", now.master, before.term, now.term)
         });
         findings.expect(!same_life || now.revision >= before.revision, || {
-            format!("{}: from revision {} back to {}", now.master, before.revision, now.revision)
+            format!(
+                "{}: revision decreased from {} to {}",
+                now.master, before.revision, now.revision
+            )
         });
     }
     findings

@@ -1,4 +1,4 @@
-//! What was definitely refused has no effect.
+//! Rejected-write checker: a write that the server definitely rejected has no effect.
 
 use std::collections::BTreeSet;
 
@@ -7,8 +7,7 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "a refused write has no effect",
-    promise: "the value of a write that was answered with a definite refusal is never seen, by \
-              readers or by watchers",
+    promise: "the value of a definitely rejected write is never seen by a reader or a watcher",
     judge,
 };
 
@@ -25,7 +24,7 @@ fn judge(evidence: &Evidence) -> Findings {
         // A refused deletion leaves nothing to look for.
         let Some(value) = write.value else { continue };
         findings.expect(!seen.contains(&(write.key.as_str(), value)), || {
-            format!("{}: the write of {value} was refused, and yet it is there", write.key)
+            format!("{}: the write of {value} was rejected, but its value was observed", write.key)
         });
     }
     findings

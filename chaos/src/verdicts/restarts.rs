@@ -1,5 +1,5 @@
-//! No container is started, stopped or replaced because a master died, an agent was restarted, or
-//! Docker hung.
+//! Container stability checker: no container is stopped, restarted or replaced because a master
+//! failed, an agent restarted or Docker hung.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "no container notices a master's death",
-    promise: "while only masters suffer, or agents and Docker daemons that keep their containers, \
-              those that nobody changes keep their ids and their start times",
+    promise: "containers of unchanged pods keep their ids and start times during master faults, \
+              and during agent and Docker faults that leave containers running",
     judge,
 };
 

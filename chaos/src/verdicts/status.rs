@@ -1,5 +1,6 @@
-//! `quorate status` is truthful. The truth is what the harness knows without it: which masters
-//! were down, and which applied nothing while the others went on.
+//! Status checker: `quorate status` never overstates the cluster's health. Its output is compared
+//! with what the harness knows independently: which masters were down, and which applied nothing
+//! while the others made progress.
 
 use super::{Findings, Promise};
 use crate::evidence::{Evidence, MasterSighting, StatusSample};
@@ -7,8 +8,8 @@ use crate::history::Nanos;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "status is truthful",
-    promise: "`quorate status` never says healthy while a master is down or stuck, and never that \
-              more masters may die than really may",
+    promise: "`quorate status` never reports healthy while a master is down or stuck, and never \
+              overstates how many master failures the cluster tolerates",
     judge,
 };
 
@@ -32,8 +33,8 @@ fn judge(evidence: &Evidence) -> Findings {
         let healthy = sample.health == "healthy";
         findings.expect(sample.tolerance <= tolerance && (!healthy || unusable.is_empty()), || {
             format!(
-                "at {:.1} s it said {:?} with tolerance {}; the tolerance of {total} masters was \
-                 {tolerance}: [{}]",
+                "at {:.1} s status reported {:?} with tolerance {}; the actual tolerance of \
+                 {total} masters was {tolerance}: [{}]",
                 sample.from as f64 / 1e9,
                 sample.health,
                 sample.tolerance,

@@ -1,11 +1,11 @@
-//! Services serve while masters suffer.
+//! Service availability checker: requests to a Service succeed during control-plane faults.
 
 use super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(super) const PROMISE: Promise = Promise {
     name: "services serve without masters",
-    promise: "while only masters suffer, no request to a service fails",
+    promise: "no request to a Service fails during faults that affect only masters",
     judge,
 };
 

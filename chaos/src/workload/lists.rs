@@ -1,4 +1,5 @@
-//! An object that holds a growing list: an append is a compare-and-set of the whole.
+//! Append workload: a ConfigMap holds a growing list, and each append is a compare-and-set of the
+//! whole object.
 
 use quorate_client::WriteOptions;
 use rand::Rng;

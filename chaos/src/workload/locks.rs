@@ -1,5 +1,6 @@
-//! Locks by etcd's API: a key under a lease is the lock, the revision at which it was made is
-//! the fencing token, and whoever holds the lock writes only as long as the key is still that one.
+//! Lock workload over the etcd API. A lock is a key with a lease, and its create revision is the
+//! fencing token. The holder's writes are transactions that succeed only while the key still has
+//! that revision.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What clients do while the cluster is broken, and the book they keep of it.
+//! Client workloads: the concurrent clients and watchers that run during faults, and the shared
+//! history in which they record every request and response.
 
 mod lists;
 mod locks;
@@ -224,7 +225,7 @@ impl Book {
             let kind = config_map_kind();
             match client.delete(kind, NAMESPACE, &name, &options).await {
                 Err(error) if !error.is_not_found() => {
-                    Err(error).with_context(|| format!("deleting {name}"))
+                    Err(error).with_context(|| format!("failed to delete {name}"))
                 }
                 _ => Ok(()),
             }
@@ -266,7 +267,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn acknowledged(answer: Answer<u64>) -> Result<u64> {
     match answer {
         Answer::Done(revision) => Ok(revision),
-        other => bail!("a write to a healthy cluster: {other:?}"),
+        other => bail!("a write failed after all faults were healed: {other:?}"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads of revisions that are past, at one master after the other, and compactions that take them away.
+//! MVCC history workload: reads old revisions from each master in turn, and requests compactions.
 
 use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -1,4 +1,4 @@
-//! Pods as a watch shows them, and the Deployments that make them.
+//! Pod watcher that records every pod change, and manifests for the pod workloads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

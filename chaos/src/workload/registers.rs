@@ -1,4 +1,4 @@
-//! Objects as registers: read, create, write, compare-and-set, delete.
+//! Register workload on ConfigMaps: read, create, update, compare-and-set and delete.
 
 use quorate_client::{DeleteOptions, WriteOptions};
 use rand::Rng;

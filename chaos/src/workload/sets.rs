@@ -1,4 +1,5 @@
-//! Objects with one label as a set: creations, deletions, and lists by label.
+//! Set workload: ConfigMaps that share a label form a set, which clients add to, delete from and
+//! list.
 
 use std::collections::BTreeSet;
 

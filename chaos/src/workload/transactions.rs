@@ -1,4 +1,4 @@
-//! Transactions over the keys of one group, by etcd's API.
+//! Transaction workload over the etcd API: conditional writes to the keys of one group.
 
 use anyhow::{Result, bail};
 use quorate_proto::etcd::etcdserverpb as pb;
@@ -136,7 +136,7 @@ pub(super) async fn delete_all(etcd: &mut Etcd, prefix: &str) -> Result<()> {
     let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestDeleteRange(delete)) };
     match etcd.txn(pb::TxnRequest { success: vec![op], ..pb::TxnRequest::default() }).await {
         Ended::Done(_) => Ok(()),
-        other => bail!("deleting {prefix}: {other:?}"),
+        other => bail!("failed to delete the keys under {prefix}: {other:?}"),
     }
 }
 
@@ -151,7 +151,7 @@ pub(super) async fn read_all(etcd: &mut Etcd) -> Result<Vec<(String, (u64, u64))
     let request = pb::TxnRequest { success: vec![op], ..pb::TxnRequest::default() };
     let response = match etcd.txn(request).await {
         Ended::Done(response) => response,
-        other => bail!("reading all keys: {other:?}"),
+        other => bail!("failed to read all keys: {other:?}"),
     };
     let ranges = response.responses.into_iter().filter_map(|op| match op.response {
         Some(pb::response_op::Response::ResponseRange(range)) => Some(range),

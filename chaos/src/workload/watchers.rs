@@ -1,4 +1,5 @@
-//! Watchers of all objects of the run, from one revision on.
+//! Watch workload: watches the clients' objects and etcd keys from a given revision, and records
+//! every event.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The processes of a [`TestCluster`], one by one: stopped, killed, and started again.
+//! Process faults for a [`TestCluster`]: signals, kills and restarts individual masters and agents,
+//! skews their clocks, and sets up the proxy for network faults.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -40,7 +41,8 @@ impl TestCluster {
     pub fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
         ensure!(self.is_alive(pid), "{name} (process {pid}) is not running");
-        kill(Pid::from_raw(pid), signal).with_context(|| format!("{signal} to {name} ({pid})"))
+        kill(Pid::from_raw(pid), signal)
+            .with_context(|| format!("failed to send {signal} to {name} ({pid})"))
     }
 
     /// Does a process run?
@@ -71,8 +73,8 @@ impl TestCluster {
     }
 
     async fn wait_pid_ended(&self, name: &str, pid: i32) -> Result<()> {
-        wait_for(&format!("end of {name}"), PATIENCE, async || {
-            ensure!(self.is_gone(pid), "process {pid} is still there");
+        wait_for(&format!("exit of {name}"), PATIENCE, async || {
+            ensure!(self.is_gone(pid), "process {pid} is still running");
             Ok(())
         })
         .await
@@ -170,8 +172,8 @@ impl TestCluster {
             return Ok(());
         }
         let mut command = self.command(name, binary, &self.command_of(name)?)?;
-        let mut child = command.spawn().with_context(|| format!("starting {name}"))?;
-        let pid = child.id().with_context(|| format!("{name} ended at once"))?;
+        let mut child = command.spawn().with_context(|| format!("failed to start {name}"))?;
+        let pid = child.id().with_context(|| format!("{name} exited immediately"))?;
         // Task "reaper": without it a killed process would stay as a zombie.
         tokio::spawn(async move { child.wait().await });
         std::fs::write(self.dir.join(name).join("pid"), format!("{pid}\n"))?;
@@ -215,7 +217,7 @@ impl TestCluster {
         let paused = self.signal(name, Signal::SIGSTOP).is_ok();
         let copied = async {
             wait_for(&format!("{name} is paused"), PATIENCE, async || {
-                ensure!(self.is_paused(name) || !self.runs(name)?, "it runs");
+                ensure!(self.is_paused(name) || !self.runs(name)?, "it is still running");
                 Ok(())
             })
             .await?;

@@ -1,4 +1,4 @@
-//! For unit tests: an address where nobody listens.
+//! Unit test helper that reserves a local address on which nothing listens.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -1,4 +1,5 @@
-//! [`TestCluster`]: a local cluster of real processes that can be broken on purpose.
+//! Test cluster: [`TestCluster`] starts a local cluster of real processes, heals it after injected
+//! faults, and removes it when dropped.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -198,7 +199,7 @@ impl TestCluster {
     /// When the folder has no cluster, or one of its processes does not run.
     pub fn attach(dir: &Path) -> Result<Self> {
         let dir = std::fs::canonicalize(dir)
-            .with_context(|| format!("the folder of the cluster, {}", dir.display()))?;
+            .with_context(|| format!("failed to open the cluster directory {}", dir.display()))?;
         let cluster = Self {
             binary: process::binary()?,
             cluster_id: ClusterFile::load(&dir)?.cluster_id,
@@ -224,8 +225,8 @@ impl TestCluster {
         let folder = cluster.dir.display();
         ensure!(
             idle.is_empty(),
-            "of the cluster in {folder} there do not run: {}; `quorate up --dir {folder}` starts \
-             them",
+            "the cluster in {folder} has stopped processes: {}; start them with `quorate up --dir \
+             {folder}`",
             idle.join(", ")
         );
         cluster.remember_commands()?;
@@ -280,7 +281,7 @@ impl TestCluster {
             let file = self.file()?;
             for master in &file.masters {
                 let status = self.status_of(&master.name).await?;
-                ensure!(!status.leader.is_empty(), "{} knows no leader", master.name);
+                ensure!(!status.leader.is_empty(), "{} has no leader", master.name);
             }
             let nodes: Vec<Node> = self.client()?.list_as(&ListOptions::default()).await?;
             let ready = nodes.iter().filter(|node| node::is_ready(node)).count();

@@ -1,5 +1,4 @@
-//! What Docker itself says about a cluster's containers, seen through the `docker` command:
-//! independent of what Quorate believes.
+//! Docker CLI wrapper. Tests use it to inspect containers independently of what Quorate reports.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -93,7 +92,8 @@ impl Daemon {
         let mut args = vec!["inspect".to_owned(), "--type=container".to_owned()];
         args.extend_from_slice(ids);
         let text = self.run(&args).await?;
-        let inspected: Vec<Inspected> = serde_json::from_str(&text).context("docker inspect")?;
+        let inspected: Vec<Inspected> =
+            serde_json::from_str(&text).context("failed to parse the output of docker inspect")?;
         let mut containers: Vec<Container> = inspected.into_iter().map(container).collect();
         containers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(containers)
@@ -125,8 +125,8 @@ impl Daemon {
         let child = command.args(args).stdin(Stdio::null()).kill_on_drop(true).output();
         let output = tokio::time::timeout(LIMIT, child)
             .await
-            .with_context(|| format!("docker {} did not end", args[0]))?
-            .context("running docker")?;
+            .with_context(|| format!("docker {} timed out", args[0]))?
+            .context("failed to run docker")?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "docker {}: {}", args.join(" "), stderr.trim());
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -1,4 +1,5 @@
-//! Debian's etcd on this machine, to compare with.
+//! Local etcd cluster (Debian's `etcd-server`), the baseline for benchmarks and compatibility
+//! tests.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;
@@ -85,7 +86,8 @@ impl EtcdCluster {
             .stderr(OpenOptions::new().create(true).append(true).open(log)?)
             .spawn()
             .context(
-                "starting etcd, of Debian's package etcd-server (deploy/install-deps.sh --etcd)",
+                "failed to start etcd; install Debian's etcd-server (deploy/install-deps.sh \
+                 --etcd)",
             )?;
         self.lock().insert(name(number), child);
         Ok(())
@@ -150,7 +152,7 @@ impl EtcdCluster {
     /// # Errors
     /// When there is no such process.
     pub fn signal(&self, name: &str, signal: Signal) -> Result<()> {
-        let pid = *self.pids().get(name).with_context(|| format!("no {name}"))?;
+        let pid = *self.pids().get(name).with_context(|| format!("no etcd member {name}"))?;
         Ok(kill(Pid::from_raw(pid), signal)?)
     }
 
@@ -160,10 +162,10 @@ impl EtcdCluster {
     /// When it does not end, or there is none of that name.
     pub async fn start_again(&self, member: &str) -> Result<()> {
         let number = (1..=self.members).find(|number| name(*number) == member);
-        let number = number.with_context(|| format!("no {member}"))?;
-        wait_for(&format!("end of {member}"), PATIENCE, async || {
+        let number = number.with_context(|| format!("no etcd member {member}"))?;
+        wait_for(&format!("exit of {member}"), PATIENCE, async || {
             let ended = self.lock().get_mut(member).map(Child::try_wait).transpose()?.flatten();
-            ensure!(ended.is_some(), "it still runs");
+            ensure!(ended.is_some(), "it is still running");
             Ok(())
         })
         .await?;
@@ -178,7 +180,7 @@ impl EtcdCluster {
         let mut processes = self.lock();
         for (name, child) in &mut *processes {
             let ended = child.try_wait()?;
-            ensure!(ended.is_none(), "{name} ended by itself: {ended:?}");
+            ensure!(ended.is_none(), "{name} exited unexpectedly: {ended:?}");
             child.kill()?;
             child.wait()?;
         }
@@ -205,7 +207,7 @@ impl EtcdCluster {
         let members = cluster.member_list(pb::MemberListRequest::default()).await?.into_inner();
         let name = name(self.members);
         let last = members.members.into_iter().find(|member| member.name == name);
-        let id = last.with_context(|| format!("no {name}"))?.id;
+        let id = last.with_context(|| format!("no etcd member {name}"))?.id;
         // Members are not changed until all have been connected for some seconds.
         wait_for("removal of a member", PATIENCE, async || {
             Ok(cluster.member_remove(pb::MemberRemoveRequest { id }).await.map(drop)?)
@@ -216,7 +218,7 @@ impl EtcdCluster {
         std::fs::remove_dir_all(self.data(self.members))?;
         let peer_ur_ls = vec![self.public(peer(self.base(), self.members))];
         let request = pb::MemberAddRequest { peer_ur_ls, ..Default::default() };
-        wait_for("admission of a member", PATIENCE, async || {
+        wait_for("addition of a member", PATIENCE, async || {
             Ok(cluster.member_add(request.clone()).await.map(drop)?)
         })
         .await?;

@@ -1,4 +1,4 @@
-//! Debian's etcdctl.
+//! Wrapper that runs Debian's `etcdctl`.
 
 use std::ffi::OsStr;
 

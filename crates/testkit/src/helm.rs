@@ -1,4 +1,4 @@
-//! Real Helm against a test cluster.
+//! Wrapper that runs the real Helm binary against a test cluster.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The smallest HTTP client that does: one GET per connection.
+//! Minimal HTTP client: one GET request per connection.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,8 +19,8 @@ pub enum HttpError {
 impl std::fmt::Display for HttpError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Connect(reason) => write!(f, "connecting: {reason}"),
-            Self::Answer(reason) => write!(f, "waiting for the answer: {reason}"),
+            Self::Connect(reason) => write!(f, "failed to connect: {reason}"),
+            Self::Answer(reason) => write!(f, "request failed: {reason}"),
         }
     }
 }
@@ -40,7 +40,7 @@ pub async fn get(address: SocketAddr, path: &str, limit: Duration) -> Result<Str
     match tokio::time::timeout(limit, exchange(&mut stream, address, path)).await {
         Ok(Ok(answer)) => body(&answer),
         Ok(Err(error)) => Err(HttpError::Answer(error.to_string())),
-        Err(_) => Err(HttpError::Answer(format!("no answer within {limit:?}"))),
+        Err(_) => Err(HttpError::Answer(format!("no response within {limit:?}"))),
     }
 }
 
@@ -58,7 +58,7 @@ async fn exchange(
 
 fn body(answer: &str) -> Result<String, HttpError> {
     let Some((head, body)) = answer.split_once("\r\n\r\n") else {
-        return Err(HttpError::Answer(format!("cut short after {} bytes", answer.len())));
+        return Err(HttpError::Answer(format!("response truncated after {} bytes", answer.len())));
     };
     let status = head.lines().next().unwrap_or_default();
     if status.split(' ').nth(1) != Some("200") {

@@ -1,4 +1,4 @@
-//! Images for the demo and the tests, built from scratch: no registry is asked.
+//! Container images for the demo and the tests, built from busybox without a registry.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -34,8 +34,8 @@ pub async fn build_web_image(tag: &str) -> Result<()> {
 /// # Errors
 /// As [`build_web_image`].
 pub async fn build_web_image_for(daemon: &Daemon, tag: &str) -> Result<()> {
-    let context = tempfile::tempdir().context("making a folder for the image")?;
-    write_context(context.path()).context("writing the image's files")?;
+    let context = tempfile::tempdir().context("failed to create the image's build directory")?;
+    write_context(context.path()).context("failed to write the image's files")?;
     let folder = context.path().display().to_string();
     let args = ["build", "--quiet", "--network=none", "-t", tag, &folder];
     daemon.run(&args.map(str::to_owned)).await?;
@@ -67,5 +67,5 @@ fn busybox() -> Result<PathBuf> {
         .chain(["/bin".into(), "/usr/bin".into()])
         .map(|dir| dir.join("busybox"))
         .find(|file| file.is_file())
-        .context("no busybox: deploy/install-deps.sh installs it (package busybox-static)")
+        .context("busybox not found; run deploy/install-deps.sh (package busybox-static)")
 }

@@ -1,10 +1,11 @@
-//! A [`TestCluster`] installed as docs/production.md says: `quorate init` on one host, `quorate join`
-//! on the others, each with `--no-start`, and the printed commands run there.
+//! Installed clusters: a [`TestCluster`] set up as in production. Runs `quorate init` on one
+//! simulated host and `quorate join` on the others, each with `--no-start`, and then the commands
+//! that they print.
 //!
-//! Every master and every node has a host of its own. Its settings are in `NAME/etc` of the
-//! cluster's directory, its data in `NAME/master` or `NAME/agent`. `admin/` is an administrator's
-//! copy of a master's settings: the command line uses it, and may change it. The `cluster.json`
-//! beside these is the test's own record.
+//! Every master and node has its own host. Its configuration is in `NAME/etc` under the cluster's
+//! directory, and its data in `NAME/master` or `NAME/agent`. `admin/` is an administrator's copy of
+//! a master's configuration, which the CLI uses and may change. The `cluster.json` next to these is
+//! the test's own record.
 
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -158,7 +159,10 @@ impl TestCluster {
         let moved = |arg: String| if arg == old { new.clone() } else { arg.replace(&from, &to) };
         let args: Vec<String> = self.command_of(node)?.into_iter().map(moved).collect();
         let mut command = self.command(SPARE_HOST, &self.binary, &args)?;
-        command.kill_on_drop(true).spawn().with_context(|| format!("starting a clone of {node}"))
+        command
+            .kill_on_drop(true)
+            .spawn()
+            .with_context(|| format!("failed to start a clone of {node}"))
     }
 
     /// Removes the settings and data of whatever ran on the spare host; returns its directory.

@@ -1,4 +1,4 @@
-//! Kubernetes' own API server, with the masters of a test cluster as its etcd.
+//! Wrapper that runs the real kube-apiserver, with the masters of a test cluster as its etcd.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -71,7 +71,7 @@ impl KubeApiserver {
             .stderr(log)
             .kill_on_drop(true)
             .spawn()
-            .context("starting kube-apiserver")?;
+            .context("failed to start kube-apiserver")?;
         let kubeconfig = format!(
             "apiVersion: v1\nkind: Config\ncurrent-context: it\n\
              clusters: [{{name: it, cluster: {{server: 'https://127.0.0.1:{port}', \

@@ -1,4 +1,4 @@
-//! Real kubectl, of several versions, against a test cluster.
+//! Wrapper that runs real kubectl binaries, of several versions, against a test cluster.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -42,7 +42,7 @@ impl Kubectl {
         }
         let minor = |kubectl: &Self| kubectl.version.split('.').nth(1).map(str::parse::<u32>);
         all.sort_by_key(|kubectl| std::cmp::Reverse(minor(kubectl).and_then(Result::ok)));
-        ensure!(!all.is_empty(), "no kubectl: run deploy/install-kubectl.sh");
+        ensure!(!all.is_empty(), "kubectl not found; run deploy/install-kubectl.sh");
         Ok(all)
     }
 
@@ -51,7 +51,7 @@ impl Kubectl {
     /// # Errors
     /// As [`Self::all`].
     pub async fn newest(cluster: &TestCluster) -> Result<Self> {
-        Self::all(cluster).await?.into_iter().next().context("no kubectl")
+        Self::all(cluster).await?.into_iter().next().context("kubectl not found")
     }
 
     async fn open(program: &Path, cluster: &TestCluster) -> Result<Self> {
@@ -65,7 +65,8 @@ impl Kubectl {
         let version = kubectl.run(&["version", "--client", "-o", "json"]).await?.json()?;
         let part = |name: &str| version["clientVersion"][name].as_str().map(str::to_owned);
         let parts = part("major").zip(part("minor"));
-        let (major, minor) = parts.with_context(|| format!("no version: {version}"))?;
+        let (major, minor) =
+            parts.with_context(|| format!("kubectl reported no client version: {version}"))?;
         kubectl.version = format!("{major}.{}", minor.trim_end_matches('+'));
         Ok(kubectl)
     }
@@ -124,12 +125,13 @@ impl Kubectl {
         }
         let name = format!("kubectl({}) {}", self.version, args.join(" "));
         let start = Instant::now();
-        let mut child = command.spawn().with_context(|| format!("running {name}"))?;
+        let mut child = command.spawn().with_context(|| format!("failed to run {name}"))?;
         if let (Some(text), Some(mut pipe)) = (stdin, child.stdin.take()) {
-            pipe.write_all(text.as_bytes()).await.context("writing to kubectl")?;
+            pipe.write_all(text.as_bytes()).await.context("failed to write to kubectl")?;
         }
         let ended = tokio::time::timeout(LIMIT, child.wait_with_output());
-        let output = ended.await.with_context(|| format!("`{name}`: not within {LIMIT:?}"))??;
+        let output =
+            ended.await.with_context(|| format!("`{name}` timed out after {LIMIT:?}"))??;
         Ok(Output {
             command: name,
             code: output.status.code(),
@@ -160,14 +162,16 @@ impl Kubectl {
     /// # Errors
     /// When it cannot be run.
     pub fn spawn(&self, args: &[&str]) -> Result<Child> {
-        self.command(args).spawn().with_context(|| format!("running kubectl {}", args.join(" ")))
+        self.command(args)
+            .spawn()
+            .with_context(|| format!("failed to run kubectl {}", args.join(" ")))
     }
 }
 
 fn installed() -> Result<Vec<PathBuf>> {
     let folder = match std::env::var_os("QUORATE_KUBECTL_DIR") {
         Some(folder) => PathBuf::from(folder),
-        None => PathBuf::from(std::env::var_os("HOME").context("no HOME")?)
+        None => PathBuf::from(std::env::var_os("HOME").context("HOME is not set")?)
             .join(".cache/quorate-kubectl"),
     };
     let Ok(entries) = std::fs::read_dir(&folder) else { return Ok(Vec::new()) };

@@ -1,5 +1,6 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
-#![cfg_attr(not(doc), doc = "See OVERVIEW.md. (Who edits it need not compile.)")]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod breaking;
 #[cfg(test)]

@@ -1,12 +1,11 @@
-//! [`Links`]: a proxy of ours in front of every master, so that each connection between two
-//! processes can be cut, slowed or made to lose what it carries. The kernel here has no netem.
+//! Fault-injection TCP proxy. [`Links`] sits in front of every master, so that traffic between any
+//! two processes can be blocked, delayed or made lossy without the kernel's netem.
 //!
-//! Each master is reached at an address of the proxy and listens on another. Who is at the
-//! other end of a connection is read from `/proc`: the process that owns the socket. What is
-//! cut behaves like a network that drops every packet: nothing arrives, nothing is refused, and
-//! when it heals the bytes on their way arrive late, as TCP's retransmissions would. Only the
-//! handshake of a connection comes before it is known whose it is: it is answered, unless all who
-//! connect to that port are cut off.
+//! Each master advertises an address of the proxy and listens on another. The proxy identifies the
+//! caller by looking up the socket's owner in `/proc`. A cut link behaves like a network that drops
+//! every packet: nothing arrives and nothing is refused, and after healing the bytes in flight
+//! arrive late, like TCP retransmissions. The caller is not yet known during the TCP handshake, so
+//! the handshake succeeds unless all callers of that port are cut off.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -185,7 +184,10 @@ impl Proxy {
             match TcpListener::bind(self.destination.advertised).await {
                 Ok(listener) => self.serve(listener).await,
                 Err(error) => {
-                    eprintln!("links: {}: {error}", self.destination.advertised);
+                    eprintln!(
+                        "proxy: failed to listen on {}: {error}",
+                        self.destination.advertised
+                    );
                     sleep(CONNECT).await;
                 }
             }
@@ -235,7 +237,7 @@ impl Proxy {
         let socket = SockRef::from(listener);
         if others.peek().is_some() && others.all(|other| cut(other, name) || cut(name, other)) {
             if let Err(error) = socket.attach_filter(&DROP_SYN) {
-                eprintln!("links: {advertised} goes on taking connections: {error}");
+                eprintln!("proxy: failed to block new connections to {advertised}: {error}");
             }
         } else {
             // It fails when there is none.

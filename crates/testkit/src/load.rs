@@ -1,4 +1,4 @@
-//! A load generator: asks a service over HTTP all the time, and counts.
+//! HTTP load generator: sends requests to a Service continuously and counts failures.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -128,7 +128,7 @@ async fn ask(shared: &Shared, addresses: &[SocketAddr], path: &str, expected: &s
                 break;
             }
             Ok(body) => {
-                result = Err(format!("{address}: wrong answer: {body:?}"));
+                result = Err(format!("{address}: unexpected response: {body:?}"));
                 break;
             }
             Err(error @ HttpError::Connect(_)) => result = Err(format!("{address}: {error}")),

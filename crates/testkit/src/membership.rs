@@ -1,7 +1,7 @@
-//! Masters of a [`TestCluster`] that are removed for good, and new ones in their place.
+//! Membership changes for a [`TestCluster`]: removes masters permanently and adds replacements.
 //!
-//! A place is what stays: ports, and the proxy in front of them. Who has it changes its name:
-//! after `m1` comes `m1-2`, for no name is used twice.
+//! A replacement reuses the removed master's slot: its ports and the proxy in front of them. Member
+//! names are never reused, so `m1` is followed by `m1-2`.
 
 use std::path::{Path, PathBuf};
 use std::sync::PoisonError;
@@ -116,7 +116,10 @@ impl TestCluster {
     /// # Errors
     /// When no port is left for it.
     pub fn new_place(&self) -> Result<Vacancy> {
-        ensure!(self.spare_place, "this cluster was started without room for one more master");
+        ensure!(
+            self.spare_place,
+            "this cluster was started without a spare slot for another master"
+        );
         let file: Value = serde_json::from_slice(&std::fs::read(self.dir.join("cluster.json"))?)?;
         let masters = file["masters"].as_array().context("masters")?;
         let model = masters.first().context("no master")?;
@@ -174,7 +177,7 @@ impl TestCluster {
             learner: false,
         };
         let mut asked_before = false;
-        wait_for(&format!("admission of {name}"), PATIENCE, async || {
+        wait_for(&format!("addition of {name}"), PATIENCE, async || {
             let added = self.admin()?.add_member(request.clone()).await;
             match added {
                 // An earlier attempt whose answer was lost.
@@ -222,14 +225,14 @@ impl TestCluster {
     /// # Errors
     /// When that does not come about.
     pub async fn wait_voter(&self, name: &str) -> Result<()> {
-        wait_for(&format!("{name} has a vote"), PATIENCE, async || {
+        wait_for(&format!("{name} is promoted to voter"), PATIENCE, async || {
             let members = self.admin()?.members().await?;
             let member = members.iter().find(|member| member.name == name);
-            let member = member.with_context(|| format!("{name} is no member"))?;
+            let member = member.with_context(|| format!("{name} is not a member"))?;
             ensure!(!member.learner, "{name} is a learner");
             // The leader alone knows it, and of itself it knows nothing.
             let lag = member.lag.unwrap_or(0);
-            ensure!(lag < CAUGHT_UP, "{name} is behind by {lag}");
+            ensure!(lag < CAUGHT_UP, "{name} is {lag} log entries behind");
             Ok(())
         })
         .await

@@ -1,4 +1,5 @@
-//! Nodes of a [`TestCluster`]: on this machine's Docker, or each on a host of its own.
+//! Nodes of a [`TestCluster`] and their containers. Nodes share the local Docker daemon, or each
+//! runs on a simulated host.
 
 use std::time::Duration;
 
@@ -46,7 +47,7 @@ pub(crate) async fn start_hosts(
     }
     ensure!(
         options.links && options.insecure,
-        "nodes on hosts of their own reach the masters through the proxy, in plain HTTP only"
+        "nodes on simulated hosts need the proxy (`links`) and plain HTTP (`insecure`)"
     );
     let ports = public_ports(port_base, places);
     Hosts::start(port_base, &names(options.nodes), &ports).await.map(Some)
@@ -131,7 +132,7 @@ impl TestCluster {
     /// # Errors
     /// When it has none of its own.
     pub fn host(&self, node: &str) -> Result<&Host> {
-        self.own_host(node).with_context(|| format!("{node} has no host of its own"))
+        self.own_host(node).with_context(|| format!("{node} does not run on a simulated host"))
     }
 
     pub(crate) fn own_host(&self, node: &str) -> Option<&Host> {
@@ -173,7 +174,7 @@ impl TestCluster {
             })?;
             self.start_again(node)?;
         }
-        self.wait("every node has a range for its pods", async || {
+        self.wait("every node has a pod CIDR", async || {
             let ranges = self.pod_ranges().await?;
             ensure!(ranges.len() == hosts.all().count(), "{ranges:?}");
             Ok(())

@@ -1,4 +1,4 @@
-//! Port ranges for clusters that run side by side.
+//! Port range reservation, so that test clusters can run in parallel.
 
 use std::fs::{File, OpenOptions};
 use std::net::{Ipv4Addr, TcpListener, ToSocketAddrs};
@@ -34,7 +34,7 @@ impl PortBase {
                 return Ok(Self { base, _lock: lock });
             }
         }
-        bail!("no free range of ports from {FIRST} on: are many clusters running?")
+        bail!("no free port range at or above {FIRST}; too many test clusters may be running")
     }
 
     /// The number for `quorate up --port-base`.
@@ -57,7 +57,7 @@ fn lock(base: u16) -> Result<Option<Flock<File>>> {
         .truncate(false)
         .write(true)
         .open(&path)
-        .with_context(|| format!("opening {}", path.display()))?;
+        .with_context(|| format!("failed to open {}", path.display()))?;
     Ok(Flock::lock(file, FlockArg::LockExclusiveNonblock).ok())
 }
 
@@ -73,7 +73,8 @@ pub(crate) fn is_free(address: impl ToSocketAddrs) -> bool {
 
 fn lock_folder() -> Result<PathBuf> {
     let folder = std::env::temp_dir().join(format!("quorate-ports-{}", nix::unistd::getuid()));
-    std::fs::create_dir_all(&folder).with_context(|| format!("making {}", folder.display()))?;
+    std::fs::create_dir_all(&folder)
+        .with_context(|| format!("failed to create {}", folder.display()))?;
     Ok(folder)
 }
 

@@ -1,4 +1,5 @@
-//! The `quorate` binary as a process: found, run, and judged by what it prints.
+//! Subprocess helpers: locate the `quorate` binary, run commands with a timeout, assert on their
+//! output, and read process state from `/proc`.
 
 use std::ffi::OsStr;
 use std::path::PathBuf;
@@ -20,11 +21,11 @@ const LIMIT: Duration = Duration::from_secs(90);
 pub(crate) fn installed(variable: &str, place: &str, script: &str) -> Result<PathBuf> {
     let program = match std::env::var_os(variable) {
         Some(path) => PathBuf::from(path),
-        None => {
-            PathBuf::from(std::env::var_os("HOME").context("no HOME")?).join(".cache").join(place)
-        }
+        None => PathBuf::from(std::env::var_os("HOME").context("HOME is not set")?)
+            .join(".cache")
+            .join(place),
     };
-    ensure!(program.is_file(), "no {}: run deploy/{script}", program.display());
+    ensure!(program.is_file(), "{} not found; run deploy/{script}", program.display());
     Ok(program)
 }
 
@@ -35,10 +36,10 @@ pub(crate) fn installed(variable: &str, place: &str, script: &str) -> Result<Pat
 pub fn binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("QUORATE_BIN") {
         let path = PathBuf::from(path);
-        ensure!(path.is_file(), "QUORATE_BIN names {}, which is no file", path.display());
+        ensure!(path.is_file(), "QUORATE_BIN names {}, which is not a file", path.display());
         return Ok(path);
     }
-    let own = std::env::current_exe().context("where this program is")?;
+    let own = std::env::current_exe().context("failed to locate the current executable")?;
     // target/debug/quorate-demo, or target/debug/deps/basics-0123456789abcdef
     let found =
         own.ancestors().skip(1).take(2).map(|dir| dir.join("quorate")).find(|p| p.is_file());
@@ -86,7 +87,7 @@ pub const TICKS: f64 = 100.0;
 pub fn processor_seconds(pid: i32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // utime and stime are fields 14 and 15; the name before them may hold spaces.
-    let rest = stat.rsplit_once(')').context("no process")?.1;
+    let rest = stat.rsplit_once(')').context("failed to parse the process's stat file")?.1;
     let ticks = rest.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
     Ok(ticks.sum::<Result<f64, _>>()? / TICKS)
 }
@@ -166,7 +167,7 @@ impl std::fmt::Display for Output {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.code {
             Some(code) => write!(f, "`{}` exited {code}", self.command)?,
-            None => write!(f, "`{}` was ended by a signal", self.command)?,
+            None => write!(f, "`{}` was killed by a signal", self.command)?,
         }
         write!(f, " after {:.1?}", self.elapsed)?;
         for (name, text) in [("stdout", &self.stdout), ("stderr", &self.stderr)] {
@@ -213,16 +214,16 @@ pub async fn run_within<S: AsRef<OsStr>>(
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .with_context(|| format!("starting `{command}`"))?;
+        .with_context(|| format!("failed to start `{command}`"))?;
     if let (Some(text), Some(mut stdin)) = (input, child.stdin.take()) {
         use tokio::io::AsyncWriteExt;
         // A command that fails early closes its input: its message counts, not ours.
         let _ = stdin.write_all(text.as_bytes()).await;
     }
     let Ok(ended) = tokio::time::timeout(limit, child.wait_with_output()).await else {
-        bail!("`{command}` did not end within {limit:?}");
+        bail!("`{command}` timed out after {limit:?}");
     };
-    let ended = ended.with_context(|| format!("waiting for `{command}`"))?;
+    let ended = ended.with_context(|| format!("failed to wait for `{command}`"))?;
     Ok(Output {
         command,
         code: ended.status.code(),

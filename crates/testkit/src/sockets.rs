@@ -1,4 +1,4 @@
-//! Which process owns a TCP connection, from `/proc`.
+//! Socket owner lookup: finds the process behind a TCP connection through `/proc`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! What a [`TestCluster`] says of itself: its masters, its pods, its logs.
+//! State queries for a [`TestCluster`]: master status, the leader, pods and log tails.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -70,7 +70,7 @@ impl TestCluster {
                 return Ok(master.name);
             }
         }
-        bail!("no master leads")
+        bail!("no master is the leader")
     }
 
     /// Waits until a master other than `not` leads.
@@ -80,7 +80,7 @@ impl TestCluster {
     pub async fn wait_leader(&self, not: &str) -> Result<String> {
         self.wait("a (new) leader", async || {
             let leader = self.leader_now().await?;
-            ensure!(leader != not, "{not} still leads");
+            ensure!(leader != not, "{not} is still the leader");
             Ok(leader)
         })
         .await
@@ -148,7 +148,7 @@ impl TestCluster {
 
     /// State and ends of logs, for error messages.
     pub async fn describe(&self) -> String {
-        let mut text = String::from("--- the cluster at that moment");
+        let mut text = String::from("--- cluster state at the time of the failure");
         for args in [&["status"][..], &["get", "pods", "-A", "-o", "wide"], &["get", "nodes"]] {
             match self.quorate(args).await {
                 Ok(output) => text.push_str(&format!("\n{output}")),

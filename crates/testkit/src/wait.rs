@@ -1,4 +1,5 @@
-//! Waiting on conditions: every wait has a deadline and says what it waited for.
+//! Polling helper: waits for a condition with a deadline, and names the condition when it times
+//! out.
 
 use std::time::{Duration, Instant};
 
@@ -25,10 +26,10 @@ pub async fn wait_for<T>(
         let reason = match tokio::time::timeout(LOOK, look()).await {
             Ok(Ok(value)) => return Ok((value, start.elapsed())),
             Ok(Err(reason)) => format!("{reason:#}"),
-            Err(_) => format!("no answer within {LOOK:?}"),
+            Err(_) => format!("the check did not return within {LOOK:?}"),
         };
         if start.elapsed() >= deadline {
-            bail!("{what}: not within {deadline:?}; at last: {reason}");
+            bail!("timed out after {deadline:?} waiting for: {what}; last error: {reason}");
         }
         tokio::time::sleep(PAUSE).await;
     }

@@ -1,4 +1,5 @@
-//! Writers that remember what was acknowledged, so that it can be asked for later.
+//! Background writers that record which writes were acknowledged, so that a test can verify
+//! afterwards that none was lost.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -171,9 +172,9 @@ pub async fn check(client: &Client, label: &str, journal: &Journal) -> Result<()
     }
     for name in found.keys() {
         let refused = journal.refused.get(name);
-        ensure!(refused.is_none(), "{name} is there, but was refused: {refused:?}");
+        ensure!(refused.is_none(), "{name} exists, but its creation was rejected: {refused:?}");
         let known = journal.acknowledged.contains_key(name) || journal.unknown.contains_key(name);
-        ensure!(known, "{name} is there, but nobody wrote it");
+        ensure!(known, "{name} exists, but no writer created it");
     }
     Ok(())
 }

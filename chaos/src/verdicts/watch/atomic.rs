@@ -1,4 +1,4 @@
-//! A revision is never split.
+//! Watch atomicity checker: the events of one revision are delivered together.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use crate::evidence::{Evidence, WatchItem};
 
 pub(in crate::verdicts) const PROMISE: Promise = Promise {
     name: "watch: atomic",
-    promise: "all events of one revision come together: nothing of another revision, and no \
-              bookmark, comes between them",
+    promise: "the events of one revision are delivered together, with no other event or bookmark \
+              between them",
     judge,
 };
 
@@ -33,7 +33,10 @@ fn judge(evidence: &Evidence) -> Findings {
             }
             let first = *groups.entry(*revision).or_insert(group);
             findings.expect(first == group, || {
-                format!("{}: {key} came apart from the rest of revision {revision}", log.name)
+                format!(
+                    "{}: {key} was delivered separately from the rest of revision {revision}",
+                    log.name
+                )
             });
         }
     }

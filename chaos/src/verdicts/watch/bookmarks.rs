@@ -1,11 +1,11 @@
-//! A bookmark is never ahead of events.
+//! Watch bookmark checker: a bookmark never overtakes an event that it covers.
 
 use super::super::{Findings, Promise};
 use crate::evidence::{Evidence, WatchItem};
 
 pub(in crate::verdicts) const PROMISE: Promise = Promise {
     name: "watch: bookmarks",
-    promise: "after a bookmark nothing comes that it has said to be complete",
+    promise: "no event at or below a bookmark's revision is delivered after the bookmark",
     judge,
 };
 
@@ -21,7 +21,8 @@ fn judge(evidence: &Evidence) -> Findings {
                 }
                 WatchItem::Change { revision, key, .. } if *revision <= complete => {
                     findings.violation(format!(
-                        "{}: {key} at revision {revision} came after the bookmark {complete}",
+                        "{}: {key} at revision {revision} was delivered after the bookmark at \
+                         revision {complete}",
                         log.name
                     ));
                 }

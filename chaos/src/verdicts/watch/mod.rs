@@ -1,5 +1,5 @@
-//! What a watch promises (etcd's words: ordered, unique, reliable, atomic, resumable,
-//! bookmarkable). One file per promise.
+//! Watch checkers, one file per guarantee. They follow etcd's watch guarantees (ordered, unique,
+//! reliable, atomic, resumable, bookmarkable), and also check previous values.
 
 pub(super) mod atomic;
 pub(super) mod bookmarks;

@@ -1,4 +1,4 @@
-//! Previous values are the values before.
+//! Watch `prev_kv` checker: an event's previous value is the value of the key's preceding event.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use crate::evidence::{Evidence, WatchItem};
 
 pub(in crate::verdicts) const PROMISE: Promise = Promise {
     name: "watch: previous values",
-    promise: "the previous value of an event is what the event before it left; only an event \
-              at the revision of a compaction may have none",
+    promise: "an event's previous value is the value of the key's preceding event; it may be \
+              missing only at a compaction revision",
     judge,
 };
 
@@ -24,8 +24,8 @@ fn judge(evidence: &Evidence) -> Findings {
             let compacted = || evidence.compactions.iter().any(|to| to.revision == *revision);
             findings.expect(*previous == before || previous.is_none() && compacted(), || {
                 format!(
-                    "{}: {key} at revision {revision} said {previous:?} was there before, and it \
-                     was {before:?}",
+                    "{}: {key} at revision {revision} reported the previous value {previous:?}; \
+                     expected {before:?}",
                     log.name
                 )
             });

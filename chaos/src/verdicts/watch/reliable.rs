@@ -1,4 +1,4 @@
-//! No event is missed, and all watchers are told the same.
+//! Watch reliability checker: no event is missed, and all watchers see the same events.
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use crate::evidence::Evidence;
 
 pub(in crate::verdicts) const PROMISE: Promise = Promise {
     name: "watch: reliable",
-    promise: "every acknowledged write comes to every watch of its key, with its value, and a \
-              watch that has seen an event is not contradicted by another",
+    promise: "every acknowledged write is delivered with its value to every watch on its key, and \
+              no two watches contradict each other",
     judge,
 };
 
@@ -24,7 +24,8 @@ fn judge(evidence: &Evidence) -> Findings {
             let known = *truth.entry((revision, key)).or_insert(value);
             findings.expect(known == value, || {
                 format!(
-                    "{}: {key} became {value:?} at revision {revision}, and {known:?} elsewhere",
+                    "{}: {key} became {value:?} at revision {revision}, but another client saw \
+                     {known:?}",
                     log.name
                 )
             });
@@ -43,8 +44,8 @@ fn judge(evidence: &Evidence) -> Findings {
             }
             findings.expect(seen.contains_key(&(*revision, *key)), || {
                 format!(
-                    "{}: {key} became {value:?} at revision {revision}, and the watch, complete \
-                     up to {complete}, did not say so",
+                    "{}: {key} became {value:?} at revision {revision}, but the watch reached \
+                     revision {complete} without that event",
                     log.name
                 )
             });

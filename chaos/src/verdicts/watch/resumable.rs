@@ -1,12 +1,12 @@
-//! A watch that broke goes on exactly where it was.
+//! Watch resume checker: an interrupted watch continues after the revision that it was resumed
+//! from.
 
 use super::super::{Findings, Promise};
 use crate::evidence::{Evidence, WatchItem};
 
 pub(in crate::verdicts) const PROMISE: Promise = Promise {
     name: "watch: resumable",
-    promise: "after a break a watch goes on after the revision it was resumed from, and never \
-              with something older",
+    promise: "a resumed watch delivers nothing older than the revision it was resumed from",
     judge,
 };
 
@@ -21,8 +21,8 @@ fn judge(evidence: &Evidence) -> Findings {
                     let Some(after) = resumed else { continue };
                     findings.expect(*revision > after, || {
                         format!(
-                            "{}: resumed after revision {after}, and {key} at revision \
-                             {revision} came",
+                            "{}: resumed after revision {after}, but received {key} at revision \
+                             {revision}",
                             log.name
                         )
                     });
@@ -31,7 +31,8 @@ fn judge(evidence: &Evidence) -> Findings {
                     let Some(after) = resumed else { continue };
                     findings.expect(*revision >= after, || {
                         format!(
-                            "{}: resumed after revision {after}, and a bookmark said {revision}",
+                            "{}: resumed after revision {after}, but received a bookmark at \
+                             revision {revision}",
                             log.name
                         )
                     });

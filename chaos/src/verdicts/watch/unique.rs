@@ -1,4 +1,4 @@
-//! No event comes twice.
+//! Watch uniqueness checker: no event is delivered twice.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use super::super::{Findings, Promise};
 use crate::evidence::Evidence;
 
 pub(in crate::verdicts) const PROMISE: Promise =
-    Promise { name: "watch: unique", promise: "no event comes twice on one watch", judge };
+    Promise { name: "watch: unique", promise: "no event is delivered twice on one watch", judge };
 
 fn judge(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
@@ -14,7 +14,7 @@ fn judge(evidence: &Evidence) -> Findings {
         let mut seen = BTreeSet::new();
         for (revision, key, _) in log.changes() {
             findings.expect(seen.insert((revision, key)), || {
-                format!("{}: {key} at revision {revision} came twice", log.name)
+                format!("{}: {key} at revision {revision} was delivered twice", log.name)
             });
         }
     }

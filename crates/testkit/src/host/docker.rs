@@ -1,4 +1,4 @@
-//! The Docker daemon of a host, with a containerd of its own.
+//! Docker daemon of a simulated host, with its own containerd.
 
 use std::fs;
 use std::path::PathBuf;
@@ -36,7 +36,8 @@ pub(super) struct Engine {
 impl Engine {
     pub(super) fn new(name: &str, live_restore: bool) -> Result<Self> {
         let folder = remains::folder(name);
-        fs::create_dir_all(&folder).with_context(|| format!("making {}", folder.display()))?;
+        fs::create_dir_all(&folder)
+            .with_context(|| format!("failed to create {}", folder.display()))?;
         Ok(Self { name: name.to_owned(), folder, live_restore, pids: Mutex::default() })
     }
 
@@ -95,7 +96,7 @@ impl Engine {
         let client = self.client();
         let what = format!("Docker answers on {}", self.name);
         let answers = wait_for(&what, PATIENCE, async || {
-            ensure!(self.runs(DOCKERD), "it has ended");
+            ensure!(self.runs(DOCKERD), "dockerd has exited");
             client.run(&["version".to_owned()]).await.map(drop)
         });
         answers.await.map(drop).with_context(|| self.last_words())
@@ -113,7 +114,7 @@ impl Engine {
             .stderr(log)
             .process_group(0)
             .spawn()
-            .with_context(|| format!("starting {program} on {}", self.name))?;
+            .with_context(|| format!("failed to start {program} on {}", self.name))?;
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
         self.pids.lock().unwrap_or_else(PoisonError::into_inner)[which] = pid;
         // Task "reaper": without it a killed daemon would stay as a zombie.
@@ -134,7 +135,9 @@ impl Engine {
     fn signal(&self, signal: Signal) -> Result<()> {
         // First the one that would notice the other's end.
         for which in [DOCKERD, CONTAINERD] {
-            let pid = self.pid(which).with_context(|| format!("Docker of {} ended", self.name))?;
+            let pid = self
+                .pid(which)
+                .with_context(|| format!("Docker on {} is not running", self.name))?;
             kill(Pid::from_raw(pid), signal)?;
         }
         Ok(())
@@ -142,8 +145,8 @@ impl Engine {
 
     pub(super) async fn kill(&self) -> Result<()> {
         self.signal(Signal::SIGKILL)?;
-        wait_for(&format!("the end of Docker on {}", self.name), PATIENCE, async || {
-            ensure!(!self.runs(DOCKERD) && !self.runs(CONTAINERD), "it is still there");
+        wait_for(&format!("exit of Docker on {}", self.name), PATIENCE, async || {
+            ensure!(!self.runs(DOCKERD) && !self.runs(CONTAINERD), "it is still running");
             Ok(())
         })
         .await
@@ -167,7 +170,7 @@ impl Engine {
             let folder = self.folder.join(name);
             if folder.exists() {
                 fs::remove_dir_all(&folder)
-                    .with_context(|| format!("removing {}", folder.display()))?;
+                    .with_context(|| format!("failed to remove {}", folder.display()))?;
             }
         }
         Ok(())
@@ -177,6 +180,6 @@ impl Engine {
         let log = fs::read_to_string(self.folder.join("dockerd.log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
-        format!("last lines of Docker on {}:\n{last}", self.name)
+        format!("last log lines of Docker on {}:\n{last}", self.name)
     }
 }

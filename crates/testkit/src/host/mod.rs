@@ -1,14 +1,15 @@
-//! [`Hosts`]: machines of a cluster on this one. Each is a network namespace with an address of
-//! its own on a bridge, its own Docker daemon, and a link that can be cut.
+//! Simulated hosts: [`Hosts`] runs the machines of a cluster on the local one. Each host is a
+//! network namespace with its own address on a bridge, its own Docker daemon, and a link that can
+//! be cut.
 //!
-//! Masters are on this machine's loopback, or on hosts too (see [`crate::installed`]). A host reaches
-//! them at the addresses that they name themselves: packets to them are sent over its link to the
-//! bridge, where the proxy in front of the masters listens too and knows the host by its address
-//! (see [`crate::links`]).
+//! Masters run on the local loopback interface, or on hosts too (see [`crate::installed`]). A host
+//! dials the addresses that masters advertise. Its packets are redirected over its link to the
+//! bridge, where the fault-injection proxy also listens and identifies the host by its address (see
+//! [`crate::links`]).
 //!
-//! Everything of a host is named after the range of ports of its cluster, which is locked while
-//! the cluster lives: what carries the name of a range that nobody holds was left by a process
-//! that was killed, and is removed by the next.
+//! Every resource of a host is named after its cluster's port range, which stays locked while the
+//! cluster exists. A resource named after an unlocked range was left by a killed process, and the
+//! next run removes it.
 
 mod docker;
 mod network;
@@ -128,7 +129,7 @@ impl Hosts {
 impl Drop for Hosts {
     fn drop(&mut self) {
         if let Err(error) = remains::remove(&self.bridge) {
-            eprintln!("removing the hosts of {}: {error:#}", self.bridge);
+            eprintln!("failed to remove the hosts of {}: {error:#}", self.bridge);
         }
     }
 }
@@ -255,16 +256,14 @@ impl Host {
 fn check_programs() -> Result<()> {
     ensure!(
         nix::unistd::geteuid().is_root(),
-        "hosts of their own need root: they are made of network namespaces and Docker daemons"
+        "simulated hosts need root to create network namespaces and start Docker daemons"
     );
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there =
         |program: &str| std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
     let missing = PROGRAMS.iter().find(|(program, _)| !is_there(program));
     if let Some((program, package)) = missing {
-        anyhow::bail!(
-            "hosts of their own need {program}, which is not in PATH (package {package})"
-        );
+        anyhow::bail!("simulated hosts need {program}, which is not in PATH (package {package})");
     }
     Ok(())
 }

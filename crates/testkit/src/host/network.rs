@@ -1,4 +1,4 @@
-//! Links, addresses and rules of hosts.
+//! Network setup of simulated hosts: the bridge, veth links, addresses and iptables rules.
 
 use std::net::Ipv4Addr;
 use std::path::Path;

@@ -1,6 +1,6 @@
-//! What there is of hosts on this machine, and how all of it is removed: processes, containers,
-//! mounts, folders, control groups, namespaces and links. By name alone, so that what a killed
-//! process left behind is found as well.
+//! Cleanup of simulated hosts: processes, containers, mounts, directories, cgroups, network
+//! namespaces and links. Resources are found by name alone, so those of a killed run are removed
+//! too.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -62,7 +62,7 @@ pub(super) fn remove(bridge: &str) -> Result<()> {
         let folder = folder(&name);
         if folder.exists() {
             fs::remove_dir_all(&folder)
-                .with_context(|| format!("removing {}", folder.display()))?;
+                .with_context(|| format!("failed to remove {}", folder.display()))?;
         }
         for hierarchy in entries(Path::new(GROUPS)).into_iter().chain([String::new()]) {
             remove_groups(&Path::new(GROUPS).join(hierarchy).join(&name));
@@ -102,7 +102,7 @@ pub(super) fn end_all(name: &str) -> Result<()> {
         if alive.is_empty() {
             break;
         }
-        ensure!(started.elapsed() < ENDING, "on the host {name} there still run {alive:?}");
+        ensure!(started.elapsed() < ENDING, "processes {alive:?} on host {name} did not exit");
         for pid in alive {
             // It may have ended meanwhile.
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
@@ -110,10 +110,11 @@ pub(super) fn end_all(name: &str) -> Result<()> {
         std::thread::sleep(LOOK);
     }
     let folder = folder(name);
-    let table = fs::read_to_string("/proc/self/mounts").context("reading /proc/self/mounts")?;
+    let table =
+        fs::read_to_string("/proc/self/mounts").context("failed to read /proc/self/mounts")?;
     for at in mounts_under(&table, &folder).into_iter().rev() {
         umount2(&at, MntFlags::MNT_DETACH)
-            .with_context(|| format!("unmounting {}", at.display()))?;
+            .with_context(|| format!("failed to unmount {}", at.display()))?;
     }
     Ok(())
 }
@@ -156,7 +157,7 @@ fn remove_groups(group: &Path) {
 
 fn run(args: &[&str]) -> Result<()> {
     let output = Command::new(args[0]).args(&args[1..]).stdin(Stdio::null()).output();
-    let output = output.with_context(|| format!("running {}", args.join(" ")))?;
+    let output = output.with_context(|| format!("failed to run {}", args.join(" ")))?;
     if !output.status.success() {
         bail!("{}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr).trim());
     }

@@ -1,5 +1,5 @@
-//! Calls of gRPC straight on HTTP/2, for what is measured: the clients share the processors with the
-//! servers, and a whole gRPC client takes more of them than a server that answers a read.
+//! Minimal gRPC client directly on HTTP/2, for the measured calls. Clients share the CPUs with the
+//! servers, and a full gRPC client uses more CPU than a server needs to answer a read.
 
 use std::future::poll_fn;
 
@@ -27,7 +27,8 @@ pub struct Caller {
 impl Caller {
     /// Connects to `url`, which is `http://HOST:PORT`.
     pub async fn connect(url: &str) -> Result<Self> {
-        let address = url.strip_prefix("http://").with_context(|| format!("not http: {url}"))?;
+        let address =
+            url.strip_prefix("http://").with_context(|| format!("not an http:// URL: {url}"))?;
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         // Thousands of small answers at once are what a stream of watches asks for, and no attack.
@@ -81,7 +82,7 @@ impl Caller {
         // A call that is refused at once has only one set of headers.
         succeeded(trailers.as_ref().unwrap_or(&head.headers))?;
         // Every answer has a header with the revision.
-        ensure!(bytes > PREFIX_BYTES, "an answer of {bytes} bytes");
+        ensure!(bytes > PREFIX_BYTES, "response too short: {bytes} bytes");
         Ok(())
     }
 }

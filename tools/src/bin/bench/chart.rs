@@ -1,4 +1,4 @@
-//! A bar chart, as SVG.
+//! SVG bar chart of the benchmark results.
 
 use std::fmt::Write as _;
 
@@ -14,10 +14,9 @@ pub fn advantages(rows: &[(String, f64)]) -> String {
     let scale = (WIDTH - LABELS - 60) as f64 / MOST;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
-         font-family=\"sans-serif\" font-size=\"13\">\n\
-         <rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-         <text x=\"12\" y=\"20\" font-weight=\"bold\">Quorate against etcd: times better \
-         (right of the line: Quorate)</text>\n"
+         font-family=\"sans-serif\" font-size=\"13\">\n<rect width=\"100%\" height=\"100%\" \
+         fill=\"white\"/>\n<text x=\"12\" y=\"20\" font-weight=\"bold\">Quorate relative to etcd \
+         (right of the line: Quorate is better)</text>\n"
     );
     for (number, (name, advantage)) in rows.iter().enumerate() {
         let y = (number + 2) * ROW;

@@ -1,4 +1,4 @@
-//! A client of etcd's API: the same for both systems.
+//! Connections and requests for the etcd API, identical for both systems.
 
 use std::sync::LazyLock;
 use std::time::Duration;

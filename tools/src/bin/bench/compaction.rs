@@ -1,5 +1,5 @@
-//! Writes while history is compacted. In a cluster that runs for long every write is compacted some day,
-//! which a load of a few seconds never sees.
+//! Compaction benchmark: write performance while history is being compacted. A long-running cluster
+//! eventually compacts every write, a cost that a load of a few seconds would otherwise miss.
 
 use std::time::{Duration, Instant};
 

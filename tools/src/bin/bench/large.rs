@@ -1,4 +1,5 @@
-//! What many keys cost.
+//! Large-store benchmark: disk use, memory, latency, restart time and member catch-up time with
+//! many keys.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! One client that keeps many leases alive. etcd's clients send all renewals on one stream.
+//! Lease benchmark: one client renews many leases over a single stream, as etcd's clients do.
 
 use std::time::Instant;
 
@@ -22,8 +22,9 @@ const TTL: i64 = 3600;
 /// Renewals a second, at the leader and at another server.
 pub async fn measure(servers: &Servers, report: &mut Report) -> Result<()> {
     for (url, role) in servers.leader_first().await?.iter().zip(["the leader", "a follower"]) {
-        let rate =
-            tokio::time::timeout(PATIENCE, renew(url)).await.context("renewing leases")??;
+        let rate = tokio::time::timeout(PATIENCE, renew(url))
+            .await
+            .context("timed out renewing leases")??;
         report.add(servers.kind, &format!("renewals of leases, one stream to {role}"), "/s", rate);
     }
     Ok(())

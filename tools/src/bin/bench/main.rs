@@ -1,6 +1,6 @@
-//! `make bench`: three members of Debian's etcd and three masters of ours, in turn, on the same
-//! disk, under the same client program, over the same protocol (etcd v3). Prints medians over
-//! the rounds and the ratios, and writes them as JSON and as a chart.
+//! Storage benchmark (`make bench`): compares three members of Debian's etcd with three Quorate
+//! masters. They run in turn on the same disk, with the same client, over the etcd v3 API. Prints
+//! the medians of all rounds and their ratios, and writes them as JSON and as a chart.
 
 mod call;
 mod chart;
@@ -35,13 +35,13 @@ const WRITERS: usize = 64;
 /// Compares Quorate's etcd API with etcd.
 #[derive(Debug, Parser)]
 struct Args {
-    /// Rounds; each starts both systems anew, in turn
+    /// Number of rounds; each restarts both systems and measures them in turn
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Seconds that each load lasts
+    /// Duration of each load, in seconds
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
-    /// What the clients do
+    /// Workloads to run
     #[arg(
         long,
         value_enum,
@@ -49,32 +49,32 @@ struct Args {
         default_value = "puts,linearizable,serializable"
     )]
     loads: Vec<Workload>,
-    /// Numbers of clients
+    /// Numbers of concurrent clients
     #[arg(long, value_delimiter = ',', default_value = "1,64,512")]
     clients: Vec<usize>,
-    /// Watchers, all on one key
+    /// Number of watchers on one key, spread over the servers
     #[arg(long, default_value_t = 1_000)]
     watchers: usize,
-    /// The same, all at one server; 0 leaves it out
+    /// Number of watchers on one key, all on one server; 0 skips this test
     #[arg(long, default_value_t = 10_000)]
     watchers_on_one: usize,
-    /// Watchers, each of a key of its own that nobody writes, beside whom 64 clients put other keys;
-    /// 0 leaves it out
+    /// Number of idle watchers, each on its own key, while 64 clients write other keys; 0 skips
+    /// this test
     #[arg(long, default_value_t = 10_000)]
     watchers_of_others: usize,
-    /// Leaves out the puts during a compaction
+    /// Skip the test of puts during a compaction
     #[arg(long)]
     no_compaction: bool,
-    /// Keys that the large-store part writes; 0 leaves it out
+    /// Number of keys for the large-store test; 0 skips this test
     #[arg(long, default_value_t = 50_000)]
     keys: usize,
-    /// Only this system
+    /// Measure only this system
     #[arg(long, value_enum)]
     only: Option<Kind>,
-    /// Compares with another build's `quorate` instead, side by side; prints a table and no files
+    /// Compare with another `quorate` binary instead of etcd; prints a table and writes no files
     #[arg(long, value_name = "BINARY", conflicts_with = "only")]
     versus: Option<PathBuf>,
-    /// Where bench.json and bench.svg are written
+    /// Directory for bench.json and bench.svg
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
 }
@@ -102,11 +102,13 @@ async fn main() -> Result<()> {
         }
         for kind in order {
             eprintln!("round {} of {}: {kind}", round + 1, args.rounds);
-            run(kind, &args, &mut report).await.with_context(|| format!("measuring {kind}"))?;
+            run(kind, &args, &mut report)
+                .await
+                .with_context(|| format!("failed to measure {kind}"))?;
         }
     }
     println!("{report}");
-    println!("{:.0} s in all", start.elapsed().as_secs_f64());
+    println!("{:.0} s in total", start.elapsed().as_secs_f64());
     report.write(&args.out)
 }
 

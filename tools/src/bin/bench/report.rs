@@ -1,4 +1,5 @@
-//! What was measured: medians, ratios, files.
+//! Benchmark report: medians and ratios as a table, as JSON and as a chart, with the machine's disk
+//! and loopback latency for reference.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,7 +35,8 @@ pub struct Probe {
 impl Probe {
     /// Measures the disk that `out` is on.
     pub async fn measure(out: &Path) -> Result<Self> {
-        std::fs::create_dir_all(out).with_context(|| format!("making {}", out.display()))?;
+        std::fs::create_dir_all(out)
+            .with_context(|| format!("failed to create {}", out.display()))?;
         // Where the servers keep their data.
         let mut file = tempfile::tempfile()?;
         let mut times = Vec::new();
@@ -152,7 +154,8 @@ impl Report {
         ];
         for (name, text) in files {
             let path = folder.join(name);
-            std::fs::write(&path, text).with_context(|| format!("writing {}", path.display()))?;
+            std::fs::write(&path, text)
+                .with_context(|| format!("failed to write {}", path.display()))?;
             println!("wrote {}", path.display());
         }
         Ok(())
@@ -178,8 +181,8 @@ impl fmt::Display for Report {
         writeln!(f, "{line}")?;
         writeln!(
             f,
-            " {} processors, shared by servers and clients; write and fdatasync of 4 KiB: {:.2} ms, \
-             empty gRPC call: {:.2} ms, so a put at least {:.2} ms",
+            " {} CPUs, shared by servers and clients; write and fdatasync of 4 KiB: {:.2} ms, \
+             empty gRPC call: {:.2} ms, so a put takes at least {:.2} ms",
             self.probe.processors,
             self.probe.fdatasync_ms,
             self.probe.round_trip_ms,

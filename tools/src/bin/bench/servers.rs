@@ -1,4 +1,4 @@
-//! Three servers of one kind, as processes of this machine, and what they use.
+//! Three-member cluster of etcd or Quorate as local processes, and their CPU, memory and disk use.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -96,7 +96,7 @@ impl Servers {
             }
             urls.rotate_left(1);
         }
-        bail!("none of the servers of {} leads", self.kind)
+        bail!("no {} server is the leader", self.kind)
     }
 
     async fn wait_serving(&self) -> Result<()> {

@@ -1,6 +1,6 @@
-//! Two builds side by side, for who changes what each request passes: the machine's speed varies by
-//! more from one minute to the next than most changes bring, so both clusters run all the time and
-//! take each load in turn.
+//! A/B benchmark of two Quorate builds, for changes to the request path. The machine's speed drifts
+//! more from minute to minute than most changes gain, so both clusters keep running and take each
+//! load in turn.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,10 +26,10 @@ pub async fn compare(other: &Path, loads: &Loads) -> Result<()> {
     let other = other.canonicalize().with_context(|| format!("--versus {}", other.display()))?;
     let ours = Servers::start_quorate(None).await?;
     let theirs = Servers::start_quorate(Some(other.clone())).await?;
-    println!("this build, and its figure divided by that of {}", other.display());
+    println!("results of this build, and their ratio to those of {}", other.display());
     println!(
         "{:<34}{:>16}{:>16}{:>16}{:>20}",
-        "", "rate, /s", "median, ms", "p99, ms", "processor time, µs"
+        "", "rate, /s", "median, ms", "p99, ms", "CPU time, µs"
     );
     for workload in loads.what.iter().copied() {
         for clients in &loads.clients {

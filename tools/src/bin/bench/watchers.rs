@@ -1,4 +1,5 @@
-//! Clients that watch: how soon they hear of a change, and what those cost whom it is no concern.
+//! Watch benchmark: event delivery latency with many watchers on one key, and the cost of idle
+//! watchers on other keys.
 
 use std::time::{Duration, Instant};
 
@@ -53,7 +54,9 @@ impl Watchers {
                     Some(ended) = tasks.join_next() => ended?.context("a watch was refused"),
                 }
             };
-            tokio::time::timeout(PATIENCE, created).await.context("watches are not created")??;
+            tokio::time::timeout(PATIENCE, created)
+                .await
+                .context("timed out creating watches")??;
         }
         Ok(Self { tasks, events })
     }

@@ -1,4 +1,4 @@
-//! What the clients do, and how long that takes.
+//! Benchmark workloads: concurrent puts and reads, with latency statistics.
 
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -121,7 +121,9 @@ pub async fn run(
     }
     let (mut times, mut all) = (Vec::new(), 0);
     let limit = tokio::time::Instant::from_std(end + PATIENCE);
-    while let Some(done) = timeout_at(limit, tasks.join_next()).await.context("no answer")? {
+    while let Some(done) =
+        timeout_at(limit, tasks.join_next()).await.context("timed out waiting for a response")?
+    {
         let (some, count) = done??;
         times.extend(some);
         all += count;

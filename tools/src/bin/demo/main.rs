@@ -1,5 +1,5 @@
-//! `make demo`: three masters, two nodes, a web application under load. Kills the leading
-//! master, then a node, and ends with a table of what that cost.
+//! Failover demo (`make demo`): three masters, two nodes and a web application under load. Kills
+//! the leader, then a node, and prints a table of the impact.
 
 mod report;
 mod story;
@@ -24,7 +24,7 @@ async fn main() -> ExitCode {
         result = story::run() => result,
         signal = interruption() => Err(match signal {
             Ok(name) => anyhow::anyhow!("interrupted by {name}; everything was cleaned up"),
-            Err(error) => anyhow::anyhow!("listening for signals: {error}"),
+            Err(error) => anyhow::anyhow!("failed to listen for signals: {error}"),
         }),
     };
     match result {

@@ -1,4 +1,4 @@
-//! The table at the end.
+//! Results table that the demo prints at the end.
 
 use std::fmt;
 use std::time::Duration;
@@ -49,9 +49,9 @@ impl fmt::Display for Report {
         row("requests sent", self.total.sent.to_string())?;
         row("  failed", self.total.failed.to_string())?;
         row("  answered at the second node's address", self.total.retried.to_string())?;
-        row("  failed around the leader's death", self.during_failover.failed.to_string())?;
-        row("  failed around the node's death", self.during_replacement.failed.to_string())?;
-        row("writes acknowledged, all found again", self.writes.to_string())?;
+        row("  failed during leader failover", self.during_failover.failed.to_string())?;
+        row("  failed during node failure", self.during_replacement.failed.to_string())?;
+        row("writes acknowledged, all verified", self.writes.to_string())?;
         row("  outcome unknown (and reported so)", self.unknown.to_string())?;
         row(
             "leader killed to next acknowledged write",
@@ -60,9 +60,9 @@ impl fmt::Display for Report {
         let replacement = format!("{:.1} s", self.replacement.as_secs_f64());
         row("node killed to all replicas ready again", replacement)?;
         let restarted = format!("{} of {}", self.restarted, self.watched);
-        row("containers restarted by the master's death", restarted)?;
+        row("containers restarted during leader failover", restarted)?;
         row("replicas ready at the end", format!("{} of {}", self.ready.0, self.ready.1))?;
-        row("time of the whole demo", format!("{:.0} s", self.elapsed.as_secs_f64()))?;
+        row("total time", format!("{:.0} s", self.elapsed.as_secs_f64()))?;
         write!(f, "{line}")?;
         for message in &self.messages {
             write!(f, "\n failed request: {message}")?;

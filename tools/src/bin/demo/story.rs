@@ -1,4 +1,5 @@
-//! What happens, step by step.
+//! Demo steps: starts the cluster, deploys the application, kills the leader, scales up and kills a
+//! node.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -54,7 +55,7 @@ pub async fn run() -> Result<Report> {
     let addresses = cluster.node_addresses(NODE_PORT)?;
     let load = Load::start(addresses, PATH, GREETING, 2, Duration::from_millis(10));
     let writers = Writers::start("demo", vec![cluster.client()?]);
-    steps.say("requests through the service and writes to the masters run from here on");
+    steps.say("starting continuous requests to the Service and writes to the masters");
     more_requests(&load).await?;
 
     kill_leader(&steps, &cluster, &load, &writers, &mut report).await?;
@@ -66,7 +67,7 @@ pub async fn run() -> Result<Report> {
     writer::check(&cluster.client()?, &label, &journal).await?;
     report.writes = journal.acknowledged.len();
     report.unknown = journal.unknown.len();
-    steps.say("every acknowledged write was found again; stopping the cluster");
+    steps.say("verified every acknowledged write; stopping the cluster");
     drop(cluster);
     report.elapsed = steps.start.elapsed();
     Ok(report)
@@ -91,7 +92,7 @@ async fn start(steps: &Steps, ports: &PortBase) -> Result<TestCluster> {
     steps.say("starting three masters and two agents (quorate up)");
     let cluster = TestCluster::start_in(&dir, ports.number(), Options::default()).await?;
     let leader = cluster.wait_leader("").await?;
-    steps.say(&format!("the cluster is up; {leader} leads"));
+    steps.say(&format!("the cluster is up; {leader} is the leader"));
     Ok(cluster)
 }
 
@@ -103,7 +104,7 @@ async fn deploy(steps: &Steps, cluster: &TestCluster) -> Result<()> {
         let what = format!("the service answers at {address}");
         let answer = cluster.wait(&what, async || {
             let answer = http::get(address, PATH, Duration::from_secs(5)).await?;
-            ensure!(answer.contains(GREETING), "wrong answer: {answer}");
+            ensure!(answer.contains(GREETING), "unexpected response: {answer}");
             Ok(answer)
         });
         let answer = answer.await?;
@@ -116,7 +117,7 @@ async fn deploy(steps: &Steps, cluster: &TestCluster) -> Result<()> {
 /// Waits until some more requests have been made.
 async fn more_requests(load: &Load) -> Result<()> {
     let from = load.counts().sent;
-    wait_for("requests under way", Duration::from_secs(60), async || {
+    wait_for("more requests", Duration::from_secs(60), async || {
         let sent = load.counts().sent - from;
         ensure!(sent >= REQUESTS, "{sent} so far; errors: {:?}", load.messages());
         Ok(())
@@ -141,14 +142,14 @@ async fn kill_leader(
     report.failover = writers.wait_acknowledged_after(moment).await?;
     let next = cluster.wait_leader(&leader).await?;
     steps.say(&format!(
-        "{next} leads; the next write was acknowledged {} ms after the kill",
+        "{next} is the new leader; the next write was acknowledged {} ms after the kill",
         report.failover.as_millis()
     ));
     more_requests(load).await?;
     let replaced = cluster.containers().await?.len().abs_diff(before.len());
     report.during_failover = load.counts().since(requests);
 
-    steps.say(&format!("scaling to {MORE_REPLICAS} under {next}"));
+    steps.say(&format!("scaling to {MORE_REPLICAS} replicas with {next} as the leader"));
     let replicas = format!("--replicas={MORE_REPLICAS}");
     cluster.quorate(&["scale", "deployment/web", &replicas]).await?.ok()?;
     cluster.wait_pods_ready(WEB, MORE_REPLICAS).await?;
@@ -171,12 +172,12 @@ async fn kill_node(
 ) -> Result<()> {
     more_requests(load).await?;
     let lost = cluster.pods(WEB).await?.iter().filter(|pod| node_of(pod) == VICTIM).count();
-    ensure!(lost > 0, "no replica runs on {VICTIM}: its death would show nothing");
+    ensure!(lost > 0, "no replica runs on {VICTIM}, so killing it would show nothing");
     let requests = load.counts();
     steps.say(&format!("killing node {VICTIM}: its agent and the containers of {lost} replicas"));
     let moment = Instant::now();
     cluster.kill_node(VICTIM).await?;
-    let what = format!("{MORE_REPLICAS} ready replicas on other nodes than {VICTIM}");
+    let what = format!("{MORE_REPLICAS} ready replicas on nodes other than {VICTIM}");
     let ready = cluster.wait(&what, async || {
         let pods = cluster.pods(WEB).await?;
         let serving = pods.iter().filter(|pod| is_serving(pod) && node_of(pod) != VICTIM);
@@ -193,6 +194,6 @@ async fn kill_node(
     let leader = cluster.leader().await.unwrap_or_default();
     let names: Vec<String> =
         cluster.pods(WEB).await?.iter().map(|pod| cluster::name(pod).to_owned()).collect();
-    steps.say(&format!("{leader} leads; pods: {}", names.join(", ")));
+    steps.say(&format!("{leader} is the leader; pods: {}", names.join(", ")));
     Ok(())
 }

@@ -1,9 +1,10 @@
-//! `make bench-scale`: three real masters and many nodes. Creates thirty pods a node, first for
-//! nodes that are only registered, so that pods are created and bound and that is all, then for
-//! hollow nodes, which run them. Measures how fast that goes, what it costs each process, what the
-//! API answers meanwhile, how much memory the leader has, what the rollout of a Deployment costs,
-//! and how long nothing is bound after the leader is killed. Prints a table for each step, and
-//! writes JSON.
+//! Scale benchmark (`make bench-scale`): three real masters, many nodes and thirty pods per node.
+//! It runs first with nodes that are only registered, where pods are just created and bound, then
+//! with hollow nodes, which report them as running.
+//!
+//! It measures pod throughput, CPU time per process, API latency under load, the leader's memory,
+//! the cost of a Deployment rollout, and the scheduling gap after the leader is killed. Prints a
+//! table per cluster size and writes JSON.
 
 mod registered;
 mod rollout;
@@ -42,19 +43,19 @@ struct Args {
     /// Numbers of hollow nodes; each has 30 pods
     #[arg(long, value_delimiter = ',', default_value = "100,1000")]
     nodes: Vec<u32>,
-    /// Requests that create pods at the same time
+    /// Number of concurrent pod creation requests
     #[arg(long, default_value_t = 256)]
     clients: usize,
-    /// Leaves out the nodes that are only registered
+    /// Skip the phase with nodes that are only registered and run no pods
     #[arg(long)]
     only_running: bool,
-    /// Replicas of the Deployment that is rolled to a new version; 0: none is
+    /// Replicas of the Deployment for the rollout test; 0 skips this test
     #[arg(long, default_value_t = 1_000)]
     rollout: usize,
-    /// How long one step may take, in seconds
+    /// Timeout of each phase, in seconds
     #[arg(long, default_value_t = 600)]
     limit: u64,
-    /// Where the figures are written as JSON
+    /// File for the results, as JSON
     #[arg(long, default_value = "bench-scale.json")]
     json: PathBuf,
 }

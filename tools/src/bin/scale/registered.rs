@@ -1,6 +1,6 @@
-//! Nodes that are only registered: no agent runs pods, so that what is measured is that pods are
-//! created and bound, durably, and nothing else. First each pod is created by a call of its own, then
-//! as many by Deployments.
+//! Scheduling benchmark with nodes that are only registered. No agent runs pods, so it measures
+//! only durable pod creation and binding. Pods are first created one request each, then the same
+//! number through Deployments.
 
 use std::time::{Duration, Instant};
 
@@ -75,7 +75,7 @@ async fn until_quiet(cluster: &TestCluster, limit: Duration) -> Result<()> {
         ensure!(writes == 0, "there were {writes} writes");
         Ok(())
     };
-    wait_for("nothing is written any more", limit, quiet).await?;
+    wait_for("writes have stopped", limit, quiet).await?;
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! A Deployment that is rolled to a new version: how long it takes, and which writes it costs.
+//! Rollout benchmark: the duration of a Deployment's rolling update, and the writes that it causes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};

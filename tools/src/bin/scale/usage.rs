@@ -1,4 +1,4 @@
-//! What processes have used of processors.
+//! CPU time accounting for the masters, the agents and the benchmark itself.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
