@@ -9,7 +9,7 @@ use std::time::Duration;
 use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
 use quorate_store::{Alarm, AlarmKind, NEWEST_VERSION, Store, StoreError};
 
-use crate::cluster_test::{Cluster, PATIENCE as TIMEOUT, until};
+use crate::cluster_test::{Cluster, TIMEOUT, until};
 use crate::identity::Identity;
 use crate::restore::with_log;
 use crate::types::{Entry, Payload, log_id};
@@ -83,7 +83,7 @@ async fn a_lone_initial_member_that_has_run_before_refuses_an_empty_directory() 
         options.may_found = false;
     });
     let error = RaftStore::start(cluster.options(0), Default::default()).await.unwrap_err();
-    assert!(matches!(error, RaftStoreError::AlreadyFounded { .. }), "{error}");
+    assert!(matches!(error, RaftStoreError::AlreadyBootstrapped { .. }), "{error}");
     assert!(!cluster.data_dir(0).exists(), "it wrote where the disk should be");
 }
 
@@ -233,7 +233,7 @@ async fn one_member_with_a_smaller_quota_or_a_dead_ones_alarm_stops_no_write() {
     })
     .await;
     until("it is over its quota", async || {
-        (cluster.store(2).room.own_pressure() > 0).then_some(())
+        (cluster.store(2).space.own_pressure() > 0).then_some(())
     })
     .await;
     write(&cluster, 2, "k").await;

@@ -24,43 +24,43 @@ use tokio::time::Instant;
 
 use crate::cluster::newest_version;
 use crate::codec::membership_from;
-use crate::epoch::{self, NOBODY};
+use crate::epoch::{self, NO_MEMBER};
 use crate::error::RaftStoreError;
 use crate::options::InitialMember;
 use crate::peer::{Client, MEMBER_HEADER, Peers};
 use crate::store::RaftStore;
 use crate::types::MemberNode;
 
-/// Pause between two rounds of questions.
-const PAUSE: Duration = Duration::from_millis(20);
-/// The same once it takes long.
-const LONG_PAUSE: Duration = Duration::from_millis(500);
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+/// Delay between two polls of the other masters.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The same after a long wait.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(500);
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long the first master, when there is no cluster yet, waits for a majority that votes: a first
 /// election without voters would only cost an election timeout.
-pub(crate) const FORM_WAIT: Duration = Duration::from_secs(3);
-/// How long a master that is to join looks for somebody who knows it, once somebody answers.
-const JOIN_WAIT: Duration = Duration::from_secs(30);
-/// How often a member asks whether it still is one.
-const REMOVED_CHECK: Duration = Duration::from_secs(3);
+pub(crate) const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
+/// How long a joining master looks for a member that knows it, from the first response on.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a member checks whether it was removed.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
-/// What the others say of a master with an empty directory.
+/// What the peers' states imply for a master with an empty directory.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum JoinDecision {
     /// Too few have answered to be sure.
-    Open,
+    Undecided,
     /// No member has ever registered: there is no cluster yet.
     NoCluster,
     /// The cluster exists, and this member is new in it.
     New,
     /// The cluster exists, and this member has been part of it.
-    Lost,
+    DataLost,
     /// The cluster exists, and this master does not belong to it.
-    Stranger,
+    NotMember,
 }
 
-/// What one other master has answered.
-struct Answer {
+/// The state that one other master reported.
+struct PeerState {
     instances: Vec<pb::Instance>,
     /// The ids of the voters, and of all members.
     voters: Vec<MemberId>,
@@ -71,7 +71,7 @@ struct Answer {
     knows_cluster: bool,
 }
 
-impl Answer {
+impl PeerState {
     fn new(reply: pb::StateReply) -> Self {
         let membership = membership_from(reply.membership.unwrap_or_default()).unwrap_or_default();
         Self {
@@ -87,10 +87,10 @@ impl Answer {
 
 /// Judges by the answers; `members` is the size of the first membership, and `exists` says that
 /// there is a cluster, whether or not somebody of it answers.
-fn judge(id: MemberId, members: usize, exists: bool, answers: &[Answer]) -> Verdict {
+fn judge(id: MemberId, members: usize, exists: bool, answers: &[PeerState]) -> JoinDecision {
     // Whoever registers knows a leader, so its log holds a vote at least.
     if answers.iter().flat_map(|answer| &answer.instances).any(|known| known.member == id) {
-        return Verdict::Lost;
+        return JoinDecision::DataLost;
     }
     // The newest membership that somebody has applied, as far as one can tell.
     let formed: Vec<_> = answers.iter().filter(|answer| !answer.instances.is_empty()).collect();
@@ -98,9 +98,9 @@ fn judge(id: MemberId, members: usize, exists: bool, answers: &[Answer]) -> Verd
         // New masters that are about to join know nothing either, except that there is one.
         let none = !exists && answers.iter().all(|answer| !answer.knows_cluster);
         return if none && answers.len() + 1 >= members {
-            Verdict::NoCluster
+            JoinDecision::NoCluster
         } else {
-            Verdict::Open
+            JoinDecision::Undecided
         };
     }
     // A registration is on a quorum; enough answers see at least one member of every quorum,
@@ -110,11 +110,11 @@ fn judge(id: MemberId, members: usize, exists: bool, answers: &[Answer]) -> Verd
     let quorum = voters / 2 + 1;
     let needed = if others { voters - quorum + 1 } else { quorum };
     if answers.len() < needed.min(voters.saturating_sub(1)).max(1) {
-        return Verdict::Open;
+        return JoinDecision::Undecided;
     }
     match formed.iter().any(|answer| answer.members.contains(&id)) {
-        true => Verdict::New,
-        false => Verdict::Stranger,
+        true => JoinDecision::New,
+        false => JoinDecision::NotMember,
     }
 }
 
@@ -129,10 +129,11 @@ pub(crate) async fn ask(
     let ask = |mut client: Client| async move {
         // So that those of a later epoch answer, too.
         let mut request = tonic::Request::new(pb::StateRequest {});
-        request.metadata_mut().insert(MEMBER_HEADER, NOBODY.into());
+        request.metadata_mut().insert(MEMBER_HEADER, NO_MEMBER.into());
         client.state(request).await
     };
-    let replies = peers.ask_all(others, ASK_TIMEOUT, ask).await.into_iter().map(|(_, reply)| reply);
+    let replies =
+        peers.ask_all(others, STATE_QUERY_TIMEOUT, ask).await.into_iter().map(|(_, reply)| reply);
     replies.filter(|reply| epoch::of(reply.member) >= epoch::of(id)).collect()
 }
 
@@ -149,20 +150,20 @@ pub(crate) async fn find_id(
     let own_url = own.map(|info| info.peer_url.clone()).unwrap_or_default();
     let (mut deadline, mut told) = (None, false);
     loop {
-        let replies = ask(peers, NOBODY, nodes).await;
+        let replies = ask(peers, NO_MEMBER, nodes).await;
         let (heard, now) = (!replies.is_empty(), Instant::now());
         if let Some(id) = own_id(name, &own_url, replies) {
             return Ok(id);
         }
         // While nobody answers, nobody has said that it is no member.
-        if heard && now >= *deadline.get_or_insert(now + JOIN_WAIT) {
+        if heard && now >= *deadline.get_or_insert(now + JOIN_TIMEOUT) {
             return Err(RaftStoreError::NotMember { name: name.into() });
         }
         if !heard && !told {
             told = true;
             tracing::warn!("no cluster member is reachable yet; waiting to join");
         }
-        tokio::time::sleep(LONG_PAUSE).await;
+        tokio::time::sleep(SLOW_POLL_INTERVAL).await;
     }
 }
 
@@ -189,26 +190,27 @@ pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, Membe
     loop {
         let replies = ask(&store.peers, store.id, &nodes).await;
         let version = replies.iter().map(newest_version).fold(NEWEST_VERSION, ClusterVersion::min);
-        let answers: Vec<_> = replies.into_iter().map(Answer::new).collect();
-        let late = begin.elapsed() >= FORM_WAIT;
+        let answers: Vec<_> = replies.into_iter().map(PeerState::new).collect();
+        let late = begin.elapsed() >= BOOTSTRAP_WAIT;
         match judge(store.id, nodes.len(), store.joins, &answers) {
-            Verdict::NoCluster if first && !late && !majority_votes(&answers, nodes.len()) => {}
-            Verdict::NoCluster => {
+            JoinDecision::NoCluster if first && !late && !majority_votes(&answers, nodes.len()) => {
+            }
+            JoinDecision::NoCluster => {
                 store.founding_version.get_or_init(|| version);
                 return form(&store, first.then_some(nodes)).await;
             }
-            Verdict::New => {
+            JoinDecision::New => {
                 tracing::info!("joining the cluster as a new member");
                 store.admitted.send_replace(true);
                 return;
             }
-            Verdict::Lost => {
+            JoinDecision::DataLost => {
                 return store.fatal.signal(RaftStoreError::LostData { name }.to_string());
             }
-            Verdict::Stranger => {
+            JoinDecision::NotMember => {
                 return store.fatal.signal(RaftStoreError::NotMember { name }.to_string());
             }
-            Verdict::Open if late && !told => {
+            JoinDecision::Undecided if late && !told => {
                 told = true;
                 tracing::warn!(
                     answers = answers.len(),
@@ -216,13 +218,13 @@ pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, Membe
                      cluster needs all of --initial-masters, joining one needs a quorum)"
                 );
             }
-            Verdict::Open => {}
+            JoinDecision::Undecided => {}
         }
-        tokio::time::sleep(if late { LONG_PAUSE } else { PAUSE }).await;
+        tokio::time::sleep(if late { SLOW_POLL_INTERVAL } else { POLL_INTERVAL }).await;
     }
 }
 
-fn majority_votes(answers: &[Answer], members: usize) -> bool {
+fn majority_votes(answers: &[PeerState], members: usize) -> bool {
     (answers.iter().filter(|answer| answer.admitted).count() + 1) * 2 > members
 }
 
@@ -252,7 +254,7 @@ pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) 
             }
             Err(error) => tracing::debug!(%error, "failed to register this member; retrying"),
         }
-        tokio::time::sleep(LONG_PAUSE).await;
+        tokio::time::sleep(SLOW_POLL_INTERVAL).await;
     }
     let Some(InitialMember { name, peer_url, client_url }) = own else { return };
     let named = NewMember { name, peer_url, client_url, learner: false };
@@ -262,7 +264,7 @@ pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) 
         {
             tracing::warn!(%error, "failed to publish this member's name; retrying");
         }
-        tokio::time::sleep(LONG_PAUSE).await;
+        tokio::time::sleep(SLOW_POLL_INTERVAL).await;
     }
 }
 
@@ -282,9 +284,9 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         let replies = ask(&store.peers, store.id, &nodes).await;
         let given_up = replies.iter().any(|reply| epoch::of(reply.member) > epoch::of(store.id));
         let newer = replies.into_iter().filter(|reply| reply.membership_index >= applied);
-        let answers: Vec<_> = newer.map(Answer::new).collect();
+        let answers: Vec<_> = newer.map(PeerState::new).collect();
         let without =
-            |answer: &&Answer| !answer.members.is_empty() && !answer.members.contains(&store.id);
+            |answer: &&PeerState| !answer.members.is_empty() && !answer.members.contains(&store.id);
         // A majority, twice: one that lags may not have applied yet that this member was added.
         let removed = answers.iter().filter(without).count();
         let voters = answers.iter().map(|answer| answer.voters.len()).max().unwrap_or(0);
@@ -295,7 +297,7 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
             }
             return store.fatal.signal(RaftStoreError::Removed { name }.to_string());
         }
-        tokio::time::sleep(REMOVED_CHECK).await;
+        tokio::time::sleep(REMOVAL_CHECK_INTERVAL).await;
     }
 }
 

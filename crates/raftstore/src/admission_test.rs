@@ -3,12 +3,12 @@
 use super::*;
 use crate::types::MemberInfo;
 
-fn answer(instances: &[(MemberId, u64)], voters: &[MemberId]) -> Answer {
+fn answer(instances: &[(MemberId, u64)], voters: &[MemberId]) -> PeerState {
     let instance = |(member, instance): &(MemberId, u64)| pb::Instance {
         member: *member,
         instance: *instance,
     };
-    Answer {
+    PeerState {
         instances: instances.iter().map(instance).collect(),
         voters: voters.to_vec(),
         members: voters.to_vec(),
@@ -17,52 +17,64 @@ fn answer(instances: &[(MemberId, u64)], voters: &[MemberId]) -> Answer {
     }
 }
 
-fn none() -> Answer {
+fn none() -> PeerState {
     answer(&[], &[])
 }
 
 #[test]
 fn founding_needs_every_initial_member() {
-    assert_eq!(judge(1, 3, false, &[]), Verdict::Open);
-    assert_eq!(judge(1, 3, false, &[none()]), Verdict::Open, "the third may have the data");
-    assert_eq!(judge(1, 3, false, &[none(), none()]), Verdict::NoCluster);
+    assert_eq!(judge(1, 3, false, &[]), JoinDecision::Undecided);
+    assert_eq!(
+        judge(1, 3, false, &[none()]),
+        JoinDecision::Undecided,
+        "the third may have the data"
+    );
+    assert_eq!(judge(1, 3, false, &[none(), none()]), JoinDecision::NoCluster);
     let last = Some(pb::LogId { term: 1, index: 9 });
-    let crashed = Answer::new(pb::StateReply { last, ..Default::default() });
-    assert_eq!(judge(1, 3, false, &[none(), crashed]), Verdict::Open, "its log is not applied yet");
-    assert_eq!(judge(1, 1, false, &[]), Verdict::NoCluster);
-    assert_eq!(judge(1, 5, false, &[none()]), Verdict::Open);
+    let crashed = PeerState::new(pb::StateReply { last, ..Default::default() });
+    assert_eq!(
+        judge(1, 3, false, &[none(), crashed]),
+        JoinDecision::Undecided,
+        "its log is not applied yet"
+    );
+    assert_eq!(judge(1, 1, false, &[]), JoinDecision::NoCluster);
+    assert_eq!(judge(1, 5, false, &[none()]), JoinDecision::Undecided);
 }
 
 #[test]
 fn a_master_that_joins_is_no_witness_that_there_is_no_cluster() {
-    let joins = || Answer { knows_cluster: true, ..none() };
-    assert_eq!(judge(1, 3, false, &[joins()]), Verdict::Open);
-    assert_eq!(judge(1, 3, false, &[none(), joins()]), Verdict::Open);
-    assert_eq!(judge(90, 3, true, &[none(), none()]), Verdict::Open, "it was told so itself");
+    let joins = || PeerState { knows_cluster: true, ..none() };
+    assert_eq!(judge(1, 3, false, &[joins()]), JoinDecision::Undecided);
+    assert_eq!(judge(1, 3, false, &[none(), joins()]), JoinDecision::Undecided);
+    assert_eq!(
+        judge(90, 3, true, &[none(), none()]),
+        JoinDecision::Undecided,
+        "it was told so itself"
+    );
 }
 
 #[test]
 fn one_who_knows_of_earlier_data_is_enough_to_be_refused() {
     let knows = answer(&[(1, 1), (2, 2), (3, 3)], &[1, 2, 3]);
-    assert_eq!(judge(3, 3, false, &[knows]), Verdict::Lost);
+    assert_eq!(judge(3, 3, false, &[knows]), JoinDecision::DataLost);
 }
 
 #[test]
 fn a_member_that_lags_is_not_believed_alone() {
     // It has not applied the registration of member 3, which the other one and 3 may have.
     let lags = || answer(&[(1, 1), (2, 2)], &[1, 2, 3]);
-    assert_eq!(judge(3, 3, false, &[lags()]), Verdict::Open);
-    assert_eq!(judge(3, 3, false, &[lags(), lags()]), Verdict::New);
+    assert_eq!(judge(3, 3, false, &[lags()]), JoinDecision::Undecided);
+    assert_eq!(judge(3, 3, false, &[lags(), lags()]), JoinDecision::New);
     let five = || answer(&[(1, 1)], &[1, 2, 3, 4, 5]);
-    assert_eq!(judge(3, 5, false, &[five(), five()]), Verdict::Open);
-    assert_eq!(judge(3, 5, false, &[five(), five(), five()]), Verdict::New);
+    assert_eq!(judge(3, 5, false, &[five(), five()]), JoinDecision::Undecided);
+    assert_eq!(judge(3, 5, false, &[five(), five(), five()]), JoinDecision::New);
 }
 
 #[test]
 fn a_stranger_is_told_so() {
     let others = || answer(&[(1, 1), (2, 2)], &[1, 2, 3]);
-    assert_eq!(judge(7, 4, false, &[others()]), Verdict::Open);
-    assert_eq!(judge(7, 4, false, &[others(), others()]), Verdict::Stranger);
+    assert_eq!(judge(7, 4, false, &[others()]), JoinDecision::Undecided);
+    assert_eq!(judge(7, 4, false, &[others(), others()]), JoinDecision::NotMember);
 }
 
 /// A list of members: id, name and address.
@@ -114,6 +126,6 @@ async fn a_new_member_waits_for_a_cluster_that_does_not_answer() {
     let nodes = BTreeMap::from([(1, info("m1")), (2, info("m2-2"))]);
     let peers = Peers::new("test", None, Default::default()).unwrap();
     let find = find_id(&peers, "m2-2", &nodes);
-    let waited = tokio::time::timeout(10 * JOIN_WAIT, find).await;
+    let waited = tokio::time::timeout(10 * JOIN_TIMEOUT, find).await;
     assert!(waited.is_err(), "{waited:?}");
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use quorate_proto::peer as pb;
-use quorate_store::Answerer;
+use quorate_store::PeerQueryHandler;
 use tonic::Status;
 
-/// How this member answers; nothing until somebody says how.
+/// Holds this member's handler for peer queries; empty until one is set.
 #[derive(Clone, Default)]
-pub(crate) struct Answers(Arc<RwLock<Option<Answerer>>>);
+pub(crate) struct QueryHandler(Arc<RwLock<Option<PeerQueryHandler>>>);
 
-impl Answers {
-    pub(crate) fn set(&self, answerer: Answerer) {
+impl QueryHandler {
+    pub(crate) fn set(&self, answerer: PeerQueryHandler) {
         *self.0.write() = Some(answerer);
     }
 

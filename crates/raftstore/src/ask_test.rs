@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use quorate_store::{MemberId, Store as _};
 
-use super::cluster_test::{Cluster, PATIENCE, until};
+use super::cluster_test::{Cluster, TIMEOUT, until};
 
 /// What `i` hears when it asks.
 async fn asked(cluster: &Cluster, i: usize, patience: Duration) -> Vec<(MemberId, Bytes)> {
@@ -23,7 +23,7 @@ async fn asked(cluster: &Cluster, i: usize, patience: Duration) -> Vec<(MemberId
 async fn other_members_answer_from_memory_and_without_a_quorum() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
-    assert!(asked(&cluster, leader, PATIENCE).await.is_empty(), "nobody has said how to answer");
+    assert!(asked(&cluster, leader, TIMEOUT).await.is_empty(), "nobody has said how to answer");
     let say = |i: usize| format!("who? {i}");
     for i in 0..3 {
         let answer = move |question: Bytes| format!("{}? {i}", str::from_utf8(&question).unwrap());
@@ -33,7 +33,7 @@ async fn other_members_answer_from_memory_and_without_a_quorum() {
     let expected = others.map(|i| (cluster.store(i).id(), Bytes::from(say(i))));
     let expected: Vec<_> = expected.collect();
     // Whoever could not be reached in time is left out.
-    let both = async || Some(asked(&cluster, leader, PATIENCE).await).filter(|all| all.len() == 2);
+    let both = async || Some(asked(&cluster, leader, TIMEOUT).await).filter(|all| all.len() == 2);
     assert_eq!(until("both have answered", both).await, expected);
 
     // Without a quorum, and with one that is gone: its silence costs no more than the patience.
@@ -44,7 +44,7 @@ async fn other_members_answer_from_memory_and_without_a_quorum() {
     until("one answer is left", async || {
         let begin = Instant::now();
         let answers = asked(&cluster, leader, Duration::from_millis(500)).await;
-        assert!(begin.elapsed() < PATIENCE);
+        assert!(begin.elapsed() < TIMEOUT);
         (answers == [(left_id, Bytes::from(say(left)))]).then_some(())
     })
     .await;

@@ -16,9 +16,9 @@ use crate::identity::{Identity, KnownPeer};
 use crate::store::RaftStore;
 
 /// Pause before a proposal that failed is repeated.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How long a member gets to report its version.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The newest cluster version that the sender of `state` supports.
 pub(crate) fn newest_version(state: &pb::StateReply) -> ClusterVersion {
@@ -47,7 +47,7 @@ pub(crate) async fn establish(store: Arc<RaftStore>) {
         // It is also refused when an earlier leader's came first.
         if let Err(error) = proposed.await {
             tracing::debug!(%error, "failed to register the cluster's incarnation");
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -106,7 +106,8 @@ pub(crate) async fn finalize(
         return Ok(NEWEST_VERSION);
     }
     let others = store.others();
-    let states = store.peers.states(others.iter().map(|(id, info)| (*id, info)), ASK_TIMEOUT).await;
+    let states =
+        store.peers.states(others.iter().map(|(id, info)| (*id, info)), STATE_QUERY_TIMEOUT).await;
     let obstacles: Vec<_> = others
         .iter()
         .filter_map(|(id, info)| match states.iter().find(|(other, _)| other == id) {

@@ -23,7 +23,7 @@ use crate::peer::Peers;
 use crate::types::{MemberInfo, MemberNode};
 use crate::{InitialMember, Options, RaftStore, RaftStoreError};
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) struct Node {
     pub runtime: Option<Runtime>,
@@ -42,7 +42,7 @@ pub(super) fn runtime() -> Runtime {
 }
 
 pub(super) async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(value) = check().await {
             return value;
@@ -121,7 +121,7 @@ impl Cluster {
             Options::new(self.data_dir(i), "test", name, address, self.members.clone());
         // A busy machine alone shall neither change the leader nor fail a request.
         options.election_timeout = Duration::from_secs(3);
-        options.request_timeout = PATIENCE;
+        options.request_timeout = TIMEOUT;
         (self.tune)(&mut options);
         options
     }
@@ -238,7 +238,7 @@ async fn every_member_writes_reads_and_watches() {
     }
     let mut seen = Vec::new();
     while seen.len() < 3 {
-        let batch = tokio::time::timeout(PATIENCE, watcher.next()).await.unwrap().unwrap();
+        let batch = tokio::time::timeout(TIMEOUT, watcher.next()).await.unwrap().unwrap();
         seen.extend(batch.events.iter().map(|event| event.kv.key.clone()));
     }
     assert_eq!(seen, ["k0", "k1", "k2"]);
@@ -488,7 +488,7 @@ fn info(cluster: &Cluster, i: usize) -> MemberNode {
 
 /// What a member answers. A connection that was not made in time is tried again.
 async fn state(peers: &Peers, info: &MemberNode) -> Result<StateReply, tonic::Status> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut client = peers.get(1, info).unwrap().urgent();
         let answer = client.state(StateRequest {}).await.map(tonic::Response::into_inner);
@@ -608,7 +608,7 @@ async fn the_end_of_raft_is_fatal() {
     let cluster = Cluster::start(|_| {}).await;
     let store = cluster.store(0);
     let broken = store.raft.external_request(|_| panic!("this test ends RaftCore")).await;
-    let reason = tokio::time::timeout(PATIENCE, store.fatal()).await.unwrap();
+    let reason = tokio::time::timeout(TIMEOUT, store.fatal()).await.unwrap();
     assert!(reason.contains("raft"), "{reason} ({broken:?})");
     cluster.stop().await;
 }

@@ -17,45 +17,45 @@ use crate::peer::silence;
 use crate::rebuild;
 use crate::store::RaftStore;
 
-/// Pause before something that failed is tried again.
-const PAUSE: Duration = Duration::from_millis(500);
+/// Delay before a failed step is retried.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The task "corruption": obeys this member's CORRUPT alarm, and looks for a reason to raise it.
 pub(crate) async fn watch(store: Arc<RaftStore>, scrub_every: Duration, election: Duration) {
     let own = Alarm { member: store.id, kind: AlarmKind::Corrupt.into() };
     if rebuild::is_rebuilt(&store.data_dir) {
-        lift(&store, own).await;
+        clear_alarm(&store, own).await;
     }
     let mut alarms = store.alarms();
     let mut tick = interval_at(Instant::now() + scrub_every, scrub_every);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let on = alarms.borrow_and_update().contains(&own);
-        obey(&store, on);
+        set_corrupt(&store, on);
         if on {
-            pass_log_on(&store, election).await;
+            replicate_log_and_step_down(&store, election).await;
         }
         tokio::select! {
             // The sender lives in the store.
             _ = alarms.changed() => {}
-            () = tokio::time::sleep(PAUSE), if on => {}
+            () = tokio::time::sleep(RETRY_DELAY), if on => {}
             _ = tick.tick() => scrub(&store, own).await,
         }
     }
 }
 
-async fn lift(store: &RaftStore, own: Alarm) {
+async fn clear_alarm(store: &RaftStore, own: Alarm) {
     // Rebuilt data is sound data: it may be read to learn how far it is.
     loop {
         match store.set_alarm(own, false).await {
             Ok(()) => return rebuild::forget_rebuilt(&store.data_dir),
             Err(error) => tracing::debug!(%error, "failed to clear the CORRUPT alarm; retrying"),
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
-fn obey(store: &RaftStore, corrupt: bool) {
+fn set_corrupt(store: &RaftStore, corrupt: bool) {
     if store.state.corrupt.swap(corrupt, Relaxed) == corrupt {
         return;
     }
@@ -70,9 +70,9 @@ fn obey(store: &RaftStore, corrupt: bool) {
 }
 
 /// Transfers leadership if this member has it, and stands for election if nobody else wins one.
-async fn pass_log_on(store: &RaftStore, election: Duration) {
+async fn replicate_log_and_step_down(store: &RaftStore, election: Duration) {
     if store.raft.is_leader() {
-        if let Err(error) = store.hand_over().await {
+        if let Err(error) = store.transfer_if_leader().await {
             tracing::debug!(%error, "failed to transfer leadership");
         }
     } else if store.raft.with_raft_state(silence).await.is_ok_and(|time| time > election * 3 / 2) {

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
 use quorate_store::{
-    Backend as _, Consistency, Direction, KeyRange, RangeRequest, Space, Store as _, TxnRequest,
+    Backend as _, Consistency, Direction, KeyRange, Keyspace, RangeRequest, Store as _, TxnRequest,
     View as _,
 };
 use rocksdb::Cache;
@@ -30,7 +30,7 @@ use crate::{InitialMember, Options, RaftStore};
 const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
 /// The child gives up after this time: then the place was never reached. Not after a number of
 /// writes: a snapshot, and what follows from it, may take as long as thousands of them.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Places, and at which visit the child dies there.
 const PLACES: &[(&str, u64)] = &[
@@ -112,7 +112,7 @@ async fn writing_child() {
     let Ok(directory) = std::env::var(DIRECTORY) else { return };
     let store = open(Path::new(&directory)).await;
     let begin = Instant::now();
-    for key in (0..).map(|n| format!("k{n:05}")).take_while(|_| begin.elapsed() < PATIENCE) {
+    for key in (0..).map(|n| format!("k{n:05}")).take_while(|_| begin.elapsed() < TIMEOUT) {
         store.txn(TxnRequest::put(key.clone(), "v")).await.unwrap();
         println!("\nack {key}");
     }
@@ -122,9 +122,9 @@ async fn writing_child() {
 fn content(generation: &'static [u8]) -> impl Fn(Sink<'_>) -> std::io::Result<()> {
     move |sink| {
         for n in 0..1000_u32 {
-            sink(Space::Latest, &n.to_be_bytes(), generation)?;
+            sink(Keyspace::Latest, &n.to_be_bytes(), generation)?;
         }
-        sink(Space::Meta, b"m", generation)
+        sink(Keyspace::Meta, b"m", generation)
     }
 }
 
@@ -142,10 +142,10 @@ fn an_installation_that_dies_leaves_the_old_state_or_the_new_one() {
         let backend = RocksBackend::open(dir.path(), &Cache::new_lru_cache(1 << 20)).unwrap();
         let view = backend.view();
         for n in 0..1000_u32 {
-            let value = view.get(Space::Latest, &n.to_be_bytes()).unwrap().unwrap();
+            let value = view.get(Keyspace::Latest, &n.to_be_bytes()).unwrap().unwrap();
             assert_eq!(value, &expected[..], "{place}: {n}");
         }
-        assert_eq!(view.get(Space::Meta, b"m").unwrap().unwrap(), &expected[..], "{place}");
+        assert_eq!(view.get(Keyspace::Meta, b"m").unwrap().unwrap(), &expected[..], "{place}");
     }
 }
 
@@ -240,7 +240,7 @@ async fn a_sweep_that_dies_takes_nothing_that_can_be_read_and_is_finished_later(
             let right = found.kvs.iter().filter(|kv| kv.value == revision.to_string());
             assert_eq!(right.count() as u64, KEYS, "step {visit}, revision {revision}");
         }
-        for space in [Space::History, Space::Index] {
+        for space in [Keyspace::History, Keyspace::Index] {
             let mut left = 0;
             let mut count = |_: &[u8], _: &[u8]| {
                 left += 1;
@@ -261,7 +261,7 @@ async fn compacting_child() {
     let Ok(directory) = std::env::var(DIRECTORY) else { return };
     let store = open(Path::new(&directory)).await;
     let begin = Instant::now();
-    for revision in (2..).take_while(|_| begin.elapsed() < PATIENCE) {
+    for revision in (2..).take_while(|_| begin.elapsed() < TIMEOUT) {
         let put = |key| TxnRequest::put(format!("k{key}"), format!("{revision}")).success;
         let txn = TxnRequest { success: (0..KEYS).flat_map(put).collect(), ..Default::default() };
         assert_eq!(store.txn(txn).await.unwrap().revision, revision);

@@ -14,26 +14,26 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::options::AutoCompaction;
 use crate::store::RaftStore;
 
-/// How often the leader looks after what is not urgent.
-const INTERVAL: Duration = Duration::from_millis(100);
+/// How often the leader runs its maintenance.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// A compaction by age happens this often per age.
-const AGE_STEPS: u32 = 10;
+const COMPACTIONS_PER_RETENTION: u32 = 10;
 /// How long a member gets to say what it has.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A member that has not answered the leader for this long is down.
-const DOWN: Duration = Duration::from_secs(2);
+const MEMBER_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The leader's task.
-pub(crate) struct Duties {
+/// The leader's periodic maintenance task.
+pub(crate) struct LeaderMaintenance {
     pub store: Arc<RaftStore>,
     pub compaction: AutoCompaction,
     pub check_every: Duration,
 }
 
-impl Duties {
+impl LeaderMaintenance {
     /// The task "duties"; what fails is tried again at a later turn.
     pub(crate) async fn run(self) {
-        let mut tick = interval(INTERVAL);
+        let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut compactor = Compactor::new(self.compaction);
         let mut check_at = Instant::now() + self.check_every;
@@ -67,7 +67,8 @@ impl Duties {
         if alarms.is_empty() {
             return;
         }
-        let (members, limit) = (self.store.status().members, self.store.peers.timers.scale(DOWN));
+        let (members, limit) =
+            (self.store.status().members, self.store.peers.timers.scale(MEMBER_DOWN_TIMEOUT));
         alarms.retain(|alarm| {
             members.iter().find(|status| status.member.id == alarm.member).is_none_or(|status| {
                 let silence = status.last_contact_ms.map_or(led_for, Duration::from_millis);
@@ -109,7 +110,7 @@ impl Compactor {
     /// Takes note of the present revision. Followers do it, too, so that a new leader knows.
     fn note(&mut self, revision: Revision, now: Instant) {
         let AutoCompaction::Age(age) = self.policy else { return };
-        let step = age / AGE_STEPS;
+        let step = age / COMPACTIONS_PER_RETENTION;
         if self.seen.back().is_none_or(|(last, _)| now >= *last + step) {
             self.seen.push_back((now, revision));
         }
@@ -117,7 +118,7 @@ impl Compactor {
         while self.seen.get(1).is_some_and(|(at, _)| *at + age <= now) {
             self.seen.pop_front();
         }
-        if self.seen.len() > 2 * AGE_STEPS as usize {
+        if self.seen.len() > 2 * COMPACTIONS_PER_RETENTION as usize {
             self.seen.pop_front();
         }
     }
@@ -145,7 +146,7 @@ impl Compactor {
 pub(crate) async fn compare(store: &RaftStore) {
     let others = store.others();
     let members = others.iter().map(|(id, info)| (*id, info));
-    let replies = store.peers.states(members, ASK_TIMEOUT).await;
+    let replies = store.peers.states(members, STATE_QUERY_TIMEOUT).await;
     let equal = |(id, reply): (MemberId, pb::StateReply)| {
         // The leader has applied what a follower has, unless it was too long ago.
         let ours = store.state.machine.content_at(reply.revision)?;
@@ -153,7 +154,7 @@ pub(crate) async fn compare(store: &RaftStore) {
     };
     let answers: Vec<(MemberId, bool)> = replies.into_iter().filter_map(equal).collect();
     let agree = answers.iter().filter(|(_, equal)| *equal).count() + 1;
-    for id in wrong(&answers, store.id, agree * 2 > others.len() + 1) {
+    for id in diverged_members(&answers, store.id, agree * 2 > others.len() + 1) {
         let alarm = Alarm { member: id, kind: AlarmKind::Corrupt.into() };
         if store.alarms().borrow().contains(&alarm) {
             continue;
@@ -167,7 +168,11 @@ pub(crate) async fn compare(store: &RaftStore) {
 
 /// Who is right? Those who differ from a majority are not. A leader without a majority is wrong
 /// itself when two others or more differ from it; with one against one nobody can tell.
-fn wrong(answers: &[(MemberId, bool)], leader: MemberId, majority: bool) -> Vec<MemberId> {
+fn diverged_members(
+    answers: &[(MemberId, bool)],
+    leader: MemberId,
+    majority: bool,
+) -> Vec<MemberId> {
     let differ: Vec<_> = answers.iter().filter(|(_, equal)| !equal).map(|(id, _)| *id).collect();
     if majority {
         return differ;

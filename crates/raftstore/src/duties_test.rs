@@ -35,7 +35,7 @@ async fn compaction_by_age_keeps_what_is_younger() {
 fn the_majority_is_right_and_one_against_one_is_open() {
     let judge = |answers: &[(MemberId, bool)], members: usize| {
         let agree = answers.iter().filter(|(_, equal)| *equal).count() + 1;
-        wrong(answers, 1, agree * 2 > members)
+        diverged_members(answers, 1, agree * 2 > members)
     };
     assert_eq!(judge(&[(2, true), (3, false)], 3), [3]);
     assert_eq!(judge(&[(2, false), (3, false)], 3), [1]);

@@ -10,17 +10,18 @@ use quorate_store::MemberId;
 
 /// Ids of one epoch. They are made of the log's indexes: these are thirty years of 10,000 entries a
 /// second. Those of the first 900 epochs are exact as numbers of JSON.
-const IDS: u64 = 10_000_000_000_000;
+const IDS_PER_EPOCH: u64 = 10_000_000_000_000;
 
-/// The id in a call of who does not know its own yet, or only asks how another master is.
-pub(crate) const NOBODY: MemberId = 0;
+/// The member ID in calls from a master that does not know its ID yet, or only queries a peer's
+/// state.
+pub(crate) const NO_MEMBER: MemberId = 0;
 
 /// The epoch of a member.
 pub(crate) fn of(member: MemberId) -> u64 {
-    member / IDS
+    member / IDS_PER_EPOCH
 }
 
 /// Where the ids of an epoch begin.
 pub(crate) fn start(epoch: u64) -> MemberId {
-    epoch * IDS
+    epoch * IDS_PER_EPOCH
 }

@@ -101,7 +101,7 @@ pub enum RaftStoreError {
          name; if it was the only master, use `quorate snapshot restore`",
         path.display()
     )]
-    AlreadyFounded {
+    AlreadyBootstrapped {
         /// This master.
         name: String,
         /// Its data directory.

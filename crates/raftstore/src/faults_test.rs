@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_store::{
-    AlarmKind, Backend as _, Batch, Consistency, RangeRequest, Space, Store, StoreError, View as _,
+    AlarmKind, Backend as _, Batch, Consistency, Keyspace, RangeRequest, Store, StoreError,
+    View as _,
 };
 use rocksdb::Cache;
 
@@ -20,10 +21,10 @@ async fn tamper(cluster: &Cluster, i: usize, key: &str) {
         RocksBackend::open(&path, &Cache::new_lru_cache(1 << 20)).ok()
     })
     .await;
-    let record = backend.view().get(Space::Latest, key.as_bytes()).unwrap().unwrap();
+    let record = backend.view().get(Keyspace::Latest, key.as_bytes()).unwrap().unwrap();
     let mut changed = record.to_vec();
     *changed.last_mut().unwrap() ^= 1;
-    let op = (Space::Latest, Bytes::copy_from_slice(key.as_bytes()), Some(changed.into()));
+    let op = (Keyspace::Latest, Bytes::copy_from_slice(key.as_bytes()), Some(changed.into()));
     backend.commit(Batch { ops: vec![op] }).unwrap();
     backend.flush().unwrap();
 }
@@ -138,8 +139,9 @@ async fn leadership_is_not_handed_to_a_member_with_wrong_data() {
         .on(leader, move |store| async move { store.transfer_leadership(Some(id)).await })
         .await;
     assert!(matches!(to_it, Err(StoreError::Membership(_))), "{to_it:?}");
-    let hand_over = |store: Arc<crate::RaftStore>| async move { store.hand_over().await };
-    until("it is handed over", async || cluster.on(leader, hand_over).await.ok()).await;
+    let transfer_if_leader =
+        |store: Arc<crate::RaftStore>| async move { store.transfer_if_leader().await };
+    until("it is handed over", async || cluster.on(leader, transfer_if_leader).await.ok()).await;
     let new = until("another leader", async || {
         let (new, _) = cluster.leader().await;
         (new != leader).then_some(new)

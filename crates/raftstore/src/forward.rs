@@ -12,16 +12,16 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::forward_result::Outcome;
-use quorate_store::{Command, CommandResult, Fit, Gather, check_known};
+use quorate_store::{Batcher, Command, CommandResult, Fit, check_known};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::groups::Groups;
+use crate::groups::GroupCommit;
 use crate::leadership::replaced;
 use crate::options::Options;
-use crate::peer::{Peer, Unanswered};
+use crate::peer::{ForwardError, Peer};
 use crate::state::State;
 use crate::types::Raft;
 use crate::waiters::{Waiter, answer_all};
@@ -35,9 +35,9 @@ const FORWARD_BYTES: usize = 1 << 20;
 /// How much longer than the leader its caller waits.
 const FORWARD_GRACE: Duration = Duration::from_millis(100);
 
-/// What came of a proposal that was not applied.
+/// Why a proposal did not return an applied result.
 #[derive(Clone, Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum ProposeError {
     /// Another master leads, or none; nothing was written.
     NotLeader,
     /// Too much is in flight; nothing was written.
@@ -51,9 +51,9 @@ pub(crate) enum Refusal {
 /// An applied command: its result and the index of its entry.
 pub(crate) type Applied = (CommandResult, u64);
 
-/// Proposes on this master, for itself and for followers.
-pub(crate) struct Forwarded {
-    groups: Groups,
+/// Proposes on this master, for its own clients and for followers.
+pub(crate) struct LocalProposer {
+    groups: GroupCommit,
     /// One for each write that is under way on this master, proposed here or passed on.
     permits: Semaphore,
     limit: usize,
@@ -80,11 +80,11 @@ impl Drop for Pause<'_> {
     }
 }
 
-impl Forwarded {
+impl LocalProposer {
     pub(crate) fn new(raft: Raft, options: &Options, state: Arc<State>) -> Self {
         let (limit, drain) = (options.max_in_flight, options.timers().scale(options.drain));
         let (pauses, begun) = Default::default();
-        let groups = Groups::new(raft);
+        let groups = GroupCommit::new(raft);
         Self { groups, permits: Semaphore::new(limit), limit, drain, pauses, begun, state }
     }
 
@@ -114,18 +114,18 @@ impl Forwarded {
     }
 
     /// Room for some writes. Those that are refused because of a pause try again elsewhere.
-    pub(crate) fn admit(&self, writes: usize) -> Result<SemaphorePermit<'_>, Refusal> {
+    pub(crate) fn admit(&self, writes: usize) -> Result<SemaphorePermit<'_>, ProposeError> {
         let begun = self.begun.load(SeqCst);
         if self.pauses.load(SeqCst) > 0 {
-            return Err(Refusal::NotLeader);
+            return Err(ProposeError::NotLeader);
         }
         let permit = self.permits.try_acquire_many(u32::try_from(writes).unwrap_or(u32::MAX));
         // After the permit: whoever pauses waits for these writes, or they see the pause. And what
         // a pause has taken, however short it was, is no overload.
         if self.begun.load(SeqCst) != begun {
-            return Err(Refusal::NotLeader);
+            return Err(ProposeError::NotLeader);
         }
-        let many = |_| Refusal::Overloaded(format!("{} proposals are in flight", self.limit));
+        let many = |_| ProposeError::Overloaded(format!("{} proposals are in flight", self.limit));
         permit.map_err(many)
     }
 
@@ -134,7 +134,7 @@ impl Forwarded {
         &self,
         command: Bytes,
         deadline: Instant,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, ProposeError> {
         let outcome = match self.admit(1) {
             Ok(_permit) => self.groups.propose_one(command, deadline).await,
             Err(refusal) => Err(refusal),
@@ -149,11 +149,11 @@ impl Forwarded {
         &self,
         commands: Vec<Bytes>,
         deadline: Instant,
-    ) -> Vec<Result<Applied, Refusal>> {
+    ) -> Vec<Result<Applied, ProposeError>> {
         let count = commands.len();
         // A corrupt member leads only to pass its log on; its results would be wrong.
         if self.state.corrupt.load(Relaxed) {
-            return vec![Err(Refusal::NotLeader); count];
+            return vec![Err(ProposeError::NotLeader); count];
         }
         let outcomes = match self.admit(count) {
             Ok(_permit) => self.groups.propose(commands, deadline).await,
@@ -173,14 +173,14 @@ impl Forwarded {
         let mut outcomes = self.propose_all(good, deadline).await.into_iter();
         let results = checked.into_iter().map(|checked| {
             // As many outcomes as good commands.
-            let none = || Err(Refusal::Unknown("the proposal returned no result".into()));
+            let none = || Err(ProposeError::Unknown("the proposal returned no result".into()));
             encode_outcome(checked.and_then(|()| outcomes.next().unwrap_or_else(none)))
         });
         pb::ForwardReply { results: results.collect(), ..Default::default() }
     }
 }
 
-fn encode_outcome(outcome: Result<Applied, Refusal>) -> pb::ForwardResult {
+fn encode_outcome(outcome: Result<Applied, ProposeError>) -> pb::ForwardResult {
     let (outcome, reason) = match outcome {
         Ok((result, index)) => {
             return pb::ForwardResult {
@@ -190,56 +190,55 @@ fn encode_outcome(outcome: Result<Applied, Refusal>) -> pb::ForwardResult {
                 reason: String::new(),
             };
         }
-        Err(Refusal::NotLeader) => (Outcome::NotLeader, String::new()),
-        Err(Refusal::Overloaded(reason)) => (Outcome::Overloaded, reason),
-        Err(Refusal::Invalid(reason)) => (Outcome::Invalid, reason),
-        Err(Refusal::Unknown(reason)) => (Outcome::Unknown, reason),
+        Err(ProposeError::NotLeader) => (Outcome::NotLeader, String::new()),
+        Err(ProposeError::Overloaded(reason)) => (Outcome::Overloaded, reason),
+        Err(ProposeError::Invalid(reason)) => (Outcome::Invalid, reason),
+        Err(ProposeError::Unknown(reason)) => (Outcome::Unknown, reason),
     };
     pb::ForwardResult { outcome: outcome.into(), reason, ..Default::default() }
 }
 
-fn decode_outcome(result: pb::ForwardResult) -> Result<Applied, Refusal> {
+fn decode_outcome(result: pb::ForwardResult) -> Result<Applied, ProposeError> {
     match result.outcome() {
         Outcome::Applied => match CommandResult::decode(result.result) {
             Ok(applied) => Ok((applied, result.index)),
-            Err(error) => {
-                Err(Refusal::Unknown(format!("failed to decode the leader's response: {error}")))
-            }
+            Err(error) => Err(ProposeError::Unknown(format!(
+                "failed to decode the leader's response: {error}"
+            ))),
         },
-        Outcome::NotLeader => Err(Refusal::NotLeader),
-        Outcome::Overloaded => Err(Refusal::Overloaded(result.reason)),
-        Outcome::Invalid => Err(Refusal::Invalid(result.reason)),
-        Outcome::Unknown => Err(Refusal::Unknown(result.reason)),
+        Outcome::NotLeader => Err(ProposeError::NotLeader),
+        Outcome::Overloaded => Err(ProposeError::Overloaded(result.reason)),
+        Outcome::Invalid => Err(ProposeError::Invalid(result.reason)),
+        Outcome::Unknown => Err(ProposeError::Unknown(result.reason)),
     }
 }
 
 /// A newer master may know operations that this one would lose: those must not enter the log.
-fn check(bytes: &Bytes) -> Result<(), Refusal> {
+fn check(bytes: &Bytes) -> Result<(), ProposeError> {
     match Command::decode(bytes.clone()) {
         Ok(command) if command.encoded_len() == bytes.len() => {
-            check_known(&command).map_err(|error| Refusal::Invalid(error.to_string()))
+            check_known(&command).map_err(|error| ProposeError::Invalid(error.to_string()))
         }
-        Ok(_) => Err(Refusal::Invalid("the leader does not support this command".into())),
-        Err(error) => Err(Refusal::Invalid(error.to_string())),
+        Ok(_) => Err(ProposeError::Invalid("the leader does not support this command".into())),
+        Err(error) => Err(ProposeError::Invalid(error.to_string())),
     }
 }
 
-/// A write on its way to the leader.
-struct Waiting {
+/// A write that waits to be forwarded.
+struct PendingForward {
     leader: Arc<Peer>,
     command: Bytes,
     deadline: Instant,
-    done: Waiter<Result<Applied, Refusal>>,
+    done: Waiter<Result<Applied, ProposeError>>,
 }
 
-/// Passes writes on to the leader: those that wait at the same time travel in one call. Cheap to
-/// clone.
+/// Forwards writes to the leader, batching concurrent ones into one call. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Forwarder {
-    waiting: Arc<Mutex<Gather<Waiting>>>,
+pub(crate) struct LeaderForwarder {
+    waiting: Arc<Mutex<Batcher<PendingForward>>>,
     raft: Raft,
     state: Arc<State>,
-    last_words: Duration,
+    old_leader_grace: Duration,
     /// [`FORWARD_GRACE`], scaled.
     grace: Duration,
     /// The store's.
@@ -247,7 +246,7 @@ pub(crate) struct Forwarder {
     cancel: CancellationToken,
 }
 
-impl Forwarder {
+impl LeaderForwarder {
     /// On this runtime; until `cancel`.
     pub(crate) fn new(
         raft: &Raft,
@@ -256,10 +255,10 @@ impl Forwarder {
         cancel: CancellationToken,
     ) -> Self {
         Self {
-            waiting: Arc::new(Mutex::new(Gather::new(FORWARD_CALLS))),
+            waiting: Arc::new(Mutex::new(Batcher::new(FORWARD_CALLS))),
             raft: raft.clone(),
             state: Arc::clone(state),
-            last_words: options.timers().scale(options.last_words),
+            old_leader_grace: options.timers().scale(options.old_leader_grace),
             grace: options.timers().scale(FORWARD_GRACE),
             runtime: Handle::current(),
             cancel,
@@ -272,9 +271,9 @@ impl Forwarder {
         leader: Arc<Peer>,
         command: Bytes,
         deadline: Instant,
-    ) -> Result<Applied, Refusal> {
+    ) -> Result<Applied, ProposeError> {
         let (done, answer) = Waiter::new();
-        if self.waiting.lock().push(Waiting { leader, command, deadline, done }, 1) {
+        if self.waiting.lock().push(PendingForward { leader, command, deadline, done }, 1) {
             // The task "forward": ends when nothing waits any more. Its callers have time-outs of
             // their own, and get an error when it is dropped.
             self.runtime.spawn(self.clone().run());
@@ -282,8 +281,8 @@ impl Forwarder {
         // The leader gives up first and then says what it knows.
         match tokio::time::timeout_at(deadline + self.grace, answer).await {
             Ok(Ok(outcome)) => outcome,
-            Ok(Err(_)) => Err(Refusal::Unknown("this master is shutting down".into())),
-            Err(_) => Err(Refusal::Unknown("timed out waiting for the leader".into())),
+            Ok(Err(_)) => Err(ProposeError::Unknown("this master is shutting down".into())),
+            Err(_) => Err(ProposeError::Unknown("timed out waiting for the leader".into())),
         }
     }
 
@@ -297,7 +296,7 @@ impl Forwarder {
     }
 
     /// The next ones for one leader; there is more than one only while it changes.
-    fn take(&self) -> Option<Vec<Waiting>> {
+    fn take(&self) -> Option<Vec<PendingForward>> {
         let mut bytes = 0;
         self.waiting.lock().take(
             |waiting| !waiting.done.is_gone(),
@@ -312,7 +311,7 @@ impl Forwarder {
         )
     }
 
-    async fn call(&self, group: Vec<Waiting>) {
+    async fn call(&self, group: Vec<PendingForward>) {
         let mut answered = Vec::with_capacity(group.len());
         let leader = Arc::clone(&group[0].leader);
         forward_to(self, &leader, group, &mut answered).await;
@@ -338,17 +337,17 @@ fn answer(answered: Vec<Answered>) {
     answer_all(answered.into_iter().map(|(waiting, outcome)| (waiting.done, outcome)));
 }
 
-type Answered = (Waiting, Result<Applied, Refusal>);
+type Answered = (PendingForward, Result<Applied, ProposeError>);
 
 async fn forward_to(
-    forwarder: &Forwarder,
+    forwarder: &LeaderForwarder,
     leader: &Peer,
-    group: Vec<Waiting>,
+    group: Vec<PendingForward>,
     answered: &mut Vec<Answered>,
 ) {
-    let Forwarder { raft, last_words, grace, .. } = forwarder;
-    let refuse = |group: Vec<Waiting>, answered: &mut Vec<Answered>| {
-        answered.extend(group.into_iter().map(|waiting| (waiting, Err(Refusal::NotLeader))));
+    let LeaderForwarder { raft, old_leader_grace, grace, .. } = forwarder;
+    let refuse = |group: Vec<PendingForward>, answered: &mut Vec<Answered>| {
+        answered.extend(group.into_iter().map(|waiting| (waiting, Err(ProposeError::NotLeader))));
     };
     if replaced(raft, leader.id).now_or_never().is_some() {
         return refuse(group, answered);
@@ -364,7 +363,7 @@ async fn forward_to(
     let in_vain = async {
         let replaced = async {
             replaced(raft, leader.id).await;
-            tokio::time::sleep(*last_words).await;
+            tokio::time::sleep(*old_leader_grace).await;
             "the leader changed and the previous leader did not respond"
         };
         let late = tokio::time::timeout_at(deadline + *grace, replaced).await;
@@ -377,8 +376,8 @@ async fn forward_to(
     };
     let (mut results, reason) = match reply {
         Ok(Ok(reply)) => (reply.results, "the leader's response is incomplete".into()),
-        Ok(Err(Unanswered::NotTaken)) => return refuse(group, answered),
-        Ok(Err(Unanswered::Broken(why))) => {
+        Ok(Err(ForwardError::NotTaken)) => return refuse(group, answered),
+        Ok(Err(ForwardError::Broken(why))) => {
             (Vec::new(), format!("lost the connection to the leader: {why}"))
         }
         Err(reason) => (Vec::new(), reason.to_owned()),
@@ -387,7 +386,7 @@ async fn forward_to(
     for waiting in group {
         let outcome = match results.pop() {
             Some(result) => decode_outcome(result),
-            None => Err(Refusal::Unknown(reason.clone())),
+            None => Err(ProposeError::Unknown(reason.clone())),
         };
         answered.push((waiting, outcome));
     }

@@ -25,8 +25,8 @@ fn unknown_operations_are_refused_before_the_log() {
 
     let mut newer = BytesMut::from(command.encode_to_vec().as_slice());
     prost::encoding::uint64::encode(900, &1, &mut newer);
-    assert!(matches!(check(&newer.freeze()), Err(Refusal::Invalid(_))));
-    assert!(matches!(check(&Bytes::new()), Err(Refusal::Invalid(_))));
+    assert!(matches!(check(&newer.freeze()), Err(ProposeError::Invalid(_))));
+    assert!(matches!(check(&Bytes::new()), Err(ProposeError::Invalid(_))));
     // Of a newer enum only the number is there.
     let mut read = quorate_store::RangeRequest { sort_order: 900, ..Default::default() };
     read.range.key = "k".into();
@@ -35,5 +35,5 @@ fn unknown_operations_are_refused_before_the_log() {
         ..TxnRequest::default()
     };
     let newer = Command::from(newer).encode_to_vec().into();
-    assert!(matches!(check(&newer), Err(Refusal::Invalid(_))));
+    assert!(matches!(check(&newer), Err(ProposeError::Invalid(_))));
 }

@@ -12,46 +12,47 @@ use openraft::errors::ClientWriteError;
 use openraft::raft::ClientWriteResult;
 use openraft::raft::responder::Responder;
 use parking_lot::Mutex;
-use quorate_store::{CommandResult, Fit, Gather, Next, STUCK};
+use quorate_store::{BATCH_STALL_TIMEOUT, Batcher, CommandResult, Fit, Next};
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-use crate::forward::{Applied, Refusal};
+use crate::forward::{Applied, ProposeError};
 use crate::types::{Proposal, Raft, TypeConfig};
 use crate::waiters::{Waiter, answer_all};
 
-/// Entries on their way at once.
-const IN_FLIGHT: usize = 2;
+/// Most log entries in flight at once.
+const MAX_ENTRIES_IN_FLIGHT: usize = 2;
 /// Commands of one entry, at most.
-const ENTRY_COMMANDS: usize = 256;
+const MAX_ENTRY_COMMANDS: usize = 256;
 /// Bytes of one entry, if not one command alone has more.
-const ENTRY_BYTES: usize = 256 << 10;
+const MAX_ENTRY_BYTES: usize = 256 << 10;
 
 /// The results of commands that were applied together, and the index of their entry.
-type Outcome = Result<(Vec<CommandResult>, u64), Refusal>;
+type Outcome = Result<(Vec<CommandResult>, u64), ProposeError>;
 
-/// The commands of one who waits: never more than an entry holds.
-struct Parcel {
+/// The commands of one caller; never more than fit into one entry.
+struct PendingProposal {
     number: u64,
     commands: Vec<Bytes>,
     done: Waiter<Outcome>,
 }
 
-/// Proposes on this master. Cheap to clone.
+/// Batches commands into log entries and proposes them. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Groups {
+pub(crate) struct GroupCommit {
     raft: Raft,
-    waiting: Arc<Mutex<Gather<Parcel>>>,
-    parcels: Arc<AtomicU64>,
+    waiting: Arc<Mutex<Batcher<PendingProposal>>>,
+    proposals: Arc<AtomicU64>,
     /// Raft's runtime.
     runtime: Handle,
 }
 
-impl Groups {
+impl GroupCommit {
     /// On the runtime of `raft`.
     pub fn new(raft: Raft) -> Self {
-        let waiting = Arc::new(Mutex::new(Gather::patient(IN_FLIGHT, ENTRY_COMMANDS)));
-        Self { raft, waiting, parcels: Arc::default(), runtime: Handle::current() }
+        let waiting =
+            Arc::new(Mutex::new(Batcher::with_linger(MAX_ENTRIES_IN_FLIGHT, MAX_ENTRY_COMMANDS)));
+        Self { raft, waiting, proposals: Arc::default(), runtime: Handle::current() }
     }
 
     /// Proposes encoded commands, and waits until they are applied. The outcomes are in their
@@ -60,10 +61,10 @@ impl Groups {
         &self,
         commands: Vec<Bytes>,
         deadline: Instant,
-    ) -> Vec<Result<Applied, Refusal>> {
-        let parcels = split(commands).into_iter().map(|commands| async move {
+    ) -> Vec<Result<Applied, ProposeError>> {
+        let proposals = split(commands).into_iter().map(|commands| async move {
             let count = commands.len();
-            match self.parcel(commands, deadline).await {
+            match self.submit(commands, deadline).await {
                 // As many results as commands, or `zip` would leave some without an outcome.
                 Ok((results, index)) if results.len() == count => {
                     results.into_iter().map(|result| Ok((result, index))).collect()
@@ -72,60 +73,65 @@ impl Groups {
                 Err(refusal) => vec![Err(refusal); count],
             }
         });
-        join_all(parcels).await.into_iter().flatten().collect()
+        join_all(proposals).await.into_iter().flatten().collect()
     }
 
     /// The same for one command.
-    pub async fn propose_one(&self, command: Bytes, deadline: Instant) -> Result<Applied, Refusal> {
-        let (mut results, index) = self.parcel(vec![command], deadline).await?;
+    pub async fn propose_one(
+        &self,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<Applied, ProposeError> {
+        let (mut results, index) = self.submit(vec![command], deadline).await?;
         Ok((results.pop().ok_or_else(too_few)?, index))
     }
 
-    async fn parcel(&self, commands: Vec<Bytes>, deadline: Instant) -> Outcome {
-        let number = self.parcels.fetch_add(1, Relaxed);
+    async fn submit(&self, commands: Vec<Bytes>, deadline: Instant) -> Outcome {
+        let number = self.proposals.fetch_add(1, Relaxed);
         let (done, mut answer) = Waiter::new();
         let size = commands.len();
-        let mut start = self.waiting.lock().push(Parcel { number, commands, done }, size);
+        let mut start = self.waiting.lock().push(PendingProposal { number, commands, done }, size);
         loop {
             if start {
                 self.send_next();
             }
-            let look_again = deadline.min(Instant::now() + STUCK);
+            let look_again = deadline.min(Instant::now() + BATCH_STALL_TIMEOUT);
             match tokio::time::timeout_at(look_again, &mut answer).await {
                 Ok(Ok(outcome)) => return outcome,
-                Ok(Err(_)) => return Err(Refusal::Unknown("raft has stopped".into())),
+                Ok(Err(_)) => return Err(ProposeError::Unknown("raft has stopped".into())),
                 Err(_) if Instant::now() < deadline => start = self.waiting.lock().start_another(),
                 Err(_) => break,
             }
         }
         // What is still here was never proposed.
-        let here = self.waiting.lock().withdraw(|parcel| parcel.number == number).is_some();
-        let late = || Refusal::Unknown("timed out waiting for a quorum to commit the write".into());
-        Err(if here { Refusal::NotLeader } else { late() })
+        let here = self.waiting.lock().withdraw(|pending| pending.number == number).is_some();
+        let late =
+            || ProposeError::Unknown("timed out waiting for a quorum to commit the write".into());
+        Err(if here { ProposeError::NotLeader } else { late() })
     }
 
-    fn take(&self) -> Option<Vec<Parcel>> {
+    fn take(&self) -> Option<Vec<PendingProposal>> {
         let (mut commands, mut bytes) = (0, 0);
         self.waiting.lock().take(
-            |parcel| !parcel.done.is_gone(),
+            |pending| !pending.done.is_gone(),
             |_, next| {
                 commands += next.commands.len();
                 bytes += size(&next.commands);
-                let fits = commands <= ENTRY_COMMANDS && bytes <= ENTRY_BYTES;
+                let fits = commands <= MAX_ENTRY_COMMANDS && bytes <= MAX_ENTRY_BYTES;
                 if fits { Fit::Yes } else { Fit::Full }
             },
         )
     }
 
-    async fn send(&self, group: Vec<Parcel>) {
+    async fn send(&self, group: Vec<PendingProposal>) {
         let mut commands = Vec::with_capacity(group.len());
         let mut waiting = Vec::with_capacity(group.len());
-        for parcel in group {
-            waiting.push((parcel.commands.len(), parcel.done));
-            commands.extend(parcel.commands);
+        for pending in group {
+            waiting.push((pending.commands.len(), pending.done));
+            commands.extend(pending.commands);
         }
         let groups = self.clone();
-        let done = Done::new(move |result| groups.done(waiting, result));
+        let done = CallbackResponder::new(move |result| groups.done(waiting, result));
         // When raft has ended it drops `done`, and that is the answer.
         let _ = self.raft.client_write_ff(Proposal::stamped(&commands), Some(done)).await;
     }
@@ -148,7 +154,7 @@ impl Groups {
         match next {
             Next::Take => self.send_next(),
             Next::Nothing => {}
-            Next::Pause(pause) => {
+            Next::Linger(pause) => {
                 let groups = self.clone();
                 // The task "pause": ends with the pause.
                 self.runtime.spawn(async move {
@@ -170,8 +176,8 @@ impl Groups {
             }
             Some(Err(error)) => {
                 let refusal = match error {
-                    ClientWriteError::ForwardToLeader(_) => Refusal::NotLeader,
-                    error => Refusal::Unknown(error.to_string()),
+                    ClientWriteError::ForwardToLeader(_) => ProposeError::NotLeader,
+                    error => ProposeError::Unknown(error.to_string()),
                 };
                 answer_all(waiting.into_iter().map(|(_, done)| (done, Err(refusal.clone()))));
             }
@@ -183,8 +189,8 @@ impl Groups {
 /// How many results somebody waits for.
 type Waiting = (usize, Waiter<Outcome>);
 
-fn too_few() -> Refusal {
-    Refusal::Unknown("raft returned fewer results than commands".into())
+fn too_few() -> ProposeError {
+    ProposeError::Unknown("raft returned fewer results than commands".into())
 }
 
 fn size(commands: &[Bytes]) -> usize {
@@ -198,7 +204,9 @@ fn split(commands: Vec<Bytes>) -> Vec<Vec<Bytes>> {
     for command in commands {
         bytes += command.len();
         match parts.last_mut() {
-            Some(part) if part.len() < ENTRY_COMMANDS && bytes <= ENTRY_BYTES => part.push(command),
+            Some(part) if part.len() < MAX_ENTRY_COMMANDS && bytes <= MAX_ENTRY_BYTES => {
+                part.push(command)
+            }
             _ => {
                 bytes = command.len();
                 parts.push(vec![command]);
@@ -211,15 +219,15 @@ fn split(commands: Vec<Bytes>) -> Vec<Vec<Bytes>> {
 type Then<T> = Box<dyn FnOnce(Option<T>) + Send>;
 
 /// Calls a function with the result, or with nothing when there will be none.
-pub struct Done<T>(Option<Then<T>>);
+pub struct CallbackResponder<T>(Option<Then<T>>);
 
-impl<T> Done<T> {
+impl<T> CallbackResponder<T> {
     fn new(then: impl FnOnce(Option<T>) + Send + 'static) -> Self {
         Self(Some(Box::new(then)))
     }
 }
 
-impl<T: Send + 'static> Responder<TypeConfig, T> for Done<T> {
+impl<T: Send + 'static> Responder<TypeConfig, T> for CallbackResponder<T> {
     fn on_complete(mut self, result: T) {
         if let Some(then) = self.0.take() {
             then(Some(result));
@@ -227,7 +235,7 @@ impl<T: Send + 'static> Responder<TypeConfig, T> for Done<T> {
     }
 }
 
-impl<T> Drop for Done<T> {
+impl<T> Drop for CallbackResponder<T> {
     fn drop(&mut self) {
         if let Some(then) = self.0.take() {
             then(None);

@@ -28,19 +28,19 @@ pub(crate) fn member(id: MemberId, info: &MemberInfo, membership: &Membership) -
 /// Pauses before a request looks for a leader again, when nothing else wakes it: the first, and the
 /// longest. A new leader takes nothing before a quorum has answered it for the first time; that
 /// takes a moment, and its followers hear no news of it.
-const FIRST_PAUSE: Duration = Duration::from_millis(4);
-const LONGEST_PAUSE: Duration = Duration::from_millis(50);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(4);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// What one request does to find a leader that takes it.
-pub(crate) struct Search {
+/// Backoff and deadline of one request that is looking for a leader.
+pub(crate) struct LeaderRetry {
     leadership: watch::Receiver<Leadership>,
     pub deadline: Instant,
     pause: Duration,
 }
 
-impl Search {
+impl LeaderRetry {
     pub(crate) fn new(leadership: watch::Receiver<Leadership>, limit: Duration) -> Self {
-        Self { leadership, deadline: Instant::now() + limit, pause: FIRST_PAUSE }
+        Self { leadership, deadline: Instant::now() + limit, pause: MIN_RETRY_DELAY }
     }
 
     /// Waits until the leadership changes, or a moment, which is longer each time; false once the
@@ -49,8 +49,8 @@ impl Search {
         let pause = self.deadline.min(Instant::now() + self.pause);
         self.pause = match tokio::time::timeout_at(pause, self.leadership.changed()).await {
             // Whoever leads now is as new as the news.
-            Ok(_) => FIRST_PAUSE,
-            Err(_) => (self.pause * 2).min(LONGEST_PAUSE),
+            Ok(_) => MIN_RETRY_DELAY,
+            Err(_) => (self.pause * 2).min(MAX_RETRY_DELAY),
         };
         Instant::now() < self.deadline
     }
@@ -79,7 +79,7 @@ pub(crate) struct LeadershipTask {
     pub sender: Arc<watch::Sender<Leadership>>,
     /// A leader that no quorum has confirmed for this long does not count as ready: openraft
     /// keeps such a leader in office (it only refuses writes).
-    pub quorum_patience: Duration,
+    pub quorum_timeout: Duration,
 }
 
 impl LeadershipTask {
@@ -87,7 +87,7 @@ impl LeadershipTask {
         let mut metrics = self.raft.server_metrics();
         let mut applied = self.state.applied();
         let mut seen = None;
-        let mut tick = tokio::time::interval(self.quorum_patience / 4);
+        let mut tick = tokio::time::interval(self.quorum_timeout / 4);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             let server = metrics.borrow_and_update().clone();
@@ -138,18 +138,18 @@ impl LeadershipTask {
         let alone = membership.voter_ids().all(|voter| voter == server.id);
         let usable =
             self.state.machine.cluster().incarnation.is_some() && !self.state.corrupt.load(Relaxed);
-        let ready = leads && usable && applied.term == term && (alone || self.in_office());
+        let ready = leads && usable && applied.term == term && (alone || self.has_quorum());
         let ready = ready.then_some(term);
         Leadership { term, leader, ready }
     }
 
     /// Has a quorum confirmed this leader of late? Looked at again with each tick.
-    fn in_office(&self) -> bool {
+    fn has_quorum(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let acked = metrics.last_quorum_acked;
         metrics.running_state.is_ok()
-            && acked.is_none_or(|acked| acked.elapsed() <= self.quorum_patience)
+            && acked.is_none_or(|acked| acked.elapsed() <= self.quorum_timeout)
     }
 }
 

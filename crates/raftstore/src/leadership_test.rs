@@ -7,7 +7,7 @@ use super::*;
 async fn a_search_looks_again_soon_then_less_often_and_no_longer_than_it_may() {
     let limit = Duration::from_secs(1);
     let news = watch::Sender::new(Leadership { term: 1, leader: None, ready: None });
-    let mut search = Search::new(news.subscribe(), limit);
+    let mut search = LeaderRetry::new(news.subscribe(), limit);
     let start = Instant::now();
     // A leader that has just been elected takes writes after some milliseconds.
     assert!(search.again().await);
@@ -23,7 +23,7 @@ async fn a_search_looks_again_soon_then_less_often_and_no_longer_than_it_may() {
 #[tokio::test(start_paused = true)]
 async fn news_end_a_pause() {
     let news = watch::Sender::new(Leadership { term: 1, leader: None, ready: None });
-    let mut search = Search::new(news.subscribe(), Duration::from_secs(1));
+    let mut search = LeaderRetry::new(news.subscribe(), Duration::from_secs(1));
     for _ in 0..6 {
         assert!(search.again().await);
     }
@@ -32,5 +32,5 @@ async fn news_end_a_pause() {
     assert!(search.again().await);
     assert_eq!(start.elapsed(), Duration::ZERO);
     assert!(search.again().await);
-    assert!(start.elapsed() <= FIRST_PAUSE, "it begins anew: {:?}", start.elapsed());
+    assert!(start.elapsed() <= MIN_RETRY_DELAY, "it begins anew: {:?}", start.elapsed());
 }

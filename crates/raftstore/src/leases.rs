@@ -13,7 +13,7 @@ use quorate_store::{
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::forward::{Forwarded, Refusal};
+use crate::forward::{LocalProposer, ProposeError};
 use crate::reads::ReadIndex;
 
 /// Answers for leases, if this master leads.
@@ -46,17 +46,17 @@ impl Leases {
 }
 
 /// The task "leases": proposes the end of leases whose time is over, while this master leads.
-pub(crate) async fn expire(lessor: Arc<Lessor>, forwarded: Arc<Forwarded>, timeout: Duration) {
+pub(crate) async fn expire(lessor: Arc<Lessor>, proposer: Arc<LocalProposer>, timeout: Duration) {
     let revoke = |id: LeaseId, fence: Term| {
         let revoke = CommandKind::LeaseRevoke(LeaseRevokeRequest { id });
         let command = Command { fence, ..revoke.into() };
         let command: Bytes = command.encode_to_vec().into();
-        let forwarded = Arc::clone(&forwarded);
+        let proposer = Arc::clone(&proposer);
         async move {
-            match forwarded.propose(command, Instant::now() + timeout).await {
+            match proposer.propose(command, Instant::now() + timeout).await {
                 // A refusal by `apply` means that the lease is gone, or that our term is.
                 Ok(_) => Revocation::Done,
-                Err(Refusal::NotLeader) => Revocation::NotProposed,
+                Err(ProposeError::NotLeader) => Revocation::NotProposed,
                 Err(error) => {
                     tracing::warn!(
                         lease = id,
@@ -64,7 +64,7 @@ pub(crate) async fn expire(lessor: Arc<Lessor>, forwarded: Arc<Forwarded>, timeo
                         "failed to revoke an expired lease; retrying"
                     );
                     match error {
-                        Refusal::Unknown(_) => Revocation::Unknown,
+                        ProposeError::Unknown(_) => Revocation::Unknown,
                         _ => Revocation::NotProposed,
                     }
                 }

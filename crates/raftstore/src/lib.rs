@@ -60,6 +60,6 @@ pub use failpoint::Defect;
 pub use options::{AutoCompaction, InitialMember, Options, PeerListen};
 pub use rebuild::rebuild;
 pub use recover::{Survivor, recover};
-pub use restore::{Restored, restore, verify};
+pub use restore::{SnapshotInfo, restore, verify};
 pub use space::wait_for_disk_space;
 pub use store::RaftStore;

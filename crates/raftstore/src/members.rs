@@ -19,20 +19,20 @@ use tokio::time::Instant;
 use crate::admission::ask;
 use crate::codec::{member_info_from, member_info_to};
 use crate::epoch;
-use crate::forward::Forwarded;
+use crate::forward::LocalProposer;
 use crate::leadership::member;
 use crate::peer::Peers;
 use crate::types::{MemberInfo, MemberNode, Raft, TypeConfig};
 
 /// Ids of members that are added are greater than this, those of the first members smaller: an
 /// added one has the index of a fresh log entry in its id, which no other entry ever has.
-pub(crate) const FIRST_ADDED: MemberId = 1 << 16;
+pub(crate) const FIRST_ADDED_ID: MemberId = 1 << 16;
 /// A learner that lags by fewer entries than this counts as caught up.
-const CAUGHT_UP: u64 = 256;
+const MAX_PROMOTION_LAG: u64 = 256;
 /// A member that has answered within this time counts as reachable.
-const REACHABLE: Duration = Duration::from_secs(2);
-/// How long a change waits for the one before it, which may be that of a new member's vote.
-const UNDER_WAY: Duration = Duration::from_secs(2);
+const REACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a membership change waits for the previous one, which may be a learner's promotion.
+const CHANGE_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the members were not changed.
 #[derive(Debug)]
@@ -41,15 +41,15 @@ pub(crate) enum AdminError {
     NotFound(MemberId),
     Exists(String),
     /// Another change is under way.
-    UnderWay,
+    InProgress,
     Membership(String),
     Invalid(String),
     Unavailable(String),
     Unknown(String),
 }
 
-/// What is said of [`AdminError::UnderWay`].
-const TRY_AGAIN: &str = "another change is in progress; try again in a moment";
+/// The message for [`AdminError::InProgress`].
+const CHANGE_IN_PROGRESS_MESSAGE: &str = "another change is in progress; try again in a moment";
 
 impl AdminError {
     /// For the caller, who knows where the leader is.
@@ -60,7 +60,7 @@ impl AdminError {
             }
             Self::NotFound(id) => StoreError::MemberNotFound(id),
             Self::Exists(what) => StoreError::MemberExists(what),
-            Self::UnderWay => StoreError::Membership(TRY_AGAIN.into()),
+            Self::InProgress => StoreError::Membership(CHANGE_IN_PROGRESS_MESSAGE.into()),
             Self::Membership(reason) => StoreError::Membership(reason),
             Self::Invalid(reason) => StoreError::Invalid(reason),
             Self::Unavailable(reason) => StoreError::Unavailable { reason, leader },
@@ -74,7 +74,7 @@ impl AdminError {
             Self::NotLeader => (R::NotLeader, String::new()),
             Self::NotFound(id) => (R::NotFound, id.to_string()),
             Self::Exists(reason) => (R::Exists, reason),
-            Self::UnderWay => (R::Membership, TRY_AGAIN.into()),
+            Self::InProgress => (R::Membership, CHANGE_IN_PROGRESS_MESSAGE.into()),
             Self::Membership(reason) => (R::Membership, reason),
             Self::Invalid(reason) => (R::Invalid, reason),
             Self::Unavailable(reason) => (R::Unavailable, reason),
@@ -91,7 +91,7 @@ impl From<RaftError<TypeConfig, ClientWriteError<TypeConfig>>> for AdminError {
             RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_),
-            )) => Self::UnderWay,
+            )) => Self::InProgress,
             RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
                 Self::Membership(error.to_string())
             }
@@ -154,7 +154,7 @@ pub(crate) struct Members {
     pub tls: bool,
     pub peers: Arc<Peers>,
     /// The writes under way, which a planned change of the leader waits for.
-    pub forwarded: Arc<Forwarded>,
+    pub proposer: Arc<LocalProposer>,
     pub alarms: watch::Receiver<Vec<Alarm>>,
     /// Has this master been told to end?
     pub ends: watch::Receiver<bool>,
@@ -166,11 +166,11 @@ pub(crate) struct Members {
 impl Members {
     /// Carries a change out, if this master leads; waits a moment for one that is under way.
     pub(crate) async fn change(&self, change: Change) -> Result<Option<Member>, AdminError> {
-        let deadline = Instant::now() + UNDER_WAY;
+        let deadline = Instant::now() + CHANGE_WAIT_TIMEOUT;
         loop {
             match self.attempt(change.clone()).await {
-                Err(AdminError::UnderWay) if Instant::now() < deadline => {
-                    tokio::time::sleep(UNDER_WAY / 100).await;
+                Err(AdminError::InProgress) if Instant::now() < deadline => {
+                    tokio::time::sleep(CHANGE_WAIT_TIMEOUT / 100).await;
                 }
                 outcome => return outcome,
             }
@@ -198,8 +198,8 @@ impl Members {
 
     /// The right to change the members until it is dropped.
     async fn begin(&self) -> Result<MutexGuard<'_, ()>, AdminError> {
-        let begun = tokio::time::timeout(UNDER_WAY, self.changing.lock()).await;
-        begun.map_err(|_| AdminError::UnderWay)
+        let begun = tokio::time::timeout(CHANGE_WAIT_TIMEOUT, self.changing.lock()).await;
+        begun.map_err(|_| AdminError::InProgress)
     }
 
     fn metrics(&self) -> RaftMetrics<TypeConfig> {
@@ -226,7 +226,7 @@ impl Members {
             return self.name(*id, MemberNode::new(info)).await;
         }
         let fresh = self.raft.write_blank().await?;
-        let id = epoch::start(epoch::of(self.id)) + FIRST_ADDED + fresh.log_id.index;
+        let id = epoch::start(epoch::of(self.id)) + FIRST_ADDED_ID + fresh.log_id.index;
         self.raft.add_learner(id, info.clone(), false).await?;
         tracing::info!(id, name = info.name, peer_url = info.peer_url, "added a member");
         Ok(member(id, &info, self.metrics().membership_config.membership()))
@@ -250,7 +250,7 @@ impl Members {
             return Err(AdminError::Membership(format!("member {id} is already a voter")));
         }
         let lag = lag(&metrics, id);
-        if lag.is_none_or(|lag| lag > CAUGHT_UP) {
+        if lag.is_none_or(|lag| lag > MAX_PROMOTION_LAG) {
             let lag = lag.map_or("an unknown number of".into(), |lag| lag.to_string());
             let reason = format!("learner {id} lags by {lag} entries; wait until it has caught up");
             return Err(AdminError::Membership(reason));
@@ -300,7 +300,7 @@ impl Members {
         let nodes = metrics.membership_config.membership().nodes();
         let asked = nodes.filter(|(id, _)| ids.contains(id)).map(|(id, info)| (*id, info.clone()));
         let asked: BTreeMap<_, _> = asked.collect();
-        let deadline = Instant::now() + self.peers.timers.scale(REACHABLE);
+        let deadline = Instant::now() + self.peers.timers.scale(REACHABLE_TIMEOUT);
         loop {
             let states = ask(&self.peers, self.id, &asked).await;
             let there = states.iter().filter(|state| state.admitted && !state.ends).count();
@@ -309,14 +309,15 @@ impl Members {
             if answering > ids.len() / 2 || Instant::now() >= deadline {
                 return answering;
             }
-            tokio::time::sleep(REACHABLE / 20).await;
+            tokio::time::sleep(REACHABLE_TIMEOUT / 20).await;
         }
     }
 
     fn reachable(&self, metrics: &RaftMetrics<TypeConfig>, id: MemberId) -> bool {
         let contact = || metrics.heartbeat.as_ref()?.get(&id).copied()?;
         id == self.id
-            || contact().is_some_and(|at| at.elapsed() <= self.peers.timers.scale(REACHABLE))
+            || contact()
+                .is_some_and(|at| at.elapsed() <= self.peers.timers.scale(REACHABLE_TIMEOUT))
     }
 
     /// Finishes a change of the voters that was begun by a leader that is gone, or for a caller
@@ -348,7 +349,7 @@ impl Members {
         let voters: BTreeSet<_> = membership.voter_ids().collect();
         let waiting = membership.nodes().filter(|(id, info)| info.promote && !voters.contains(id));
         for (id, _) in waiting {
-            let caught_up = lag(&metrics, *id).is_some_and(|lag| lag <= CAUGHT_UP);
+            let caught_up = lag(&metrics, *id).is_some_and(|lag| lag <= MAX_PROMOTION_LAG);
             if caught_up
                 && self.reachable(&metrics, *id)
                 && let Err(error) = self.promote(*id).await

@@ -11,8 +11,8 @@ use quorate_store::{
     TxnRequest,
 };
 
-use crate::admission::FORM_WAIT;
-use crate::cluster_test::{Cluster, PATIENCE, until};
+use crate::admission::BOOTSTRAP_WAIT;
+use crate::cluster_test::{Cluster, TIMEOUT, until};
 use crate::{AutoCompaction, RaftStoreError};
 
 async fn put_leased(cluster: &Cluster, i: usize, key: &'static str, lease: LeaseId) {
@@ -175,7 +175,7 @@ async fn a_member_is_replaced_by_a_new_one() {
     cluster.on(other, move |store| async move { store.member_remove(gone).await }).await.unwrap();
     let unknown = cluster.on(other, |store| async move { store.member_remove(4242).await }).await;
     assert_eq!(unknown, Err(StoreError::MemberNotFound(4242)));
-    let reason = tokio::time::timeout(PATIENCE, cluster.store(leader).fatal()).await.unwrap();
+    let reason = tokio::time::timeout(TIMEOUT, cluster.store(leader).fatal()).await.unwrap();
     assert!(reason.contains("was removed"), "{reason}");
     cluster.kill(leader);
     until("it does not start again", async || {
@@ -197,7 +197,7 @@ async fn a_voter_that_is_needed_is_not_removed() {
     let alive = cluster.alive().into_iter().find(|i| *i != leader && *i != dead).unwrap();
     let id = cluster.store(alive).id();
     // One that is about to end counts no more.
-    cluster.store(dead).announce_end();
+    cluster.store(dead).announce_shutdown();
     let refused =
         cluster.on(leader, move |store| async move { store.member_remove(id).await }).await;
     assert!(matches!(refused, Err(StoreError::Membership(_))), "{refused:?}");
@@ -225,7 +225,7 @@ async fn a_member_that_lost_its_disk_is_refused() {
         })
         .await;
         cluster.restart(i).await;
-        let reason = tokio::time::timeout(PATIENCE, cluster.store(i).fatal()).await.unwrap();
+        let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
         assert!(reason.contains("its data was lost"), "{reason}");
         assert_eq!(cluster.store(i).raft_metrics().last_log_index, None, "it took no part");
         cluster.kill(i);
@@ -253,12 +253,12 @@ async fn the_first_member_does_not_begin_anew_when_nobody_can_tell_it_of_the_clu
     .await;
     cluster.restart(0).await;
     // However long it hears nobody.
-    tokio::time::sleep(FORM_WAIT + Duration::from_secs(1)).await;
+    tokio::time::sleep(BOOTSTRAP_WAIT + Duration::from_secs(1)).await;
     assert!(!*cluster.store(0).admitted.borrow(), "it votes");
     assert_eq!(cluster.store(0).raft_metrics().current_term, 0);
     cluster.restart(1).await;
     cluster.restart(2).await;
-    let reason = tokio::time::timeout(PATIENCE, cluster.store(0).fatal()).await.unwrap();
+    let reason = tokio::time::timeout(TIMEOUT, cluster.store(0).fatal()).await.unwrap();
     assert!(reason.contains("its data was lost"), "{reason}");
     cluster.kill(0);
     until("the others go on", async || cluster.put(1, "k", "w").await.ok()).await;
@@ -373,7 +373,7 @@ async fn a_used_up_budget_refuses_puts_and_recovers() {
     let compact = move |store: std::sync::Arc<crate::RaftStore>| async move {
         store.compact(revision, true).await
     };
-    tokio::time::timeout(PATIENCE, cluster.on(1, compact)).await.unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, cluster.on(1, compact)).await.unwrap().unwrap();
     until("there is space again", async || {
         tokio::time::sleep(Duration::from_millis(50)).await;
         cluster.put(1, "small", "v").await.ok()
@@ -483,7 +483,7 @@ async fn a_leader_that_was_told_to_end_is_not_counted_on() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let other = cluster.store(cluster.other_than(leader)).id();
-    cluster.store(leader).announce_end();
+    cluster.store(leader).announce_shutdown();
     let removed = cluster.on(leader, move |store| async move { store.member_remove(other).await });
     let refused = removed.await;
     assert!(matches!(refused, Err(StoreError::Membership(_))), "{refused:?}");

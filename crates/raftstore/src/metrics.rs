@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use quorate_store::metrics::{Histogram, Text, WATCHERS};
+use quorate_store::metrics::{Histogram, TextEncoder, WATCHERS};
 
 /// Counters and histograms of one member.
 #[derive(Debug, Default)]
@@ -27,8 +27,8 @@ pub(crate) struct Metrics {
     pub sweep: Histogram,
 }
 
-/// What is known at the moment of asking, and is not in the store's status.
-pub(crate) struct Now {
+/// Values sampled at scrape time that are not part of the store's status.
+pub(crate) struct Gauges {
     pub in_flight: usize,
     pub committed: u64,
     pub watchers: usize,
@@ -37,7 +37,7 @@ pub(crate) struct Now {
 
 impl Metrics {
     /// Adds everything that the status does not say. Names are etcd's where the meaning is.
-    pub(crate) fn write(&self, text: &mut Text, now: &Now) {
+    pub(crate) fn write(&self, text: &mut TextEncoder, now: &Gauges) {
         text.gauge("etcd_server_proposals_pending", "Proposals in flight.", now.in_flight);
         let help = "Highest Raft log index known to be committed.";
         text.gauge("etcd_server_proposals_committed_total", help, now.committed);

@@ -84,8 +84,8 @@ pub struct Options {
     pub request_timeout: Duration,
     /// Longest wait for what is in flight before leadership is handed over.
     pub drain: Duration,
-    /// What a leader that was replaced had still answered must be here after this time.
-    pub last_words: Duration,
+    /// How long a follower still waits for responses from a leader that was replaced.
+    pub old_leader_grace: Duration,
     /// Most proposals in flight on this master.
     pub max_in_flight: usize,
     /// Bytes of the state on disk at which only deletions and compaction are accepted.
@@ -132,7 +132,7 @@ impl Options {
             log_keep_bytes: 32 << 20,
             request_timeout: Duration::from_secs(5),
             drain: Duration::from_millis(200),
-            last_words: Duration::from_millis(50),
+            old_leader_grace: Duration::from_millis(50),
             max_in_flight: 8192,
             size_budget: 8 << 30,
             disk_reserve: 128 << 20,

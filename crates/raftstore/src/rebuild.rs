@@ -15,10 +15,10 @@ use crate::error::RaftStoreError;
 use crate::identity::{DirectoryLock, Identity, PRIVATE_FILE};
 use crate::options::Options;
 use crate::peer::{Client, Peers};
-use crate::restore::{Restored, fill, remove, verify, with_log};
+use crate::restore::{SnapshotInfo, fill, remove, verify, with_log};
 
-/// Says that the state was rebuilt, so that the member's CORRUPT alarm may be lifted.
-const REBUILT: &str = "rebuilt";
+/// Marker file: the state was rebuilt, so the member's CORRUPT alarm may be cleared.
+const REBUILT_MARKER: &str = "rebuilt";
 /// How long another master may be silent.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -28,7 +28,7 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// When no other member sends its state; then everything stays as it was.
-pub async fn rebuild(options: &Options) -> Result<Restored, RaftStoreError> {
+pub async fn rebuild(options: &Options) -> Result<SnapshotInfo, RaftStoreError> {
     options.validate()?;
     let data_dir = &options.data_dir;
     let (_lock, identity) = DirectoryLock::of_master(data_dir)?;
@@ -56,18 +56,18 @@ pub async fn rebuild(options: &Options) -> Result<Restored, RaftStoreError> {
         renamed => renamed.map_err(failed)?,
     }
     std::fs::rename(&new, &present).map_err(failed)?;
-    replace_file(&data_dir.join(REBUILT), b"", PRIVATE_FILE).map_err(failed)?;
+    replace_file(&data_dir.join(REBUILT_MARKER), b"", PRIVATE_FILE).map_err(failed)?;
     remove(&old)?;
     remove(&image)?;
     Ok(restored)
 }
 
 pub(crate) fn is_rebuilt(data_dir: &Path) -> bool {
-    data_dir.join(REBUILT).exists()
+    data_dir.join(REBUILT_MARKER).exists()
 }
 
 pub(crate) fn forget_rebuilt(data_dir: &Path) {
-    if let Err(error) = std::fs::remove_file(data_dir.join(REBUILT)) {
+    if let Err(error) = std::fs::remove_file(data_dir.join(REBUILT_MARKER)) {
         tracing::warn!(%error, "failed to remove the rebuilt marker file");
     }
 }

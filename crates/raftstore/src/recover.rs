@@ -29,9 +29,9 @@ use crate::types::{MemberInfo, MemberNode, Membership, Payload, StoredMembership
 use crate::{epoch, failpoint};
 
 /// More elections than the others can have held without the survivor.
-const TERMS: u64 = 1_000_000;
+const SKIPPED_TERMS: u64 = 1_000_000;
 /// How long another master has to show that it lives.
-const PROBE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A master as a recovery found it. Of several, that with the highest term, and then index, has most.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ pub async fn recover(data_dir: &Path, dry_run: bool) -> Result<Survivor, RaftSto
             let mark = data_dir.join(RECOVERING);
             replace_file(&mark, b"", PRIVATE_FILE).map_err(failed)?;
             let member_id = epoch::start(epoch::of(identity.member_id) + 1);
-            go_on_alone(&mut storage, member_id, own).await.map_err(failed)?;
+            force_single_member(&mut storage, member_id, own).await.map_err(failed)?;
             Identity { member_id, peers: Vec::new(), ..identity }.write_to(data_dir)?;
             failpoint::hit("recover-after-identity").map_err(failed)?;
             std::fs::remove_file(mark).map_err(failed)?;
@@ -109,7 +109,7 @@ async fn examine(
     let log = storage.log.get_log_state().await.map_err(unreadable)?;
     let applied = *storage.state.applied().borrow();
     let hole = log.last_purged_log_id.is_some_and(|purged| purged.index >= applied.next_index);
-    if hole || !is_sound(&storage.state, identity.member_id).map_err(unreadable)? {
+    if hole || !is_consistent(&storage.state, identity.member_id).map_err(unreadable)? {
         return refuse(format!(
             "the data of {name} is corrupt; recover from another master, or restore a snapshot"
         ));
@@ -133,17 +133,24 @@ async fn last_membership(storage: &mut Storage) -> io::Result<Membership> {
 async fn listens(member: &MemberInfo) -> bool {
     let url = member.peer_url.parse::<Uri>().unwrap_or_default();
     let Some(address) = url.authority() else { return false };
-    matches!(tokio::time::timeout(PROBE, TcpStream::connect(address.as_str())).await, Ok(Ok(_)))
+    matches!(
+        tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address.as_str())).await,
+        Ok(Ok(_))
+    )
 }
 
-fn is_sound(state: &State, member: MemberId) -> io::Result<bool> {
+fn is_consistent(state: &State, member: MemberId) -> io::Result<bool> {
     let alarm = Alarm { member, kind: AlarmKind::Corrupt.into() };
     let accused = state.machine.alarms().borrow().contains(&alarm);
     Ok(!accused && state.machine.scrub().map_err(io::Error::other)?)
 }
 
 /// Makes `id` the only member. Can be repeated from wherever it was interrupted.
-async fn go_on_alone(storage: &mut Storage, id: MemberId, own: MemberNode) -> io::Result<()> {
+async fn force_single_member(
+    storage: &mut Storage,
+    id: MemberId,
+    own: MemberNode,
+) -> io::Result<()> {
     let Storage { log, reader, state, .. } = storage;
     // All of the log: a client may have been told of an entry before this member heard that it is
     // committed.
@@ -151,7 +158,7 @@ async fn go_on_alone(storage: &mut Storage, id: MemberId, own: MemberNode) -> io
     ReplicatedState(Arc::clone(state)).apply(Box::pin(rest)).await?;
     failpoint::hit("recover-after-apply")?;
     let applied = *state.applied().borrow();
-    let first = log_id(log.term().max(applied.term) + TERMS, applied.next_index);
+    let first = log_id(log.term().max(applied.term) + SKIPPED_TERMS, applied.next_index);
     let nodes = std::collections::BTreeMap::from([(id, own)]);
     let alone = Membership::new(vec![[id].into()], nodes).map_err(io::Error::other)?;
     let membership = Arc::new(StoredMembership::new(Some(first), alone));

@@ -5,7 +5,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 use crate::RaftStore;
-use crate::cluster_test::{Cluster, PATIENCE, until};
+use crate::cluster_test::{Cluster, TIMEOUT, until};
 
 /// What a killed member held is released when its last thread has ended.
 async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor, RaftStoreError> {
@@ -87,10 +87,10 @@ async fn a_lost_majority_that_comes_back_is_told_to_end_and_changes_nothing() {
     cluster.put(cluster.leader().await.0, "last", "of the lost").await.unwrap();
     cluster.restart(survivor).await;
     for i in lost {
-        let reason = tokio::time::timeout(PATIENCE, cluster.store(i).fatal()).await.unwrap();
+        let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
         assert!(reason.contains("was removed"), "{reason}");
         // Had they been heard, the answer would have told them of the term to outbid.
-        assert!(cluster.store(i).raft_metrics().current_term < TERMS);
+        assert!(cluster.store(i).raft_metrics().current_term < SKIPPED_TERMS);
         cluster.kill(i);
     }
     assert_eq!(cluster.get(survivor, "last").await.as_deref(), Some("acknowledged"));
@@ -138,7 +138,7 @@ async fn a_state_that_does_not_reach_its_log_is_refused() {
     let (cluster, survivor) = lose_all().await;
     let found = attempt(&cluster, survivor, false).await.unwrap();
     let mut storage = open_storage(&cluster.data_dir(survivor), Fatal::new()).await.unwrap();
-    storage.log.purge(log_id(2 * TERMS, found.index + 2)).await.unwrap();
+    storage.log.purge(log_id(2 * SKIPPED_TERMS, found.index + 2)).await.unwrap();
     drop(storage);
     let refused = attempt(&cluster, survivor, false).await.unwrap_err().to_string();
     assert!(refused.contains("is corrupt"), "{refused}");

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::storage::RaftLogStorage as _;
-use quorate_store::{MemberId, Restart, Revision, StateMachine, read_image, verify_image};
+use quorate_store::{
+    MemberId, Restart, Revision, StateMachine, read_snapshot_file, verify_snapshot_file,
+};
 use rocksdb::Cache;
 
 use crate::codec::decode_log_id;
@@ -24,9 +26,9 @@ use crate::types::{LogId, Membership, StoredMembership, Vote, log_id};
 /// The databases here are written once and read once.
 const CACHE_BYTES: usize = 1 << 20;
 
-/// What a state holds.
+/// The revision and Raft position of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct SnapshotInfo {
     /// Its revision.
     pub revision: Revision,
     /// The index of the last entry in it.
@@ -45,7 +47,7 @@ pub async fn restore(
     image: &Path,
     options: &Options,
     tls: bool,
-) -> Result<Restored, RaftStoreError> {
+) -> Result<SnapshotInfo, RaftStoreError> {
     options.validate_with(tls)?;
     let restored = verify(image)?;
     let applied = log_id(restored.term, restored.index);
@@ -86,16 +88,16 @@ pub async fn restore(
 ///
 /// # Errors
 /// When it is damaged.
-pub fn verify(image: &Path) -> Result<Restored, RaftStoreError> {
+pub fn verify(image: &Path) -> Result<SnapshotInfo, RaftStoreError> {
     let (path, mut applied) = (image.to_owned(), None);
-    let revision = verify_image(open(image)?, |key, value| {
+    let revision = verify_snapshot_file(open(image)?, |key, value| {
         if key == APPLIED {
             applied = decode_log_id(&value).ok();
         }
     });
     match (revision, applied) {
         (Ok(revision), Some(id)) => {
-            Ok(Restored { revision, index: id.index, term: id.leader_id.term })
+            Ok(SnapshotInfo { revision, index: id.index, term: id.leader_id.term })
         }
         (Ok(_), None) => {
             Err(RaftStoreError::Snapshot { path, reason: "it was not created by a master".into() })
@@ -127,8 +129,9 @@ pub(crate) fn fill(
     let file = open(image)?;
     let backend = Arc::new(RocksBackend::open(database, &Cache::new_lru_cache(CACHE_BYTES))?);
     let write = || {
-        let source =
-            |sink: Sink<'_>| read_image(file, |space, key, value| sink(space, &key, &value));
+        let source = |sink: Sink<'_>| {
+            read_snapshot_file(file, |space, key, value| sink(space, &key, &value))
+        };
         backend.install(source, |_| Ok(())).map_err(io::Error::other)?;
         if let Some(membership) = membership {
             let machine = StateMachine::open(Arc::clone(&backend), 0).map_err(io::Error::other)?;

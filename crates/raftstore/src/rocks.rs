@@ -23,7 +23,7 @@ pub(crate) struct Sizes {
 pub(crate) fn prepare(directory: &Path) -> Result<(), RaftStoreError> {
     private_directory(directory)
         .map_err(|error| RaftStoreError::io("cannot create", directory, error))?;
-    torn::mend(directory)
+    torn::truncate_torn_tail(directory)
         .map_err(|error| RaftStoreError::io("cannot repair the WAL in", directory, error))
 }
 

@@ -65,9 +65,9 @@ enum Defect {
     FalseConfirmation,
 }
 
-/// A running master.
+/// One run of a master's process, from start to crash.
 #[derive(Clone)]
-struct Life {
+struct Process {
     /// A process that has crashed is heard no more, whatever it still does.
     number: u64,
     raft: Raft,
@@ -79,7 +79,7 @@ struct World {
     defect: Defect,
     random: Mutex<StdRng>,
     /// Masters that run.
-    alive: Mutex<BTreeMap<MemberId, Life>>,
+    alive: Mutex<BTreeMap<MemberId, Process>>,
     disks: BTreeMap<MemberId, Arc<Disk>>,
     /// Wires that carry nothing, from and to.
     cut: Mutex<BTreeSet<(MemberId, MemberId)>>,
@@ -104,7 +104,7 @@ impl World {
         })
     }
 
-    fn dice(&self, range: std::ops::Range<u64>) -> u64 {
+    fn random_in(&self, range: std::ops::Range<u64>) -> u64 {
         self.random.lock().random_range(range)
     }
 
@@ -116,18 +116,18 @@ impl World {
         self.violations.lock().push(text);
     }
 
-    fn alive(&self, id: MemberId) -> Option<Life> {
+    fn alive(&self, id: MemberId) -> Option<Process> {
         self.alive.lock().get(&id).cloned()
     }
 
-    fn is_alive(&self, id: MemberId, life: u64) -> bool {
-        self.alive.lock().get(&id).is_some_and(|running| running.number == life)
+    fn is_alive(&self, id: MemberId, process: u64) -> bool {
+        self.alive.lock().get(&id).is_some_and(|running| running.number == process)
     }
 
     /// The time that a message, or a sync, takes: mostly little.
     fn delay(&self, micros: std::ops::Range<u64>) -> Duration {
         let slow = if self.chance(0.02) { 20 } else { 1 };
-        Duration::from_micros(self.dice(micros) * slow)
+        Duration::from_micros(self.random_in(micros) * slow)
     }
 
     /// Starts a master on what its disk holds.
@@ -140,21 +140,21 @@ impl World {
         let disk = Arc::clone(&self.disks[&id]);
         let log = disk.open(self, number);
         let replica = Replica::new(id, &disk, self);
-        let network = SimulatedNetwork { world: Arc::clone(self), from: id, life: number };
+        let network = SimulatedNetwork { world: Arc::clone(self), from: id, process: number };
         let raft = Raft::new(id, Arc::clone(config), network, log, replica.clone()).await;
         match raft {
-            Ok(raft) => drop(self.alive.lock().insert(id, Life { number, raft, replica })),
+            Ok(raft) => drop(self.alive.lock().insert(id, Process { number, raft, replica })),
             Err(error) => self.violation(format!("master {id} cannot start: {error}")),
         }
     }
 
     /// The master's machine dies: what was not synced is gone.
     async fn crash(&self, id: MemberId) {
-        let life = self.alive.lock().remove(&id);
+        let process = self.alive.lock().remove(&id);
         self.disks[&id].crash();
-        if let Some(life) = life {
+        if let Some(process) = process {
             // Nobody hears it any more; its tasks need not live on.
-            let _ = life.raft.shutdown().await;
+            let _ = process.raft.shutdown().await;
         }
     }
 }

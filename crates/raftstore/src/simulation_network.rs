@@ -15,42 +15,42 @@ use openraft::raft::{
 };
 use quorate_store::MemberId;
 
-use super::storage::Image;
-use super::{Life, Raft, Simulated, Vote, World};
+use super::storage::SnapshotRecords;
+use super::{Process, Raft, Simulated, Vote, World};
 use crate::types::MemberNode;
 
 type RpcError = RPCError<Simulated>;
-type Snapshot = openraft::type_config::alias::SnapshotOf<Simulated, Image>;
+type Snapshot = openraft::type_config::alias::SnapshotOf<Simulated, SnapshotRecords>;
 
 /// Microseconds that a message takes.
 const LATENCY: std::ops::Range<u64> = 50..1_500;
 
-/// How long an image may take.
-const SNAPSHOT: Duration = Duration::from_secs(2);
+/// How long a snapshot transfer may take.
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The wires of one life of one master.
 #[derive(Clone)]
 pub(super) struct SimulatedNetwork {
     pub world: Arc<World>,
     pub from: MemberId,
-    pub life: u64,
+    pub process: u64,
 }
 
-/// One of the wires.
-pub(super) struct Wire {
+/// A one-way link to another master.
+pub(super) struct Link {
     network: SimulatedNetwork,
     to: MemberId,
 }
 
 impl RaftNetworkFactory<Simulated> for SimulatedNetwork {
-    type Network = Wire;
+    type Network = Link;
 
-    async fn new_client(&mut self, to: MemberId, _: &MemberNode) -> Wire {
-        Wire { network: self.clone(), to }
+    async fn new_client(&mut self, to: MemberId, _: &MemberNode) -> Link {
+        Link { network: self.clone(), to }
     }
 }
 
-impl Wire {
+impl Link {
     /// Carries a message one way. Does it arrive?
     async fn carry(&self, from: MemberId, to: MemberId) -> bool {
         let world = &self.network.world;
@@ -68,16 +68,16 @@ impl Wire {
     async fn call<T, E: std::error::Error + 'static>(
         &self,
         action: RPCTypes,
-        patience: Duration,
+        timeout: Duration,
         ask: impl AsyncFnOnce(Raft) -> Result<T, E>,
     ) -> Result<T, RpcError> {
         let (world, from, to) = (&self.network.world, self.network.from, self.to);
         let exchange = async {
-            let sent = world.is_alive(from, self.network.life) && self.carry(from, to).await;
+            let sent = world.is_alive(from, self.network.process) && self.carry(from, to).await;
             if !sent {
                 return std::future::pending().await;
             }
-            let Some(Life { number, raft, .. }) = world.alive(to) else {
+            let Some(Process { number, raft, .. }) = world.alive(to) else {
                 // Its port refuses.
                 let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
                 return Err(RPCError::Unreachable(Unreachable::new(&refused)));
@@ -85,21 +85,21 @@ impl Wire {
             let answer = ask(raft).await;
             let heard = world.is_alive(to, number)
                 && self.carry(to, from).await
-                && world.is_alive(from, self.network.life);
+                && world.is_alive(from, self.network.process);
             if !heard {
                 return std::future::pending().await;
             }
             answer.map_err(|error| RPCError::Network(NetworkError::from_string(error)))
         };
-        match tokio::time::timeout(patience, exchange).await {
+        match tokio::time::timeout(timeout, exchange).await {
             Ok(answer) => answer,
-            Err(_) => Err(self.silence(action, patience)),
+            Err(_) => Err(self.silence(action, timeout)),
         }
     }
 }
 
-impl RaftNetworkV2<Simulated> for Wire {
-    type SnapshotData = Image;
+impl RaftNetworkV2<Simulated> for Link {
+    type SnapshotData = SnapshotRecords;
 
     async fn append_entries(
         &mut self,
@@ -142,8 +142,8 @@ impl RaftNetworkV2<Simulated> for Wire {
         option: RPCOption,
     ) -> Result<SnapshotResponse<Simulated>, StreamingError<Simulated>> {
         // A real connection that carries nothing breaks long before openraft gives up.
-        let patience = option.soft_ttl().min(SNAPSHOT);
-        let sent = self.call(RPCTypes::InstallSnapshot, patience, async move |raft: Raft| {
+        let timeout = option.soft_ttl().min(SNAPSHOT_TIMEOUT);
+        let sent = self.call(RPCTypes::InstallSnapshot, timeout, async move |raft: Raft| {
             raft.install_full_snapshot(vote, snapshot).await
         });
         tokio::select! {

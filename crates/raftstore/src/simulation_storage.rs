@@ -18,7 +18,9 @@ use openraft::storage::{
 };
 use parking_lot::Mutex;
 use prost::Message as _;
-use quorate_store::{Backend as _, Batch, Command, MemberId, MemoryBackend, Space, StateMachine};
+use quorate_store::{
+    Backend as _, Batch, Command, Keyspace, MemberId, MemoryBackend, StateMachine,
+};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{
@@ -27,15 +29,15 @@ use super::{
 use crate::types::Payload;
 
 /// Microseconds that a sync takes.
-const SYNC: std::ops::Range<u64> = 100..4_000;
+const SYNC_LATENCY: std::ops::Range<u64> = 100..4_000;
 /// The same for one that was reported before.
-const LATE: std::ops::Range<u64> = 20_000..200_000;
+const LATE_SYNC_LATENCY: std::ops::Range<u64> = 20_000..200_000;
 /// Events for watchers, of which there are none.
-const RING: usize = 16;
+const RING_EVENTS: usize = 16;
 
 /// Everything that a snapshot holds.
-pub(super) type Image = Arc<Vec<(Space, Bytes, Bytes)>>;
-type Snapshot = openraft::type_config::alias::SnapshotOf<Simulated, Image>;
+pub(super) type SnapshotRecords = Arc<Vec<(Keyspace, Bytes, Bytes)>>;
+type Snapshot = openraft::type_config::alias::SnapshotOf<Simulated, SnapshotRecords>;
 
 /// What the log holds.
 #[derive(Clone, Debug, Default)]
@@ -50,24 +52,24 @@ struct Log {
 pub(super) struct Disk {
     seen: Mutex<Log>,
     synced: Mutex<Log>,
-    snapshot: Mutex<Option<(SnapshotMeta, Image)>>,
+    snapshot: Mutex<Option<(SnapshotMeta, SnapshotRecords)>>,
     /// The process that may write.
-    life: AtomicU64,
+    process: AtomicU64,
 }
 
 impl Disk {
     /// What was not synced is gone, and whoever writes still writes nothing.
     pub(super) fn crash(&self) {
-        self.life.store(0, Relaxed);
+        self.process.store(0, Relaxed);
         let synced = self.synced.lock().clone();
         *self.seen.lock() = synced;
     }
 
-    /// For the process `life`; starts its writer.
-    pub(super) fn open(self: &Arc<Self>, world: &Arc<World>, life: u64) -> SimulatedLog {
-        self.life.store(life, Relaxed);
+    /// For the process `process`; starts its writer.
+    pub(super) fn open(self: &Arc<Self>, world: &Arc<World>, process: u64) -> SimulatedLog {
+        self.process.store(process, Relaxed);
         let (queue, jobs) = mpsc::unbounded_channel();
-        let writer = write(Arc::clone(self), Arc::clone(world), life, jobs);
+        let writer = write(Arc::clone(self), Arc::clone(world), process, jobs);
         // Task "writer": it ends with its queue.
         drop(Runtime::spawn(writer));
         SimulatedLog { disk: Arc::clone(self), queue, defect: world.defect }
@@ -86,13 +88,13 @@ enum Done {
 async fn write(
     disk: Arc<Disk>,
     world: Arc<World>,
-    life: u64,
+    process: u64,
     mut jobs: mpsc::UnboundedReceiver<(Change, Done)>,
 ) {
     let late = world.defect == Defect::EarlyAcknowledgement;
     while let Some((change, done)) = jobs.recv().await {
-        tokio::time::sleep(world.delay(if late { LATE } else { SYNC })).await;
-        if disk.life.load(Relaxed) != life {
+        tokio::time::sleep(world.delay(if late { LATE_SYNC_LATENCY } else { SYNC_LATENCY })).await;
+        if disk.process.load(Relaxed) != process {
             return;
         }
         change(&mut disk.synced.lock());
@@ -243,7 +245,7 @@ impl Replica {
             fill(&backend, &image);
             (applied, membership) = (meta.last_log_id, meta.last_membership);
         }
-        let machine = StateMachine::open(backend, RING).expect("a state in memory");
+        let machine = StateMachine::open(backend, RING_EVENTS).expect("a state in memory");
         let state = Arc::new(Mutex::new(State { machine, applied, membership }));
         Self { id, disk: Arc::clone(disk), world: Arc::clone(world), state }
     }
@@ -262,7 +264,7 @@ impl Replica {
     }
 
     /// Everything, for comparisons.
-    pub(super) fn dump(&self) -> Vec<(Space, Bytes, Bytes)> {
+    pub(super) fn dump(&self) -> Vec<(Keyspace, Bytes, Bytes)> {
         self.state.lock().machine.backend().dump()
     }
 
@@ -303,14 +305,14 @@ impl Replica {
     }
 }
 
-fn fill(backend: &MemoryBackend, image: &Image) {
+fn fill(backend: &MemoryBackend, image: &SnapshotRecords) {
     let clear = backend.dump().into_iter().map(|(space, key, _)| (space, key, None));
     let put = image.iter().map(|(space, key, value)| (*space, key.clone(), Some(value.clone())));
     backend.commit(Batch { ops: clear.chain(put).collect() }).expect("a commit in memory");
 }
 
 impl RaftStateMachine<Simulated> for Replica {
-    type SnapshotData = Image;
+    type SnapshotData = SnapshotRecords;
     type SnapshotBuilder = Self;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
@@ -332,7 +334,11 @@ impl RaftStateMachine<Simulated> for Replica {
         self.clone()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, image: Image) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        image: SnapshotRecords,
+    ) -> io::Result<()> {
         let mut state = self.state.lock();
         let backend = Arc::clone(state.machine.backend());
         let swap = || {
@@ -353,7 +359,7 @@ impl RaftStateMachine<Simulated> for Replica {
 }
 
 impl RaftSnapshotBuilder<Simulated> for Replica {
-    type SnapshotData = Image;
+    type SnapshotData = SnapshotRecords;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let state = self.state.lock();

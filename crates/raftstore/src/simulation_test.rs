@@ -23,13 +23,13 @@ use crate::types::{MemberNode, Proposal};
 use crate::{InitialMember, Options};
 
 /// How long clients work and faults strike.
-const LIFE: Duration = Duration::from_secs(20);
+const RUN_DURATION: Duration = Duration::from_secs(20);
 /// How long the cluster may take, without faults, to serve again and to agree.
-const CONVERGENCE: Duration = Duration::from_secs(15);
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Clients, each the only writer of its key.
 const CLIENTS: u64 = 4;
 /// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(1);
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is known of one client's key. Its n-th value is n.
 #[derive(Clone, Copy, Debug, Default)]
@@ -63,14 +63,14 @@ enum Next {
 
 impl Clients {
     fn anybody(&self) -> MemberId {
-        1 + self.world.dice(0..self.world.disks.len() as u64)
+        1 + self.world.random_in(0..self.world.disks.len() as u64)
     }
 
     async fn propose(&self, to: MemberId, command: &Command) -> Result<(), Next> {
-        let Some(life) = self.world.alive(to) else { return Err(Next::Anybody) };
+        let Some(process) = self.world.alive(to) else { return Err(Next::Anybody) };
         sleep(self.world.delay(50..1_000)).await;
-        match timeout(PATIENCE, life.raft.client_write(proposal(command))).await {
-            Ok(Ok(_)) if self.world.is_alive(to, life.number) => Ok(()),
+        match timeout(CLIENT_TIMEOUT, process.raft.client_write(proposal(command))).await {
+            Ok(Ok(_)) if self.world.is_alive(to, process.number) => Ok(()),
             Ok(Err(RaftError::APIError(ClientWriteError::ForwardToLeader(forward)))) => {
                 Err(Next::Leader(forward.leader_id))
             }
@@ -93,7 +93,7 @@ impl Clients {
             match self.propose(to, &command).await {
                 Ok(()) => {
                     let at = Instant::now();
-                    (client, value, at.duration_since(until - LIFE).as_micros())
+                    (client, value, at.duration_since(until - RUN_DURATION).as_micros())
                         .hash(&mut *self.acknowledged.lock());
                     *self.count.lock() += 1;
                     let mut keys = self.keys.lock();
@@ -104,7 +104,7 @@ impl Clients {
                 Err(Next::Leader(Some(leader))) => to = leader,
                 Err(_) => {
                     to = self.anybody();
-                    sleep(Duration::from_millis(self.world.dice(5..50))).await;
+                    sleep(Duration::from_millis(self.world.random_in(5..50))).await;
                 }
             }
         }
@@ -115,15 +115,15 @@ impl Clients {
         let before = self.keys.lock().get(&client).copied().unwrap_or_default();
         let mut to = self.anybody();
         for _ in 0..3 {
-            let Some(life) = self.world.alive(to) else { return };
-            let leads = life.raft.server_metrics().borrow_watched().state == ServerState::Leader;
+            let Some(process) = self.world.alive(to) else { return };
+            let leads = process.raft.server_metrics().borrow_watched().state == ServerState::Leader;
             if self.world.defect == Defect::LocalReads && leads {
-                return self.judge(client, before, life.replica.get(&key(client)));
+                return self.judge(client, before, process.replica.get(&key(client)));
             }
-            let asked = life.raft.ensure_linearizable(ReadPolicy::ReadIndex);
-            match timeout(PATIENCE, asked).await {
-                Ok(Ok(_)) if self.world.is_alive(to, life.number) => {
-                    return self.judge(client, before, life.replica.get(&key(client)));
+            let asked = process.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+            match timeout(CLIENT_TIMEOUT, asked).await {
+                Ok(Ok(_)) if self.world.is_alive(to, process.number) => {
+                    return self.judge(client, before, process.replica.get(&key(client)));
                 }
                 Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                     let Some(leader) = forward.leader_id else { return };
@@ -146,7 +146,12 @@ impl Clients {
         }
         let index = quorum::confirmed_index(&leader.raft, said).await?;
         let reader = if self.world.chance(0.5) { leader } else { follower };
-        reader.raft.wait(Some(PATIENCE)).applied_index_at_least(Some(index), "read").await.ok()?;
+        reader
+            .raft
+            .wait(Some(CLIENT_TIMEOUT))
+            .applied_index_at_least(Some(index), "read")
+            .await
+            .ok()?;
         let lives = self.world.is_alive(*reader.raft.node_id(), reader.number);
         lives.then(|| self.judge(client, before, reader.replica.get(&key(client))))
     }
@@ -174,27 +179,27 @@ impl Clients {
             if self.world.chance(0.6) {
                 self.write(client, until).await;
             } else {
-                self.read(1 + self.world.dice(0..CLIENTS)).await;
-                self.read_by_two(1 + self.world.dice(0..CLIENTS)).await;
+                self.read(1 + self.world.random_in(0..CLIENTS)).await;
+                self.read_by_two(1 + self.world.random_in(0..CLIENTS)).await;
             }
-            sleep(Duration::from_millis(self.world.dice(1..40))).await;
+            sleep(Duration::from_millis(self.world.random_in(1..40))).await;
         }
     }
 
     /// What leaders decide, which arrives late: maybe in somebody else's term.
     async fn leader_work(self: Arc<Self>, until: Instant) {
         while Instant::now() < until {
-            sleep(Duration::from_millis(self.world.dice(50..400))).await;
+            sleep(Duration::from_millis(self.world.random_in(50..400))).await;
             for id in self.world.disks.keys() {
-                let Some(life) = self.world.alive(*id) else { continue };
-                let metrics = life.raft.server_metrics().borrow_watched().clone();
+                let Some(process) = self.world.alive(*id) else { continue };
+                let metrics = process.raft.server_metrics().borrow_watched().clone();
                 if metrics.state != ServerState::Leader {
                     continue;
                 }
                 let term = metrics.vote.leader_id.term;
                 let mut command = Command::from(TxnRequest::put("work", term.to_string()));
                 command.fence = term;
-                let (clients, late) = (Arc::clone(&self), self.world.dice(0..2_000));
+                let (clients, late) = (Arc::clone(&self), self.world.random_in(0..2_000));
                 drop(Runtime::spawn(async move {
                     sleep(Duration::from_millis(late)).await;
                     let mut to = clients.anybody();
@@ -215,9 +220,9 @@ async fn observe(world: Arc<World>, until: Instant) {
     let mut leaders: BTreeMap<u64, MemberId> = BTreeMap::new();
     while Instant::now() < until {
         for id in world.disks.keys() {
-            let Some(life) = world.alive(*id) else { continue };
-            let metrics = life.raft.server_metrics().borrow_watched().clone();
-            if metrics.state == ServerState::Leader && world.is_alive(*id, life.number) {
+            let Some(process) = world.alive(*id) else { continue };
+            let metrics = process.raft.server_metrics().borrow_watched().clone();
+            if metrics.state == ServerState::Leader && world.is_alive(*id, process.number) {
                 let term = metrics.vote.leader_id.term;
                 let first = *leaders.entry(term).or_insert(*id);
                 if first != *id {
@@ -231,22 +236,22 @@ async fn observe(world: Arc<World>, until: Instant) {
 
 fn leader(world: &World) -> Option<MemberId> {
     let alive = world.alive.lock();
-    let leads = |life: &super::Life| {
-        let metrics = life.raft.server_metrics().borrow_watched().clone();
+    let leads = |process: &super::Process| {
+        let metrics = process.raft.server_metrics().borrow_watched().clone();
         (metrics.state == ServerState::Leader).then_some(metrics.vote.leader_id.term)
     };
-    let leaders = alive.iter().filter_map(|(id, life)| Some((leads(life)?, *id)));
+    let leaders = alive.iter().filter_map(|(id, process)| Some((leads(process)?, *id)));
     leaders.max().map(|(_, id)| id)
 }
 
 /// Breaks and mends, until it is over.
 async fn faults(world: Arc<World>, config: Arc<openraft::Config>, until: Instant) {
     let all: Vec<MemberId> = world.disks.keys().copied().collect();
-    let any = |world: &World| all[world.dice(0..all.len() as u64) as usize];
+    let any = |world: &World| all[world.random_in(0..all.len() as u64) as usize];
     while Instant::now() < until {
-        sleep(Duration::from_millis(world.dice(100..1_500))).await;
+        sleep(Duration::from_millis(world.random_in(100..1_500))).await;
         let one = leader(&world).filter(|_| world.chance(0.5)).unwrap_or_else(|| any(&world));
-        match world.dice(0..10) {
+        match world.random_in(0..10) {
             0 | 1 => world.crash(one).await,
             2 => {
                 for id in &all {
@@ -255,7 +260,7 @@ async fn faults(world: Arc<World>, config: Arc<openraft::Config>, until: Instant
             }
             3 | 4 => {
                 for other in all.iter().filter(|other| **other != one) {
-                    let way = world.dice(0..4);
+                    let way = world.random_in(0..4);
                     let mut cut = world.cut.lock();
                     if way != 0 {
                         cut.insert((one, *other));
@@ -269,20 +274,20 @@ async fn faults(world: Arc<World>, config: Arc<openraft::Config>, until: Instant
                 let other = any(&world);
                 world.cut.lock().extend([(one, other), (other, one)]);
             }
-            6 => *world.loss.lock() = world.dice(0..30) as f64 / 100.0,
+            6 => *world.loss.lock() = world.random_in(0..30) as f64 / 100.0,
             7 => {
-                if let Some(life) = leader(&world).and_then(|id| world.alive(id)) {
+                if let Some(process) = leader(&world).and_then(|id| world.alive(id)) {
                     // Refused when the other is not ready; that is no matter here.
-                    let _ = life.raft.trigger().transfer_leader(any(&world)).await;
+                    let _ = process.raft.trigger().transfer_leader(any(&world)).await;
                 }
             }
             8 => {
-                if let Some(life) = leader(&world).and_then(|id| world.alive(id)) {
+                if let Some(process) = leader(&world).and_then(|id| world.alive(id)) {
                     // Nobody, or one; who has no vote stays as a learner.
                     let gone = any(&world);
                     let voters = all.iter().copied().filter(|id| *id != gone || gone == one);
                     let voters: BTreeSet<MemberId> = voters.collect();
-                    let change = life.raft.change_membership(voters, true);
+                    let change = process.raft.change_membership(voters, true);
                     let _ = timeout(Duration::from_millis(500), change).await;
                 }
             }
@@ -293,7 +298,7 @@ async fn faults(world: Arc<World>, config: Arc<openraft::Config>, until: Instant
         }
         for id in &all {
             if world.alive(*id).is_none() && world.chance(0.5) {
-                sleep(Duration::from_millis(world.dice(1..500))).await;
+                sleep(Duration::from_millis(world.random_in(1..500))).await;
                 world.start(*id, &config).await;
             }
         }
@@ -310,7 +315,7 @@ async fn settle(clients: &Arc<Clients>, config: &Arc<openraft::Config>) {
             world.start(*id, config).await;
         }
     }
-    let until = Instant::now() + CONVERGENCE;
+    let until = Instant::now() + CONVERGENCE_TIMEOUT;
     for client in 1..=CLIENTS {
         clients.write(client, until).await;
     }
@@ -384,13 +389,13 @@ async fn live(seed: u64, defect: Defect) -> Outcome {
         acknowledged: Mutex::default(),
         count: Mutex::default(),
     });
-    let until = Instant::now() + LIFE;
+    let until = Instant::now() + RUN_DURATION;
     let mut tasks = Vec::new();
     for client in 1..=CLIENTS {
         tasks.push(Runtime::spawn(Arc::clone(&clients).run(client, until)));
     }
     tasks.push(Runtime::spawn(Arc::clone(&clients).leader_work(until)));
-    tasks.push(Runtime::spawn(observe(Arc::clone(&world), until + CONVERGENCE)));
+    tasks.push(Runtime::spawn(observe(Arc::clone(&world), until + CONVERGENCE_TIMEOUT)));
     faults(Arc::clone(&world), Arc::clone(&config), until).await;
     for task in tasks.drain(..tasks.len() - 1) {
         task.await.expect("no task panics");

@@ -25,16 +25,16 @@ use crate::reads::quorum::is_quorum;
 use crate::store::RaftStore;
 use crate::types::Membership;
 
-/// How often the room is measured.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// How often disk usage is measured.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the other members get to say how full they are.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Essential writes may exceed the quota by a quarter, or by this much if that is more.
 const ESSENTIAL_BYTES: u64 = 256 << 20;
-/// What is left for the log while the files are rewritten.
-const REWRITE_RESERVE: u64 = 64 << 20;
+/// Disk space left for the log during defragmentation.
+const DEFRAG_RESERVE_BYTES: u64 = 64 << 20;
 /// Where the registry keeps event objects, the first ones to be refused.
-const EVENTS: &[u8] = b"/registry/events/";
+const EVENTS_PREFIX: &[u8] = b"/registry/events/";
 
 /// How short room is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -88,9 +88,9 @@ fn is_spare(other_voters: &[MemberId], states: &[(MemberId, pb::StateReply)]) ->
     serving(states).filter(|id| other_voters.contains(id)).count() * 2 > other_voters.len() + 1
 }
 
-/// The present pressure; asked before every proposal.
+/// The current storage pressure; checked before every proposal.
 #[derive(Debug, Default)]
-pub(crate) struct Room {
+pub(crate) struct SpacePressure {
     /// On the cluster.
     pressure: AtomicU32,
     /// On this member.
@@ -98,7 +98,7 @@ pub(crate) struct Room {
     disk_low: AtomicBool,
 }
 
-impl Room {
+impl SpacePressure {
     fn set(&self, pressure: Pressure) {
         self.pressure.store(pressure as u32, Relaxed);
     }
@@ -131,7 +131,7 @@ impl Room {
 fn stores_events(command: &Command) -> bool {
     fn any(ops: &[RequestOp]) -> bool {
         ops.iter().any(|op| match &op.op {
-            Some(Op::Put(put)) => put.key.starts_with(EVENTS),
+            Some(Op::Put(put)) => put.key.starts_with(EVENTS_PREFIX),
             Some(Op::Txn(nested)) => any(&nested.success) || any(&nested.failure),
             _ => false,
         })
@@ -151,14 +151,14 @@ pub(crate) fn free_bytes(path: &Path) -> u64 {
 }
 
 /// Fails when rewriting so many bytes might use up the disk: the old files stay until it is done.
-pub(crate) fn room_to_rewrite(bytes: u64, free: u64) -> Result<(), StoreError> {
-    if free >= bytes.saturating_add(REWRITE_RESERVE) {
+pub(crate) fn check_defrag_space(bytes: u64, free: u64) -> Result<(), StoreError> {
+    if free >= bytes.saturating_add(DEFRAG_RESERVE_BYTES) {
         return Ok(());
     }
     let mib = |bytes: u64| bytes >> 20;
     let reason = format!(
         "defragmenting this member may need {} MiB of additional disk space, and {} MiB are free",
-        mib(bytes.saturating_add(REWRITE_RESERVE)),
+        mib(bytes.saturating_add(DEFRAG_RESERVE_BYTES)),
         mib(free),
     );
     Err(StoreError::NoSpace(reason))
@@ -171,13 +171,14 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
     let (bytes, free) = (store.state.backend.disk_bytes(), free_bytes(&store.data_dir));
     let own = Pressure::of(bytes, budget, free, reserve);
     // Before asking: of two members that are low at the same time, neither counts on the other.
-    store.room.own.store(own as u32, Relaxed);
-    store.room.disk_low.store(free < reserve, Relaxed);
+    store.space.own.store(own as u32, Relaxed);
+    store.space.disk_low.store(free < reserve, Relaxed);
     let mut pressure = own;
     if own > Pressure::Low {
         let stored = Arc::clone(&store.raft.server_metrics().borrow_watched().membership_config);
         let (members, others) = (stored.membership(), store.others());
-        let others = store.peers.states(others.iter().map(|(id, n)| (*id, n)), ASK_TIMEOUT).await;
+        let others =
+            store.peers.states(others.iter().map(|(id, n)| (*id, n)), STATE_QUERY_TIMEOUT).await;
         pressure = own.of_quorum(members, &others);
         let voters: Vec<_> = members.voter_ids().filter(|id| *id != store.id).collect();
         let is_changing = members.get_joint_config().len() > 1;
@@ -188,7 +189,7 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
             pressure = Pressure::Low;
         }
     }
-    store.room.set(pressure);
+    store.space.set(pressure);
     (own, pressure)
 }
 
@@ -209,7 +210,8 @@ pub async fn wait_for_disk_space(options: &Options) -> Result<(), RaftStoreError
         if free >= needed {
             return Ok(());
         }
-        let states = peers.states(others.iter().map(|(id, node)| (*id, node)), ASK_TIMEOUT).await;
+        let states =
+            peers.states(others.iter().map(|(id, node)| (*id, node)), STATE_QUERY_TIMEOUT).await;
         if !is_spare(&voters, &states) {
             tracing::warn!(free, "disk nearly full; starting because the quorum needs this master");
             return Ok(());
@@ -219,21 +221,21 @@ pub async fn wait_for_disk_space(options: &Options) -> Result<(), RaftStoreError
             let path = options.data_dir.display();
             tracing::error!(%path, free, needed, "disk nearly full; waiting for space before starting");
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Measures the room of one member.
-pub(crate) struct SpaceWatch {
+/// Monitors one member's disk usage, and raises or clears its NOSPACE alarm.
+pub(crate) struct QuotaMonitor {
     pub store: Arc<RaftStore>,
     /// The compaction after which the files were rewritten.
     pub rewritten: u64,
 }
 
-impl SpaceWatch {
+impl QuotaMonitor {
     /// The task "space"; what fails is tried again at the next turn.
     pub(crate) async fn run(mut self) {
-        let mut tick = tokio::time::interval(INTERVAL);
+        let mut tick = tokio::time::interval(CHECK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tick.tick().await;

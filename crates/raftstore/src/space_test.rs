@@ -24,14 +24,14 @@ fn pressure_grows_with_the_size_and_with_a_full_disk() {
 #[test]
 fn files_are_not_rewritten_when_that_could_fill_the_disk() {
     let gib = 1 << 30;
-    assert!(room_to_rewrite(gib, 2 * gib).is_ok());
-    let error = room_to_rewrite(gib, gib).unwrap_err();
+    assert!(check_defrag_space(gib, 2 * gib).is_ok());
+    let error = check_defrag_space(gib, gib).unwrap_err();
     assert!(error.to_string().contains("1024 MiB are free"), "{error}");
 }
 
 #[test]
 fn events_are_refused_first_and_deletions_never() {
-    let room = Room::default();
+    let room = SpacePressure::default();
     let event: Command = TxnRequest::put("/registry/events/default/x", "v").into();
     let nested = Op::Txn(TxnRequest::put("/registry/events/default/x", "v")).into();
     let nested: Command = TxnRequest { failure: vec![nested], ..TxnRequest::default() }.into();
@@ -49,7 +49,7 @@ fn events_are_refused_first_and_deletions_never() {
 
 #[test]
 fn essential_writes_have_a_reserve_beyond_the_quota() {
-    let room = Room::default();
+    let room = SpacePressure::default();
     let essential =
         Command { essential: true, ..TxnRequest::put("/registry/pods/a/b", "v").into() };
     let gib = 1 << 30;

@@ -16,24 +16,24 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::admission::{admit, find_id, notice_removal, register};
-use crate::ask::Answers;
-use crate::duties::Duties;
+use crate::ask::QueryHandler;
+use crate::duties::LeaderMaintenance;
 use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
-use crate::forward::{Forwarded, Forwarder};
+use crate::forward::{LeaderForwarder, LocalProposer};
 use crate::identity::{DirectoryLock, Identity, RECOVERING, REMOVED};
 use crate::leadership::LeadershipTask;
 use crate::leases::{self, Leases};
 use crate::log::{LogReader, WriterThread};
 use crate::members::Members;
 use crate::options::{InitialMember, Options, PeerListen};
-use crate::peer::{Handlers, LeaderWatch, NetworkFactory, PeerServer, Peers};
+use crate::peer::{FailureDetector, Handlers, NetworkFactory, PeerServer, Peers};
 use crate::reads::ReadIndex;
-use crate::space::SpaceWatch;
+use crate::space::QuotaMonitor;
 use crate::state::{ReplicatedState, State};
 use crate::storage::{Storage, open_storage};
 use crate::store::RaftStore;
-use crate::trim::Trim;
+use crate::trim::LogPurger;
 use crate::types::{MemberInfo, MemberNode, Raft};
 use crate::{cluster, corrupt, sweep, timers};
 
@@ -55,7 +55,7 @@ impl RaftStore {
         // be missing.
         let alone = options.initial_members.len() == 1;
         if alone && options.cluster_exists() && !data_dir.join("log").exists() {
-            return Err(RaftStoreError::AlreadyFounded {
+            return Err(RaftStoreError::AlreadyBootstrapped {
                 name: options.name,
                 path: options.data_dir,
             });
@@ -93,14 +93,14 @@ impl RaftStore {
         let cancel = CancellationToken::new();
         let reads = ReadIndex::start(raft.clone(), Arc::clone(&peers), Arc::clone(&state), &cancel);
         let leases = Leases { lessor: Arc::clone(state.machine.lessor()), reads: reads.clone() };
-        let forwarded = Arc::new(Forwarded::new(raft.clone(), options, Arc::clone(&state)));
+        let proposer = Arc::new(LocalProposer::new(raft.clone(), options, Arc::clone(&state)));
         let ends = watch::Sender::new(false);
         let members = Members {
             raft: raft.clone(),
             id,
             tls: options.tls.is_some(),
             peers: Arc::clone(&peers),
-            forwarded: Arc::clone(&forwarded),
+            proposer: Arc::clone(&proposer),
             alarms: state.machine.alarms(),
             ends: ends.subscribe(),
             changing: Arc::default(),
@@ -112,24 +112,24 @@ impl RaftStore {
             name: options.name.clone(),
             data_dir: options.data_dir.clone(),
             request_timeout: options.request_timeout,
-            forwarder: Forwarder::new(&raft, &state, options, cancel.clone()),
+            forwarder: LeaderForwarder::new(&raft, &state, options, cancel.clone()),
             raft,
             revision: state.machine.hub().applied(),
             state,
             peers,
-            forwarded,
+            proposer,
             reads,
             scans: Arc::new(Semaphore::new(processors)),
             leases,
             members,
-            answers: Answers::default(),
+            answers: QueryHandler::default(),
             min_lease_ttl: min_lease_ttl(options.election_timeout),
             instance: identity.instance,
             admitted: watch::Sender::new(!opened.pristine),
             ends,
             joins: options.cluster_exists() || identity.incarnation.is_some(),
             founding_version: OnceLock::new(),
-            room: Arc::default(),
+            space: Arc::default(),
             budget: options.size_budget,
             disk_reserve: options.disk_reserve,
             step_aside: CancellationToken::new(),
@@ -148,7 +148,7 @@ impl RaftStore {
         let handlers = Handlers {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
-            forwarded: Arc::clone(&self.forwarded),
+            proposer: Arc::clone(&self.proposer),
             reads: self.reads.clone(),
             leases: self.leases.clone(),
             members: self.members.clone(),
@@ -157,7 +157,7 @@ impl RaftStore {
             admitted: self.admitted.subscribe(),
             ends: self.ends.subscribe(),
             joins: self.joins,
-            room: Arc::clone(&self.room),
+            space: Arc::clone(&self.space),
             cancel: self.cancel.clone(),
         };
         // The task "peer service": without it this master is cut off, so its failure is fatal.
@@ -172,7 +172,7 @@ impl RaftStore {
     fn spawn_tasks(self: &Arc<Self>, options: &Options, log: LogReader) {
         let election = options.election_timeout;
         // The task "leader watch": without it a dead leader is noticed by its silence.
-        let watch = LeaderWatch {
+        let watch = FailureDetector {
             raft: self.raft.clone(),
             peers: Arc::clone(&self.peers),
             state: Arc::clone(&self.state),
@@ -185,22 +185,22 @@ impl RaftStore {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
             sender: Arc::clone(&self.leadership),
-            quorum_patience: election * 4,
+            quorum_timeout: election * 4,
         };
         self.tasks.spawn(leadership.run(self.cancel.clone()));
         let leases = leases::expire(
             Arc::clone(&self.leases.lessor),
-            Arc::clone(&self.forwarded),
+            Arc::clone(&self.proposer),
             self.request_timeout,
         );
         self.spawn_while_running(leases);
-        let duties = Duties {
+        let duties = LeaderMaintenance {
             store: Arc::clone(self),
             compaction: options.auto_compaction,
             check_every: options.check_every,
         };
         self.spawn_while_running(duties.run());
-        let trim = Trim {
+        let trim = LogPurger {
             raft: self.raft.clone(),
             log,
             peers: Arc::clone(&self.peers),
@@ -214,7 +214,7 @@ impl RaftStore {
         self.spawn_while_running(trim.run());
         let sweep = sweep::run(Arc::clone(&self.state), self.fatal.clone(), self.cancel.clone());
         self.tasks.spawn(sweep);
-        self.spawn_while_running(SpaceWatch { store: Arc::clone(self), rewritten: 0 }.run());
+        self.spawn_while_running(QuotaMonitor { store: Arc::clone(self), rewritten: 0 }.run());
         self.spawn_while_running(corrupt::watch(Arc::clone(self), options.scrub_every, election));
         self.spawn_while_running(timers::send_heartbeats(self.raft.clone(), options.heartbeat));
         self.spawn_while_running(cluster::establish(Arc::clone(self)));

@@ -24,24 +24,24 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::ask::Answers;
+use crate::ask::QueryHandler;
 use crate::fatal::Fatal;
-use crate::forward::{self, Forwarded, Forwarder, Refusal};
+use crate::forward::{self, LeaderForwarder, LocalProposer, ProposeError};
 use crate::identity::DirectoryLock;
-use crate::leadership::{self, Search};
+use crate::leadership::{self, LeaderRetry};
 use crate::leases::Leases;
 use crate::log::WriterThread;
 use crate::members::{self, AdminError, Members};
 use crate::peer::{Peer, Peers};
 use crate::reads::ReadIndex;
-use crate::space::Room;
+use crate::space::SpacePressure;
 use crate::state::State;
 use crate::types::{MemberNode, Raft};
 
-/// How long the tasks get to end.
-const TASKS_END: Duration = Duration::from_secs(2);
-/// Age at which the size on disk is measured anew.
-const DISK_AGE: Duration = Duration::from_secs(10);
+/// How long background tasks get to exit.
+const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a measurement of the size on disk is cached.
+const DISK_USAGE_TTL: Duration = Duration::from_secs(10);
 
 /// The replicated store of one master.
 pub struct RaftStore {
@@ -52,14 +52,14 @@ pub struct RaftStore {
     pub(crate) raft: Raft,
     pub(crate) state: Arc<State>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) forwarded: Arc<Forwarded>,
-    pub(crate) forwarder: Forwarder,
+    pub(crate) proposer: Arc<LocalProposer>,
+    pub(crate) forwarder: LeaderForwarder,
     pub(crate) reads: ReadIndex,
     /// One for each range that is being read; as many as there are processors.
     pub(crate) scans: Arc<Semaphore>,
     pub(crate) leases: Leases,
     pub(crate) members: Members,
-    pub(crate) answers: Answers,
+    pub(crate) answers: QueryHandler,
     /// Chosen when the directory was new.
     pub(crate) instance: u64,
     /// Does this member take part? See [`crate::admission`].
@@ -71,7 +71,7 @@ pub struct RaftStore {
     /// Set when this process has taken part in founding the cluster: the newest version that all
     /// initial members support.
     pub(crate) founding_version: OnceLock<ClusterVersion>,
-    pub(crate) room: Arc<Room>,
+    pub(crate) space: Arc<SpacePressure>,
     pub(crate) budget: u64,
     pub(crate) disk_reserve: u64,
     /// Cancelled when this member is to step aside.
@@ -133,15 +133,15 @@ impl RaftStore {
 
     /// This master will end soon: whoever wants to know whether there is a majority without
     /// another one does not count it any more.
-    pub fn announce_end(&self) {
+    pub fn announce_shutdown(&self) {
         self.ends.send_replace(true);
     }
 
-    /// Hands leadership to whoever is furthest ahead, if this master leads.
+    /// Transfers leadership to the most up-to-date voter, if this master is the leader.
     ///
     /// # Errors
-    /// [`StoreError::Unavailable`] when nobody has taken over in time.
-    pub async fn hand_over(&self) -> Result<(), StoreError> {
+    /// [`StoreError::Unavailable`] when the transfer times out.
+    pub async fn transfer_if_leader(&self) -> Result<(), StoreError> {
         if !self.raft.is_leader() {
             return Ok(());
         }
@@ -155,24 +155,24 @@ impl RaftStore {
             return;
         }
         *stopped = true;
-        self.announce_end();
+        self.announce_shutdown();
         if self.raft.is_leader()
             && self.raft.voter_ids().count() > 1
-            && let Err(error) = self.hand_over().await
+            && let Err(error) = self.transfer_if_leader().await
         {
             tracing::warn!(%error, "failed to transfer leadership before shutdown");
         }
-        self.forwarded.end().await;
+        self.proposer.end().await;
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "failed to shut down raft gracefully");
         }
         self.cancel.cancel();
         self.state.machine.hub().close();
         self.tasks.close();
-        if tokio::time::timeout(TASKS_END, self.tasks.wait()).await.is_err() {
+        if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.tasks.wait()).await.is_err() {
             tracing::warn!("timed out waiting for store tasks to exit");
         }
-        if tokio::time::timeout(TASKS_END, self.state.settle()).await.is_err() {
+        if tokio::time::timeout(TASK_SHUTDOWN_TIMEOUT, self.state.settle()).await.is_err() {
             tracing::warn!("timed out waiting for the last entries to be applied");
         }
         let writer = self.writer.lock().take();
@@ -312,7 +312,7 @@ impl RaftStore {
     }
 
     /// Fails while this member's data is known to be wrong.
-    fn sound(&self) -> Result<(), StoreError> {
+    fn check_not_corrupt(&self) -> Result<(), StoreError> {
         if self.state.corrupt.load(Relaxed) {
             let reason = "it differs from the other members' data or was changed on disk";
             return Err(StoreError::Corrupt(reason.into()));
@@ -324,8 +324,8 @@ impl RaftStore {
         self.leadership.borrow().leader.as_ref().map(|leader| leader.client_url.clone())
     }
 
-    fn search(&self) -> Search {
-        Search::new(self.leadership.subscribe(), self.request_timeout)
+    fn search(&self) -> LeaderRetry {
+        LeaderRetry::new(self.leadership.subscribe(), self.request_timeout)
     }
 
     fn unavailable(&self, last: Option<String>) -> StoreError {
@@ -346,9 +346,9 @@ impl RaftStore {
         }
         // A member without sound data still has something to say of itself.
         if !matches!(command.kind, Some(CommandKind::Alarm(_))) {
-            self.sound()?;
+            self.check_not_corrupt()?;
         }
-        self.room.check(&command)?;
+        self.space.check(&command)?;
         // What would only be refused later, and more expensively.
         check_command(&command)?;
         Ok(command.encode_to_vec().into())
@@ -363,14 +363,18 @@ impl RaftStore {
                     return Err(rejection.into());
                 }
                 Ok((result, _)) => return Ok(result),
-                Err(Refusal::NotLeader) => {
+                Err(ProposeError::NotLeader) => {
                     if !search.again().await {
                         return Err(self.unavailable(None));
                     }
                 }
-                Err(Refusal::Overloaded(reason)) => return Err(StoreError::Overloaded(reason)),
-                Err(Refusal::Invalid(reason)) => return Err(StoreError::Invalid(reason)),
-                Err(Refusal::Unknown(reason)) => return Err(StoreError::OutcomeUnknown(reason)),
+                Err(ProposeError::Overloaded(reason)) => {
+                    return Err(StoreError::Overloaded(reason));
+                }
+                Err(ProposeError::Invalid(reason)) => return Err(StoreError::Invalid(reason)),
+                Err(ProposeError::Unknown(reason)) => {
+                    return Err(StoreError::OutcomeUnknown(reason));
+                }
             }
         }
     }
@@ -379,19 +383,19 @@ impl RaftStore {
         &self,
         command: &Bytes,
         deadline: Instant,
-    ) -> Result<forward::Applied, Refusal> {
+    ) -> Result<forward::Applied, ProposeError> {
         let leader = self.leader();
         match leader {
-            None => Err(Refusal::NotLeader),
+            None => Err(ProposeError::NotLeader),
             Some((leader, _)) if leader == self.id => {
-                self.forwarded.propose(command.clone(), deadline).await
+                self.proposer.propose(command.clone(), deadline).await
             }
             Some((leader, info)) => {
-                let _permit = self.forwarded.admit(1)?;
+                let _permit = self.proposer.admit(1)?;
                 let peer = self
                     .peers
                     .get(leader, &info)
-                    .map_err(|status| Refusal::Invalid(status.message().to_owned()))?;
+                    .map_err(|status| ProposeError::Invalid(status.message().to_owned()))?;
                 self.forwarder.forward(peer, command.clone(), deadline).await
             }
         }
@@ -450,7 +454,7 @@ impl RaftStore {
     fn disk_bytes(&self) -> u64 {
         let mut disk = self.disk.lock();
         if let Some((measured, bytes)) = *disk
-            && measured.elapsed() < DISK_AGE
+            && measured.elapsed() < DISK_USAGE_TTL
         {
             return bytes;
         }

@@ -11,10 +11,10 @@ use crate::failpoint;
 use crate::fatal::Fatal;
 use crate::state::State;
 
-/// While others write, a step is followed by a rest of so many times its length.
-const REST: u32 = 3;
-/// Of a rest: a step may have waited for a snapshot to be installed.
-const LONGEST: Duration = Duration::from_millis(50);
+/// While clients write, each step is followed by a sleep of this many times its duration.
+const THROTTLE_FACTOR: u32 = 3;
+/// Caps that sleep: a step may have waited for a snapshot installation.
+const MAX_THROTTLE_SLEEP: Duration = Duration::from_millis(50);
 
 /// The task "sweep" of every member, until `cancel`. It waits for its thread, so that nothing uses the
 /// database after it. A storage that fails is fatal.
@@ -47,7 +47,9 @@ fn sweep(state: &State, cancel: &CancellationToken) -> Result<(), BackendError> 
                 state.metrics.sweep.observe(begin.elapsed());
                 break;
             }
-            Sweep::More if now != seen => std::thread::sleep((step.elapsed() * REST).min(LONGEST)),
+            Sweep::More if now != seen => {
+                std::thread::sleep((step.elapsed() * THROTTLE_FACTOR).min(MAX_THROTTLE_SLEEP))
+            }
             // Nobody is in a hurry; or garbage comes faster than it goes.
             Sweep::More | Sweep::Behind => {}
         }

@@ -25,7 +25,7 @@ const FIRST: u8 = 2;
 const LAST: u8 = 4;
 
 /// Cuts a torn record off the newest write-ahead log of a database that is not open.
-pub(crate) fn mend(database: &Path) -> io::Result<()> {
+pub(crate) fn truncate_torn_tail(database: &Path) -> io::Result<()> {
     let Some(path) = newest_log(database)? else { return Ok(()) };
     let bytes = fs::read(&path)?;
     let Some(length) = torn_at(&bytes) else { return Ok(()) };

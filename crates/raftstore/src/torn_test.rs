@@ -30,7 +30,7 @@ fn written(directory: &Path, sizes: &[usize]) -> (PathBuf, Vec<u8>) {
 
 /// How many of the values are there after the damage, or why it does not open.
 fn reopened(directory: &Path, count: u8) -> Result<usize, String> {
-    mend(directory).unwrap();
+    truncate_torn_tail(directory).unwrap();
     let database = DB::open(&options(), directory).map_err(|error| error.to_string())?;
     Ok((0..count).filter(|number| database.get([*number]).unwrap().is_some()).count())
 }

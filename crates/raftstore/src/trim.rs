@@ -18,15 +18,15 @@ use crate::space::free_bytes;
 use crate::state::State;
 use crate::types::{LogId, Raft};
 
-/// Between two looks.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// How often the log size is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A member that has answered a heartbeat within this time is catching up.
-const CATCHING_UP: Duration = Duration::from_secs(5);
+const CATCH_UP_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The log is kept for such members up to this size, or that of the state if it is larger: beyond
 /// that another snapshot is cheaper.
-const HOLD_BYTES: u64 = 1 << 30;
+const MAX_RETAINED_BYTES: u64 = 1 << 30;
 
-pub(crate) struct Trim {
+pub(crate) struct LogPurger {
     pub raft: Raft,
     pub log: LogReader,
     pub peers: Arc<Peers>,
@@ -46,26 +46,26 @@ fn index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
 }
 
-impl Trim {
+impl LogPurger {
     /// The task "trim" of every member; it ends with raft, and by the caller.
     pub(crate) async fn run(self) {
-        let mut tick = interval(INTERVAL);
+        let mut tick = interval(CHECK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // After its installation a member needs a moment before it answers heartbeats again.
         let mut transfer_until = Instant::now();
         loop {
             tick.tick().await;
             if self.peers.transfers.load(Relaxed) > 0 {
-                transfer_until = Instant::now() + self.peers.timers.scale(CATCHING_UP);
+                transfer_until = Instant::now() + self.peers.timers.scale(CATCH_UP_CONTACT_TIMEOUT);
             }
-            if self.look(Instant::now() < transfer_until).await.is_none() {
+            if self.check(Instant::now() < transfer_until).await.is_none() {
                 return;
             }
         }
     }
 
     /// `None`: raft has ended.
-    async fn look(&self, is_transferring: bool) -> Option<()> {
+    async fn check(&self, is_transferring: bool) -> Option<()> {
         let (snapshot, purged) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -95,7 +95,7 @@ impl Trim {
     }
 
     fn may_hold(&self, log_bytes: u64) -> bool {
-        log_bytes < HOLD_BYTES.max(self.state.backend.disk_bytes())
+        log_bytes < MAX_RETAINED_BYTES.max(self.state.backend.disk_bytes())
             && free_bytes(&self.data_dir) >= self.min_free_bytes
     }
 
@@ -105,7 +105,8 @@ impl Trim {
         let metrics = metrics.borrow_watched();
         let answers = |id| {
             let contact = metrics.heartbeat.as_ref().and_then(|all| *all.get(id)?);
-            contact.is_some_and(|at| at.elapsed() <= self.peers.timers.scale(CATCHING_UP))
+            contact
+                .is_some_and(|at| at.elapsed() <= self.peers.timers.scale(CATCH_UP_CONTACT_TIMEOUT))
         };
         let members = metrics.replication.iter().flatten().filter(|(id, _)| answers(*id));
         members.map(|(_, matched)| index(*matched)).min().unwrap_or(u64::MAX)

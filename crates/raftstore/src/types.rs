@@ -87,7 +87,7 @@ impl openraft::RaftTypeConfig for TypeConfig {
     type Entry =
         openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type Responder<T>
-        = crate::groups::Done<T>
+        = crate::groups::CallbackResponder<T>
     where
         T: openraft::OptionalSend + 'static;
     type Batch<T>

@@ -5,7 +5,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 /// From so many on, one of those on another runtime is woken to wake the others.
-const MANY: usize = 16;
+const MIN_WAITERS_TO_DELEGATE: usize = 16;
 
 /// Somebody who waits on a runtime of tokio.
 pub(crate) struct Waiter<T> {
@@ -37,7 +37,7 @@ pub(crate) fn answer_all<T: Send + 'static>(answers: impl IntoIterator<Item = (W
         answers.partition(|(waiter, _)| Some(waiter.runtime.id()) == here);
     answer_each(near);
     match far.first() {
-        Some((first, _)) if far.len() >= MANY => {
+        Some((first, _)) if far.len() >= MIN_WAITERS_TO_DELEGATE => {
             let runtime = first.runtime.clone();
             // The task "answers": it cannot fail.
             runtime.spawn(async move { answer_each(far) });

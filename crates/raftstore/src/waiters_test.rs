@@ -7,7 +7,12 @@ use super::*;
 fn everybody_gets_the_answer_that_is_theirs() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (here, there) = (runtime(), runtime());
-    for (near, far) in [(0, 1), (3, MANY - 1), (MANY, MANY), (1, 4 * MANY)] {
+    for (near, far) in [
+        (0, 1),
+        (3, MIN_WAITERS_TO_DELEGATE - 1),
+        (MIN_WAITERS_TO_DELEGATE, MIN_WAITERS_TO_DELEGATE),
+        (1, 4 * MIN_WAITERS_TO_DELEGATE),
+    ] {
         let waiters = |runtime: &tokio::runtime::Runtime, count| {
             runtime.block_on(async { (0..count).map(|_| Waiter::new()).collect::<Vec<_>>() })
         };

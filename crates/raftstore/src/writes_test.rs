@@ -13,8 +13,8 @@ use quorate_store::{
 };
 
 use super::RaftStore;
-use super::cluster_test::{Cluster, PATIENCE, until};
-use crate::forward::Refusal;
+use super::cluster_test::{Cluster, TIMEOUT, until};
+use crate::forward::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_moves_on_request_and_fences_the_old_leader() {
@@ -60,7 +60,7 @@ async fn who_calls_itself_the_leader_is_the_leader_of_its_term() {
     // Without a pause: the moments in question are short.
     let looks = cluster.alive().into_iter().map(|member| {
         let store = cluster.store(member);
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         tokio::task::spawn_blocking(move || {
             loop {
                 let status = store.status();
@@ -106,7 +106,7 @@ async fn a_write_that_comes_after_the_end_is_known_not_to_be_done() {
     let (leader, _) = cluster.leader().await;
     let late = |store: Arc<RaftStore>| async move {
         let request = together([TxnRequest::put("late", "v").into()]);
-        store.forwarded.handle(request).await.results[0].outcome()
+        store.proposer.handle(request).await.results[0].outcome()
     };
     assert_eq!(cluster.on(leader, late).await, pb::forward_result::Outcome::Applied);
     cluster.on(leader, |store| async move { store.shutdown().await }).await;
@@ -132,7 +132,7 @@ async fn what_waits_together_is_one_entry_and_each_has_its_own_outcome() {
     // There is no such lease.
     let commands = [put("a", 0), put("b", 4711), put("c", 0), put("a", 0)];
     let handle = |store: Arc<RaftStore>| async move {
-        let reply = store.forwarded.handle(together(commands)).await;
+        let reply = store.proposer.handle(together(commands)).await;
         let decode = |result: pb::ForwardResult| {
             assert_eq!(result.outcome(), pb::forward_result::Outcome::Applied);
             (CommandResult::decode(result.result).unwrap(), result.index)
@@ -171,15 +171,15 @@ async fn a_write_that_was_never_proposed_is_known_not_to_be_done() {
         let deadline = tokio::time::Instant::now() + Duration::from_millis(50);
         let write = |key: &str| {
             let command = Command::from(TxnRequest::put(key.to_owned(), "v"));
-            store.forwarded.propose(command.encode_to_vec().into(), deadline)
+            store.proposer.propose(command.encode_to_vec().into(), deadline)
         };
         tokio::join!(write("a"), write("b"), write("c"))
     };
     let (a, b, c) = cluster.on(leader, propose).await;
     drop(stalled);
-    assert!(matches!(a, Err(Refusal::Unknown(_))), "{a:?}");
-    assert!(matches!(b, Err(Refusal::Unknown(_))), "{b:?}");
-    assert!(matches!(c, Err(Refusal::NotLeader)), "{c:?}");
+    assert!(matches!(a, Err(ProposeError::Unknown(_))), "{a:?}");
+    assert!(matches!(b, Err(ProposeError::Unknown(_))), "{b:?}");
+    assert!(matches!(c, Err(ProposeError::NotLeader)), "{c:?}");
     cluster.put(leader, "k", "after").await.unwrap();
     assert_eq!(cluster.get(leader, "c").await, None);
     cluster.equal_hashes().await;
@@ -190,7 +190,8 @@ async fn a_write_that_was_never_proposed_is_known_not_to_be_done() {
 async fn a_planned_change_of_the_leader_fails_no_write() {
     // However slow the disk is, what is in flight is waited for.
     let cluster = Cluster::start(|options| {
-        (options.drain, options.last_words) = (Duration::from_secs(5), Duration::from_secs(5));
+        (options.drain, options.old_leader_grace) =
+            (Duration::from_secs(5), Duration::from_secs(5));
     })
     .await;
     cluster.leader().await;
@@ -214,8 +215,9 @@ async fn a_planned_change_of_the_leader_fails_no_write() {
         until("writes", async || (written.load(Ordering::Relaxed) > before + 100).then_some(()))
             .await;
         let (leader, _) = cluster.leader().await;
-        let hand_over = |store: Arc<RaftStore>| async move { store.hand_over().await };
-        until("handed over", async || cluster.on(leader, hand_over).await.ok()).await;
+        let transfer_if_leader =
+            |store: Arc<RaftStore>| async move { store.transfer_if_leader().await };
+        until("handed over", async || cluster.on(leader, transfer_if_leader).await.ok()).await;
     }
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
@@ -239,7 +241,7 @@ fn stall(cluster: &Cluster, i: usize) -> std::sync::mpsc::Sender<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nobody_waits_for_a_leader_that_is_silent_when_another_leads() {
     // Longer than this test waits: nothing may need it.
-    let cluster = Cluster::start(|options| options.request_timeout = PATIENCE * 3).await;
+    let cluster = Cluster::start(|options| options.request_timeout = TIMEOUT * 3).await;
     let (silent, _) = cluster.leader().await;
     cluster.put(silent, "k", "before").await.unwrap();
     let others: Vec<_> = (0..3).filter(|i| *i != silent).collect();
@@ -261,9 +263,9 @@ async fn nobody_waits_for_a_leader_that_is_silent_when_another_leads() {
     })
     .await;
     for (write, read) in calls {
-        let write = tokio::time::timeout(PATIENCE, write).await.expect("a write is stuck");
+        let write = tokio::time::timeout(TIMEOUT, write).await.expect("a write is stuck");
         assert!(matches!(write.unwrap(), Ok(_) | Err(StoreError::OutcomeUnknown(_))));
-        let read = tokio::time::timeout(PATIENCE, read).await.expect("a read is stuck");
+        let read = tokio::time::timeout(TIMEOUT, read).await.expect("a read is stuck");
         read.unwrap().unwrap();
     }
     for i in others {
@@ -399,14 +401,14 @@ async fn a_pause_that_ends_is_not_taken_for_overload() {
     let (pauses, until_then) = (Arc::clone(&store), Arc::clone(&stop));
     let pausing = tokio::spawn(async move {
         for _ in 0..20_000 {
-            drop(pauses.forwarded.pause().await);
+            drop(pauses.proposer.pause().await);
         }
         until_then.store(true, Ordering::Relaxed);
     });
     let admitting = tokio::task::spawn_blocking(move || {
         while !stop.load(Ordering::Relaxed) {
-            let refused = store.forwarded.admit(1).err();
-            let overloaded = matches!(refused, Some(Refusal::Overloaded(_)));
+            let refused = store.proposer.admit(1).err();
+            let overloaded = matches!(refused, Some(ProposeError::Overloaded(_)));
             assert!(!overloaded, "{refused:?}");
         }
     });

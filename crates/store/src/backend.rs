@@ -8,9 +8,9 @@ use bytes::Bytes;
 
 use crate::error::StoreError;
 
-/// One of a state machine's key spaces (a column family in RocksDB). Keys are ordered as bytes.
+/// One of the state machine's keyspaces (a column family in RocksDB). Keys sort bytewise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Space {
+pub enum Keyspace {
     /// The present state: user key → record.
     Latest = 0,
     /// All changes in order: revision, sub-revision → change.
@@ -25,7 +25,7 @@ pub enum Space {
     Leases = 5,
 }
 
-impl Space {
+impl Keyspace {
     /// How many there are.
     pub const COUNT: usize = 6;
     /// All of them, in order.
@@ -75,7 +75,7 @@ impl From<BackendError> for StoreError {
 }
 
 /// One change: space, key, and the new value (`None` deletes).
-pub type Write = (Space, Bytes, Option<Bytes>);
+pub type Write = (Keyspace, Bytes, Option<Bytes>);
 
 /// Changes that take effect together or not at all. No key occurs twice in one space, except
 /// that a later operation on the same key wins.
@@ -99,7 +99,7 @@ pub trait Backend: Send + Sync + 'static {
     ///
     /// # Errors
     /// When the storage fails.
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+    fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         self.view().get(space, key)
     }
 
@@ -119,7 +119,7 @@ pub trait View {
     ///
     /// # Errors
     /// When the storage fails.
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError>;
+    fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError>;
 
     /// Visits the keys of `[start, end)` (no `end`: up to the last key), in either direction,
     /// until `visit` breaks.
@@ -128,7 +128,7 @@ pub trait View {
     /// When the storage fails.
     fn scan(
         &self,
-        space: Space,
+        space: Keyspace,
         start: &[u8],
         end: Option<&[u8]>,
         direction: Direction,

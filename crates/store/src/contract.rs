@@ -184,7 +184,7 @@ pub struct LeaseInfo {
     pub keys: Vec<Bytes>,
 }
 
-/// A whole state on its way into a file: see [`crate::read_image`].
+/// A whole state on its way into a file: see [`crate::read_snapshot_file`].
 #[derive(Debug)]
 pub struct Snapshot {
     /// The revision of the state.
@@ -195,9 +195,9 @@ pub struct Snapshot {
     pub chunks: mpsc::Receiver<Result<Bytes, StoreError>>,
 }
 
-/// How a member answers the questions of others: see [`Store::ask_members`]. Called on an async
-/// thread, so it only looks at memory.
-pub type Answerer = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
+/// Handles queries from other members; see [`Store::ask_members`]. Runs on an async thread, so it
+/// must not block.
+pub type PeerQueryHandler = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
 
 /// The replicated store, or the one in memory.
 ///
@@ -347,10 +347,10 @@ pub trait Store: Send + Sync + 'static {
     async fn defragment(&self) -> Result<(), StoreError>;
 
     /// Adds what the status does not say, under etcd's names where the meaning is the same.
-    fn write_metrics(&self, text: &mut metrics::Text);
+    fn write_metrics(&self, text: &mut metrics::TextEncoder);
 
     /// Asks every other member something that is in its memory only; nothing is replicated, and
-    /// no quorum is needed. Returns the answers that came within `patience`. A store without other
+    /// no quorum is needed. Returns the answers that came within `timeout`. A store without other
     /// members has nobody to ask.
     async fn ask_members(&self, _question: Bytes, _patience: Duration) -> Vec<(MemberId, Bytes)> {
         Vec::new()
@@ -371,7 +371,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// From now on this member answers the questions of others so.
-    fn answer_members(&self, _answerer: Answerer) {}
+    fn answer_members(&self, _answerer: PeerQueryHandler) {}
 
     /// The alarms that are on.
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>>;

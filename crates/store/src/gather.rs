@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// When nothing has been sent for so long, those on their way wait for somebody who may have gone:
-/// one more is sent, for there may be another now.
-pub const STUCK: Duration = Duration::from_millis(100);
+/// If no batch was sent for this long, those in flight may be waiting for a dead leader. One more
+/// is then sent, because there may be a new leader.
+pub const BATCH_STALL_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// May what waits travel with those before it?
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,67 +27,66 @@ pub enum Next {
     /// [`take`](Gather::take) the next group.
     Take,
     /// [`resume`](Gather::resume) when the time of the pause is up.
-    Pause(Pause),
+    Linger(Linger),
     /// Nothing: enough are on their way.
     Nothing,
 }
 
-/// A moment for those who were answered to ask again.
+/// A short wait that lets the callers of the previous batch submit again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pause {
+pub struct Linger {
     /// How long it lasts at most.
     pub time: Duration,
     number: u64,
 }
 
-/// So many who ask at the same time are a crowd.
-const CROWD: usize = 4;
-/// How long a group waits for it at most.
-const PAUSE: Duration = Duration::from_millis(8);
+/// Concurrent callers at which batches start to linger.
+const MIN_CALLERS_TO_LINGER: usize = 4;
+/// Longest time that a batch lingers.
+const MAX_LINGER: Duration = Duration::from_millis(8);
 
-/// A queue whose items leave it in groups, of which only a few are on their way at once. While that
-/// many are, what comes gathers for the next one: one is replicated while another is applied, and
-/// the busier it is the larger they get.
+/// A queue that releases its items in batches, with a limit on batches in flight. While that limit
+/// is reached, new items accumulate for the next batch, so batches grow with load.
 #[derive(Debug)]
-pub struct Gather<T> {
+pub struct Batcher<T> {
     waiting: VecDeque<(T, usize)>,
     /// How much waits: the sum of the sizes.
     size: usize,
     most: usize,
     /// How much must wait for another group to leave while one is on its way.
     full: usize,
-    on_their_way: usize,
+    in_flight: usize,
     /// When a group was sent last.
     sent: Instant,
-    /// How much was answered at once, together with what waited then: the most of late.
-    crowd: usize,
+    /// Recent maximum of the items answered at once plus those that were waiting then.
+    expected_batch: usize,
     /// How many pauses there were.
     pauses: u64,
     /// How much ends the pause that lasts.
     enough: Option<usize>,
 }
 
-impl<T> Gather<T> {
+impl<T> Batcher<T> {
     /// So many groups on their way at once.
     #[must_use]
     pub fn new(most: usize) -> Self {
-        Self::patient(most, 1)
+        Self::with_linger(most, 1)
     }
 
-    /// For groups that cost much, whatever is in them. Many who ask again as soon as they are
-    /// answered are a crowd: then only one group is on its way, and another one (of `most`) when so
-    /// much waits that it is `full`; and the next one waits until nearly all have asked, instead of
-    /// leaving with the fastest. Whoever uses this asks [`next`](Self::next) before each group.
+    /// For batches with a high fixed cost. When many callers resubmit as soon as they are answered,
+    /// only one batch is in flight, and another (up to `most`) only once it is `full`. The next
+    /// batch lingers until nearly all callers are back, instead of leaving with the fastest. The
+    /// user must call [`next`](Self::next) before each batch.
     #[must_use]
-    pub fn patient(most: usize, full: usize) -> Self {
+    pub fn with_linger(most: usize, full: usize) -> Self {
         Self {
             waiting: VecDeque::new(),
             size: 0,
             most,
             full,
-            on_their_way: 0,
+            in_flight: 0,
             sent: Instant::now(),
-            crowd: 0,
+            expected_batch: 0,
             pauses: 0,
             enough: None,
         }
@@ -103,53 +102,55 @@ impl<T> Gather<T> {
             self.enough = None;
             return true;
         }
-        let start =
-            self.on_their_way == 0 || (self.on_their_way < self.most && self.is_worth_another());
-        self.on_their_way += usize::from(start);
+        let start = self.in_flight == 0 || (self.in_flight < self.most && self.is_worth_another());
+        self.in_flight += usize::from(start);
         start
     }
 
     /// Does what waits deserve a group while another one is on its way?
     fn is_worth_another(&self) -> bool {
-        self.crowd < CROWD || self.size >= self.full
+        self.expected_batch < MIN_CALLERS_TO_LINGER || self.size >= self.full
     }
 
     /// To be asked when a group of this size is answered.
     pub fn next(&mut self, answered: usize) -> Next {
-        if self.on_their_way > 1 && !self.is_worth_another() {
-            self.on_their_way -= 1;
+        if self.in_flight > 1 && !self.is_worth_another() {
+            self.in_flight -= 1;
             return Next::Nothing;
         }
-        self.crowd = self.crowd.max(answered + self.size);
-        let enough = (self.crowd - self.crowd / 10).min(self.full);
-        if self.crowd < CROWD || self.size >= enough || self.enough.is_some() {
+        self.expected_batch = self.expected_batch.max(answered + self.size);
+        let enough = (self.expected_batch - self.expected_batch / 10).min(self.full);
+        if self.expected_batch < MIN_CALLERS_TO_LINGER
+            || self.size >= enough
+            || self.enough.is_some()
+        {
             return Next::Take;
         }
         self.enough = Some(enough);
         self.pauses += 1;
         // Not to wait has a price, too: a group more, and that is what one takes.
-        let time = PAUSE.min(2 * self.sent.elapsed());
-        Next::Pause(Pause { time, number: self.pauses })
+        let time = MAX_LINGER.min(2 * self.sent.elapsed());
+        Next::Linger(Linger { time, number: self.pauses })
     }
 
     /// The time of a pause is up. Says whether the caller has to [`take`](Self::take) the next
     /// group; if not, enough had come before.
-    pub fn resume(&mut self, pause: Pause) -> bool {
+    pub fn resume(&mut self, pause: Linger) -> bool {
         let lasts = self.enough.is_some() && self.pauses == pause.number;
         if lasts {
             self.enough = None;
             // Fewer than there were, or slower: after a few pauses nobody waits for them.
-            self.crowd -= self.crowd.saturating_sub(self.size).div_ceil(4);
+            self.expected_batch -= self.expected_batch.saturating_sub(self.size).div_ceil(4);
         }
         lasts
     }
 
     /// The same as [`push`](Self::push) says, because those on their way do not move, after
-    /// [`STUCK`].
+    /// [`BATCH_STALL_TIMEOUT`].
     pub fn start_another(&mut self) -> bool {
-        let stuck = !self.waiting.is_empty() && self.sent.elapsed() >= STUCK;
+        let stuck = !self.waiting.is_empty() && self.sent.elapsed() >= BATCH_STALL_TIMEOUT;
         if stuck {
-            self.on_their_way += 1;
+            self.in_flight += 1;
             self.sent = Instant::now();
         }
         stuck
@@ -187,7 +188,7 @@ impl<T> Gather<T> {
             self.waiting = others;
         }
         if group.is_empty() {
-            self.on_their_way -= 1;
+            self.in_flight -= 1;
             return None;
         }
         self.sent = Instant::now();

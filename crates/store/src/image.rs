@@ -11,46 +11,46 @@ use std::ops::ControlFlow;
 use bytes::{BufMut, Bytes, BytesMut};
 use sha2::{Digest, Sha256};
 
-use crate::backend::{BackendError, Direction, Space, View};
+use crate::backend::{BackendError, Direction, Keyspace, View};
 
 const MAGIC: &[u8; 8] = b"QUORATE1";
-const END: u8 = 0xff;
-const BLOCK: u64 = 512;
-/// Bytes of a chunk, about.
-const CHUNK: usize = 256 << 10;
+const END_MARKER: u8 = 0xff;
+const PADDING_BLOCK_BYTES: u64 = 512;
+/// Approximate size of a chunk.
+const CHUNK_BYTES: usize = 256 << 10;
 
-/// Cuts records into the chunks of an image.
-struct ImageWriter {
+/// Encodes records into the chunks of a snapshot file.
+struct SnapshotWriter {
     hash: Sha256,
     written: u64,
     chunk: BytesMut,
 }
 
-impl Default for ImageWriter {
+impl Default for SnapshotWriter {
     fn default() -> Self {
-        let mut chunk = BytesMut::with_capacity(CHUNK);
+        let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
         chunk.extend_from_slice(MAGIC);
         Self { hash: Sha256::new(), written: 0, chunk }
     }
 }
 
-impl ImageWriter {
+impl SnapshotWriter {
     /// Adds a record; returns a chunk when one is full.
-    fn record(&mut self, space: Space, key: &[u8], value: &[u8]) -> Option<Bytes> {
+    fn record(&mut self, space: Keyspace, key: &[u8], value: &[u8]) -> Option<Bytes> {
         self.chunk.put_u8(space as u8);
         // Keys and values are far smaller than 4 GiB.
         self.chunk.put_u32_le(key.len() as u32);
         self.chunk.put_u32_le(value.len() as u32);
         self.chunk.extend_from_slice(key);
         self.chunk.extend_from_slice(value);
-        (self.chunk.len() >= CHUNK).then(|| self.cut())
+        (self.chunk.len() >= CHUNK_BYTES).then(|| self.cut())
     }
 
     /// The last chunk.
     fn finish(mut self) -> Bytes {
-        self.chunk.put_u8(END);
+        self.chunk.put_u8(END_MARKER);
         let length = self.written + self.chunk.len() as u64;
-        let padding = length.next_multiple_of(BLOCK) - length;
+        let padding = length.next_multiple_of(PADDING_BLOCK_BYTES) - length;
         // Less than a block.
         self.chunk.put_bytes(0, padding as usize);
         self.hash.update(&self.chunk);
@@ -59,7 +59,8 @@ impl ImageWriter {
     }
 
     fn cut(&mut self) -> Bytes {
-        let chunk = std::mem::replace(&mut self.chunk, BytesMut::with_capacity(CHUNK)).freeze();
+        let chunk =
+            std::mem::replace(&mut self.chunk, BytesMut::with_capacity(CHUNK_BYTES)).freeze();
         self.hash.update(&chunk);
         self.written += chunk.len() as u64;
         chunk
@@ -67,12 +68,12 @@ impl ImageWriter {
 }
 
 /// Writes a view as an image: hands the chunks to `send` in order until it says no.
-pub(crate) fn write_image(
+pub(crate) fn write_snapshot_file(
     view: &impl View,
     mut send: impl FnMut(Bytes) -> bool,
 ) -> Result<(), BackendError> {
-    let mut image = ImageWriter::default();
-    for space in Space::ALL {
+    let mut image = SnapshotWriter::default();
+    for space in Keyspace::ALL {
         let mut open = true;
         view.scan(space, &[], None, Direction::Forward, &mut |key, value| {
             open = image.record(space, key, value).is_none_or(&mut send);
@@ -91,13 +92,13 @@ fn damaged(what: &str) -> io::Error {
 }
 
 /// Counts and hashes what is read through it.
-struct Hashed<R> {
+struct HashingReader<R> {
     from: R,
     hash: Sha256,
     read: u64,
 }
 
-impl<R: Read> Hashed<R> {
+impl<R: Read> HashingReader<R> {
     fn exact<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.from.read_exact(&mut bytes).map_err(|error| match error.kind() {
@@ -127,11 +128,11 @@ impl<R: Read> Hashed<R> {
 ///
 /// # Errors
 /// When the image is damaged or cut off, or `record` fails.
-pub fn read_image(
+pub fn read_snapshot_file(
     from: impl Read,
-    mut record: impl FnMut(Space, Bytes, Bytes) -> io::Result<()>,
+    mut record: impl FnMut(Keyspace, Bytes, Bytes) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut image = Hashed { from, hash: Sha256::new(), read: 0 };
+    let mut image = HashingReader { from, hash: Sha256::new(), read: 0 };
     match image.exact::<8>()? {
         magic if magic == *MAGIC => {}
         [name @ .., b'2'..=b'9'] if MAGIC.starts_with(&name) => {
@@ -142,17 +143,17 @@ pub fn read_image(
     }
     loop {
         let [number] = image.exact()?;
-        if number == END {
+        if number == END_MARKER {
             break;
         }
         let space =
-            Space::ALL.get(usize::from(number)).ok_or_else(|| damaged("unknown keyspace"))?;
+            Keyspace::ALL.get(usize::from(number)).ok_or_else(|| damaged("unknown keyspace"))?;
         let key = u32::from_le_bytes(image.exact()?);
         let value = u32::from_le_bytes(image.exact()?);
         let (key, value) = (image.bytes(key)?, image.bytes(value)?);
         record(*space, key, value)?;
     }
-    while !image.read.is_multiple_of(BLOCK) {
+    while !image.read.is_multiple_of(PADDING_BLOCK_BYTES) {
         image.exact::<1>()?;
     }
     let expected = image.hash.clone().finalize();

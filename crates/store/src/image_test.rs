@@ -4,12 +4,12 @@ use super::*;
 use crate::backend::{Backend, Batch};
 use crate::memory::MemoryBackend;
 
-fn image(records: &[(Space, Bytes, Bytes)]) -> Vec<u8> {
+fn image(records: &[(Keyspace, Bytes, Bytes)]) -> Vec<u8> {
     let backend = MemoryBackend::default();
     let ops = records.iter().map(|(s, k, v)| (*s, k.clone(), Some(v.clone()))).collect();
     backend.commit(Batch { ops }).unwrap();
     let mut bytes = Vec::new();
-    write_image(&backend.view(), |chunk| {
+    write_snapshot_file(&backend.view(), |chunk| {
         bytes.extend_from_slice(&chunk);
         true
     })
@@ -17,19 +17,19 @@ fn image(records: &[(Space, Bytes, Bytes)]) -> Vec<u8> {
     bytes
 }
 
-fn records() -> Vec<(Space, Bytes, Bytes)> {
-    let large = Bytes::from(vec![7; CHUNK]);
+fn records() -> Vec<(Keyspace, Bytes, Bytes)> {
+    let large = Bytes::from(vec![7; CHUNK_BYTES]);
     vec![
-        (Space::Latest, "a".into(), Bytes::new()),
-        (Space::Latest, "b".into(), large.clone()),
-        (Space::History, "".into(), "x".into()),
-        (Space::Leases, "z".into(), large),
+        (Keyspace::Latest, "a".into(), Bytes::new()),
+        (Keyspace::Latest, "b".into(), large.clone()),
+        (Keyspace::History, "".into(), "x".into()),
+        (Keyspace::Leases, "z".into(), large),
     ]
 }
 
-fn read(image: &[u8]) -> io::Result<Vec<(Space, Bytes, Bytes)>> {
+fn read(image: &[u8]) -> io::Result<Vec<(Keyspace, Bytes, Bytes)>> {
     let mut found = Vec::new();
-    read_image(image, |space, key, value| {
+    read_snapshot_file(image, |space, key, value| {
         found.push((space, key, value));
         Ok(())
     })?;
@@ -46,7 +46,7 @@ fn an_image_comes_back_as_it_was() {
 
 #[test]
 fn damage_is_noticed_wherever_it_is() {
-    let whole = image(&[(Space::Latest, "key".into(), "value".into())]);
+    let whole = image(&[(Keyspace::Latest, "key".into(), "value".into())]);
     for at in 0..whole.len() {
         let mut damaged = whole.clone();
         damaged[at] ^= 0x10;

@@ -13,60 +13,60 @@ use tokio::sync::Notify;
 
 use crate::types::{KeyRange, Revision};
 
-/// Of a range, so many of the last revisions that changed it are known.
-const CHANGES: usize = 128;
+/// How many of the latest revisions that changed a range are remembered.
+const MAX_TRACKED_REVISIONS: usize = 128;
 
-/// Where one reader waits for any number of watchers (see [`crate::Watcher::rings`]).
+/// Lets one reader wait for any number of watchers (see [`crate::Watcher::notify_on`]).
 #[derive(Default)]
-pub struct Bell {
-    rung: Mutex<Vec<Arc<Place>>>,
+pub struct Notifier {
+    pending: Mutex<Vec<Arc<Subscription>>>,
     notify: Notify,
 }
 
-impl Bell {
+impl Notifier {
     /// Waits until a watcher may have something.
-    pub async fn rung(&self) {
-        while self.rung.lock().is_empty() {
+    pub async fn notified(&self) {
+        while self.pending.lock().is_empty() {
             self.notify.notified().await;
         }
     }
 
     /// The numbers of the watchers that may have something since the last call. To be called before
-    /// looking at them: what changes afterwards rings again.
+    /// looking at them: later changes notify again.
     pub fn take(&self) -> BTreeSet<u64> {
-        let places = std::mem::take(&mut *self.rung.lock());
+        let subscriptions = std::mem::take(&mut *self.pending.lock());
         let mut watchers = BTreeSet::new();
-        for place in places {
-            place.rung.store(false, SeqCst);
-            watchers.extend(place.watchers.lock().iter());
+        for subscription in subscriptions {
+            subscription.pending.store(false, SeqCst);
+            watchers.extend(subscription.watchers.lock().iter());
         }
         watchers
     }
 }
 
-/// The watchers of one range for whom one reader waits.
-struct Place {
-    /// Which in turn has the places that it was rung for.
-    bell: Weak<Bell>,
+/// The watchers of one range that share one notifier.
+struct Subscription {
+    /// Weak, because the notifier holds its pending subscriptions.
+    notifier: Weak<Notifier>,
     watchers: Mutex<BTreeSet<u64>>,
-    /// Is it among those that the bell has been rung for?
-    rung: AtomicBool,
+    /// Is it in the notifier's pending list?
+    pending: AtomicBool,
 }
 
-impl Place {
-    fn ring(self: &Arc<Self>) {
-        if !self.rung.swap(true, SeqCst)
-            && let Some(bell) = self.bell.upgrade()
+impl Subscription {
+    fn wake(self: &Arc<Self>) {
+        if !self.pending.swap(true, SeqCst)
+            && let Some(notifier) = self.notifier.upgrade()
         {
-            bell.rung.lock().push(Arc::clone(self));
-            bell.notify.notify_one();
+            notifier.pending.lock().push(Arc::clone(self));
+            notifier.notify.notify_one();
         }
     }
 }
 
-/// When a range was changed.
+/// The recent revisions that changed a range.
 #[derive(Debug, Default)]
-struct Changes {
+struct ChangeLog {
     /// All after this revision are here.
     after: Revision,
     revisions: VecDeque<Revision>,
@@ -75,7 +75,7 @@ struct Changes {
     quiet: (Revision, Revision),
 }
 
-impl Changes {
+impl ChangeLog {
     fn after(after: Revision) -> Self {
         Self { after, ..Self::default() }
     }
@@ -86,7 +86,7 @@ impl Changes {
         if last != revision {
             self.revisions.push_back(revision);
         }
-        if self.revisions.len() > CHANGES {
+        if self.revisions.len() > MAX_TRACKED_REVISIONS {
             self.after = self.revisions.pop_front().unwrap_or(self.after);
         }
         last < begin
@@ -111,22 +111,22 @@ impl Changes {
     }
 }
 
-/// All who wait for one range.
-struct Group {
-    changes: Arc<Mutex<Changes>>,
-    /// By their bells' addresses.
-    places: HashMap<usize, Arc<Place>>,
+/// All subscriptions to one range.
+struct RangeWatchers {
+    changes: Arc<Mutex<ChangeLog>>,
+    /// By the address of their notifier.
+    subscriptions: HashMap<usize, Arc<Subscription>>,
 }
 
-/// A range as it is looked for.
-enum Interest {
+/// A range, classified by how it is looked up.
+enum IndexKey {
     Key(Bytes),
     Prefix(Bytes),
     /// Neither of them.
     Range(KeyRange),
 }
 
-impl Interest {
+impl IndexKey {
     fn of(range: &KeyRange) -> Self {
         let key = || range.key.clone();
         if range.is_single() {
@@ -139,45 +139,48 @@ impl Interest {
     }
 }
 
-/// All ranges that somebody waits for.
+/// All watched ranges, indexed by key and by prefix.
 #[derive(Default)]
-pub(crate) struct Interests {
-    keys: HashMap<Bytes, Group>,
-    prefixes: HashMap<Bytes, Group>,
+pub(crate) struct WatcherIndex {
+    keys: HashMap<Bytes, RangeWatchers>,
+    prefixes: HashMap<Bytes, RangeWatchers>,
     /// How many prefixes have which length.
     lengths: BTreeMap<usize, usize>,
-    ranges: Vec<(KeyRange, Group)>,
+    ranges: Vec<(KeyRange, RangeWatchers)>,
     /// The newest revision that was noted.
     noted: Revision,
 }
 
-/// Those who are to be woken.
-pub(crate) struct Rung<'i>(Vec<&'i Group>);
+/// The subscriptions to wake.
+pub(crate) struct WakeList<'i>(Vec<&'i RangeWatchers>);
 
-impl Rung<'_> {
-    pub fn ring(self) {
-        self.0.into_iter().flat_map(|group| group.places.values()).for_each(Place::ring);
+impl WakeList<'_> {
+    pub fn wake(self) {
+        self.0
+            .into_iter()
+            .flat_map(|group| group.subscriptions.values())
+            .for_each(Subscription::wake);
     }
 }
 
-impl Interests {
-    /// Notes changes of keys, in order, the last one at revision `newest`. Their readers are to be rung
-    /// for when they can see them.
+impl WatcherIndex {
+    /// Records changed keys, in order, the last one at revision `newest`. The returned watchers
+    /// must be woken once they can see the changes.
     pub fn note<'k>(
         &mut self,
         newest: Revision,
         changes: impl Iterator<Item = (Revision, &'k Bytes)>,
-    ) -> Rung<'_> {
+    ) -> WakeList<'_> {
         let begin = std::mem::replace(&mut self.noted, newest) + 1;
-        let mut rung = Vec::new();
+        let mut pending = Vec::new();
         for (revision, key) in changes {
-            let first = |group: &&Group| group.changes.lock().note(revision, begin);
-            rung.extend(self.concerned(key).filter(first));
+            let first = |group: &&RangeWatchers| group.changes.lock().note(revision, begin);
+            pending.extend(self.concerned(key).filter(first));
         }
-        Rung(rung)
+        WakeList(pending)
     }
 
-    fn concerned(&self, key: &Bytes) -> impl Iterator<Item = &Group> {
+    fn concerned(&self, key: &Bytes) -> impl Iterator<Item = &RangeWatchers> {
         let lengths = self.lengths.keys().take_while(|length| **length <= key.len());
         let prefixes = lengths.filter_map(|length| self.prefixes.get(&key[..*length]));
         let ranges = self.ranges.iter().filter(|(range, _)| range.contains(key));
@@ -185,7 +188,7 @@ impl Interests {
         self.keys.get(key).into_iter().chain(prefixes).chain(ranges)
     }
 
-    fn all(&self) -> impl Iterator<Item = &Group> {
+    fn all(&self) -> impl Iterator<Item = &RangeWatchers> {
         let some = self.keys.values().chain(self.prefixes.values());
         some.chain(self.ranges.iter().map(|(_, group)| group))
     }
@@ -196,21 +199,24 @@ impl Interests {
         self.noted = revision;
     }
 
-    /// Rings for everybody.
-    pub fn ring_all(&self) {
-        Rung(self.all().collect()).ring();
+    /// Wakes every watcher.
+    pub fn wake_all(&self) {
+        WakeList(self.all().collect()).wake();
     }
 
-    fn group(&mut self, interest: &Interest) -> &mut Group {
-        let changes = Changes::after(self.noted);
-        let new = || Group { changes: Arc::new(Mutex::new(changes)), places: HashMap::new() };
+    fn group(&mut self, interest: &IndexKey) -> &mut RangeWatchers {
+        let changes = ChangeLog::after(self.noted);
+        let new = || RangeWatchers {
+            changes: Arc::new(Mutex::new(changes)),
+            subscriptions: HashMap::new(),
+        };
         match interest {
-            Interest::Key(key) => self.keys.entry(key.clone()).or_insert_with(new),
-            Interest::Prefix(prefix) => self.prefixes.entry(prefix.clone()).or_insert_with(|| {
+            IndexKey::Key(key) => self.keys.entry(key.clone()).or_insert_with(new),
+            IndexKey::Prefix(prefix) => self.prefixes.entry(prefix.clone()).or_insert_with(|| {
                 *self.lengths.entry(prefix.len()).or_default() += 1;
                 new()
             }),
-            Interest::Range(range) => {
+            IndexKey::Range(range) => {
                 let at = self.ranges.iter().position(|(known, _)| known == range);
                 let at = at.unwrap_or_else(|| {
                     self.ranges.push((range.clone(), new()));
@@ -222,12 +228,12 @@ impl Interests {
     }
 
     /// Removes a range for which nobody waits any more.
-    fn remove(&mut self, interest: &Interest) {
+    fn remove(&mut self, interest: &IndexKey) {
         match interest {
-            Interest::Key(key) => {
+            IndexKey::Key(key) => {
                 self.keys.remove(key);
             }
-            Interest::Prefix(prefix) => {
+            IndexKey::Prefix(prefix) => {
                 self.prefixes.remove(prefix);
                 if let Some(count) = self.lengths.get_mut(&prefix.len()) {
                     *count -= 1;
@@ -236,44 +242,45 @@ impl Interests {
                     }
                 }
             }
-            Interest::Range(range) => self.ranges.retain(|(known, _)| known != range),
+            IndexKey::Range(range) => self.ranges.retain(|(known, _)| known != range),
         }
     }
 }
 
-/// One watcher's entry; gone when it is dropped.
-pub(crate) struct Waiting {
-    interests: Arc<Mutex<Interests>>,
-    interest: Interest,
-    changes: Arc<Mutex<Changes>>,
-    bell: Arc<Bell>,
+/// One watcher's entry in the index; removed on drop.
+pub(crate) struct Registration {
+    interests: Arc<Mutex<WatcherIndex>>,
+    interest: IndexKey,
+    changes: Arc<Mutex<ChangeLog>>,
+    notifier: Arc<Notifier>,
     number: u64,
 }
 
-impl Waiting {
-    /// From now on the bell is rung, with this number, for what changes in the range.
+impl Registration {
+    /// From now on, changes in the range wake `notifier` with this number.
     pub fn at(
-        interests: &Arc<Mutex<Interests>>,
+        interests: &Arc<Mutex<WatcherIndex>>,
         range: &KeyRange,
-        bell: &Arc<Bell>,
+        notifier: &Arc<Notifier>,
         number: u64,
     ) -> Self {
-        let interest = Interest::of(range);
+        let interest = IndexKey::of(range);
         let mut all = interests.lock();
         let group = all.group(&interest);
-        let place = group.places.entry(Arc::as_ptr(bell).addr()).or_insert_with(|| {
-            let (watchers, rung) = Default::default();
-            Arc::new(Place { bell: Arc::downgrade(bell), watchers, rung })
-        });
-        place.watchers.lock().insert(number);
+        let subscription =
+            group.subscriptions.entry(Arc::as_ptr(notifier).addr()).or_insert_with(|| {
+                let (watchers, pending) = Default::default();
+                Arc::new(Subscription { notifier: Arc::downgrade(notifier), watchers, pending })
+            });
+        subscription.watchers.lock().insert(number);
         let changes = Arc::clone(&group.changes);
         drop(all);
-        let (interests, bell) = (Arc::clone(interests), Arc::clone(bell));
-        Self { interests, interest, changes, bell, number }
+        let (interests, notifier) = (Arc::clone(interests), Arc::clone(notifier));
+        Self { interests, interest, changes, notifier, number }
     }
 
-    pub fn bell(&self) -> &Arc<Bell> {
-        &self.bell
+    pub fn notifier(&self) -> &Arc<Notifier> {
+        &self.notifier
     }
 
     /// The first revision from `next` on that may have changed the range, of those that are noted.
@@ -282,20 +289,20 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for Registration {
     fn drop(&mut self) {
         let mut all = self.interests.lock();
-        let places = &mut all.group(&self.interest).places;
-        let bell = Arc::as_ptr(&self.bell).addr();
-        let alone = places.get(&bell).is_some_and(|place| {
-            let mut watchers = place.watchers.lock();
+        let subscriptions = &mut all.group(&self.interest).subscriptions;
+        let notifier = Arc::as_ptr(&self.notifier).addr();
+        let alone = subscriptions.get(&notifier).is_some_and(|subscription| {
+            let mut watchers = subscription.watchers.lock();
             watchers.remove(&self.number);
             watchers.is_empty()
         });
         if alone {
-            places.remove(&bell);
+            subscriptions.remove(&notifier);
         }
-        if places.is_empty() {
+        if subscriptions.is_empty() {
             all.remove(&self.interest);
         }
     }

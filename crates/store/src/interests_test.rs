@@ -3,26 +3,26 @@
 use super::*;
 
 struct Fixture {
-    interests: Arc<Mutex<Interests>>,
-    bell: Arc<Bell>,
-    waiting: Vec<Waiting>,
+    interests: Arc<Mutex<WatcherIndex>>,
+    notifier: Arc<Notifier>,
+    waiting: Vec<Registration>,
 }
 
 impl Fixture {
     /// Waits for the ranges, which have their places in the list as numbers.
     fn new(ranges: impl IntoIterator<Item = KeyRange>) -> Self {
-        let (interests, bell) = (Arc::default(), Arc::default());
-        let wait = |(range, number)| Waiting::at(&interests, &range, &bell, number);
+        let (interests, notifier) = (Arc::default(), Arc::default());
+        let wait = |(range, number)| Registration::at(&interests, &range, &notifier, number);
         let waiting = ranges.into_iter().zip(0..).map(wait).collect();
-        Self { interests, bell, waiting }
+        Self { interests, notifier, waiting }
     }
 
-    fn rung_by(&self, key: &'static str) -> Vec<u64> {
+    fn woken_by(&self, key: &'static str) -> Vec<u64> {
         let mut interests = self.interests.lock();
         let revision = interests.noted + 1;
         let key = Bytes::from_static(key.as_bytes());
-        interests.note(revision, [(revision, &key)].into_iter()).ring();
-        self.bell.take().into_iter().collect()
+        interests.note(revision, [(revision, &key)].into_iter()).wake();
+        self.notifier.take().into_iter().collect()
     }
 }
 
@@ -45,7 +45,7 @@ fn a_key_rings_for_the_ranges_that_contain_it() {
     for key in ["a", "aa", "ab", "abc", "b", "c", "A", "", "\u{7f}"] {
         let wanted = ranges.iter().zip(0..).filter(|(range, _)| range.contains(key.as_bytes()));
         let wanted: Vec<u64> = wanted.map(|(_, number)| number).collect();
-        assert_eq!(fixture.rung_by(key), wanted, "{key:?}");
+        assert_eq!(fixture.woken_by(key), wanted, "{key:?}");
     }
 }
 
@@ -54,9 +54,9 @@ fn who_has_gone_is_forgotten() {
     let ranges = [KeyRange::single("a"), KeyRange::prefix("a"), range("a", b"ab"), KeyRange::all()];
     let mut fixture = Fixture::new(ranges.clone().into_iter().chain(ranges));
     fixture.waiting.truncate(4);
-    assert_eq!(fixture.rung_by("a"), [0, 1, 2, 3]);
+    assert_eq!(fixture.woken_by("a"), [0, 1, 2, 3]);
     fixture.waiting.clear();
-    assert_eq!(fixture.rung_by("a"), Vec::<u64>::new());
+    assert_eq!(fixture.woken_by("a"), Vec::<u64>::new());
     let all = fixture.interests.lock();
     assert!(all.keys.is_empty() && all.prefixes.is_empty());
     assert!(all.lengths.is_empty() && all.ranges.is_empty());
@@ -66,17 +66,17 @@ fn who_has_gone_is_forgotten() {
 async fn what_changes_after_a_look_rings_again() {
     let fixture = Fixture::new([KeyRange::single("a")]);
     for _ in 0..3 {
-        fixture.interests.lock().ring_all();
-        fixture.interests.lock().ring_all();
-        fixture.bell.rung().await;
-        assert_eq!(fixture.bell.take(), BTreeSet::from([0]));
-        assert!(fixture.bell.take().is_empty());
+        fixture.interests.lock().wake_all();
+        fixture.interests.lock().wake_all();
+        fixture.notifier.notified().await;
+        assert_eq!(fixture.notifier.take(), BTreeSet::from([0]));
+        assert!(fixture.notifier.take().is_empty());
     }
 }
 
 #[test]
 fn the_first_change_from_a_revision_on() {
-    let mut changes = Changes::after(10);
+    let mut changes = ChangeLog::after(10);
     assert_eq!(changes.first(5), Some(5), "not known");
     assert_eq!(changes.first(11), None);
     assert!(changes.note(12, 12) && !changes.note(12, 12) && !changes.note(14, 12));
@@ -97,7 +97,7 @@ fn the_first_change_from_a_revision_on() {
             break;
         }
     }
-    assert_eq!((changes.after, changes.revisions.len()), (31, CHANGES));
+    assert_eq!((changes.after, changes.revisions.len()), (31, MAX_TRACKED_REVISIONS));
     changes.forget(500, 40);
     assert_eq!([35, 40, 41].map(|next| changes.first(next)), [Some(35), Some(40), None]);
 }

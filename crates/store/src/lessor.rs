@@ -17,9 +17,9 @@ use crate::types::{LeaseId, Term};
 
 /// Revocations that are proposed at the same time. They share appends and syncs, so a storm of
 /// expiring leases goes by in such groups and does not fill the queue of proposals.
-const REVOKE_GROUP: usize = 256;
-/// After this time a revocation that failed is tried again.
-const RETRY: Duration = Duration::from_millis(500);
+const MAX_CONCURRENT_REVOCATIONS: usize = 256;
+/// Delay before a failed revocation is retried.
+const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Attempts to find an id that no lease has. One is nearly always enough.
 const ID_ATTEMPTS: usize = 8;
@@ -148,7 +148,8 @@ impl Leases {
         self.queue.clear();
         for (id, lease) in &mut self.all {
             let ends = lease.expiring.is_some() && lease.expiring == self.leading;
-            lease.expires = now + if ends { RETRY } else { seconds(lease.ttl_seconds) };
+            lease.expires =
+                now + if ends { REVOKE_RETRY_DELAY } else { seconds(lease.ttl_seconds) };
             if self.leading.is_some() {
                 self.queue.insert((lease.expires, *id));
             }
@@ -158,7 +159,7 @@ impl Leases {
     /// Takes leases whose time is over.
     fn take_due(&mut self, now: Instant) -> Vec<Due> {
         let mut due = Vec::new();
-        while due.len() < REVOKE_GROUP
+        while due.len() < MAX_CONCURRENT_REVOCATIONS
             && let Some(&(expires, id)) = self.queue.first()
             && expires <= now
         {
@@ -320,7 +321,7 @@ impl Lessor {
             {
                 lease.expiring = None;
             }
-            leases.schedule(*id, Instant::now() + RETRY);
+            leases.schedule(*id, Instant::now() + REVOKE_RETRY_DELAY);
         }
         drop(leases);
         self.changed.send_replace(());

@@ -17,17 +17,17 @@ mod types;
 mod version;
 mod watch;
 
-pub use backend::{Backend, BackendError, Batch, Direction, Space, View, Visit, Write};
+pub use backend::{Backend, BackendError, Batch, Direction, Keyspace, View, Visit, Write};
 pub use command::*;
 pub use contract::*;
 pub use error::StoreError;
-pub use gather::{Fit, Gather, Next, Pause, STUCK};
-pub use image::read_image;
-pub use interests::Bell;
+pub use gather::{BATCH_STALL_TIMEOUT, Batcher, Fit, Linger, Next};
+pub use image::read_snapshot_file;
+pub use interests::Notifier;
 pub use lessor::{LeaseChange, Lessor, NotLeading, Revocation, grant_lease};
 pub use machine::{
     Compaction, Entry, Restart, SKIPPED_REVISIONS, StateMachine, Sweep, check_command, check_known,
-    drop_reads, needs_space, reads_only, single_operations, verify_image,
+    drop_reads, needs_space, reads_only, single_operations, verify_snapshot_file,
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
 pub use types::*;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{mpsc, watch};
 
-use crate::backend::{Backend, BackendError, Batch, Direction, Space, View, Visit};
+use crate::backend::{Backend, BackendError, Batch, Direction, Keyspace, View, Visit};
 use crate::command::{
     Alarm, Command, CommandKind, CommandResult, CompactRequest, LeaseRevokeRequest,
 };
@@ -25,7 +25,7 @@ use crate::metrics;
 use crate::types::{HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term};
 use crate::watch::Watcher;
 
-type Spaces = [BTreeMap<Bytes, Bytes>; Space::COUNT];
+type Spaces = [BTreeMap<Bytes, Bytes>; Keyspace::COUNT];
 
 /// Key spaces in memory. A view holds writers off while it lives.
 #[derive(Default)]
@@ -36,9 +36,9 @@ pub struct MemoryBackend {
 impl MemoryBackend {
     /// Everything it holds, in order: for comparisons in tests.
     #[must_use]
-    pub fn dump(&self) -> Vec<(Space, Bytes, Bytes)> {
+    pub fn dump(&self) -> Vec<(Keyspace, Bytes, Bytes)> {
         let spaces = self.spaces.read();
-        let all = Space::ALL.iter().zip(spaces.iter());
+        let all = Keyspace::ALL.iter().zip(spaces.iter());
         all.flat_map(|(space, map)| map.iter().map(|(k, v)| (*space, k.clone(), v.clone())))
             .collect()
     }
@@ -68,13 +68,13 @@ impl Backend for MemoryBackend {
 }
 
 impl View for MemoryView<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+    fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         Ok(self.0[space as usize].get(key).cloned())
     }
 
     fn scan(
         &self,
-        space: Space,
+        space: Keyspace,
         start: &[u8],
         end: Option<&[u8]>,
         direction: Direction,
@@ -102,7 +102,7 @@ impl View for MemoryView<'_> {
 const RING_EVENTS: usize = 4096;
 const MEMBER_ID: u64 = 1;
 /// How often the task that ends leases looks whether its store is still there.
-const EXPIRY_CHECK: Duration = Duration::from_secs(1);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A store of one master in memory, which always leads unless a test says otherwise.
 pub struct MemoryStore {
@@ -208,7 +208,7 @@ impl MemoryStore {
                 });
                 let ended = async {
                     while store.strong_count() > 0 {
-                        tokio::time::sleep(EXPIRY_CHECK).await;
+                        tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
                     }
                 };
                 tokio::select! {
@@ -386,7 +386,7 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn write_metrics(&self, text: &mut metrics::Text) {
+    fn write_metrics(&self, text: &mut metrics::TextEncoder) {
         text.gauge(metrics::WATCHERS, "Number of active watchers.", self.machine.hub().watchers());
     }
 

@@ -21,11 +21,11 @@ pub enum Kind {
 #[derive(Clone, Debug)]
 pub struct Sample<V, const LABELS: usize>(pub [(&'static str, String); LABELS], pub V);
 
-/// Text in the making.
+/// Builds a response in the Prometheus text format.
 #[derive(Debug, Default)]
-pub struct Text(String);
+pub struct TextEncoder(String);
 
-impl Text {
+impl TextEncoder {
     /// Adds a metric that is there many times, each with other labels.
     pub fn family<V: Display, const LABELS: usize>(
         &mut self,
@@ -76,7 +76,7 @@ impl Text {
 /// Buckets of a [`Histogram`], the one without a bound not counted.
 const BUCKETS: usize = 14;
 /// Bound of the first bucket in microseconds; each bound is twice the one before.
-const FIRST_US: u64 = 100;
+const FIRST_BUCKET_US: u64 = 100;
 
 /// How long something takes: buckets from 0.1 ms to 0.8 s.
 #[derive(Debug, Default)]
@@ -89,13 +89,13 @@ impl Histogram {
     /// Counts one that took so long.
     pub fn observe(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let bucket = (0..BUCKETS).find(|n| us <= FIRST_US << n).unwrap_or(BUCKETS);
+        let bucket = (0..BUCKETS).find(|n| us <= FIRST_BUCKET_US << n).unwrap_or(BUCKETS);
         self.buckets[bucket].fetch_add(1, Relaxed);
         self.sum_us.fetch_add(us, Relaxed);
     }
 
     /// Adds it to the text, in seconds.
-    pub fn write(&self, text: &mut Text, name: &str, help: &str) {
+    pub fn write(&self, text: &mut TextEncoder, name: &str, help: &str) {
         text.describe(name, "histogram", help);
         let text = &mut text.0;
         let mut total = 0;
@@ -103,7 +103,7 @@ impl Histogram {
             total += bucket.load(Relaxed);
             let bound = match n {
                 BUCKETS => "+Inf".to_owned(),
-                n => ((FIRST_US << n) as f64 / 1e6).to_string(),
+                n => ((FIRST_BUCKET_US << n) as f64 / 1e6).to_string(),
             };
             let _ = writeln!(text, "{name}_bucket{{le=\"{bound}\"}} {total}");
         }

@@ -8,7 +8,7 @@ fn histograms_count_into_the_right_buckets() {
     for us in [1, 100, 101, 819_200, 819_201, 10_000_000] {
         histogram.observe(Duration::from_micros(us));
     }
-    let mut text = Text::default();
+    let mut text = TextEncoder::default();
     histogram.write(&mut text, "x_seconds", "X.");
     let text = text.finish();
     let lines: Vec<_> = text.lines().collect();
@@ -34,7 +34,7 @@ fn histograms_count_into_the_right_buckets() {
 
 #[test]
 fn single_values_have_their_type() {
-    let mut text = Text::default();
+    let mut text = TextEncoder::default();
     text.counter("a_total", "A.", 3);
     text.gauge("b", "B.", 0.5);
     let expected = "# HELP a_total A.\n# TYPE a_total counter\na_total 3\n\
@@ -44,7 +44,7 @@ fn single_values_have_their_type() {
 
 #[test]
 fn what_stands_in_a_label_cannot_end_it() {
-    let mut text = Text::default();
+    let mut text = TextEncoder::default();
     let sample = Sample([("a", "x\"} 1\n\\".to_owned())], 2);
     text.family("m", Kind::Gauge, "Help.", [sample]);
     assert_eq!(text.finish().lines().last(), Some(r#"m{a="x\"} 1\n\\"} 2"#));

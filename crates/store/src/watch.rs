@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use crate::backend::BackendError;
 use crate::contract::WatchRequest;
 use crate::error::StoreError;
-use crate::interests::{Bell, Interests, Waiting};
+use crate::interests::{Notifier, Registration, WatcherIndex};
 use crate::types::{Event, EventType, KeyRange, Revision};
 
 /// A watcher's batch ends with the revision that brings it to this many events.
@@ -75,7 +75,7 @@ pub struct WatchHub {
     capacity: usize,
     ring: RwLock<Ring>,
     applied: watch::Sender<Revision>,
-    interests: Arc<Mutex<Interests>>,
+    interests: Arc<Mutex<WatcherIndex>>,
     watchers: AtomicUsize,
 }
 
@@ -131,7 +131,7 @@ impl WatchHub {
         // After it is noted what has changed, or who looks now would pass it over; and before anybody is
         // woken, who would not see it.
         self.applied.send_replace(newest);
-        concerned.ring();
+        concerned.wake();
     }
 
     /// Starts to watch.
@@ -174,13 +174,13 @@ impl WatchHub {
         let mut interests = self.interests.lock();
         interests.forget(revision);
         self.applied.send_replace(revision);
-        interests.ring_all();
+        interests.wake_all();
     }
 
     /// Ends all watchers.
     pub fn close(&self) {
         self.ring.write().closed = true;
-        self.interests.lock().ring_all();
+        self.interests.lock().wake_all();
     }
 }
 
@@ -261,7 +261,7 @@ pub struct Watcher {
     next: Revision,
     progress: Revision,
     /// Where its reader waits, as soon as there is one.
-    waiting: Option<Waiting>,
+    waiting: Option<Registration>,
 }
 
 impl Drop for Watcher {
@@ -280,29 +280,31 @@ impl Watcher {
     pub async fn next(&mut self) -> Result<WatchBatch, StoreError> {
         // A watcher that always finds something must not starve its thread.
         tokio::task::consume_budget().await;
-        let bell = match &self.waiting {
-            Some(waiting) => Arc::clone(waiting.bell()),
+        let notifier = match &self.waiting {
+            Some(waiting) => Arc::clone(waiting.notifier()),
             None => {
-                let bell = Arc::default();
-                self.rings(&bell, 0);
-                bell
+                let notifier = Arc::default();
+                self.notify_on(&notifier, 0);
+                notifier
             }
         };
         loop {
-            bell.take();
+            notifier.take();
             if let Some(batch) = self.try_next()? {
                 return Ok(batch);
             }
-            bell.rung().await;
+            notifier.notified().await;
         }
     }
 
-    /// Has a bell rung, with a number, when there may be something: for who reads many watchers by
-    /// [`Watcher::try_next`], and waits for all of them at once. What there is already does not ring.
-    pub fn rings(&mut self, bell: &Arc<Bell>, number: u64) {
+    /// Wakes `notifier` with `number` when there may be new events. For a reader that polls many
+    /// watchers with [`Watcher::try_next`] and waits for all at once. Events that are already
+    /// available do not notify.
+    pub fn notify_on(&mut self, notifier: &Arc<Notifier>, number: u64) {
         // First, or the end of the old entry would be that of the new one, if they are the same.
         self.waiting = None;
-        self.waiting = Some(Waiting::at(&self.hub.interests, &self.request.range, bell, number));
+        self.waiting =
+            Some(Registration::at(&self.hub.interests, &self.request.range, notifier, number));
     }
 
     /// What [`Watcher::next`] would return at once, if anything.

@@ -8,7 +8,7 @@ use crate::command::{Command, CommandKind, CompactRequest};
 use crate::machine::{Entry, StateMachine, Sweep};
 use crate::memory::MemoryBackend;
 use crate::types::{DeleteRangeRequest, EventType, Op, PutRequest, Term, TxnRequest};
-use crate::{Backend, Batch, Space, View};
+use crate::{Backend, Batch, Keyspace, View};
 
 type Machine = StateMachine<MemoryBackend>;
 
@@ -286,7 +286,7 @@ fn a_state_that_went_back_ends_watchers() {
 
 fn copy(from: &Machine, to: &Machine) {
     let mut ops = Vec::new();
-    for space in Space::ALL {
+    for space in Keyspace::ALL {
         let view = to.backend().view();
         view.scan(space, &[], None, Direction::Forward, &mut |key, _| {
             ops.push((space, Bytes::copy_from_slice(key), None));
@@ -327,20 +327,20 @@ fn a_range_deletion_is_one_batch() {
 fn a_watcher_is_woken_by_its_own_keys_and_looks_at_nothing_else() {
     let machine = machine(64);
     let mut watcher = watch(&machine, KeyRange::prefix("a"), 0);
-    let bell = Arc::new(Bell::default());
-    watcher.rings(&bell, 7);
-    watcher.rings(&bell, 7);
+    let notifier = Arc::new(Notifier::default());
+    watcher.notify_on(&notifier, 7);
+    watcher.notify_on(&notifier, 7);
     put(&machine, "a1");
-    assert_eq!(bell.take().into_iter().collect::<Vec<_>>(), [7]);
+    assert_eq!(notifier.take().into_iter().collect::<Vec<_>>(), [7]);
     assert_eq!(drain(&mut watcher).unwrap().len(), 1);
     for _ in 0..300 {
         put(&machine, "b");
     }
     // What it has not seen is gone, and was no concern of it.
     compact(&machine, machine.revision());
-    assert!(bell.take().is_empty());
+    assert!(notifier.take().is_empty());
     let revision = put(&machine, "a2");
-    assert_eq!(bell.take().len(), 1);
+    assert_eq!(notifier.take().len(), 1);
     assert_eq!(revisions(&drain(&mut watcher).unwrap()), [revision]);
 }
 
@@ -352,9 +352,9 @@ fn after_a_snapshot_a_watcher_that_waits_looks_at_what_it_has_missed() {
         put(machine, "b");
         put(machine, "b");
     }
-    let bell = Arc::new(Bell::default());
+    let notifier = Arc::new(Notifier::default());
     let mut watcher = watch(&behind, KeyRange::single("a"), 2);
-    watcher.rings(&bell, 0);
+    watcher.notify_on(&notifier, 0);
     assert_eq!(drain(&mut watcher).unwrap().len(), 1);
     put(&behind, "b");
     put(&ahead, "b");
@@ -363,7 +363,7 @@ fn after_a_snapshot_a_watcher_that_waits_looks_at_what_it_has_missed() {
     compact(&ahead, first);
     let second = put(&ahead, "a");
     copy(&ahead, &behind);
-    assert_eq!(bell.take().len(), 1);
+    assert_eq!(notifier.take().len(), 1);
     assert_eq!(revisions(&drain(&mut watcher).unwrap()), [first, second]);
 }
 

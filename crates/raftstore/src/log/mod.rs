@@ -34,7 +34,7 @@ use tail::Tail;
 use writer::{Change, Job};
 
 /// Jobs that may wait for the writer.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 /// Bytes of recent entries kept in memory for replication and apply.
 const TAIL_BYTES: usize = 2 << 20;
 /// Bytes after which a limited read stops.
@@ -97,7 +97,7 @@ impl LogStore {
             #[cfg(test)]
             broken: std::sync::atomic::AtomicBool::new(false),
         });
-        let (queue, jobs) = mpsc::channel(QUEUE);
+        let (queue, jobs) = mpsc::channel(QUEUE_CAPACITY);
         let thread = std::thread::Builder::new()
             .name("raft-log-writer".into())
             .spawn({

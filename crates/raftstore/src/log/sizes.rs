@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 /// Bytes between two marks.
-const STEP: u64 = 1 << 20;
+const MARK_INTERVAL_BYTES: u64 = 1 << 20;
 
 /// Counts from when the log was opened: what it held then weighs nothing.
 #[derive(Debug, Default)]
@@ -17,7 +17,7 @@ pub(super) struct Sizes {
 
 impl Sizes {
     pub fn append(&mut self, index: u64, size: usize) {
-        if self.marks.back().is_none_or(|(_, before)| before + STEP <= self.total) {
+        if self.marks.back().is_none_or(|(_, before)| before + MARK_INTERVAL_BYTES <= self.total) {
             self.marks.push_back((index, self.total));
         }
         self.total += size as u64;
@@ -66,7 +66,10 @@ mod tests {
         (10..20).for_each(|index| sizes.append(index, MB / 2));
         let close = |bytes: u64, expected: usize| {
             let expected = expected as u64;
-            assert!((expected..=expected + STEP).contains(&bytes), "{bytes}, not {expected}");
+            assert!(
+                (expected..=expected + MARK_INTERVAL_BYTES).contains(&bytes),
+                "{bytes}, not {expected}"
+            );
         };
         close(sizes.after(0), 5 * MB);
         close(sizes.after(9), 5 * MB);

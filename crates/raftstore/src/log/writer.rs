@@ -77,7 +77,7 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
             group.push(job);
         }
         put_committed(shared, &mut batch);
-        let (before, after) = places(&group);
+        let (before, after) = failpoints(&group);
         if Defect::EarlyAcknowledgement.is_present() {
             report(shared, group.drain(..));
             std::thread::sleep(DEFECT_DELAY);
@@ -103,7 +103,7 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
 }
 
 /// Where a test lets the process die: by the first change of the group.
-fn places(group: &[Job]) -> (&'static str, &'static str) {
+fn failpoints(group: &[Job]) -> (&'static str, &'static str) {
     match group.first().map(|job| &job.change) {
         Some(Change::Vote(_)) => ("vote-before-sync", "vote-after-sync"),
         Some(Change::Purge { .. }) => ("purge-before-sync", "purge-after-sync"),

@@ -14,13 +14,13 @@ use crate::leadership::replaced;
 use crate::types::{TypeConfig, Vote};
 
 /// How long a possible successor gets to answer.
-const ASK_TIMEOUT: Duration = Duration::from_millis(500);
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A member that lags by more entries than this would not catch up in time.
 const MAX_LAG: u64 = 4096;
 /// How long writes wait for the successor.
-const PAUSE: Duration = Duration::from_millis(500);
+const WRITE_PAUSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How much longer the leader waits for it.
-const HANDOVER: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Members {
     /// Hands leadership to `to`, or to the member that is furthest ahead.
@@ -66,7 +66,7 @@ impl Members {
         let corrupt = Alarm { member: id, kind: AlarmKind::Corrupt.into() };
         let is_corrupt = self.alarms.borrow().contains(&corrupt);
         let last = metrics.last_log_index.unwrap_or(0);
-        let problem = match self.peers.states([(id, node)], ASK_TIMEOUT).await.pop() {
+        let problem = match self.peers.states([(id, node)], STATE_QUERY_TIMEOUT).await.pop() {
             _ if is_corrupt => "its data is corrupt; rebuild it first",
             None => "it is unreachable",
             Some((_, state)) if state.ends => "it is shutting down",
@@ -82,17 +82,17 @@ impl Members {
     pub(crate) async fn transfer_to(&self, target: MemberId) -> Result<(), AdminError> {
         let timers = self.peers.timers;
         // Until another master leads; those who want to write meanwhile wait for that.
-        let pause = self.forwarded.pause().await;
+        let pause = self.proposer.pause().await;
         let vote = self.raft.server_metrics().borrow_watched().vote;
         let trigger = self.raft.trigger().transfer_leader(target).await;
         trigger.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         let mut changed = std::pin::pin!(replaced(&self.raft, self.id));
-        if tokio::time::timeout(timers.scale(PAUSE), &mut changed).await.is_ok() {
+        if tokio::time::timeout(timers.scale(WRITE_PAUSE_TIMEOUT), &mut changed).await.is_ok() {
             return Ok(());
         }
         // It does not go as it should: writes do not wait for it any longer.
         drop(pause);
-        if tokio::time::timeout(timers.scale(HANDOVER), changed).await.is_ok() {
+        if tokio::time::timeout(timers.scale(TRANSFER_TIMEOUT), changed).await.is_ok() {
             return Ok(());
         }
         self.undo_transfer(vote, target).await;

@@ -10,7 +10,7 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-use crate::epoch::{self, NOBODY};
+use crate::epoch::{self, NO_MEMBER};
 use crate::error::RaftStoreError;
 
 const CLUSTER_HEADER: &str = "quorate-cluster";
@@ -26,7 +26,7 @@ const PROTOCOL_MAX_HEADER: &str = "quorate-protocol-max";
 #[derive(Clone, Debug)]
 pub(crate) struct Credentials {
     cluster_id: MetadataValue<Ascii>,
-    /// [`NOBODY`] while this master does not know its id yet.
+    /// [`NO_MEMBER`] while this master does not know its id yet.
     member: Arc<AtomicU64>,
     cluster: Arc<Mutex<ClusterInfo>>,
 }
@@ -80,8 +80,8 @@ impl Credentials {
                 ours.version
             ));
         }
-        let caller = number(MEMBER_HEADER).unwrap_or(NOBODY);
-        if caller != NOBODY && epoch::of(caller) != epoch::of(own) {
+        let caller = number(MEMBER_HEADER).unwrap_or(NO_MEMBER);
+        if caller != NO_MEMBER && epoch::of(caller) != epoch::of(own) {
             return refuse(format!("the cluster was recovered without member {}", caller.min(own)));
         }
         Ok(())

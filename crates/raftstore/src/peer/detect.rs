@@ -30,31 +30,31 @@ use crate::types::{Membership, Raft, StoredMembership, TypeConfig, Vote};
 
 /// Pauses between two attempts to watch a leader that is there but does not serve: the first, which
 /// a process that is just ending needs to close its port after its connections, and the longest.
-const FIRST_RETRY: Duration = Duration::from_millis(5);
-const LONGEST_RETRY: Duration = Duration::from_millis(100);
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// First pause before the other followers are asked again whether they miss the leader too. They
 /// notice its death at nearly the same time.
-const FIRST_ASK: Duration = Duration::from_millis(1);
+const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
 /// How long the other followers get to say how they are: a round trip, and as much to spare.
-const ASK_TIMEOUT: Duration = Duration::from_millis(200);
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(200);
 /// Head start of a follower with a better claim, per such follower.
-const DEFER: Duration = Duration::from_millis(80);
+const CANDIDATE_HEAD_START: Duration = Duration::from_millis(80);
 /// After this time an election that has brought forth no leader has failed: it takes some 10 ms on
 /// a quiet machine. Two followers whose logs still grew when they asked each other may both have
 /// stood, and the election timeout would let half a second go by. Each round lasts twice as long
 /// as the one before: disks may be slow.
-const ROUND: Duration = Duration::from_millis(250);
-/// So often a follower stands before it leaves things to the election timeout.
-const ROUNDS: u32 = 3;
+const ELECTION_ROUND_TIMEOUT: Duration = Duration::from_millis(250);
+/// Early elections that a follower starts before it falls back to the election timeout.
+const MAX_ELECTION_ROUNDS: u32 = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Pause after all rounds.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// Delay before the leader is checked again after the last round.
+const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
 /// What the other followers have answered.
 type Followers = Vec<(MemberId, pb::StateReply)>;
 
-/// The task that watches whoever leads.
-pub(crate) struct LeaderWatch {
+/// The task that monitors the current leader.
+pub(crate) struct FailureDetector {
     pub raft: Raft,
     pub peers: Arc<Peers>,
     pub state: Arc<State>,
@@ -63,7 +63,7 @@ pub(crate) struct LeaderWatch {
     pub overdue: Duration,
 }
 
-impl LeaderWatch {
+impl FailureDetector {
     /// Runs until `cancel`.
     pub(crate) async fn run(self, cancel: CancellationToken) {
         let mut metrics = self.raft.server_metrics();
@@ -83,10 +83,10 @@ impl LeaderWatch {
                 // It is gone and we have done our part: look again if nobody leads after all.
                 () = watching => tokio::select! {
                     () = cancel.cancelled() => return,
-                    led = led_anew(&mut metrics, vote, leader) => if !led { return },
-                    () = tokio::time::sleep(LOOK_AGAIN) => {}
+                    led = new_leader_elected(&mut metrics, vote, leader) => if !led { return },
+                    () = tokio::time::sleep(RECHECK_DELAY) => {}
                 },
-                led = led_anew(&mut metrics, vote, leader) => if !led { return },
+                led = new_leader_elected(&mut metrics, vote, leader) => if !led { return },
             }
         }
     }
@@ -105,7 +105,7 @@ impl LeaderWatch {
             // A new member may hear of its first leader before it hears who the members are.
             match self.peer(leader) {
                 Some(peer) => break peer,
-                None => tokio::time::sleep(LONGEST_RETRY).await,
+                None => tokio::time::sleep(MAX_RETRY_DELAY).await,
             }
         };
         let others = tokio::select! {
@@ -118,12 +118,12 @@ impl LeaderWatch {
                 others
             }
         };
-        self.stand(vote, leader, others).await;
+        self.campaign(vote, leader, others).await;
     }
 
     /// Waits until a quorum has found the leader's process gone.
     async fn process_gone(&self, vote: Vote, leader: &Peer) -> Followers {
-        let (mut watched, mut pause) = (None, FIRST_ASK);
+        let (mut watched, mut pause) = (None, MIN_POLL_DELAY);
         loop {
             process_ended(&self.peers, leader, &mut watched).await;
             self.peers.suspected_term.store(vote.leader_id.term, Relaxed);
@@ -132,7 +132,7 @@ impl LeaderWatch {
                 return others;
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_RETRY);
+            pause = (pause * 2).min(MAX_RETRY_DELAY);
         }
     }
 
@@ -140,14 +140,14 @@ impl LeaderWatch {
     /// has ended.
     async fn machine_gone(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         // Two heartbeats at least, and a round trip takes less than one.
-        let patience = self.overdue * 2 / 3;
+        let timeout = self.overdue * 2 / 3;
         let silent = async || self.raft.with_raft_state(silence).await.ok();
         loop {
             if let Some(left) = self.overdue.checked_sub(silent().await?) {
                 tokio::time::sleep(left).await;
                 continue;
             }
-            let (port, ()) = tokio::join!(leader.probe(patience), tokio::time::sleep(patience));
+            let (port, ()) = tokio::join!(leader.probe(timeout), tokio::time::sleep(timeout));
             if port != ProbeResult::Unreachable {
                 continue;
             }
@@ -167,20 +167,20 @@ impl LeaderWatch {
         let members = stored.membership();
         let others = members.voter_ids().filter(|id| *id != self.id && *id != leader);
         let others: Vec<_> = others.filter_map(|id| Some((id, members.get_node(&id)?))).collect();
-        self.peers.states(others, ASK_TIMEOUT).await
+        self.peers.states(others, STATE_QUERY_TIMEOUT).await
     }
 
     /// Stands for election, unless another follower has a better claim and uses it; and again, until
     /// somebody leads.
-    async fn stand(&self, before: Vote, gone: MemberId, mut others: Followers) {
+    async fn campaign(&self, before: Vote, gone: MemberId, mut others: Followers) {
         let mut metrics = self.raft.server_metrics();
         let mut vote = before;
-        for round in 0..ROUNDS {
+        for round in 0..MAX_ELECTION_ROUNDS {
             if self.state.corrupt.load(Relaxed) {
                 return;
             }
             let Some(better) = self.better_claims(others).await else { return };
-            tokio::time::sleep(self.peers.timers.scale(DEFER) * better).await;
+            tokio::time::sleep(self.peers.timers.scale(CANDIDATE_HEAD_START) * better).await;
             if metrics.borrow_watched().vote == vote {
                 self.peers.leader_gone(vote.leader_id.term);
                 if let Err(error) = self.raft.trigger().elect(false).await {
@@ -188,10 +188,13 @@ impl LeaderWatch {
                     return;
                 }
             }
-            let led = led_anew(&mut metrics, before, Some(gone));
-            if tokio::time::timeout(self.peers.timers.scale(ROUND) * (1 << round), led)
-                .await
-                .is_ok()
+            let led = new_leader_elected(&mut metrics, before, Some(gone));
+            if tokio::time::timeout(
+                self.peers.timers.scale(ELECTION_ROUND_TIMEOUT) * (1 << round),
+                led,
+            )
+            .await
+            .is_ok()
             {
                 return;
             }
@@ -216,7 +219,7 @@ impl LeaderWatch {
 }
 
 /// Waits until somebody leads, and not as `leader` did by `vote`; false when raft has ended.
-async fn led_anew(
+async fn new_leader_elected(
     metrics: &mut openraft::type_config::alias::WatchReceiverOf<
         TypeConfig,
         openraft::metrics::RaftServerMetrics<TypeConfig>,
@@ -281,7 +284,7 @@ fn quorum_suspects(
 /// Waits until the process that answers at this peer's address seems to have ended. `watched` is its
 /// number, once that is known.
 async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
-    let mut pause = FIRST_RETRY;
+    let mut pause = MIN_RETRY_DELAY;
     loop {
         if let Ok(alive) = peer.urgent().alive(pb::AliveRequest {}).await {
             let mut alive = alive.into_inner();
@@ -292,14 +295,14 @@ async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
                     return;
                 }
                 peers.suspected_term.store(0, Relaxed);
-                pause = FIRST_RETRY;
+                pause = MIN_RETRY_DELAY;
             }
         }
         if peer.probe(peers.timers.scale(PROBE_TIMEOUT)).await == ProbeResult::Closed {
             return;
         }
         tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(LONGEST_RETRY);
+        pause = (pause * 2).min(MAX_RETRY_DELAY);
     }
 }
 

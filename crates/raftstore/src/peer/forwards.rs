@@ -18,32 +18,32 @@ use tonic::{Code, Status};
 use super::Peer;
 
 /// Requests that wait to be sent, and those that a leader works on, of one stream.
-const REQUESTS: usize = 256;
+const MAX_PENDING_REQUESTS: usize = 256;
 /// After a larger reply a new stream is opened: both ends would keep their buffers for good.
-const LARGE_BYTES: usize = 1 << 20;
+const LARGE_REPLY_BYTES: usize = 1 << 20;
 
 /// Why a request has no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Unanswered {
+pub(crate) enum ForwardError {
     /// The leader has certainly not taken it.
     NotTaken,
     /// It may have.
     Broken(String),
 }
 
-type Answer = Result<ForwardReply, Unanswered>;
+type Answer = Result<ForwardReply, ForwardError>;
 /// By the number of their requests; `None` when the stream has ended.
 type Callers = Arc<Mutex<Option<HashMap<u64, oneshot::Sender<Answer>>>>>;
 
-/// The follower's end. The stream ends when this is dropped.
+/// The follower's end of the stream, which closes when this is dropped.
 #[derive(Debug)]
-pub(super) struct Forwards {
+pub(super) struct ForwardStream {
     requests: mpsc::Sender<ForwardRequest>,
     callers: Callers,
     sent: AtomicU64,
 }
 
-impl Forwards {
+impl ForwardStream {
     fn new(
         requests: mpsc::Sender<ForwardRequest>,
         replies: impl Stream<Item = Result<ForwardReply, Status>> + Send + Unpin + 'static,
@@ -59,12 +59,12 @@ impl Forwards {
     }
 
     async fn call(&self, request: ForwardRequest) -> Answer {
-        let place = self.requests.reserve().await.map_err(|_| Unanswered::NotTaken)?;
+        let place = self.requests.reserve().await.map_err(|_| ForwardError::NotTaken)?;
         let number = self.sent.fetch_add(1, Relaxed);
         let (done, answer) = oneshot::channel();
-        self.callers.lock().as_mut().ok_or(Unanswered::NotTaken)?.insert(number, done);
+        self.callers.lock().as_mut().ok_or(ForwardError::NotTaken)?.insert(number, done);
         place.send(ForwardRequest { number, ..request });
-        answer.await.unwrap_or_else(|error| Err(Unanswered::Broken(error.to_string())))
+        answer.await.unwrap_or_else(|error| Err(ForwardError::Broken(error.to_string())))
     }
 }
 
@@ -74,11 +74,11 @@ async fn deliver(
 ) {
     let end = loop {
         let reply = match replies.next().await {
-            Some(Ok(reply)) if reply.last => break Unanswered::NotTaken,
+            Some(Ok(reply)) if reply.last => break ForwardError::NotTaken,
             Some(Ok(reply)) => reply,
-            Some(Err(status)) => break Unanswered::Broken(status.message().to_owned()),
+            Some(Err(status)) => break ForwardError::Broken(status.message().to_owned()),
             // A stream that is reset may look like this, too.
-            None => break Unanswered::Broken("the stream was closed".into()),
+            None => break ForwardError::Broken("the stream was closed".into()),
         };
         let caller = callers.lock().as_mut().and_then(|callers| callers.remove(&reply.number));
         if let Some(caller) = caller {
@@ -97,7 +97,7 @@ impl Peer {
             Ok(stream) => {
                 let reply = stream.call(request).await?;
                 // While it is locked, mostly another one is being opened.
-                if reply.encoded_len() > LARGE_BYTES
+                if reply.encoded_len() > LARGE_REPLY_BYTES
                     && let Ok(mut kept) = self.forwards.try_lock()
                 {
                     *kept = None;
@@ -108,27 +108,27 @@ impl Peer {
             Err(status) if status.code() == Code::Unimplemented => {
                 match Box::pin(self.urgent().forward(request)).await {
                     Ok(reply) => Ok(reply.into_inner()),
-                    Err(status) if never_sent(&status).is_some() => Err(Unanswered::NotTaken),
-                    Err(status) => Err(Unanswered::Broken(status.message().to_owned())),
+                    Err(status) if never_sent(&status).is_some() => Err(ForwardError::NotTaken),
+                    Err(status) => Err(ForwardError::Broken(status.message().to_owned())),
                 }
             }
             Err(status) => {
                 tracing::debug!(member = self.id, %status, "failed to open the forwarding stream");
-                Err(Unanswered::NotTaken)
+                Err(ForwardError::NotTaken)
             }
         }
     }
 
     /// The stream that is open, or a new one.
-    async fn forwards(&self) -> Result<Arc<Forwards>, Status> {
+    async fn forwards(&self) -> Result<Arc<ForwardStream>, Status> {
         let mut kept = self.forwards.lock().await;
         if let Some(open) = kept.as_ref().filter(|stream| stream.is_open()) {
             return Ok(Arc::clone(open));
         }
-        let (requests, outgoing) = mpsc::channel(REQUESTS);
+        let (requests, outgoing) = mpsc::channel(MAX_PENDING_REQUESTS);
         // Rare, and much larger than the rest of this future.
         let replies = Box::pin(self.urgent().forwards(ReceiverStream::new(outgoing))).await?;
-        Ok(Arc::clone(kept.insert(Arc::new(Forwards::new(requests, replies.into_inner())))))
+        Ok(Arc::clone(kept.insert(Arc::new(ForwardStream::new(requests, replies.into_inner())))))
     }
 }
 
@@ -145,7 +145,7 @@ pub(super) fn serve<F: Future<Output = ForwardReply>>(
         }
     });
     let last = ForwardReply { last: true, ..ForwardReply::default() };
-    replies.buffer_unordered(REQUESTS).chain(stream::iter([Ok(last)]))
+    replies.buffer_unordered(MAX_PENDING_REQUESTS).chain(stream::iter([Ok(last)]))
 }
 
 #[cfg(test)]

@@ -8,17 +8,17 @@ use tokio::time::{sleep, timeout};
 use super::*;
 
 /// With a leader that reads so many requests. It uses up each one's time, and answers with that.
-fn connected(reads: usize) -> Forwards {
-    let (requests, incoming) = mpsc::channel(REQUESTS);
+fn connected(reads: usize) -> ForwardStream {
+    let (requests, incoming) = mpsc::channel(MAX_PENDING_REQUESTS);
     let replies = serve(ReceiverStream::new(incoming).take(reads).map(Ok), |request| async move {
         sleep(Duration::from_millis(request.timeout_ms)).await;
         let result = ForwardResult { index: request.timeout_ms, ..ForwardResult::default() };
         ForwardReply { results: vec![result], ..ForwardReply::default() }
     });
-    Forwards::new(requests, replies.boxed())
+    ForwardStream::new(requests, replies.boxed())
 }
 
-async fn call(stream: &Forwards, timeout_ms: u64) -> Result<u64, Unanswered> {
+async fn call(stream: &ForwardStream, timeout_ms: u64) -> Result<u64, ForwardError> {
     let reply = stream.call(ForwardRequest { timeout_ms, ..ForwardRequest::default() });
     Ok(timeout(Duration::from_secs(60), reply).await.unwrap()?.results[0].index)
 }
@@ -37,17 +37,17 @@ async fn each_caller_gets_its_own_answer_and_waits_for_no_other() {
 async fn a_leader_that_ends_answers_what_it_has_read_and_the_rest_is_known_not_to_be_done() {
     let stream = connected(1);
     let both = tokio::join!(biased; call(&stream, 100), call(&stream, 10));
-    assert_eq!(both, (Ok(100), Err(Unanswered::NotTaken)));
+    assert_eq!(both, (Ok(100), Err(ForwardError::NotTaken)));
     assert!(!stream.is_open());
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_any_other_end_only_what_was_not_sent_is_known_not_to_be_done() {
     for end in [None, Some(Err(Status::unavailable("reset")))] {
-        let (requests, mut incoming) = mpsc::channel(REQUESTS);
-        let stream = Forwards::new(requests, stream::iter(end));
-        assert!(matches!(call(&stream, 1).await, Err(Unanswered::Broken(_))));
-        assert_eq!(call(&stream, 2).await, Err(Unanswered::NotTaken));
+        let (requests, mut incoming) = mpsc::channel(MAX_PENDING_REQUESTS);
+        let stream = ForwardStream::new(requests, stream::iter(end));
+        assert!(matches!(call(&stream, 1).await, Err(ForwardError::Broken(_))));
+        assert_eq!(call(&stream, 2).await, Err(ForwardError::NotTaken));
         assert_eq!(incoming.try_recv().unwrap().timeout_ms, 1);
         assert!(incoming.is_empty());
     }

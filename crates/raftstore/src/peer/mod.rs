@@ -33,9 +33,9 @@ use crate::timers::Timers;
 use crate::types::{MemberInfo, MemberNode};
 use credentials::Credentials;
 pub(crate) use credentials::MEMBER_HEADER;
-pub(crate) use detect::{LeaderWatch, silence};
-use forwards::Forwards;
-pub(crate) use forwards::Unanswered;
+pub(crate) use detect::{FailureDetector, silence};
+pub(crate) use forwards::ForwardError;
+use forwards::ForwardStream;
 pub(crate) use network::NetworkFactory;
 pub(crate) use server::{Handlers, PeerServer};
 
@@ -57,7 +57,7 @@ pub(crate) struct Peer {
     bulk: Channel,
     urgent: Channel,
     /// Locked while it is opened.
-    forwards: tokio::sync::Mutex<Option<Arc<Forwards>>>,
+    forwards: tokio::sync::Mutex<Option<Arc<ForwardStream>>>,
 }
 
 impl Peer {
@@ -84,8 +84,8 @@ impl Peer {
     }
 
     /// What its machine says to a handshake.
-    async fn probe(&self, patience: Duration) -> ProbeResult {
-        ProbeResult::probe(self.endpoint.uri(), patience).await
+    async fn probe(&self, timeout: Duration) -> ProbeResult {
+        ProbeResult::probe(self.endpoint.uri(), timeout).await
     }
 }
 

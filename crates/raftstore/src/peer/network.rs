@@ -33,8 +33,8 @@ use crate::types::{MemberNode, TypeConfig, Vote};
 type RpcError = RPCError<TypeConfig>;
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// Appends on their way to one member.
-const PIPELINE: usize = 64;
+/// Most AppendEntries requests in flight to one member.
+const MAX_APPENDS_IN_FLIGHT: usize = 64;
 /// A stream of entries on which an answer takes longer than this is given up.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -149,7 +149,7 @@ impl Network {
             Purpose::Replication => self.peer()?.bulk(),
             Purpose::Heartbeat => self.peer()?.urgent(),
         };
-        let (requests, outgoing) = mpsc::channel(PIPELINE);
+        let (requests, outgoing) = mpsc::channel(MAX_APPENDS_IN_FLIGHT);
         if let Some(first) = first {
             // There is room: nothing else has been sent on it.
             let _ = requests.try_send(codec::append_request_to(first));
@@ -220,7 +220,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
                         Err(_) => Err(self.network.timeout(RPCTypes::AppendEntries, self.limit)),
                     });
                 }
-                request = self.input.next(), if !self.exhausted && self.outstanding < PIPELINE => {
+                request = self.input.next(), if !self.exhausted && self.outstanding < MAX_APPENDS_IN_FLIGHT => {
                     let Some(request) = request else {
                         self.exhausted = true;
                         continue;

@@ -8,7 +8,7 @@ use tokio::net::TcpListener;
 use super::*;
 use crate::types::MemberInfo;
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn heartbeat() -> Request {
     Request {
@@ -43,6 +43,6 @@ async fn a_heartbeat_is_sent_before_anything_is_answered() {
     let input = stream::once(std::future::ready(heartbeat()));
     let send = network.stream_append(input, RPCOption::new(Duration::from_secs(2)));
     let both = async { tokio::join!(hear, send) };
-    let (_connection, sent) = tokio::time::timeout(PATIENCE, both).await.unwrap();
+    let (_connection, sent) = tokio::time::timeout(TIMEOUT, both).await.unwrap();
     assert!(sent.is_err(), "nobody has answered");
 }

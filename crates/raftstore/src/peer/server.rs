@@ -19,13 +19,13 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::detect::silence;
 use super::{forwards, snapshot};
-use crate::ask::Answers;
+use crate::ask::QueryHandler;
 use crate::codec;
-use crate::forward::Forwarded;
+use crate::forward::LocalProposer;
 use crate::leases::Leases;
 use crate::members::{self, Members};
 use crate::reads::{ReadIndex, quorum};
-use crate::space::Room;
+use crate::space::SpacePressure;
 use crate::state::State;
 use crate::types::{Raft, TypeConfig};
 
@@ -39,11 +39,11 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct Handlers {
     pub raft: Raft,
     pub state: Arc<State>,
-    pub forwarded: Arc<Forwarded>,
+    pub proposer: Arc<LocalProposer>,
     pub reads: ReadIndex,
     pub leases: Leases,
     pub members: Members,
-    pub answers: Answers,
+    pub answers: QueryHandler,
     /// See `AliveReply`.
     pub process: u64,
     /// Does this master take part yet? See [`crate::admission`].
@@ -52,7 +52,7 @@ pub(crate) struct Handlers {
     pub ends: watch::Receiver<bool>,
     /// Does it know that the cluster exists, even without data?
     pub joins: bool,
-    pub room: Arc<Room>,
+    pub space: Arc<SpacePressure>,
     pub cancel: CancellationToken,
 }
 
@@ -221,10 +221,10 @@ impl Peer for Handlers {
         request: Request<Streaming<pb::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardsStream>, Status> {
         let requests = request.into_inner().take_until(self.cancel.clone().cancelled_owned());
-        let forwarded = Arc::clone(&self.forwarded);
+        let proposer = Arc::clone(&self.proposer);
         Ok(Response::new(Box::pin(forwards::serve(requests, move |request| {
-            let forwarded = Arc::clone(&forwarded);
-            async move { forwarded.handle(request).await }
+            let proposer = Arc::clone(&proposer);
+            async move { proposer.handle(request).await }
         }))))
     }
 
@@ -232,7 +232,7 @@ impl Peer for Handlers {
         &self,
         request: Request<pb::ForwardRequest>,
     ) -> Result<Response<pb::ForwardReply>, Status> {
-        Ok(Response::new(self.forwarded.handle(request.into_inner()).await))
+        Ok(Response::new(self.proposer.handle(request.into_inner()).await))
     }
 
     async fn read_index(
@@ -321,8 +321,8 @@ impl Peer for Handlers {
             content,
             newest_version: NEWEST_VERSION,
             suspected_term: self.members.peers.suspected_term.load(Relaxed),
-            space_pressure: self.room.own_pressure(),
-            disk_low: self.room.is_disk_low(),
+            space_pressure: self.space.own_pressure(),
+            disk_low: self.space.is_disk_low(),
             corrupt: self.state.corrupt.load(Relaxed),
         }))
     }

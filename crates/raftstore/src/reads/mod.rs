@@ -21,13 +21,13 @@ use crate::leadership::replaced;
 use crate::peer::{Client, Peer, Peers};
 use crate::state::State;
 use crate::types::Raft;
-use questions::Questions;
+use questions::RequestStream;
 use rounds::Rounds;
 
-/// So many readers of this master wait for no more: their share of a round is small enough.
-const ENOUGH: usize = 128;
-/// When the one follower that a leader has asked says nothing for so long, it asks all.
-const ASK_ALL: Duration = Duration::from_millis(5);
+/// A round with this many readers does not linger for more.
+const FULL_BATCH_READERS: usize = 128;
+/// If the one follower that the leader asked does not respond in this time, it asks all.
+const SINGLE_FOLLOWER_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// An index, or why there is none.
 type Answer = Result<u64, String>;
@@ -53,16 +53,17 @@ impl ReadIndex {
             raft: raft.clone(),
             peers: Arc::clone(&peers),
             turn: AtomicUsize::new(0),
-            stream: Questions::default(),
+            stream: RequestStream::default(),
         });
         // Its readers are masters, whose own have gathered already.
         let leading =
             Rounds::new(1, None, cancel.clone(), move |_| Box::pin(Arc::clone(&confirmer).round()));
-        let stream = Questions::default();
+        let stream = RequestStream::default();
         let locator = Arc::new(Locator { raft, peers, leading: leading.clone(), stream });
-        let anywhere = Rounds::new(ENOUGH, Some(state), cancel.clone(), move |readers| {
-            Box::pin(Arc::clone(&locator).round(readers))
-        });
+        let anywhere =
+            Rounds::new(FULL_BATCH_READERS, Some(state), cancel.clone(), move |readers| {
+                Box::pin(Arc::clone(&locator).round(readers))
+            });
         Self { leading, anywhere }
     }
 
@@ -83,13 +84,13 @@ struct Confirmer {
     peers: Arc<Peers>,
     /// Which follower is asked first: the same one for as long as it answers in time.
     turn: AtomicUsize,
-    stream: Questions<pb::ConfirmRequest, pb::Confirmation>,
+    stream: RequestStream<pb::ConfirmRequest, pb::Confirmation>,
 }
 
 impl Confirmer {
     async fn round(self: Arc<Self>) -> Answer {
         let mut one = std::pin::pin!(self.ask_one());
-        let answer = match tokio::time::timeout(ASK_ALL, &mut one).await {
+        let answer = match tokio::time::timeout(SINGLE_FOLLOWER_TIMEOUT, &mut one).await {
             Ok(Some(index)) => return Ok(index),
             Ok(None) => self.ask_all().await,
             Err(_) => tokio::select! {
@@ -134,7 +135,7 @@ struct Locator {
     peers: Arc<Peers>,
     /// Rounds of this master as leader.
     leading: Arc<Rounds>,
-    stream: Questions<pb::ReadIndexRequest, pb::ReadIndexReply>,
+    stream: RequestStream<pb::ReadIndexRequest, pb::ReadIndexReply>,
 }
 
 impl Locator {

@@ -9,8 +9,8 @@ use tonic::{Response, Status, Streaming};
 
 use crate::peer::{Client, Peer};
 
-/// Open to the member that was asked last. Questions come one by one.
-pub(super) struct Questions<Q, A>(Mutex<Option<Open<Q, A>>>);
+/// A stream to the member that was queried last. It carries one request at a time.
+pub(super) struct RequestStream<Q, A>(Mutex<Option<Open<Q, A>>>);
 
 struct Open<Q, A> {
     member: MemberId,
@@ -18,13 +18,13 @@ struct Open<Q, A> {
     answers: Streaming<A>,
 }
 
-impl<Q, A> Default for Questions<Q, A> {
+impl<Q, A> Default for RequestStream<Q, A> {
     fn default() -> Self {
         Self(Mutex::new(None))
     }
 }
 
-impl<Q, A> Questions<Q, A> {
+impl<Q, A> RequestStream<Q, A> {
     /// `open` makes the call, if there is none yet. When this fails or is given up the stream goes
     /// with it, so that no answer reaches a later question.
     pub async fn ask<F>(

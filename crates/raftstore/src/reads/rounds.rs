@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_store::{Fit, Gather, Next};
+use quorate_store::{Batcher, Fit, Next};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +22,7 @@ type Reader = Waiter<Answer>;
 
 /// Invariant: a reader is answered by a round that began after it came.
 pub(super) struct Rounds {
-    waiting: Mutex<Gather<Reader>>,
+    waiting: Mutex<Batcher<Reader>>,
     /// Makes one, for so many readers.
     round: Box<dyn Fn(usize) -> BoxFuture<'static, Answer> + Send + Sync>,
     state: Option<Arc<State>>,
@@ -40,7 +40,7 @@ impl Rounds {
         cancel: CancellationToken,
         round: impl Fn(usize) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let (waiting, round) = (Mutex::new(Gather::patient(1, full)), Box::new(round));
+        let (waiting, round) = (Mutex::new(Batcher::with_linger(1, full)), Box::new(round));
         Arc::new(Self { waiting, round, state, runtime: Handle::current(), cancel })
     }
 
@@ -80,7 +80,7 @@ impl Rounds {
             let go_on = match next {
                 Next::Take => true,
                 Next::Nothing => false,
-                Next::Pause(pause) => {
+                Next::Linger(pause) => {
                     tokio::time::sleep(pause.time).await;
                     self.waiting.lock().resume(pause)
                 }

@@ -12,13 +12,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::RwLock;
-use quorate_store::{Backend, BackendError, Batch, Direction, Space, View, Write};
+use quorate_store::{Backend, BackendError, Batch, Direction, Keyspace, View, Write};
 use rocksdb::{
     BoundColumnFamily, Cache, ColumnFamilyDescriptor, DBWithThreadMode, FlushOptions,
     MultiThreaded, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
-use super::tables::Tables;
+use super::tables::SstLoader;
 use crate::error::RaftStoreError;
 use crate::identity;
 use crate::rocks::{self, Sizes};
@@ -27,20 +27,20 @@ pub(super) type Db = DBWithThreadMode<MultiThreaded>;
 pub(super) type Family<'a> = Arc<BoundColumnFamily<'a>>;
 
 /// In the order of [`slot`].
-const SPACES: [Space; Space::COUNT] = Space::ALL;
+const SPACES: [Keyspace; Keyspace::COUNT] = Keyspace::ALL;
 
 /// Key in the default family: the name of the live generation.
-const LIVE: &[u8] = b"live-generation";
+const LIVE_GENERATION_KEY: &[u8] = b"live-generation";
 
 const SIZES: Sizes = Sizes { write_buffer: 8 << 20, write_buffers: 3, wal: 64 << 20 };
 /// Seconds. Most of the history is compacted away before.
 const REWRITE_DELAY: &str = "3600";
 /// So many deleted keys side by side are not left to wait for the next compaction of the files. Every
 /// range passes over them, as those of locks and queues do again and again, and within `apply`.
-const DELETED: usize = 2048;
+const TOMBSTONE_COMPACTION_TRIGGER: usize = 2048;
 
 /// Takes the records of a snapshot in the order of [`SPACES`] and keys: space, key, value.
-pub(crate) type Sink<'a> = &'a mut dyn FnMut(Space, &[u8], &[u8]) -> io::Result<()>;
+pub(crate) type Sink<'a> = &'a mut dyn FnMut(Keyspace, &[u8], &[u8]) -> io::Result<()>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Generation {
@@ -56,7 +56,7 @@ impl Generation {
         }
     }
 
-    fn families(self) -> [&'static str; Space::COUNT] {
+    fn families(self) -> [&'static str; Keyspace::COUNT] {
         match self {
             Self::A => ["a.latest", "a.history", "a.index", "a.meta", "a.requests", "a.leases"],
             Self::B => ["b.latest", "b.history", "b.index", "b.meta", "b.requests", "b.leases"],
@@ -72,17 +72,17 @@ impl Generation {
 }
 
 /// Position of a space in every array of families.
-fn slot(space: Space) -> usize {
+fn slot(space: Keyspace) -> usize {
     space as usize
 }
 
 /// The number that stands for a space in a snapshot's stream.
-pub(crate) fn space_number(space: Space) -> u8 {
+pub(crate) fn space_number(space: Keyspace) -> u8 {
     // At most 5.
     u8::try_from(slot(space)).unwrap_or(u8::MAX)
 }
 
-pub(crate) fn space_from_number(number: u8) -> Option<Space> {
+pub(crate) fn space_from_number(number: u8) -> Option<Keyspace> {
     SPACES.get(usize::from(number)).copied()
 }
 
@@ -155,11 +155,11 @@ impl RocksBackend {
         // these options.)
         let families = self.families(generation)?;
         let delay = [("bottommost_file_compaction_delay", REWRITE_DELAY)];
-        self.db.set_options_cf(&families[slot(Space::History)], &delay).map_err(failed)?;
+        self.db.set_options_cf(&families[slot(Keyspace::History)], &delay).map_err(failed)?;
         // In memory a deleted key counts twice, with its put; and the table has to have enough of them.
-        let passed = (4 * DELETED).to_string();
+        let passed = (4 * TOMBSTONE_COMPACTION_TRIGGER).to_string();
         let flush = [("memtable_op_scan_flush_trigger", passed.as_str())];
-        self.db.set_options_cf(&families[slot(Space::Latest)], &flush).map_err(failed)
+        self.db.set_options_cf(&families[slot(Keyspace::Latest)], &flush).map_err(failed)
     }
 
     fn drop_generation(&self, generation: Generation) -> Result<(), BackendError> {
@@ -171,7 +171,10 @@ impl RocksBackend {
         Ok(())
     }
 
-    fn families(&self, generation: Generation) -> Result<[Family<'_>; Space::COUNT], BackendError> {
+    fn families(
+        &self,
+        generation: Generation,
+    ) -> Result<[Family<'_>; Keyspace::COUNT], BackendError> {
         families(&self.db, generation)
     }
 
@@ -194,7 +197,7 @@ impl RocksBackend {
         let mut live = self.live.write();
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
-        self.db.put_opt(LIVE, new.name(), &synced).map_err(failed)?;
+        self.db.put_opt(LIVE_GENERATION_KEY, new.name(), &synced).map_err(failed)?;
         *live = new;
         drop(live);
         crate::failpoint::hit("state-install-after-flip")
@@ -210,14 +213,14 @@ impl RocksBackend {
         let families = self.families(generation)?;
         let options = generation.families().map(|name| family_options(name, &self.cache));
         let mut tables =
-            Tables::new(&options, installing(self.db.path())).map_err(BackendError::new)?;
+            SstLoader::new(&options, installing(self.db.path())).map_err(BackendError::new)?;
         source(&mut |space, key, value| tables.put(space, key, value))
             .map_err(BackendError::new)?;
-        tables.hand_over(&self.db, &families)
+        tables.ingest(&self.db, &families)
     }
 
     /// All at once: what is on disk is always one state.
-    fn flush_families(&self, families: &[Family<'_>; Space::COUNT]) -> Result<(), BackendError> {
+    fn flush_families(&self, families: &[Family<'_>; Keyspace::COUNT]) -> Result<(), BackendError> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
         let families: Vec<&Family<'_>> = families.iter().collect();
@@ -294,7 +297,7 @@ impl Checkpoint {
     /// Hands every record to `sink` until it breaks.
     pub(crate) fn read(
         &self,
-        mut sink: impl FnMut(Space, &[u8], &[u8]) -> ControlFlow<()>,
+        mut sink: impl FnMut(Keyspace, &[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), BackendError> {
         let view = self.view()?;
         for space in SPACES {
@@ -328,7 +331,11 @@ fn family_options(name: &str, cache: &Cache) -> rocksdb::Options {
         // Most keys that are asked for are not among the last ones written.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(0.005);
-        options.add_compact_on_deletion_collector_factory(2 * DELETED, DELETED, 0.0);
+        options.add_compact_on_deletion_collector_factory(
+            2 * TOMBSTONE_COMPACTION_TRIGGER,
+            TOMBSTONE_COMPACTION_TRIGGER,
+            0.0,
+        );
     }
     options.set_arena_block_size(256 << 10);
     // As all families are flushed at once, most new tables are small: of more of them at a time less
@@ -339,7 +346,7 @@ fn family_options(name: &str, cache: &Cache) -> rocksdb::Options {
 }
 
 fn live_generation(db: &Db) -> Result<Option<Generation>, BackendError> {
-    match db.get(LIVE).map_err(failed)?.as_deref() {
+    match db.get(LIVE_GENERATION_KEY).map_err(failed)?.as_deref() {
         None => Ok(None),
         Some(b"a") => Ok(Some(Generation::A)),
         Some(b"b") => Ok(Some(Generation::B)),
@@ -351,7 +358,10 @@ fn family<'d>(db: &'d Db, name: &str) -> Result<Family<'d>, BackendError> {
     db.cf_handle(name).ok_or_else(|| BackendError::new(format!("no column family {name}")))
 }
 
-fn families(db: &Db, generation: Generation) -> Result<[Family<'_>; Space::COUNT], BackendError> {
+fn families(
+    db: &Db,
+    generation: Generation,
+) -> Result<[Family<'_>; Keyspace::COUNT], BackendError> {
     let [latest, history, index, meta, requests, leases] =
         generation.families().map(|name| family(db, name));
     Ok([latest?, history?, index?, meta?, requests?, leases?])
@@ -359,12 +369,12 @@ fn families(db: &Db, generation: Generation) -> Result<[Family<'_>; Space::COUNT
 
 /// A consistent view; it survives the installation of a snapshot.
 pub(crate) struct RocksView<'a> {
-    families: [Family<'a>; Space::COUNT],
+    families: [Family<'a>; Keyspace::COUNT],
     snapshot: SnapshotWithThreadMode<'a, Db>,
 }
 
 impl View for RocksView<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+    fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let value =
             self.snapshot.get_pinned_cf(&self.families[slot(space)], key).map_err(failed)?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
@@ -372,7 +382,7 @@ impl View for RocksView<'_> {
 
     fn scan(
         &self,
-        space: Space,
+        space: Keyspace,
         start: &[u8],
         end: Option<&[u8]>,
         direction: Direction,
@@ -414,7 +424,7 @@ impl Backend for RocksBackend {
         self.view_of(*live).expect("the families of the live generation")
     }
 
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+    fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let family = family(&self.db, self.live.read().families()[slot(space)])?;
         let value = self.db.get_pinned_cf_opt(&family, key, &self.present).map_err(failed)?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))

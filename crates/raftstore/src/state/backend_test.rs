@@ -13,20 +13,20 @@ fn open(dir: &Path) -> RocksBackend {
     RocksBackend::open(dir, &Cache::new_lru_cache(1 << 20)).unwrap()
 }
 
-fn put(backend: &RocksBackend, space: Space, key: &'static str, value: &'static str) {
+fn put(backend: &RocksBackend, space: Keyspace, key: &'static str, value: &'static str) {
     let op =
         (space, Bytes::from_static(key.as_bytes()), Some(Bytes::from_static(value.as_bytes())));
     backend.commit(Batch { ops: vec![op] }).unwrap();
 }
 
 fn get(backend: &RocksBackend, key: &str) -> Option<Bytes> {
-    backend.view().get(Space::Latest, key.as_bytes()).unwrap()
+    backend.view().get(Keyspace::Latest, key.as_bytes()).unwrap()
 }
 
 fn keys(view: &RocksView<'_>, start: &str, end: Option<&str>, direction: Direction) -> String {
     let mut keys = Vec::new();
     let end = end.map(str::as_bytes);
-    view.scan(Space::Latest, start.as_bytes(), end, direction, &mut |key, _| {
+    view.scan(Keyspace::Latest, start.as_bytes(), end, direction, &mut |key, _| {
         keys.push(String::from_utf8(key.to_vec()).unwrap());
         ControlFlow::Continue(())
     })
@@ -36,8 +36,8 @@ fn keys(view: &RocksView<'_>, start: &str, end: Option<&str>, direction: Directi
 
 /// A small new content.
 fn records(sink: Sink<'_>) -> io::Result<()> {
-    sink(Space::Latest, b"n", b"new")?;
-    sink(Space::Meta, b"m", b"new")
+    sink(Keyspace::Latest, b"n", b"new")?;
+    sink(Keyspace::Meta, b"m", b"new")
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn scans_keep_bounds_and_direction() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
     for key in ["a", "b", "c", "d"] {
-        put(&backend, Space::Latest, key, "v");
+        put(&backend, Keyspace::Latest, key, "v");
     }
-    put(&backend, Space::History, "x", "v");
+    put(&backend, Keyspace::History, "x", "v");
     let view = backend.view();
     assert_eq!(keys(&view, "", None, Direction::Forward), "abcd");
     assert_eq!(keys(&view, "b", Some("d"), Direction::Forward), "bc");
@@ -59,11 +59,11 @@ fn scans_keep_bounds_and_direction() {
 fn a_view_stays_what_it_was_even_over_an_installation() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
-    put(&backend, Space::Latest, "a", "1");
+    put(&backend, Keyspace::Latest, "a", "1");
     let view = backend.view();
-    put(&backend, Space::Latest, "a", "2");
+    put(&backend, Keyspace::Latest, "a", "2");
     backend.install(records, |_| Ok(())).unwrap();
-    assert_eq!(view.get(Space::Latest, b"a").unwrap().unwrap(), "1");
+    assert_eq!(view.get(Keyspace::Latest, b"a").unwrap().unwrap(), "1");
     assert_eq!(get(&backend, "a"), None);
     assert_eq!(get(&backend, "n").unwrap(), "new");
     drop(view);
@@ -78,7 +78,7 @@ fn a_crash_during_installation_leaves_the_old_or_the_new_content() {
     {
         let dir = tempfile::tempdir().unwrap();
         let backend = open(dir.path());
-        put(&backend, Space::Latest, "n", "old");
+        put(&backend, Keyspace::Latest, "n", "old");
         crate::failpoint::arm(Some(failpoint));
         let result = backend.install(records, |_| Ok(()));
         crate::failpoint::arm(None);
@@ -96,7 +96,7 @@ fn a_crash_during_installation_leaves_the_old_or_the_new_content() {
 fn a_cut_or_refused_snapshot_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
-    put(&backend, Space::Latest, "n", "old");
+    put(&backend, Keyspace::Latest, "n", "old");
     let cut = |sink: Sink<'_>| {
         records(sink)?;
         Err(io::ErrorKind::UnexpectedEof.into())
@@ -112,9 +112,9 @@ fn a_cut_or_refused_snapshot_changes_nothing() {
 fn a_checkpoint_is_the_content_of_one_moment() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(&dir.path().join("db"));
-    put(&backend, Space::Latest, "a", "1");
+    put(&backend, Keyspace::Latest, "a", "1");
     backend.checkpoint(&dir.path().join("checkpoint")).unwrap();
-    put(&backend, Space::Latest, "b", "2");
+    put(&backend, Keyspace::Latest, "b", "2");
     let checkpoint = Checkpoint::open(&dir.path().join("checkpoint")).unwrap();
     assert_eq!(keys(&checkpoint.view().unwrap(), "", None, Direction::Forward), "a");
 }
@@ -133,19 +133,21 @@ async fn a_range_does_not_pass_over_the_same_deleted_keys_for_ever() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
     // Older data, beside which new tables wait for more of their kind.
-    put(&backend, Space::Latest, "a", "v");
-    put(&backend, Space::Latest, "z", "v");
+    put(&backend, Keyspace::Latest, "a", "v");
+    put(&backend, Keyspace::Latest, "z", "v");
     backend.compact_files().unwrap();
     for value in [Some(Bytes::new()), None] {
-        let op = |n| (Space::Latest, Bytes::from(format!("queue/{n:06}")), value.clone());
-        backend.commit(Batch { ops: (0..3 * DELETED).map(op).collect() }).unwrap();
+        let op = |n| (Keyspace::Latest, Bytes::from(format!("queue/{n:06}")), value.clone());
+        backend
+            .commit(Batch { ops: (0..3 * TOMBSTONE_COMPACTION_TRIGGER).map(op).collect() })
+            .unwrap();
     }
     let read =
         || passed_over(|| assert_eq!(keys(&backend.view(), "", None, Direction::Forward), "az"));
-    assert_eq!(read(), 3 * DELETED as u64);
+    assert_eq!(read(), 3 * TOMBSTONE_COMPACTION_TRIGGER as u64);
     until("the deleted keys are gone", async || {
         // What is in memory becomes a table with the next write.
-        put(&backend, Space::Latest, "a", "v");
+        put(&backend, Keyspace::Latest, "a", "v");
         (read() == 0).then_some(())
     })
     .await;

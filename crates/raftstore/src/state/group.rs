@@ -11,10 +11,10 @@ use crate::types::{Entry, Payload, TypeConfig};
 
 /// So many operations take much longer to apply than to pass on to another thread; and until
 /// Raft's own is free, followers do not hear that they may apply them, too.
-const MANY: usize = 16;
+const MIN_OPERATIONS_TO_OFFLOAD: usize = 16;
 
 /// What is applied in one batch.
-pub(super) struct Group {
+pub(super) struct ApplyBatch {
     pub items: Vec<EntryResponder<TypeConfig>>,
     /// What they are to the store: each command on its own.
     pub entries: Vec<quorate_store::Entry>,
@@ -22,7 +22,7 @@ pub(super) struct Group {
     pub counts: Vec<usize>,
 }
 
-impl Group {
+impl ApplyBatch {
     pub fn decode(items: Vec<EntryResponder<TypeConfig>>) -> io::Result<Self> {
         let mut entries = Vec::with_capacity(items.len());
         let mut counts = Vec::with_capacity(items.len());
@@ -41,7 +41,7 @@ impl Group {
     pub fn may_take_long(&self) -> bool {
         let commands = self.entries.iter().filter_map(|entry| entry.command.as_ref());
         let operations: Option<usize> = commands.map(single_operations).sum();
-        operations.is_none_or(|operations| operations >= MANY)
+        operations.is_none_or(|operations| operations >= MIN_OPERATIONS_TO_OFFLOAD)
     }
 }
 

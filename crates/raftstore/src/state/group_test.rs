@@ -9,7 +9,7 @@ use crate::types::{Proposal, log_id};
 fn may_take_long(commands: Vec<Command>) -> bool {
     let encoded = commands.iter().map(|command| command.encode_to_vec().into()).collect();
     let entry = Entry { log_id: log_id(1, 1), payload: Payload::Normal(Proposal::new(encoded)) };
-    Group::decode(vec![(entry, None)]).unwrap().may_take_long()
+    ApplyBatch::decode(vec![(entry, None)]).unwrap().may_take_long()
 }
 
 #[test]
@@ -21,9 +21,9 @@ fn what_may_touch_any_number_of_keys_does_not_keep_heartbeats_waiting() {
     assert!(may_take_long(vec![put.clone(), delete(KeyRange::prefix("key"))]));
     assert!(!may_take_long(vec![CommandKind::Compact(CompactRequest { revision: 1 }).into()]));
     assert!(may_take_long(vec![CommandKind::LeaseRevoke(LeaseRevokeRequest { id: 1 }).into()]));
-    assert!(may_take_long(vec![put; MANY]));
+    assert!(may_take_long(vec![put; MIN_OPERATIONS_TO_OFFLOAD]));
     // One transaction may be as much work as many.
     let one = TxnRequest::put("key", "value");
-    let success = vec![one.success[0].clone(); MANY];
+    let success = vec![one.success[0].clone(); MIN_OPERATIONS_TO_OFFLOAD];
     assert!(may_take_long(vec![TxnRequest { success, ..one }.into()]));
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::peer as pb;
-use quorate_store::{Space, View};
+use quorate_store::{Keyspace, View};
 
 use crate::codec;
 use crate::types::{LogId, SnapshotMeta, StoredMembership};
@@ -16,7 +16,7 @@ pub(crate) const APPLIED: &[u8] = b"raft/applied";
 const MEMBERSHIP: &[u8] = b"raft/membership";
 
 /// One change of the backend, as `StateMachine::apply` takes it.
-type Change = (Space, Bytes, Option<Bytes>);
+type Change = (Keyspace, Bytes, Option<Bytes>);
 
 /// The last entry applied and the last membership among them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) struct StateMeta {
 
 impl StateMeta {
     pub(crate) fn load(view: &impl View) -> io::Result<Self> {
-        let get = |key: &[u8]| view.get(Space::Meta, key).map_err(io::Error::other);
+        let get = |key: &[u8]| view.get(Keyspace::Meta, key).map_err(io::Error::other);
         let applied = get(APPLIED)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()?;
         let membership = match get(MEMBERSHIP)? {
             Some(bytes) => {
@@ -46,11 +46,11 @@ impl StateMeta {
         let mut changes = Vec::with_capacity(2);
         if let Some(applied) = self.applied {
             let bytes = codec::log_id_to(applied).encode_to_vec();
-            changes.push((Space::Meta, Bytes::from_static(APPLIED), Some(bytes.into())));
+            changes.push((Keyspace::Meta, Bytes::from_static(APPLIED), Some(bytes.into())));
         }
         if membership_changed {
             let bytes = codec::stored_membership_to(&self.membership).encode_to_vec();
-            changes.push((Space::Meta, Bytes::from_static(MEMBERSHIP), Some(bytes.into())));
+            changes.push((Keyspace::Meta, Bytes::from_static(MEMBERSHIP), Some(bytes.into())));
         }
         changes
     }

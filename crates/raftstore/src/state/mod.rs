@@ -28,7 +28,7 @@ use crate::metrics::Metrics;
 use crate::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use applier::Applier;
 pub(crate) use backend::{RocksBackend, Sink};
-use group::{Group, payload_bytes};
+use group::{ApplyBatch, payload_bytes};
 pub(crate) use meta::{APPLIED, StateMeta};
 pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
 
@@ -37,11 +37,11 @@ const GROUP_ENTRIES: usize = 512;
 /// Most bytes of commands applied in one batch.
 const GROUP_BYTES: usize = 4 << 20;
 /// From so many bytes on, a group is not even decoded on Raft's thread.
-const LARGE_BYTES: usize = 8 << 10;
+const MIN_BYTES_TO_OFFLOAD: usize = 8 << 10;
 /// Events kept in memory for watchers.
 const RING_EVENTS: usize = 16_384;
 /// Chunks of an image that wait for their reader.
-const IMAGE_CHUNKS: usize = 4;
+const SNAPSHOT_QUEUE_CHUNKS: usize = 4;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -117,7 +117,7 @@ impl State {
 
     /// A complete image of what is applied.
     pub(crate) async fn image(self: &Arc<Self>) -> Result<quorate_store::Snapshot, StoreError> {
-        let (sender, chunks) = mpsc::channel(IMAGE_CHUNKS);
+        let (sender, chunks) = mpsc::channel(SNAPSHOT_QUEUE_CHUNKS);
         let (begin, begun) = oneshot::channel();
         let state = Arc::clone(self);
         // The task "image": whoever does not read to the end only ends it.
@@ -158,10 +158,10 @@ impl State {
         bytes: usize,
     ) -> io::Result<()> {
         let state = Arc::clone(self);
-        if bytes >= LARGE_BYTES {
-            return self.applier.run(move || state.apply_group(Group::decode(items)?)).await;
+        if bytes >= MIN_BYTES_TO_OFFLOAD {
+            return self.applier.run(move || state.apply_group(ApplyBatch::decode(items)?)).await;
         }
-        let group = Group::decode(items)?;
+        let group = ApplyBatch::decode(items)?;
         if group.may_take_long() {
             return self.applier.run(move || state.apply_group(group)).await;
         }
@@ -174,8 +174,8 @@ impl State {
         let _ = self.applier.run(|| Ok(())).await;
     }
 
-    fn apply_group(&self, group: Group) -> io::Result<()> {
-        let Group { items, mut entries, counts } = group;
+    fn apply_group(&self, group: ApplyBatch) -> io::Result<()> {
+        let ApplyBatch { items, mut entries, counts } = group;
         let Some((last, _)) = items.last() else { return Ok(()) };
         let mut meta = self.meta.lock().clone();
         meta.applied = Some(last.log_id);

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_fs_util::replace_file;
 use quorate_proto::peer as pb;
-use quorate_store::Space;
+use quorate_store::Keyspace;
 
 use super::backend::{Checkpoint, RocksBackend, Sink, space_from_number, space_number};
 use super::meta::StateMeta;
@@ -312,7 +312,7 @@ fn encode_record(chunk: &mut Vec<u8>, space: u8, key: &[u8], value: &[u8]) {
 }
 
 /// Space, key and value.
-type Record = (Space, Vec<u8>, Vec<u8>);
+type Record = (Keyspace, Vec<u8>, Vec<u8>);
 
 struct RecordReader<R>(R);
 

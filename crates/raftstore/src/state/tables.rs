@@ -5,7 +5,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use quorate_store::{BackendError, Space};
+use quorate_store::{BackendError, Keyspace};
 use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter};
 
 use super::backend::{Db, Family, failed};
@@ -15,19 +15,19 @@ use crate::identity::remove;
 const TABLE_BYTES: u64 = 16 << 20;
 
 /// Records on their way into the families of one generation.
-pub(super) struct Tables<'a> {
+pub(super) struct SstLoader<'a> {
     /// Of the families, in the order of their spaces.
-    options: &'a [Options; Space::COUNT],
+    options: &'a [Options; Keyspace::COUNT],
     /// Where tables are written before they become the database's; on the same file system.
     directory: PathBuf,
-    written: [Vec<PathBuf>; Space::COUNT],
-    open: Option<(Space, SstFileWriter<'a>)>,
+    written: [Vec<PathBuf>; Keyspace::COUNT],
+    open: Option<(Keyspace, SstFileWriter<'a>)>,
 }
 
-impl<'a> Tables<'a> {
+impl<'a> SstLoader<'a> {
     /// In an empty directory, which is made.
     pub(super) fn new(
-        options: &'a [Options; Space::COUNT],
+        options: &'a [Options; Keyspace::COUNT],
         directory: PathBuf,
     ) -> io::Result<Self> {
         remove(&directory)?;
@@ -37,8 +37,8 @@ impl<'a> Tables<'a> {
 
     /// Adds a record. Spaces come one after the other, keys within one in ascending order; RocksDB
     /// refuses any other.
-    pub(super) fn put(&mut self, space: Space, key: &[u8], value: &[u8]) -> io::Result<()> {
-        let full = |(of, table): &(Space, SstFileWriter<'_>)| {
+    pub(super) fn put(&mut self, space: Keyspace, key: &[u8], value: &[u8]) -> io::Result<()> {
+        let full = |(of, table): &(Keyspace, SstFileWriter<'_>)| {
             *of != space || table.file_size() >= TABLE_BYTES
         };
         if self.open.as_ref().is_some_and(full) {
@@ -68,10 +68,10 @@ impl<'a> Tables<'a> {
     }
 
     /// Makes the tables the content of the families, durably.
-    pub(super) fn hand_over(
+    pub(super) fn ingest(
         mut self,
         db: &Db,
-        families: &[Family<'_>; Space::COUNT],
+        families: &[Family<'_>; Keyspace::COUNT],
     ) -> Result<(), BackendError> {
         self.finish().map_err(BackendError::new)?;
         let mut options = IngestExternalFileOptions::default();
@@ -85,7 +85,7 @@ impl<'a> Tables<'a> {
     }
 }
 
-impl Drop for Tables<'_> {
+impl Drop for SstLoader<'_> {
     fn drop(&mut self) {
         if let Err(error) = remove(&self.directory) {
             tracing::warn!(path = %self.directory.display(), %error, "failed to remove SST files");

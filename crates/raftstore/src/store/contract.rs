@@ -9,11 +9,11 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
-use quorate_store::metrics::Text;
+use quorate_store::metrics::TextEncoder;
 use quorate_store::{
-    Alarm, Answerer, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest,
-    Consistency, HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId,
-    MemberStatus, NewMember, RangeRequest, RangeResponse, Revision, Role, Snapshot, Store,
+    Alarm, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest, Consistency,
+    HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
+    NewMember, PeerQueryHandler, RangeRequest, RangeResponse, Revision, Role, Snapshot, Store,
     StoreError, StoreStatus, TxnRequest, TxnResponse, WatchRequest, Watcher, check_command,
     grant_lease, reads_only, single_operations,
 };
@@ -22,9 +22,9 @@ use tokio::sync::watch;
 use super::RaftStore;
 use crate::leadership;
 use crate::members;
-use crate::metrics::Now;
+use crate::metrics::Gauges;
 use crate::peer::Client;
-use crate::space::{free_bytes, measure, room_to_rewrite};
+use crate::space::{check_defrag_space, free_bytes, measure};
 use crate::types::MemberNode;
 
 #[async_trait]
@@ -34,7 +34,7 @@ impl Store for RaftStore {
         request: RangeRequest,
         consistency: Consistency,
     ) -> Result<RangeResponse, StoreError> {
-        self.sound()?;
+        self.check_not_corrupt()?;
         if consistency == Consistency::Linearizable {
             self.catch_up().await?;
         }
@@ -53,7 +53,7 @@ impl Store for RaftStore {
         if !reads_only(&command) {
             return self.propose_encoded(self.encode(command)?).await?.into_txn();
         }
-        self.sound()?;
+        self.check_not_corrupt()?;
         check_command(&command)?;
         self.catch_up().await?;
         if single_operations(&command).is_some() {
@@ -63,13 +63,13 @@ impl Store for RaftStore {
     }
 
     async fn read_revision(&self) -> Result<Revision, StoreError> {
-        self.sound()?;
+        self.check_not_corrupt()?;
         self.catch_up().await?;
         Ok(self.state.machine.revision())
     }
 
     fn watch(&self, request: WatchRequest) -> Result<Watcher, StoreError> {
-        self.sound()?;
+        self.check_not_corrupt()?;
         self.state.machine.hub().watch(request)
     }
 
@@ -205,7 +205,7 @@ impl Store for RaftStore {
     }
 
     async fn snapshot(&self) -> Result<Snapshot, StoreError> {
-        self.sound()?;
+        self.check_not_corrupt()?;
         self.state.image().await
     }
 
@@ -214,7 +214,7 @@ impl Store for RaftStore {
         self.swept(self.state.machine.compact_revision()).await?;
         let free = free_bytes(&self.data_dir);
         self.blocking(move |state| {
-            let rewritten = room_to_rewrite(state.backend.live_bytes(), free);
+            let rewritten = check_defrag_space(state.backend.live_bytes(), free);
             rewritten.and_then(|()| state.defragment())
         })
         .await?;
@@ -223,10 +223,10 @@ impl Store for RaftStore {
         Ok(())
     }
 
-    fn write_metrics(&self, text: &mut Text) {
+    fn write_metrics(&self, text: &mut TextEncoder) {
         let committed = self.raft.metrics().borrow_watched().local_committed;
-        let now = Now {
-            in_flight: self.forwarded.in_flight(),
+        let now = Gauges {
+            in_flight: self.proposer.in_flight(),
             committed: committed.map_or(0, |id| id.index),
             watchers: self.state.machine.hub().watchers(),
             leases: self.state.machine.lessor().ids().len(),
@@ -234,14 +234,14 @@ impl Store for RaftStore {
         self.state.metrics.write(text, &now);
     }
 
-    async fn ask_members(&self, question: Bytes, patience: Duration) -> Vec<(MemberId, Bytes)> {
+    async fn ask_members(&self, question: Bytes, timeout: Duration) -> Vec<(MemberId, Bytes)> {
         let others = self.others();
         let members = others.iter().map(|(id, info)| (*id, info));
         let ask = |mut client: Client| {
             let question = question.clone();
             async move { client.ask(pb::AskRequest { question }).await }
         };
-        let replies = self.peers.ask_all(members, patience, ask).await;
+        let replies = self.peers.ask_all(members, timeout, ask).await;
         replies.into_iter().map(|(id, reply)| (id, reply.answer)).collect()
     }
 
@@ -256,7 +256,7 @@ impl Store for RaftStore {
         crate::cluster::finalize(self, dry_run).await
     }
 
-    fn answer_members(&self, answerer: Answerer) {
+    fn answer_members(&self, answerer: PeerQueryHandler) {
         self.answers.set(answerer);
     }
 

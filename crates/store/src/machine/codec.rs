@@ -5,32 +5,32 @@ use prost::Message;
 
 use super::overlay::Overlay;
 use super::range::ReadPoint;
-use crate::backend::{BackendError, Space, View};
+use crate::backend::{BackendError, Keyspace, View};
 use crate::command::{Alarm, AlarmKind, AlarmRequest};
 use crate::types::{EventType, KeyValue, LeaseId, MemberId, Revision, Term};
 use crate::version::{ClusterVersion, NEWEST_VERSION, OLDEST_VERSION, too_new};
 
 /// Four counters of eight bytes before the value.
-const HEADER: usize = 32;
+const HEADER_BYTES: usize = 32;
 
-/// A place in history: the revision and the order within it.
+/// A position in history: the revision, and the order within it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Moment {
+pub(super) struct SubRevision {
     pub revision: Revision,
     pub sub: u32,
 }
 
-/// Bytes of an encoded [`Moment`].
-const MOMENT: usize = 12;
+/// Bytes of an encoded [`SubRevision`].
+const SUB_REVISION_BYTES: usize = 12;
 
-impl Moment {
+impl SubRevision {
     /// The first of a revision.
     pub fn first(revision: Revision) -> Self {
         Self { revision, sub: 0 }
     }
 
-    pub fn encode(self) -> [u8; MOMENT] {
-        let mut bytes = [0; MOMENT];
+    pub fn encode(self) -> [u8; SUB_REVISION_BYTES] {
+        let mut bytes = [0; SUB_REVISION_BYTES];
         bytes[..8].copy_from_slice(&self.revision.to_be_bytes());
         bytes[8..].copy_from_slice(&self.sub.to_be_bytes());
         bytes
@@ -73,9 +73,9 @@ impl Header {
     }
 }
 
-/// Encodes a record for [`Space::Latest`].
+/// Encodes a record for [`Keyspace::Latest`].
 pub(super) fn encode_record(kv: &KeyValue) -> Bytes {
-    let mut buffer = BytesMut::with_capacity(HEADER + kv.value.len());
+    let mut buffer = BytesMut::with_capacity(HEADER_BYTES + kv.value.len());
     Header::of(kv).write(&mut buffer);
     buffer.extend_from_slice(&kv.value);
     buffer.freeze()
@@ -83,7 +83,8 @@ pub(super) fn encode_record(kv: &KeyValue) -> Bytes {
 
 /// Splits a record into its header and its value.
 pub(super) fn split_record(record: &[u8]) -> Result<(Header, &[u8]), BackendError> {
-    let (header, value) = record.split_first_chunk::<HEADER>().ok_or_else(|| corrupt("record"))?;
+    let (header, value) =
+        record.split_first_chunk::<HEADER_BYTES>().ok_or_else(|| corrupt("record"))?;
     let word = |at: usize| {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&header[at..at + 8]);
@@ -101,7 +102,7 @@ pub(super) fn split_record(record: &[u8]) -> Result<(Header, &[u8]), BackendErro
 /// Decodes a record that the caller owns, without copying the value.
 pub(super) fn decode_record(key: Bytes, record: &Bytes) -> Result<KeyValue, BackendError> {
     let (header, _) = split_record(record)?;
-    Ok(header.into_kv(key, record.slice(HEADER..)))
+    Ok(header.into_kv(key, record.slice(HEADER_BYTES..)))
 }
 
 /// Decodes a borrowed record; `with_value` says whether the value is wanted.
@@ -118,7 +119,7 @@ pub(super) fn copy_record(
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 
-/// The mark of a change in [`Space::Index`].
+/// The mark of a change in [`Keyspace::Index`].
 pub(super) fn mark(kind: EventType) -> Bytes {
     Bytes::from_static(match kind {
         EventType::Put => &[PUT],
@@ -134,7 +135,7 @@ pub(super) fn parse_mark(value: &[u8]) -> Result<EventType, BackendError> {
     }
 }
 
-/// A change in [`Space::History`]: kind, length of the key, key, and for a put its record.
+/// A change in [`Keyspace::History`]: kind, length of the key, key, and for a put its record.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Change<'a> {
     pub kind: EventType,
@@ -175,7 +176,7 @@ impl Encoded {
     /// `kv` is what the event tells.
     pub fn new(kind: EventType, kv: &KeyValue) -> Self {
         let key = 5..5 + kv.key.len();
-        let mut buffer = BytesMut::with_capacity(key.end + HEADER + kv.value.len());
+        let mut buffer = BytesMut::with_capacity(key.end + HEADER_BYTES + kv.value.len());
         buffer.put_u8(if kind == EventType::Put { PUT } else { DELETE });
         // Commands are limited to far less than 4 GiB.
         buffer.put_u32(kv.key.len() as u32);
@@ -194,10 +195,10 @@ pub(super) fn tombstone(key: Bytes, revision: Revision) -> KeyValue {
     KeyValue { key, mod_revision: revision, ..KeyValue::default() }
 }
 
-/// The prefix of a key's entries in [`Space::Index`]: the key with zero bytes escaped, and an
+/// The prefix of a key's entries in [`Keyspace::Index`]: the key with zero bytes escaped, and an
 /// end mark that sorts before every continuation, so that entries sort as keys do.
 pub(super) fn index_prefix(key: &[u8]) -> BytesMut {
-    let mut prefix = BytesMut::with_capacity(key.len() + 2 + MOMENT);
+    let mut prefix = BytesMut::with_capacity(key.len() + 2 + SUB_REVISION_BYTES);
     for part in key.split_inclusive(|byte| *byte == 0) {
         prefix.extend_from_slice(part);
         if part.ends_with(&[0]) {
@@ -208,18 +209,18 @@ pub(super) fn index_prefix(key: &[u8]) -> BytesMut {
     prefix
 }
 
-/// A key's entry in [`Space::Index`].
-pub(super) fn index_key(key: &[u8], at: Moment) -> Bytes {
+/// A key's entry in [`Keyspace::Index`].
+pub(super) fn index_key(key: &[u8], at: SubRevision) -> Bytes {
     let mut bytes = index_prefix(key);
     bytes.extend_from_slice(&at.encode());
     bytes.freeze()
 }
 
-/// Splits an entry's key in [`Space::Index`] into the key's prefix and the moment.
-pub(super) fn split_index_key(bytes: &[u8]) -> Result<(&[u8], Moment), BackendError> {
-    let at = bytes.len().checked_sub(MOMENT).ok_or_else(|| corrupt("index key"))?;
+/// Splits an entry's key in [`Keyspace::Index`] into the key's prefix and the moment.
+pub(super) fn split_index_key(bytes: &[u8]) -> Result<(&[u8], SubRevision), BackendError> {
+    let at = bytes.len().checked_sub(SUB_REVISION_BYTES).ok_or_else(|| corrupt("index key"))?;
     let (prefix, moment) = bytes.split_at(at);
-    Ok((prefix, Moment::decode(moment)?))
+    Ok((prefix, SubRevision::decode(moment)?))
 }
 
 /// The key of an index prefix.
@@ -266,7 +267,7 @@ pub(super) struct Counters {
     /// The alarms that are on, in order.
     #[prost(message, repeated, tag = "9")]
     pub alarms: Vec<Alarm>,
-    /// The sum of the hashes of all records in [`Space::Latest`].
+    /// The sum of the hashes of all records in [`Keyspace::Latest`].
     #[prost(fixed64, tag = "10")]
     pub content: u64,
     /// How many of `requests` are forgotten. From cluster version 2 on.
@@ -277,7 +278,7 @@ pub(super) struct Counters {
 impl Counters {
     /// Reads them; an empty backend is at revision 1, as in etcd.
     pub fn load(view: &impl View) -> Result<Self, BackendError> {
-        let Some(bytes) = view.get(Space::Meta, COUNTERS_KEY)? else {
+        let Some(bytes) = view.get(Keyspace::Meta, COUNTERS_KEY)? else {
             return Ok(Self { format: format_of(OLDEST_VERSION), revision: 1, ..Self::default() });
         };
         Self::parse(bytes)
@@ -333,7 +334,7 @@ impl Counters {
     }
 
     pub fn save<V: View>(&self, state: &mut Overlay<'_, V>) {
-        state.put(Space::Meta, Bytes::from_static(COUNTERS_KEY), self.encode_to_vec().into());
+        state.put(Keyspace::Meta, Bytes::from_static(COUNTERS_KEY), self.encode_to_vec().into());
     }
 }
 

@@ -14,14 +14,14 @@ proptest! {
         a in key(), b in key(),
         ra in 0u64..3, rb in 0u64..3, sa in 0u32..3, sb in 0u32..3,
     ) {
-        let (ma, mb) = (Moment { revision: ra, sub: sa }, Moment { revision: rb, sub: sb });
+        let (ma, mb) = (SubRevision { revision: ra, sub: sa }, SubRevision { revision: rb, sub: sb });
         let expected = (&a, ma).cmp(&(&b, mb));
         prop_assert_eq!(index_key(&a, ma).cmp(&index_key(&b, mb)), expected);
     }
 
     #[test]
     fn index_keys_give_back_what_they_were_made_of(a in key(), revision: u64, sub: u32) {
-        let moment = Moment { revision, sub };
+        let moment = SubRevision { revision, sub };
         let encoded = index_key(&a, moment);
         let (prefix, decoded) = split_index_key(&encoded).unwrap();
         prop_assert_eq!(decoded, moment);

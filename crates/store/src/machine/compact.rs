@@ -14,17 +14,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use super::codec::{Counters, Moment, parse_mark, split_index_key};
+use super::codec::{Counters, SubRevision, parse_mark, split_index_key};
 use super::history::Published;
 use super::overlay::try_scan;
-use crate::backend::{Backend, BackendError, Batch, Direction, Space, View};
+use crate::backend::{Backend, BackendError, Batch, Direction, Keyspace, View};
 use crate::command::Rejection;
 use crate::types::{EventType, Revision};
 
-/// Changes that a step removes: `apply` may have to wait while they are written.
-const STEP: usize = 256;
-/// Changes that a step looks at.
-const LOOK: usize = 16 * 1024;
+/// Changes that one step deletes; `apply` may have to wait for that write.
+const MAX_DELETES_PER_STEP: usize = 256;
+/// Changes that one step scans.
+const MAX_SCANNED_PER_STEP: usize = 16 * 1024;
 
 /// How far history is compacted on this replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,15 +115,16 @@ impl Sweeper {
         let first = Pass { revision: progress.revision, next: Bytes::new() };
         let pass = under_way.take().unwrap_or(first);
         let (view, at) = at.view(backend)?;
-        let Found { mut garbage, next } = garbage(&view, &pass.next, at.compact_revision)?;
+        let StepResult { mut garbage, next } = garbage(&view, &pass.next, at.compact_revision)?;
         drop(view);
         if !garbage.is_empty() {
             // Backends take the keys of a space faster in order.
-            let index = garbage.iter().map(|change| (Space::Index, change.index_key.clone(), None));
+            let index =
+                garbage.iter().map(|change| (Keyspace::Index, change.index_key.clone(), None));
             let mut ops: Vec<_> = index.collect();
             garbage.sort_unstable_by_key(|change| change.moment);
             let place = |change: &Garbage| Bytes::copy_from_slice(&change.moment.encode());
-            ops.extend(garbage.iter().map(|change| (Space::History, place(change), None)));
+            ops.extend(garbage.iter().map(|change| (Keyspace::History, place(change), None)));
             backend.commit(Batch { ops })?;
         }
         let revision = pass.revision;
@@ -141,18 +142,18 @@ impl Sweeper {
 
 /// A change that nobody can read any more.
 pub(super) struct Garbage {
-    pub moment: Moment,
+    pub moment: SubRevision,
     index_key: Bytes,
 }
 
 impl Garbage {
-    fn new(moment: Moment, index_key: &[u8]) -> Self {
+    fn new(moment: SubRevision, index_key: &[u8]) -> Self {
         Self { moment, index_key: Bytes::copy_from_slice(index_key) }
     }
 }
 
 /// What a step has found.
-pub(super) struct Found {
+pub(super) struct StepResult {
     /// A key's older changes first: were its tombstone removed before them, it would be back.
     pub garbage: Vec<Garbage>,
     /// Where the next step begins; `None` at the end of the index.
@@ -165,12 +166,12 @@ pub(super) fn garbage(
     view: &impl View,
     start: &[u8],
     compacted: Revision,
-) -> Result<Found, BackendError> {
-    let mut found = Found { garbage: Vec::new(), next: None };
+) -> Result<StepResult, BackendError> {
+    let mut found = StepResult { garbage: Vec::new(), next: None };
     // The entry before this one, if it is a put that is old enough.
     let (mut put, mut put_key) = (None, Vec::new());
     let mut looked = 0;
-    try_scan(view, Space::Index, start, None, Direction::Forward, |key, mark| {
+    try_scan(view, Keyspace::Index, start, None, Direction::Forward, |key, mark| {
         let (prefix, moment) = split_index_key(key)?;
         if let Some(before) = put.take()
             && moment.revision <= compacted
@@ -179,7 +180,7 @@ pub(super) fn garbage(
             found.garbage.push(Garbage::new(before, &put_key));
         }
         looked += 1;
-        if looked > LOOK || found.garbage.len() >= STEP {
+        if looked > MAX_SCANNED_PER_STEP || found.garbage.len() >= MAX_DELETES_PER_STEP {
             found.next = Some(Bytes::copy_from_slice(key));
             return Ok(ControlFlow::Break(()));
         }

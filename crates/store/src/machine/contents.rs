@@ -5,22 +5,22 @@ use std::collections::VecDeque;
 
 use crate::types::Revision;
 
-/// Revisions whose content's hash is remembered, at 8 bytes each.
-const CONTENTS: usize = 32_768;
+/// Revisions whose state hash is kept, at 8 bytes each.
+const MAX_HASHES: usize = 32_768;
 
-/// The hash of the content at the last revisions, without gaps.
+/// The state hashes of the latest revisions, without gaps.
 #[derive(Default)]
-pub(super) struct Contents {
+pub(super) struct StateHashes {
     newest: Revision,
     hashes: VecDeque<u64>,
 }
 
-impl Contents {
+impl StateHashes {
     /// Takes the hashes of the revisions that end with `newest`.
     pub fn push(&mut self, newest: Revision, hashes: Vec<u64>) {
         self.newest = newest;
         self.hashes.extend(hashes);
-        let excess = self.hashes.len().saturating_sub(CONTENTS);
+        let excess = self.hashes.len().saturating_sub(MAX_HASHES);
         self.hashes.drain(..excess);
     }
 

@@ -5,7 +5,7 @@ use super::check::{self, needs_space};
 use super::codec::Counters;
 use super::overlay::Overlay;
 use super::txn::{self, Changes};
-use super::{Entry, Refusal, compact, instances, leases, requests};
+use super::{ApplyError, Entry, compact, instances, leases, requests};
 use crate::MAX_TXN_READ_BYTES;
 use crate::backend::{BackendError, View, Write};
 use crate::command::{Command, CommandKind, CommandResult, LeaseGrantRequest, Rejection};
@@ -13,8 +13,8 @@ use crate::lessor::LeaseChange;
 use crate::types::{Event, OpResult, Revision, TxnRequest, TxnResponse};
 use crate::version::Feature;
 
-/// A group of entries on its way: each sees the effects of those before it.
-pub(super) struct Group<'v, V: View> {
+/// A batch of entries being applied; each sees the effects of the earlier ones.
+pub(super) struct ApplyBatch<'v, V: View> {
     state: Overlay<'v, V>,
     counters: Counters,
     events: Vec<(Revision, Vec<Event>)>,
@@ -31,7 +31,7 @@ pub(super) struct Applied {
     pub contents: Vec<u64>,
 }
 
-impl<'v, V: View> Group<'v, V> {
+impl<'v, V: View> ApplyBatch<'v, V> {
     pub fn new(state: Overlay<'v, V>, counters: Counters) -> Self {
         Self { state, counters, events: Vec::new(), leases: Vec::new(), contents: Vec::new() }
     }
@@ -62,12 +62,12 @@ impl<'v, V: View> Group<'v, V> {
     fn decide(&mut self, command: &Command) -> Result<CommandResult, BackendError> {
         match self.execute(command) {
             Ok(txn) => Ok(self.result(txn, None)),
-            Err(Refusal::Rejected(rejection)) => Ok(self.result(None, Some(rejection))),
-            Err(Refusal::Broken(error)) => Err(error),
+            Err(ApplyError::Rejected(rejection)) => Ok(self.result(None, Some(rejection))),
+            Err(ApplyError::Storage(error)) => Err(error),
         }
     }
 
-    fn execute(&mut self, command: &Command) -> Result<Option<TxnResponse>, Refusal> {
+    fn execute(&mut self, command: &Command) -> Result<Option<TxnResponse>, ApplyError> {
         if command.fence != 0 && command.fence < self.counters.term {
             return Err(Rejection::Fenced(self.counters.term).into());
         }
@@ -122,7 +122,7 @@ impl<'v, V: View> Group<'v, V> {
     }
 
     /// Carries out transactions of which `check` has found that none can be refused.
-    fn batch(&mut self, txns: &[TxnRequest]) -> Result<TxnResponse, Refusal> {
+    fn batch(&mut self, txns: &[TxnRequest]) -> Result<TxnResponse, ApplyError> {
         let mut responses = Vec::with_capacity(txns.len());
         for request in txns {
             let at = self.counters.read_point();

@@ -6,17 +6,17 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
-use super::codec::{Counters, Moment};
+use super::codec::{Counters, SubRevision};
 use super::compact::garbage;
 use super::overlay::try_scan;
-use crate::backend::{BackendError, Direction, Space, View};
+use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::types::Revision;
 
 /// Of the present keys and the revision.
 pub(super) fn present(view: &impl View) -> Result<u64, BackendError> {
     let mut hash = Xxh3Default::new();
     hash.update(&Counters::load(view)?.revision.to_be_bytes());
-    view.scan(Space::Latest, &[], None, Direction::Forward, &mut |key, record| {
+    view.scan(Keyspace::Latest, &[], None, Direction::Forward, &mut |key, record| {
         hash.update(&record_hash(key, record).to_be_bytes());
         ControlFlow::Continue(())
     })?;
@@ -26,7 +26,7 @@ pub(super) fn present(view: &impl View) -> Result<u64, BackendError> {
 /// The sum of all records' hashes, to be compared with the one that was kept while applying.
 pub(super) fn content(view: &impl View) -> Result<u64, BackendError> {
     let mut sum = 0u64;
-    view.scan(Space::Latest, &[], None, Direction::Forward, &mut |key, record| {
+    view.scan(Keyspace::Latest, &[], None, Direction::Forward, &mut |key, record| {
         sum = sum.wrapping_add(record_hash(key, record));
         ControlFlow::Continue(())
     })?;
@@ -50,9 +50,9 @@ pub(super) fn history(
 ) -> Result<u32, BackendError> {
     let unswept = unswept(view, compact_revision)?;
     let mut hash = Xxh3Default::new();
-    let end = Moment::first(revision + 1).encode();
-    try_scan(view, Space::History, &[], Some(&end), Direction::Forward, |place, change| {
-        if !unswept.contains(&Moment::decode(place)?) {
+    let end = SubRevision::first(revision + 1).encode();
+    try_scan(view, Keyspace::History, &[], Some(&end), Direction::Forward, |place, change| {
+        if !unswept.contains(&SubRevision::decode(place)?) {
             hash.update(place);
             hash.update(&xxh3_64(change).to_be_bytes());
         }
@@ -63,7 +63,7 @@ pub(super) fn history(
 }
 
 /// What no sweep has removed yet: replicas at one revision may have come differently far.
-fn unswept(view: &impl View, compacted: Revision) -> Result<BTreeSet<Moment>, BackendError> {
+fn unswept(view: &impl View, compacted: Revision) -> Result<BTreeSet<SubRevision>, BackendError> {
     let (mut all, mut next) = (BTreeSet::new(), Some(Bytes::new()));
     while let Some(start) = next {
         let found = garbage(view, &start, compacted)?;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 
 use bytes::Bytes;
 
-use super::codec::{Change, Counters, Moment, decode_record};
+use super::codec::{Change, Counters, SubRevision, decode_record};
 use super::overlay::try_scan;
 use super::range::{ReadPoint, change_before, record_at};
-use crate::backend::{Backend, BackendError, Direction, Space, View};
+use crate::backend::{Backend, BackendError, Direction, Keyspace, View};
 use crate::error::StoreError;
 use crate::types::{Event, EventType, KeyRange, KeyValue, Revision};
 use crate::watch::History;
@@ -73,11 +73,11 @@ impl Published {
     }
 }
 
-/// A watcher's look into the past ends after this many changes, matching or not, so that it does
-/// not hold its thread for long.
-const LOOK: usize = 2048;
-/// Or after this many bytes of them, so that a batch has a bearable size.
-const LOOK_BYTES: usize = 4 * 1024 * 1024;
+/// A history read for a watcher stops after this many changes, matching or not, so that it does not
+/// block its thread for long.
+const MAX_SCANNED_CHANGES: usize = 2048;
+/// It also stops after this many bytes, which bounds the size of a watch batch.
+const MAX_SCANNED_BYTES: usize = 4 * 1024 * 1024;
 
 /// [`History`] in a backend.
 pub(super) struct BackendHistory<B> {
@@ -110,8 +110,9 @@ impl<B: Backend> History for BackendHistory<B> {
         let mut found: Vec<(Revision, Vec<Event>)> = Vec::new();
         let (mut looked, mut bytes, mut matched, mut last) = (0, 0, 0, from);
         let visit = |place: &[u8], change: &[u8]| {
-            let moment = Moment::decode(place)?;
-            let enough = matched >= limit || looked >= LOOK || bytes >= LOOK_BYTES;
+            let moment = SubRevision::decode(place)?;
+            let enough =
+                matched >= limit || looked >= MAX_SCANNED_CHANGES || bytes >= MAX_SCANNED_BYTES;
             if moment.revision != last && enough {
                 reached = moment.revision - 1;
                 return Ok(ControlFlow::Break(()));
@@ -130,8 +131,8 @@ impl<B: Backend> History for BackendHistory<B> {
             }
             Ok::<_, BackendError>(ControlFlow::Continue(()))
         };
-        let (start, end) = (Moment::first(from).encode(), Moment::first(to + 1).encode());
-        try_scan(&view, Space::History, &start, Some(&end), Direction::Forward, visit)?;
+        let (start, end) = (SubRevision::first(from).encode(), SubRevision::first(to + 1).encode());
+        try_scan(&view, Keyspace::History, &start, Some(&end), Direction::Forward, visit)?;
         if found.last().is_none_or(|(revision, _)| *revision < reached) {
             found.push((reached, Vec::new()));
         }
@@ -146,7 +147,7 @@ impl<B: Backend> History for BackendHistory<B> {
 fn event(
     view: &impl View,
     change: Change<'_>,
-    moment: Moment,
+    moment: SubRevision,
     prev_kv: bool,
 ) -> Result<Event, BackendError> {
     let prev_kv = if prev_kv { previous(view, change.key, moment)? } else { None };
@@ -156,7 +157,7 @@ fn event(
 fn previous(
     view: &impl View,
     key: &[u8],
-    moment: Moment,
+    moment: SubRevision,
 ) -> Result<Option<KeyValue>, BackendError> {
     match change_before(view, key, moment)? {
         Some((before, EventType::Put)) => {

@@ -5,10 +5,10 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::Refusal;
+use super::ApplyError;
 use super::codec::corrupt;
 use super::overlay::{Overlay, try_scan};
-use crate::backend::{BackendError, Direction, Space, View};
+use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::command::{RegisterRequest, Rejection};
 use crate::types::MemberId;
 
@@ -31,7 +31,7 @@ fn number(bytes: &[u8]) -> Result<u64, BackendError> {
 pub(super) fn all(view: &impl View) -> Result<Vec<(MemberId, u64)>, BackendError> {
     let mut instances = Vec::new();
     let first = key(RegisterRequest::CLUSTER + 1);
-    try_scan(view, Space::Meta, &first, Some(AFTER), Direction::Forward, |key, instance| {
+    try_scan(view, Keyspace::Meta, &first, Some(AFTER), Direction::Forward, |key, instance| {
         instances.push((number(&key[PREFIX.len()..])?, number(instance)?));
         Ok::<_, BackendError>(ControlFlow::Continue(()))
     })?;
@@ -39,26 +39,28 @@ pub(super) fn all(view: &impl View) -> Result<Vec<(MemberId, u64)>, BackendError
 }
 
 pub(super) fn incarnation(view: &impl View) -> Result<Option<u64>, BackendError> {
-    view.get(Space::Meta, &key(RegisterRequest::CLUSTER))?.map(|bytes| number(&bytes)).transpose()
+    view.get(Keyspace::Meta, &key(RegisterRequest::CLUSTER))?
+        .map(|bytes| number(&bytes))
+        .transpose()
 }
 
 pub(super) fn forget_incarnation<V: View>(state: &mut Overlay<'_, V>) {
-    state.delete(Space::Meta, key(RegisterRequest::CLUSTER));
+    state.delete(Keyspace::Meta, key(RegisterRequest::CLUSTER));
 }
 
 pub(super) fn register<V: View>(
     state: &mut Overlay<'_, V>,
     request: RegisterRequest,
-) -> Result<(), Refusal> {
+) -> Result<(), ApplyError> {
     let RegisterRequest { member, instance } = request;
     let key = key(member);
-    match state.get(Space::Meta, &key)? {
+    match state.get(Keyspace::Meta, &key)? {
         Some(found) if number(&found)? != instance => {
             Err(Rejection::Registered(number(&found)?).into())
         }
         Some(_) => Ok(()),
         None => {
-            state.put(Space::Meta, key, Bytes::copy_from_slice(&instance.to_be_bytes()));
+            state.put(Keyspace::Meta, key, Bytes::copy_from_slice(&instance.to_be_bytes()));
             Ok(())
         }
     }
@@ -67,7 +69,7 @@ pub(super) fn register<V: View>(
 /// No member has registered.
 pub(super) fn forget<V: View>(state: &mut Overlay<'_, V>) -> Result<(), BackendError> {
     for (member, _) in all(state)? {
-        state.delete(Space::Meta, key(member));
+        state.delete(Keyspace::Meta, key(member));
     }
     Ok(())
 }

@@ -7,10 +7,10 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::Refusal;
+use super::ApplyError;
 use super::codec::corrupt;
 use super::overlay::{Overlay, try_scan};
-use crate::backend::{BackendError, Direction, Space, View};
+use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::command::{LeaseGrantRequest, Rejection};
 use crate::types::{LeaseId, prefix_end};
 
@@ -29,7 +29,7 @@ fn key(kind: u8, id: LeaseId, rest: &[u8]) -> Bytes {
 
 /// The time to live of a lease in seconds; `None` when there is no such lease.
 pub(super) fn ttl(view: &impl View, id: LeaseId) -> Result<Option<i64>, BackendError> {
-    view.get(Space::Leases, &key(LEASE, id, &[]))?.map(|bytes| parse_ttl(&bytes)).transpose()
+    view.get(Keyspace::Leases, &key(LEASE, id, &[]))?.map(|bytes| parse_ttl(&bytes)).transpose()
 }
 
 fn parse_ttl(bytes: &[u8]) -> Result<i64, BackendError> {
@@ -40,7 +40,7 @@ fn parse_ttl(bytes: &[u8]) -> Result<i64, BackendError> {
 pub(super) fn all(view: &impl View) -> Result<Vec<(LeaseId, i64)>, BackendError> {
     let mut leases = Vec::new();
     let (start, end) = ([LEASE], [LEASE + 1]);
-    try_scan(view, Space::Leases, &start, Some(&end), Direction::Forward, |key, ttl| {
+    try_scan(view, Keyspace::Leases, &start, Some(&end), Direction::Forward, |key, ttl| {
         let id = key[1..].try_into().map_err(|_| corrupt("lease"))?;
         leases.push((LeaseId::from_be_bytes(id), parse_ttl(ttl)?));
         Ok::<_, BackendError>(ControlFlow::Continue(()))
@@ -54,7 +54,7 @@ pub(super) fn keys(view: &impl View, id: LeaseId) -> Result<Vec<Bytes>, BackendE
     let start = key(ATTACHED, id, &[]);
     // Without an end the backend would pass over what all later leases have left behind.
     let end = prefix_end(&start);
-    view.scan(Space::Leases, &start, Some(&end), Direction::Forward, &mut |entry, _| {
+    view.scan(Keyspace::Leases, &start, Some(&end), Direction::Forward, &mut |entry, _| {
         keys.push(Bytes::copy_from_slice(&entry[start.len()..]));
         ControlFlow::Continue(())
     })?;
@@ -65,18 +65,18 @@ pub(super) fn keys(view: &impl View, id: LeaseId) -> Result<Vec<Bytes>, BackendE
 pub(super) fn grant<V: View>(
     state: &mut Overlay<'_, V>,
     request: LeaseGrantRequest,
-) -> Result<(), Refusal> {
+) -> Result<(), ApplyError> {
     if ttl(state, request.id)?.is_some() {
         return Err(Rejection::LeaseExists(request.id).into());
     }
     let ttl = Bytes::copy_from_slice(&request.ttl_seconds.to_be_bytes());
-    state.put(Space::Leases, key(LEASE, request.id, &[]), ttl);
+    state.put(Keyspace::Leases, key(LEASE, request.id, &[]), ttl);
     Ok(())
 }
 
 /// Removes the record of a lease; its keys have been deleted before.
 pub(super) fn remove<V: View>(state: &mut Overlay<'_, V>, id: LeaseId) {
-    state.delete(Space::Leases, key(LEASE, id, &[]));
+    state.delete(Keyspace::Leases, key(LEASE, id, &[]));
 }
 
 /// A key that was attached to `old` is attached to `new` now; 0 is no lease.
@@ -90,9 +90,9 @@ pub(super) fn attach<V: View>(
         return;
     }
     if old != 0 {
-        state.delete(Space::Leases, key(ATTACHED, old, attached));
+        state.delete(Keyspace::Leases, key(ATTACHED, old, attached));
     }
     if new != 0 {
-        state.put(Space::Leases, key(ATTACHED, new, attached), Bytes::new());
+        state.put(Keyspace::Leases, key(ATTACHED, new, attached), Bytes::new());
     }
 }

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use super::semantics_test::Rig;
-use crate::backend::Space;
+use crate::backend::Keyspace;
 use crate::command::*;
 use crate::contract::WatchRequest;
 use crate::types::*;
@@ -60,7 +60,7 @@ fn the_end_of_a_lease_deletes_its_keys_at_one_revision() {
     let at = rig.machine.revision();
     assert_eq!(rig.command(revoke(8)).revision, at);
     let left = rig.machine.backend().dump();
-    assert!(left.iter().all(|(space, ..)| *space != Space::Leases), "nothing of it stays");
+    assert!(left.iter().all(|(space, ..)| *space != Keyspace::Leases), "nothing of it stays");
 }
 
 #[test]

@@ -26,10 +26,10 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::MAX_TXN_READ_BYTES;
-use crate::backend::{Backend, BackendError, Batch, Space, Write};
+use crate::backend::{Backend, BackendError, Batch, Keyspace, Write};
 use crate::command::{Alarm, Command, CommandKind, CommandResult, Rejection};
 use crate::error::StoreError;
-use crate::image::write_image;
+use crate::image::write_snapshot_file;
 use crate::lessor::Lessor;
 use crate::types::{
     HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term, TxnResponse,
@@ -41,13 +41,13 @@ pub use check::{check_command, check_known, needs_space, reads_only, single_oper
 use codec::Counters;
 use compact::Sweeper;
 pub use compact::{Compaction, Sweep};
-use contents::Contents;
-use group::{Applied, Group};
+use contents::StateHashes;
+use group::{Applied, ApplyBatch};
 use history::{BackendHistory, Published};
 use overlay::Overlay;
-use recent::Recent;
+use recent::RecordCache;
 pub use txn::drop_reads;
-pub use verify::verify_image;
+pub use verify::verify_snapshot_file;
 
 /// How far revisions jump at a [`Restart`]: beyond any that clients can have seen from members that
 /// were further ahead. etcd's guide to recovery suggests this number for `--bump-revision`.
@@ -82,41 +82,41 @@ pub struct StateMachine<B: Backend> {
     lessor: Arc<Lessor>,
     alarms: watch::Sender<Vec<Alarm>>,
     cluster: watch::Sender<ClusterInfo>,
-    contents: Mutex<Contents>,
+    contents: Mutex<StateHashes>,
     /// The counters as committed; locked while a group is applied.
     counters: Mutex<Counters>,
     /// As committed too, between two groups.
-    recent: Recent,
+    recent: RecordCache,
     sweeper: Sweeper,
 }
 
-/// Why an operation did not happen.
+/// Why a command was not applied.
 #[derive(Debug)]
-enum Refusal {
+enum ApplyError {
     /// Every replica refuses alike.
     Rejected(Rejection),
     /// This replica cannot go on.
-    Broken(BackendError),
+    Storage(BackendError),
 }
 
-impl From<Rejection> for Refusal {
+impl From<Rejection> for ApplyError {
     fn from(rejection: Rejection) -> Self {
         Self::Rejected(rejection)
     }
 }
 
-impl From<Refusal> for StoreError {
-    fn from(refusal: Refusal) -> Self {
+impl From<ApplyError> for StoreError {
+    fn from(refusal: ApplyError) -> Self {
         match refusal {
-            Refusal::Rejected(rejection) => rejection.into(),
-            Refusal::Broken(error) => error.into(),
+            ApplyError::Rejected(rejection) => rejection.into(),
+            ApplyError::Storage(error) => error.into(),
         }
     }
 }
 
-impl From<BackendError> for Refusal {
+impl From<BackendError> for ApplyError {
     fn from(error: BackendError) -> Self {
-        Self::Broken(error)
+        Self::Storage(error)
     }
 }
 
@@ -139,7 +139,7 @@ impl<B: Backend> StateMachine<B> {
             cluster: watch::Sender::default(),
             contents: Mutex::default(),
             counters: Mutex::default(),
-            recent: Recent::default(),
+            recent: RecordCache::default(),
             sweeper: Sweeper::default(),
         };
         machine.reload()?;
@@ -181,7 +181,7 @@ impl<B: Backend> StateMachine<B> {
         extra: Vec<Write>,
     ) -> Result<(Applied, Vec<CommandResult>), BackendError> {
         let view = self.backend.view();
-        let mut group = Group::new(Overlay::of_applied(&view, &self.recent), counters);
+        let mut group = ApplyBatch::new(Overlay::of_applied(&view, &self.recent), counters);
         let mut results = Vec::with_capacity(entries.len());
         for entry in entries {
             results.push(group.apply(entry)?);
@@ -204,7 +204,7 @@ impl<B: Backend> StateMachine<B> {
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, StoreError> {
         check::check_range(request)?;
         // To take a snapshot RocksDB locks the database, and one record is consistent by itself.
-        let get = || self.backend.get(Space::Latest, &request.range.key);
+        let get = || self.backend.get(Keyspace::Latest, &request.range.key);
         if request.range.is_single()
             && request.revision == 0
             && let (record, Some(at)) = self.published.beside(get)
@@ -360,7 +360,7 @@ impl<B: Backend> StateMachine<B> {
 
     /// A complete image of the state: `begin` learns its revision, then `send` gets the chunks in
     /// order until it says no. Holds a view all the time, so for a backend in memory `send` must
-    /// not wait. See [`crate::read_image`].
+    /// not wait. See [`crate::read_snapshot_file`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -371,7 +371,7 @@ impl<B: Backend> StateMachine<B> {
     ) -> Result<(), BackendError> {
         let view = self.backend.view();
         begin(Counters::load(&view)?.revision);
-        write_image(&view, send)
+        write_snapshot_file(&view, send)
     }
 
     /// A hash of the present keys and the revision, equal on all replicas at equal revisions.

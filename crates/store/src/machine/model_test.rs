@@ -580,8 +580,8 @@ fn compaction_leaves_what_the_model_would() {
         let kept = model.states[at as usize].values().filter(|kv| kv.mod_revision < at).count()
             + model.events.iter().filter(|event| event.kv.mod_revision >= at).count();
         let count = |space| machine.backend().dump().iter().filter(|e| e.0 == space).count();
-        assert_eq!(count(crate::Space::History), kept);
-        assert_eq!(count(crate::Space::Index), kept);
+        assert_eq!(count(crate::Keyspace::History), kept);
+        assert_eq!(count(crate::Keyspace::Index), kept);
         Ok(())
     };
     runner.run(&log(), check).unwrap();

@@ -6,16 +6,16 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use super::recent::Recent;
-use crate::backend::{BackendError, Direction, Space, View, Visit, Write};
+use super::recent::RecordCache;
+use crate::backend::{BackendError, Direction, Keyspace, View, Visit, Write};
 
 /// A view that sees its own changes; they become a batch in the end. Ordered, so that the batch
 /// is the same everywhere.
 pub(super) struct Overlay<'v, V: View> {
     base: &'v V,
     /// What is known of this overlay without reading `base`.
-    recent: Option<&'v Recent>,
-    spaces: [BTreeMap<Bytes, Option<Bytes>>; Space::COUNT],
+    recent: Option<&'v RecordCache>,
+    spaces: [BTreeMap<Bytes, Option<Bytes>>; Keyspace::COUNT],
 }
 
 impl<'v, V: View> Overlay<'v, V> {
@@ -25,15 +25,15 @@ impl<'v, V: View> Overlay<'v, V> {
 
     /// For who applies: on top of the applied state, of which `recent` knows a part. It learns of
     /// the changes at once, so it is wrong until they are committed.
-    pub fn of_applied(base: &'v V, recent: &'v Recent) -> Self {
+    pub fn of_applied(base: &'v V, recent: &'v RecordCache) -> Self {
         Self { recent: Some(recent), ..Self::new(base) }
     }
 
-    fn recent(&self, space: Space) -> Option<&'v Recent> {
-        self.recent.filter(|_| space == Space::Latest)
+    fn recent(&self, space: Keyspace) -> Option<&'v RecordCache> {
+        self.recent.filter(|_| space == Keyspace::Latest)
     }
 
-    fn read(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+    fn read(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let Some(recent) = self.recent(space) else {
             return self.base.get(space, key);
         };
@@ -45,15 +45,15 @@ impl<'v, V: View> Overlay<'v, V> {
         Ok(record)
     }
 
-    pub fn put(&mut self, space: Space, key: Bytes, value: Bytes) {
+    pub fn put(&mut self, space: Keyspace, key: Bytes, value: Bytes) {
         self.change(space, key, Some(value));
     }
 
-    pub fn delete(&mut self, space: Space, key: Bytes) {
+    pub fn delete(&mut self, space: Keyspace, key: Bytes) {
         self.change(space, key, None);
     }
 
-    fn change(&mut self, space: Space, key: Bytes, value: Option<Bytes>) {
+    fn change(&mut self, space: Keyspace, key: Bytes, value: Option<Bytes>) {
         // The key was just looked up: after the commit it would be in the processor's cache no more.
         if let Some(recent) = self.recent(space) {
             recent.set(key.clone(), value.clone());
@@ -64,7 +64,7 @@ impl<'v, V: View> Overlay<'v, V> {
     pub fn into_ops(self) -> Vec<Write> {
         // With room for what the replication adds.
         let mut ops = Vec::with_capacity(self.spaces.iter().map(BTreeMap::len).sum::<usize>() + 2);
-        for (space, changes) in Space::ALL.into_iter().zip(self.spaces) {
+        for (space, changes) in Keyspace::ALL.into_iter().zip(self.spaces) {
             ops.extend(changes.into_iter().map(|(key, value)| (space, key, value)));
         }
         ops
@@ -72,7 +72,7 @@ impl<'v, V: View> Overlay<'v, V> {
 }
 
 impl<V: View> View for Overlay<'_, V> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+    fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         match self.spaces[space as usize].get(key) {
             Some(changed) => Ok(changed.clone()),
             None => self.read(space, key),
@@ -81,7 +81,7 @@ impl<V: View> View for Overlay<'_, V> {
 
     fn scan(
         &self,
-        space: Space,
+        space: Keyspace,
         start: &[u8],
         end: Option<&[u8]>,
         direction: Direction,
@@ -140,7 +140,7 @@ fn precedes(a: &[u8], b: &[u8], direction: Direction) -> bool {
 /// [`View::scan`] with a visitor that can fail.
 pub(super) fn try_scan<E: From<BackendError>>(
     view: &impl View,
-    space: Space,
+    space: Keyspace,
     start: &[u8],
     end: Option<&[u8]>,
     direction: Direction,

@@ -5,14 +5,14 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 
-use super::Refusal;
+use super::ApplyError;
 use super::check::unknown;
 use super::codec::{
-    self, Change, Header, Moment, decode_record, index_prefix, split_index_key, split_record,
+    self, Change, Header, SubRevision, decode_record, index_prefix, split_index_key, split_record,
     unescape,
 };
 use super::overlay::try_scan;
-use crate::backend::{BackendError, Direction, Space, View};
+use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::command::Rejection;
 use crate::types::{
     EventType, KeyRange, KeyValue, RangeRequest, RangeResponse, Revision, SortOrder, SortTarget,
@@ -42,13 +42,13 @@ pub(super) fn range<V: View>(
     view: &V,
     request: &RangeRequest,
     at: ReadPoint,
-) -> Result<RangeResponse, Refusal> {
+) -> Result<RangeResponse, ApplyError> {
     at.check(request.revision)?;
     let mut selection = Selection::new(request)?;
     if request.revision != 0 && request.revision != at.revision {
         selection.read_old(view)?;
     } else if request.range.is_single() {
-        return Ok(single(request, view.get(Space::Latest, &request.range.key)?, at)?);
+        return Ok(single(request, view.get(Keyspace::Latest, &request.range.key)?, at)?);
     } else {
         selection.read_latest(view)?;
     }
@@ -136,7 +136,7 @@ impl<'r> Selection<'r> {
     fn read_latest(&mut self, view: &impl View) -> Result<(), BackendError> {
         let KeyRange { key, end } = &self.request.range;
         let end = (!self.request.range.is_unbounded()).then_some(end.as_ref());
-        try_scan(view, Space::Latest, key, end, self.direction(), |key, record| {
+        try_scan(view, Keyspace::Latest, key, end, self.direction(), |key, record| {
             self.offer(key, record)?;
             Ok(ControlFlow::Continue(()))
         })
@@ -191,7 +191,7 @@ fn keys_at(
     range: &KeyRange,
     revision: Revision,
     direction: Direction,
-    mut visit: impl FnMut(&[u8], Moment) -> Result<(), BackendError>,
+    mut visit: impl FnMut(&[u8], SubRevision) -> Result<(), BackendError>,
 ) -> Result<(), BackendError> {
     let mut done = |prefix: &[u8], last| match last {
         Some((moment, EventType::Put)) => visit(prefix, moment),
@@ -200,7 +200,7 @@ fn keys_at(
     // The key whose changes come now, and the newest of them so far.
     let (mut current, mut last) = (Vec::new(), None);
     let (start, end) = (index_prefix(&range.key), index_end(range));
-    try_scan(view, Space::Index, &start, end.as_deref(), direction, |key, mark| {
+    try_scan(view, Keyspace::Index, &start, end.as_deref(), direction, |key, mark| {
         let (prefix, moment) = split_index_key(key)?;
         if prefix != current {
             done(&current, last.take())?;
@@ -225,9 +225,9 @@ fn index_end(range: &KeyRange) -> Option<BytesMut> {
 }
 
 /// The record that a put left in history.
-pub(super) fn record_at(view: &impl View, moment: Moment) -> Result<Bytes, BackendError> {
+pub(super) fn record_at(view: &impl View, moment: SubRevision) -> Result<Bytes, BackendError> {
     let change = view
-        .get(Space::History, &moment.encode())?
+        .get(Keyspace::History, &moment.encode())?
         .ok_or_else(|| codec::corrupt("index: its history entry is missing"))?;
     let parsed = Change::decode(&change)?;
     Ok(change.slice(change.len() - parsed.record.len()..))
@@ -237,12 +237,12 @@ pub(super) fn record_at(view: &impl View, moment: Moment) -> Result<Bytes, Backe
 pub(super) fn change_before(
     view: &impl View,
     key: &[u8],
-    moment: Moment,
-) -> Result<Option<(Moment, EventType)>, BackendError> {
+    moment: SubRevision,
+) -> Result<Option<(SubRevision, EventType)>, BackendError> {
     let start = index_prefix(key);
     let end = codec::index_key(key, moment);
     let mut found = None;
-    try_scan(view, Space::Index, &start, Some(&end), Direction::Backward, |entry, value| {
+    try_scan(view, Keyspace::Index, &start, Some(&end), Direction::Backward, |entry, value| {
         found = Some((split_index_key(entry)?.1, codec::parse_mark(value)?));
         Ok::<_, BackendError>(ControlFlow::Break(()))
     })?;

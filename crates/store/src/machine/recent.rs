@@ -6,12 +6,12 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 
-/// Bytes kept, roughly.
-const BYTES: u64 = 4 << 20;
+/// Approximate capacity of the cache.
+const CAPACITY_BYTES: u64 = 4 << 20;
 /// What an entry takes beside its key and its record.
 const ENTRY_BYTES: u64 = 96;
-/// Of one entry, to begin with.
-const ESTIMATE: u64 = 512;
+/// Initial estimate of an entry's size.
+const TYPICAL_ENTRY_BYTES: u64 = 512;
 
 /// The present record of a key; nothing, when the key does not exist.
 type Record = Option<Bytes>;
@@ -25,17 +25,17 @@ impl Weighter<Bytes, Record> for Size {
     }
 }
 
-/// Of the applied state, for the one who applies: readers have views of their own.
-pub(super) struct Recent(Mutex<Cache<Bytes, Record, Size>>);
+/// Caches the applied state for `apply` only; readers use their own views.
+pub(super) struct RecordCache(Mutex<Cache<Bytes, Record, Size>>);
 
-impl Default for Recent {
+impl Default for RecordCache {
     fn default() -> Self {
-        let items = usize::try_from(BYTES / ESTIMATE).unwrap_or(1);
-        Self(Mutex::new(Cache::with_weighter(items, BYTES, Size)))
+        let items = usize::try_from(CAPACITY_BYTES / TYPICAL_ENTRY_BYTES).unwrap_or(1);
+        Self(Mutex::new(Cache::with_weighter(items, CAPACITY_BYTES, Size)))
     }
 }
 
-impl Recent {
+impl RecordCache {
     /// What is known of the key.
     pub fn get(&self, key: &[u8]) -> Option<Record> {
         self.0.lock().get(key).cloned()

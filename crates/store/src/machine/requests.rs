@@ -6,13 +6,13 @@ use prost::Message;
 
 use super::codec::{Counters, corrupt};
 use super::overlay::Overlay;
-use crate::backend::{BackendError, Space, View};
+use crate::backend::{BackendError, Keyspace, View};
 use crate::command::{Command, CommandResult};
 use crate::version::Feature;
 use crate::{REQUEST_ID_AGE_MS, REQUEST_IDS_KEPT};
 
 /// Beyond this many ids the oldest is forgotten whatever its age.
-const MOST_IDS: u64 = 1 << 20;
+const MAX_IDS: u64 = 1 << 20;
 /// Key prefix of a queue entry that holds an id (cluster version 1).
 const UNTIMED: u8 = b'q';
 /// Key prefix of a queue entry that holds the command's time and then its id.
@@ -20,7 +20,7 @@ const TIMED: u8 = b't';
 
 /// The result of the command that came first with this id, if it is still remembered.
 pub(super) fn recall(view: &impl View, id: &[u8]) -> Result<Option<CommandResult>, BackendError> {
-    let Some(bytes) = view.get(Space::Requests, &id_key(id))? else { return Ok(None) };
+    let Some(bytes) = view.get(Keyspace::Requests, &id_key(id))? else { return Ok(None) };
     CommandResult::decode(bytes).map(Some).map_err(|_| corrupt("cached request result"))
 }
 
@@ -32,17 +32,17 @@ pub(super) fn remember<V: View>(
     result: &CommandResult,
 ) -> Result<(), BackendError> {
     let (id, sequence) = (&command.request_id, counters.requests);
-    state.put(Space::Requests, id_key(id), result.encode_to_vec().into());
+    state.put(Keyspace::Requests, id_key(id), result.encode_to_vec().into());
     counters.requests += 1;
     if !Feature::RequestIdAge.is_enabled(counters.version()) {
-        state.put(Space::Requests, queue_key(UNTIMED, sequence), id.clone());
+        state.put(Keyspace::Requests, queue_key(UNTIMED, sequence), id.clone());
         if let Some(oldest) = sequence.checked_sub(REQUEST_IDS_KEPT as u64) {
             Queued::load(state, oldest)?.forget(state);
         }
         return Ok(());
     }
     let entry = [&command.time_ms.to_be_bytes(), id.as_ref()].concat();
-    state.put(Space::Requests, queue_key(TIMED, sequence), entry.into());
+    state.put(Keyspace::Requests, queue_key(TIMED, sequence), entry.into());
     // Two for each new one, so that a burst drains again at a bounded cost per command.
     for _ in 0..2 {
         let kept = counters.requests - counters.requests_forgotten;
@@ -51,7 +51,7 @@ pub(super) fn remember<V: View>(
         }
         let oldest = Queued::load(state, counters.requests_forgotten)?;
         // In either direction: a leader's clock may have been ahead.
-        if oldest.time_ms.abs_diff(command.time_ms) < REQUEST_ID_AGE_MS && kept <= MOST_IDS {
+        if oldest.time_ms.abs_diff(command.time_ms) < REQUEST_ID_AGE_MS && kept <= MAX_IDS {
             break;
         }
         oldest.forget(state);
@@ -72,18 +72,18 @@ impl Queued {
     fn load(view: &impl View, sequence: u64) -> Result<Self, BackendError> {
         let damaged = || corrupt("request ID queue");
         let key = queue_key(TIMED, sequence);
-        if let Some(entry) = view.get(Space::Requests, &key)? {
+        if let Some(entry) = view.get(Keyspace::Requests, &key)? {
             let time_ms = u64::from_be_bytes(*entry.first_chunk().ok_or_else(damaged)?);
             return Ok(Self { key, id: entry.slice(size_of::<u64>()..), time_ms });
         }
         let key = queue_key(UNTIMED, sequence);
-        let id = view.get(Space::Requests, &key)?.ok_or_else(damaged)?;
+        let id = view.get(Keyspace::Requests, &key)?.ok_or_else(damaged)?;
         Ok(Self { key, id, time_ms: 0 })
     }
 
     fn forget<V: View>(self, state: &mut Overlay<'_, V>) {
-        state.delete(Space::Requests, id_key(&self.id));
-        state.delete(Space::Requests, self.key);
+        state.delete(Keyspace::Requests, id_key(&self.id));
+        state.delete(Keyspace::Requests, self.key);
     }
 }
 

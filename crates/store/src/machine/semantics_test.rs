@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{Entry, StateMachine, Sweep, check_command};
-use crate::backend::{Backend, BackendError, Batch, Space};
+use crate::backend::{Backend, BackendError, Batch, Keyspace};
 use crate::command::*;
 use crate::error::StoreError;
 use crate::memory::{MemoryBackend, MemoryView};
@@ -81,7 +81,7 @@ impl Rig {
         self.range(all).kvs.into_iter().map(|kv| (kv.key, kv.value)).collect()
     }
 
-    pub fn count(&self, space: Space) -> usize {
+    pub fn count(&self, space: Keyspace) -> usize {
         self.machine.backend().dump().iter().filter(|(s, ..)| *s == space).count()
     }
 }
@@ -354,7 +354,7 @@ fn a_retry_returns_the_first_result() {
     assert_eq!(rig.command(once(0, 0)), first, "still among the last");
     rig.command(once(1 << 40, 0));
     assert_ne!(rig.command(once(0, 0)), first, "forgotten");
-    assert_eq!(rig.count(Space::Requests), 2 * REQUEST_IDS_KEPT);
+    assert_eq!(rig.count(Keyspace::Requests), 2 * REQUEST_IDS_KEPT);
 }
 
 #[test]
@@ -407,12 +407,12 @@ fn commands_have_a_largest_size() {
 #[test]
 fn extra_writes_are_in_the_same_batch() {
     let rig = Rig::new();
-    let extra = vec![(Space::Meta, "raft/x".into(), Some("y".into()))];
+    let extra = vec![(Keyspace::Meta, "raft/x".into(), Some("y".into()))];
     let entry = Entry { term: 1, index: 1, command: Some(TxnRequest::put("a", "1").into()) };
     rig.machine.apply(&[entry], extra).unwrap();
     let dump = rig.machine.backend().dump();
-    assert!(dump.contains(&(Space::Meta, "raft/x".into(), "y".into())));
-    let meta = dump.iter().filter(|(space, ..)| *space == Space::Meta).count();
+    assert!(dump.contains(&(Keyspace::Meta, "raft/x".into(), "y".into())));
+    let meta = dump.iter().filter(|(space, ..)| *space == Keyspace::Meta).count();
     assert_eq!(meta, 2, "counters and extra");
 }
 
@@ -457,7 +457,7 @@ fn another_format_is_refused() {
     rig.machine.apply(&[entry], Vec::new()).unwrap();
     let backend = rig.machine.backend().clone();
     // Field 1 of the counters is the format.
-    let ops = vec![(Space::Meta, "machine/counters".into(), Some(Bytes::from_static(&[8, 99])))];
+    let ops = vec![(Keyspace::Meta, "machine/counters".into(), Some(Bytes::from_static(&[8, 99])))];
     backend.commit(Batch { ops }).unwrap();
     let Err(error) = StateMachine::open(backend, 0) else { panic!("opened") };
     assert!(error.to_string().contains("format 99"));

@@ -4,16 +4,16 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::Refusal;
+use super::ApplyError;
 use super::check::unknown;
 use super::codec::{
-    Encoded, Moment, copy_record, decode_record, encode_record, index_key, mark, tombstone,
+    Encoded, SubRevision, copy_record, decode_record, encode_record, index_key, mark, tombstone,
 };
 use super::hash::record_hash;
 use super::leases;
 use super::overlay::{Overlay, try_scan};
 use super::range::{ReadPoint, range};
-use crate::backend::{BackendError, Direction, Space, View};
+use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::command::{Command, CommandKind, Rejection};
 use crate::types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, Event,
@@ -22,7 +22,7 @@ use crate::types::{
 };
 
 /// What a transaction did.
-pub(super) struct Done {
+pub(super) struct TxnOutcome {
     pub response: TxnResponse,
     pub changes: Changes,
 }
@@ -44,14 +44,14 @@ pub(super) fn execute<V: View>(
     request: &TxnRequest,
     at: ReadPoint,
     read_limit: usize,
-) -> Result<Done, Refusal> {
+) -> Result<TxnOutcome, ApplyError> {
     let plan = Plan::new(state, request)?;
     plan.check(state, at)?;
     let events = Vec::with_capacity(plan.steps.len());
     let mut txn = Txn { state, at, events, content: 0, read_left: read_limit };
     let response = txn.run(&plan)?;
     let changes = Changes { events: txn.events, content: txn.content };
-    Ok(Done { response, changes })
+    Ok(TxnOutcome { response, changes })
 }
 
 /// Makes the ranges of a command trivial, for a replica that responds to nobody. The command has the
@@ -82,7 +82,7 @@ pub(super) fn revoke<V: View>(
     state: &mut Overlay<'_, V>,
     lease: LeaseId,
     at: ReadPoint,
-) -> Result<Changes, Refusal> {
+) -> Result<Changes, ApplyError> {
     if leases::ttl(state, lease)?.is_none() {
         return Err(Rejection::LeaseNotFound(lease).into());
     }
@@ -121,7 +121,7 @@ impl<'r> Plan<'r> {
     }
 
     /// Refuses what the state does not allow.
-    fn check(&self, view: &impl View, at: ReadPoint) -> Result<(), Refusal> {
+    fn check(&self, view: &impl View, at: ReadPoint) -> Result<(), ApplyError> {
         self.steps.iter().try_for_each(|step| match step {
             Step::Range(request) => Ok(at.check(request.revision)?),
             Step::Put(put) => check_put(view, put),
@@ -142,12 +142,12 @@ impl<'r> Step<'r> {
     }
 }
 
-fn check_put(view: &impl View, put: &PutRequest) -> Result<(), Refusal> {
+fn check_put(view: &impl View, put: &PutRequest) -> Result<(), ApplyError> {
     if put.lease != 0 && leases::ttl(view, put.lease)?.is_none() {
         return Err(Rejection::LeaseNotFound(put.lease).into());
     }
     let keeps = put.ignore_value || put.ignore_lease;
-    if keeps && view.get(Space::Latest, &put.key)?.is_none() {
+    if keeps && view.get(Keyspace::Latest, &put.key)?.is_none() {
         return Err(Rejection::KeyNotFound(put.key.clone()).into());
     }
     Ok(())
@@ -162,12 +162,12 @@ fn holds(view: &impl View, compare: &Compare) -> Result<bool, BackendError> {
     let (mut found, mut all) = (false, true);
     let KeyRange { key, end } = &compare.range;
     if compare.range.is_single() {
-        if let Some(record) = view.get(Space::Latest, key)? {
+        if let Some(record) = view.get(Keyspace::Latest, key)? {
             return Ok(relates(&decode_record(key.clone(), &record)?, target, relation));
         }
     } else {
         let end = (!compare.range.is_unbounded()).then_some(end.as_ref());
-        try_scan(view, Space::Latest, key, end, Direction::Forward, |key, record| {
+        try_scan(view, Keyspace::Latest, key, end, Direction::Forward, |key, record| {
             found = true;
             all = relates(&copy_record(key, record, with_value)?, target, relation);
             let flow = if all { ControlFlow::Continue(()) } else { ControlFlow::Break(()) };
@@ -210,7 +210,7 @@ impl<V: View> Txn<'_, '_, V> {
         self.at.revision + u64::from(!self.events.is_empty())
     }
 
-    fn run(&mut self, plan: &Plan<'_>) -> Result<TxnResponse, Refusal> {
+    fn run(&mut self, plan: &Plan<'_>) -> Result<TxnResponse, ApplyError> {
         let mut responses = Vec::with_capacity(plan.steps.len());
         for step in &plan.steps {
             let result = match step {
@@ -237,7 +237,7 @@ impl<V: View> Txn<'_, '_, V> {
     }
 
     fn put(&mut self, request: &PutRequest) -> Result<PutResponse, BackendError> {
-        let previous = match self.state.get(Space::Latest, &request.key)? {
+        let previous = match self.state.get(Keyspace::Latest, &request.key)? {
             Some(record) => {
                 self.content = self.content.wrapping_sub(record_hash(&request.key, &record));
                 Some(decode_record(request.key.clone(), &record)?)
@@ -269,13 +269,13 @@ impl<V: View> Txn<'_, '_, V> {
         self.content = self.content.wrapping_add(record_hash(&key, &record));
         let kv = decode_record(key.clone(), &record)?;
         let previous = previous.map(|previous| KeyValue { key: key.clone(), ..previous });
-        self.state.put(Space::Latest, key, record);
+        self.state.put(Keyspace::Latest, key, record);
         let prev_kv = previous.as_ref().filter(|_| request.prev_kv).cloned();
         self.events.push(Event { kind: EventType::Put, kv, prev_kv: previous });
         Ok(PutResponse { prev_kv })
     }
 
-    fn delete(&mut self, request: &DeleteRangeRequest) -> Result<DeleteRangeResponse, Refusal> {
+    fn delete(&mut self, request: &DeleteRangeRequest) -> Result<DeleteRangeResponse, ApplyError> {
         let all = RangeRequest::new(request.range.clone());
         let at = ReadPoint { revision: self.revision(), ..self.at };
         let doomed = range(self.state, &all, at)?.kvs;
@@ -285,7 +285,7 @@ impl<V: View> Txn<'_, '_, V> {
             let record = encode_record(&previous);
             let (key, _) = self.record_change(EventType::Delete, &tombstone(previous.key, 0));
             self.content = self.content.wrapping_sub(record_hash(&key, &record));
-            self.state.delete(Space::Latest, key.clone());
+            self.state.delete(Keyspace::Latest, key.clone());
             leases::attach(self.state, &key, previous.lease, 0);
             let previous = KeyValue { key: key.clone(), ..previous };
             let kv = tombstone(key, self.at.revision + 1);
@@ -300,10 +300,10 @@ impl<V: View> Txn<'_, '_, V> {
         let Encoded { change, key, record } = Encoded::new(kind, kv);
         // Far fewer than 2^32 changes fit into memory.
         let sub = self.events.len() as u32;
-        let moment = Moment { revision: self.at.revision + 1, sub };
+        let moment = SubRevision { revision: self.at.revision + 1, sub };
         let place = Bytes::copy_from_slice(&moment.encode());
-        self.state.put(Space::History, place, change);
-        self.state.put(Space::Index, index_key(&key, moment), mark(kind));
+        self.state.put(Keyspace::History, place, change);
+        self.state.put(Keyspace::Index, index_key(&key, moment), mark(kind));
         (key, record)
     }
 }

@@ -6,23 +6,26 @@ use bytes::Bytes;
 
 use super::codec::{COUNTERS_KEY, Counters};
 use super::hash::record_hash;
-use crate::backend::Space;
-use crate::image::read_image;
+use crate::backend::Keyspace;
+use crate::image::read_snapshot_file;
 use crate::types::Revision;
 
 /// Checks an image's checksum, its version and its content hash, and returns its revision. `meta`
-/// gets the records of [`Space::Meta`].
+/// gets the records of [`Keyspace::Meta`].
 ///
 /// # Errors
 /// [`io::ErrorKind::Unsupported`] for a version that this binary does not read; else when the image
 /// is damaged or cannot be read.
-pub fn verify_image(from: impl Read, mut meta: impl FnMut(Bytes, Bytes)) -> io::Result<Revision> {
+pub fn verify_snapshot_file(
+    from: impl Read,
+    mut meta: impl FnMut(Bytes, Bytes),
+) -> io::Result<Revision> {
     let (mut content, mut counters) = (0_u64, None);
-    read_image(from, |space, key, value| {
+    read_snapshot_file(from, |space, key, value| {
         match space {
-            Space::Latest => content = content.wrapping_add(record_hash(&key, &value)),
-            Space::Meta if key == COUNTERS_KEY => counters = Some(value),
-            Space::Meta => meta(key, value),
+            Keyspace::Latest => content = content.wrapping_add(record_hash(&key, &value)),
+            Keyspace::Meta if key == COUNTERS_KEY => counters = Some(value),
+            Keyspace::Meta => meta(key, value),
             _ => {}
         }
         Ok(())

@@ -48,16 +48,16 @@ fn the_version_only_rises_and_an_unknown_one_stops_the_replica() {
 fn a_newer_state_and_a_newer_image_are_refused() {
     let mut rig = Rig::new();
     let revision = rig.put("a", "1");
-    assert_eq!(verify_image(image(&rig).as_slice(), |_, _| {}).unwrap(), revision);
+    assert_eq!(verify_snapshot_file(image(&rig).as_slice(), |_, _| {}).unwrap(), revision);
     let mut newer = image(&rig);
     newer[7] = b'2';
-    let error = verify_image(newer.as_slice(), |_, _| {}).unwrap_err();
+    let error = verify_snapshot_file(newer.as_slice(), |_, _| {}).unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::Unsupported);
 
     let backend = Arc::clone(rig.machine.backend());
     let mut counters = Counters::load(&backend.view()).unwrap();
     counters.upgrade(NEWEST_VERSION + 1);
-    let op = (Space::Meta, COUNTERS_KEY.into(), Some(counters.encode_to_vec().into()));
+    let op = (Keyspace::Meta, COUNTERS_KEY.into(), Some(counters.encode_to_vec().into()));
     backend.commit(Batch { ops: vec![op] }).unwrap();
     let error = rig.machine.reload().unwrap_err();
     assert!(error.to_string().contains("use a newer release"), "{error}");
@@ -95,7 +95,7 @@ fn request_ids_outlast_a_burst_and_expire_by_age() {
         std::ops::ControlFlow::Continue(())
     };
     let view = rig.machine.backend().view();
-    view.scan(Space::Requests, &[], None, crate::Direction::Forward, &mut count).unwrap();
+    view.scan(Keyspace::Requests, &[], None, crate::Direction::Forward, &mut count).unwrap();
     assert_eq!(records, 2 * REQUEST_IDS_KEPT, "the burst has drained");
 }
 
