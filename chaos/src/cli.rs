@@ -8,10 +8,10 @@ use anyhow::{Context as _, Result, bail};
 use clap::{Args, Parser, Subcommand};
 use quorate_testkit::Options;
 
-use crate::disk::Names;
+use crate::disk::NameDurability;
 use crate::evidence::Evidence;
-use crate::failover::{self, How};
-use crate::plan::{Abilities, Ability, Plan, SCENARIOS, SHORTEST_STEP};
+use crate::failover::{self, FailureMode};
+use crate::plan::{Capabilities, Capability, Plan, SCENARIOS, SHORTEST_STEP};
 use crate::report::verdict_lines;
 use crate::run::{Cluster, Config, run};
 use crate::verdicts;
@@ -61,7 +61,7 @@ struct Run {
     /// Fault groups for random steps [default: all but members, disks and clock; with --random,
     /// all]
     #[arg(long, value_enum, value_delimiter = ',', conflicts_with_all = ["plan", "scenario"])]
-    faults: Vec<Ability>,
+    faults: Vec<Capability>,
     /// Seed of the random number generator [default: random; the seed is printed]
     #[arg(long)]
     seed: Option<u64>,
@@ -73,7 +73,7 @@ struct Run {
     /// With --cluster: the fault groups to allow (processes, nodes, pods). Leadership transfers are
     /// always allowed
     #[arg(long, value_enum, value_delimiter = ',', requires = "cluster")]
-    allow: Vec<Ability>,
+    allow: Vec<Capability>,
     /// Number of masters
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
     masters: u16,
@@ -134,7 +134,7 @@ struct Failover {
     kills: u32,
     /// How the leader fails; a comma-separated list
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,terminate,cut")]
-    how: Vec<How>,
+    how: Vec<FailureMode>,
     /// Also measure this system, in the same run and with the same client
     #[arg(long)]
     peer: Option<Peer>,
@@ -170,14 +170,14 @@ impl Failover {
             versus: self.versus,
             pods: !self.no_pods,
         };
-        let figures = failover::measure(&options).await?;
+        let results = failover::measure(&options).await?;
         if let Some(path) = &self.json {
-            std::fs::write(path, serde_json::to_vec_pretty(&figures)?)
+            std::fs::write(path, serde_json::to_vec_pretty(&results)?)
                 .with_context(|| format!("failed to write {}", path.display()))?;
         }
-        print!("{}", figures.table());
+        print!("{}", results.table());
         let Some(limit) = self.max_ratio else { return Ok(ExitCode::SUCCESS) };
-        let ratios = figures.ratios();
+        let ratios = results.ratios();
         let within =
             !ratios.is_empty() && ratios.iter().all(|(_, own, other)| own / other <= limit);
         println!("{} --max-ratio {limit}", if within { "within" } else { "NOT within" });
@@ -230,17 +230,17 @@ impl Run {
     }
 
     /// The cluster to break, with what its plan `needs`.
-    fn cluster(&self, needs: &Abilities) -> Result<Cluster> {
-        if let Some(folder) = &self.cluster {
+    fn cluster(&self, needs: &Capabilities) -> Result<Cluster> {
+        if let Some(dir) = &self.cluster {
             check_allowed(&self.allow)?;
             let allowed = self.allow.iter().copied().collect();
-            return Ok(Cluster::Running { folder: folder.clone(), allowed });
+            return Ok(Cluster::Running { dir: dir.clone(), allowed });
         }
-        let own_docker = self.own_docker || needs.contains(&Ability::Docker);
+        let own_docker = self.own_docker || needs.contains(&Capability::Docker);
         if own_docker && self.nodes == 0 {
             bail!("--own-docker and Docker faults need nodes; set --nodes to 1 or more");
         }
-        let installed = self.installed || needs.contains(&Ability::Operators);
+        let installed = self.installed || needs.contains(&Capability::Operators);
         if installed && (self.hollow > 0 || self.tls || self.no_links) {
             bail!(
                 "operator faults need --installed, which cannot be combined with --hollow, --tls \
@@ -249,7 +249,7 @@ impl Run {
         }
         let options = Options {
             installed,
-            spare_host: needs.contains(&Ability::Operators),
+            spare_host: needs.contains(&Capability::Operators),
             binary: self.binary.clone(),
             masters: self.masters,
             nodes: self.nodes,
@@ -257,12 +257,16 @@ impl Run {
             hollow: self.hollow,
             insecure: !self.tls && !installed,
             links: !self.no_links,
-            spare_place: needs.contains(&Ability::Members),
+            spare_slot: needs.contains(&Capability::Members),
             first_binary: self.from_binary.clone(),
             ..Options::default()
         };
-        let names = if self.posix_disks { Names::WithDirectory } else { Names::WithFile };
-        Ok(Cluster::Own { options, disks: needs.contains(&Ability::Disks).then_some(names) })
+        let names =
+            if self.posix_disks { NameDurability::WithDirectory } else { NameDurability::WithFile };
+        Ok(Cluster::Temporary {
+            options,
+            disks: needs.contains(&Capability::Disks).then_some(names),
+        })
     }
 
     fn plan(&self, seed: u64) -> Result<Plan> {
@@ -278,7 +282,7 @@ impl Run {
         if steps == 0 {
             bail!("--steps must be at least 1");
         }
-        Ok(Plan::random(seed, steps, &self.abilities()))
+        Ok(Plan::random(seed, steps, &self.capabilities()))
     }
 
     fn duration(&self) -> Option<Duration> {
@@ -286,9 +290,11 @@ impl Run {
     }
 
     /// What random faults may use.
-    fn abilities(&self) -> Abilities {
-        use Ability::{Clock, Disks, Docker, Members, Network, Nodes, Operators, Pods, Processes};
-        let wanted: &[Ability] = match (self.faults.as_slice(), self.random) {
+    fn capabilities(&self) -> Capabilities {
+        use Capability::{
+            Clock, Disks, Docker, Members, Network, Nodes, Operators, Pods, Processes,
+        };
+        let wanted: &[Capability] = match (self.faults.as_slice(), self.random) {
             ([], _) if self.cluster.is_some() => &self.allow,
             ([], false) => &[Processes, Network, Nodes, Pods, Docker, Operators],
             ([], true) => {
@@ -297,7 +303,7 @@ impl Run {
             (named, _) => named,
         };
         let nodes = self.nodes > 0 || self.hollow > 0 || self.cluster.is_some();
-        let possible = |ability: &&Ability| match ability {
+        let possible = |capability: &&Capability| match capability {
             Network => !self.no_links,
             Nodes | Pods => nodes,
             Members => self.masters > 2,
@@ -317,14 +323,14 @@ fn binary(path: &str) -> Result<PathBuf, String> {
 }
 
 /// Of a running cluster, only what can be undone from outside may be broken.
-fn check_allowed(allow: &[Ability]) -> Result<()> {
-    use Ability::{Nodes, Pods, Processes};
-    match allow.iter().find(|ability| !matches!(ability, Nodes | Pods | Processes)) {
+fn check_allowed(allow: &[Capability]) -> Result<()> {
+    use Capability::{Nodes, Pods, Processes};
+    match allow.iter().find(|capability| !matches!(capability, Nodes | Pods | Processes)) {
         None => Ok(()),
-        Some(ability) => bail!(
+        Some(capability) => bail!(
             "--allow: the fault group {} needs a cluster started by the harness (omit --cluster); \
              with --cluster, use processes, nodes or pods",
-            format!("{ability:?}").to_lowercase()
+            format!("{capability:?}").to_lowercase()
         ),
     }
 }
@@ -333,7 +339,7 @@ fn judge(path: &PathBuf) -> Result<ExitCode> {
     let text = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     let evidence: Evidence = serde_json::from_slice(&text)
         .with_context(|| format!("{} is not a valid evidence.json file", path.display()))?;
-    let verdicts = verdicts::judge(&evidence);
+    let verdicts = verdicts::check(&evidence);
     println!("{}", verdict_lines(&verdicts).join("\n"));
     Ok(exit_code(!verdicts::any_violation(&verdicts)))
 }

@@ -17,19 +17,19 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Status, Streaming};
 
-/// How long a connection attempt may take.
-const CONNECT: Duration = Duration::from_millis(300);
-/// How long a server may take to say who leads.
-const STATUS: Duration = Duration::from_millis(500);
-/// The same for a hash of everything, for which it reads its whole history.
-const HASH: Duration = Duration::from_secs(10);
+/// Timeout of a connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of a hash request, for which the server reads its whole history.
+const HASH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a server says of a revision that it has forgotten.
 pub const COMPACTED: &str = "required revision has been compacted";
 
-/// How a write ended.
+/// The outcome of an etcd request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Ended<T> {
+pub enum CallOutcome<T> {
     /// With its answer.
     Done(T),
     /// Certainly not carried out.
@@ -44,12 +44,12 @@ pub enum Ended<T> {
 pub struct Etcd {
     channels: Vec<Channel>,
     current: usize,
-    patience: Duration,
+    request_timeout: Duration,
 }
 
 impl Etcd {
     /// A client of these URLs that begins with the `first`-th, and waits for an answer for
-    /// `patience` at most.
+    /// `request_timeout` at most.
     ///
     /// # Errors
     /// When a URL is malformed.
@@ -57,11 +57,11 @@ impl Etcd {
         urls: &[String],
         tls: Option<&ClientTlsConfig>,
         first: usize,
-        patience: Duration,
+        request_timeout: Duration,
     ) -> Result<Self> {
         ensure!(!urls.is_empty(), "no etcd endpoint given");
         let channels = urls.iter().map(|url| connect(url, tls)).collect::<Result<_>>()?;
-        Ok(Self { channels, current: first % urls.len(), patience })
+        Ok(Self { channels, current: first % urls.len(), request_timeout })
     }
 
     fn channel(&self) -> Channel {
@@ -76,30 +76,30 @@ impl Etcd {
     async fn ended<T>(
         &mut self,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
-    ) -> Ended<T> {
-        match timeout(self.patience, call).await {
-            Ok(Ok(response)) => Ended::Done(response.into_inner()),
+    ) -> CallOutcome<T> {
+        match timeout(self.request_timeout, call).await {
+            Ok(Ok(response)) => CallOutcome::Done(response.into_inner()),
             Ok(Err(status)) => {
                 self.move_on();
                 if certainly_refused(&status) {
-                    Ended::Refused(cause(&status))
+                    CallOutcome::Refused(cause(&status))
                 } else {
-                    Ended::Unknown(cause(&status))
+                    CallOutcome::Unknown(cause(&status))
                 }
             }
             Err(_) => {
                 self.move_on();
-                Ended::Unknown("request timed out".to_owned())
+                CallOutcome::Unknown("request timed out".to_owned())
             }
         }
     }
 
     /// Writes one key; answers with the revision. What was certainly not carried out is sent to
     /// the other endpoints in turn, as every client with several endpoints does.
-    pub async fn put(&mut self, key: &str, value: &str) -> Ended<i64> {
+    pub async fn put(&mut self, key: &str, value: &str) -> CallOutcome<i64> {
         let mut ended = self.put_once(key, value).await;
         for _ in 1..self.channels.len() {
-            if !matches!(ended, Ended::Refused(_)) {
+            if !matches!(ended, CallOutcome::Refused(_)) {
                 break;
             }
             ended = self.put_once(key, value).await;
@@ -107,7 +107,7 @@ impl Etcd {
         ended
     }
 
-    async fn put_once(&mut self, key: &str, value: &str) -> Ended<i64> {
+    async fn put_once(&mut self, key: &str, value: &str) -> CallOutcome<i64> {
         let request = pb::PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
@@ -115,20 +115,22 @@ impl Etcd {
         };
         let mut kv = KvClient::new(self.channel());
         match self.ended(async { kv.put(request).await }).await {
-            Ended::Done(response) => Ended::Done(response.header.unwrap_or_default().revision),
-            Ended::Refused(text) => Ended::Refused(text),
-            Ended::Unknown(text) => Ended::Unknown(text),
+            CallOutcome::Done(response) => {
+                CallOutcome::Done(response.header.unwrap_or_default().revision)
+            }
+            CallOutcome::Refused(text) => CallOutcome::Refused(text),
+            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
         }
     }
 
     /// Carries a transaction out.
-    pub async fn txn(&mut self, request: pb::TxnRequest) -> Ended<pb::TxnResponse> {
+    pub async fn txn(&mut self, request: pb::TxnRequest) -> CallOutcome<pb::TxnResponse> {
         let mut kv = KvClient::new(self.channel());
         self.ended(async { kv.txn(request).await }).await
     }
 
     /// All keys without their values, at a revision; 0 is the present one.
-    pub async fn all_keys(&mut self, revision: i64) -> Ended<pb::RangeResponse> {
+    pub async fn all_keys(&mut self, revision: i64) -> CallOutcome<pb::RangeResponse> {
         let (key, range_end) = (vec![0].into(), vec![0].into());
         let request =
             pb::RangeRequest { key, range_end, revision, keys_only: true, ..Default::default() };
@@ -137,25 +139,25 @@ impl Etcd {
     }
 
     /// Has all that is before a revision forgotten.
-    pub async fn compact(&mut self, revision: i64) -> Ended<pb::CompactionResponse> {
+    pub async fn compact(&mut self, revision: i64) -> CallOutcome<pb::CompactionResponse> {
         let request = pb::CompactionRequest { revision, physical: false };
         let mut kv = KvClient::new(self.channel());
         self.ended(async { kv.compact(request).await }).await
     }
 
     /// Makes a lease of so many seconds; answers with its id and the seconds that it got.
-    pub async fn lease_grant(&mut self, ttl: i64) -> Ended<(i64, i64)> {
+    pub async fn lease_grant(&mut self, ttl: i64) -> CallOutcome<(i64, i64)> {
         let mut leases = LeaseClient::new(self.channel());
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
         match self.ended(async { leases.lease_grant(request).await }).await {
-            Ended::Done(lease) => Ended::Done((lease.id, lease.ttl)),
-            Ended::Refused(text) => Ended::Refused(text),
-            Ended::Unknown(text) => Ended::Unknown(text),
+            CallOutcome::Done(lease) => CallOutcome::Done((lease.id, lease.ttl)),
+            CallOutcome::Refused(text) => CallOutcome::Refused(text),
+            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
         }
     }
 
     /// Renews a lease once; answers whether it was still there.
-    pub async fn lease_keep_alive(&mut self, id: i64) -> Ended<bool> {
+    pub async fn lease_keep_alive(&mut self, id: i64) -> CallOutcome<bool> {
         let mut leases = LeaseClient::new(self.channel());
         // The answer comes before the stream ends.
         let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id });
@@ -164,20 +166,22 @@ impl Etcd {
             Ok(tonic::Response::new(answers.message().await?))
         });
         match renewed.await {
-            Ended::Done(answer) => Ended::Done(answer.is_some_and(|lease| lease.ttl > 0)),
-            Ended::Refused(text) => Ended::Refused(text),
-            Ended::Unknown(text) => Ended::Unknown(text),
+            CallOutcome::Done(answer) => {
+                CallOutcome::Done(answer.is_some_and(|lease| lease.ttl > 0))
+            }
+            CallOutcome::Refused(text) => CallOutcome::Refused(text),
+            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
         }
     }
 
     /// Ends a lease, and with it its keys.
-    pub async fn lease_revoke(&mut self, id: i64) -> Ended<()> {
+    pub async fn lease_revoke(&mut self, id: i64) -> CallOutcome<()> {
         let mut leases = LeaseClient::new(self.channel());
         let request = pb::LeaseRevokeRequest { id };
         match self.ended(async { leases.lease_revoke(request).await }).await {
-            Ended::Done(_) => Ended::Done(()),
-            Ended::Refused(text) => Ended::Refused(text),
-            Ended::Unknown(text) => Ended::Unknown(text),
+            CallOutcome::Done(_) => CallOutcome::Done(()),
+            CallOutcome::Refused(text) => CallOutcome::Refused(text),
+            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
         }
     }
 
@@ -194,8 +198,8 @@ impl Etcd {
         };
         let mut kv = KvClient::new(self.channel());
         match self.ended(async { kv.range(range).await }).await {
-            Ended::Done(response) => Ok(response.count),
-            Ended::Refused(text) | Ended::Unknown(text) => {
+            CallOutcome::Done(response) => Ok(response.count),
+            CallOutcome::Refused(text) | CallOutcome::Unknown(text) => {
                 bail!("failed to count the keys under {prefix}: {text}")
             }
         }
@@ -206,7 +210,7 @@ impl Etcd {
     /// # Errors
     /// When the endpoint does not answer in time; the client has moved on then.
     pub async fn watch(&mut self, prefix: &str, start_revision: i64) -> Result<WatchStream> {
-        let opened = timeout(self.patience, self.open_watch(prefix, start_revision)).await;
+        let opened = timeout(self.request_timeout, self.open_watch(prefix, start_revision)).await;
         let error = match opened {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error,
@@ -248,7 +252,7 @@ impl Etcd {
     /// When it does not answer in time.
     pub async fn status(url: &str) -> Result<pb::StatusResponse> {
         let mut maintenance = MaintenanceClient::new(connect(url, None)?);
-        let status = timeout(STATUS, maintenance.status(pb::StatusRequest {})).await??;
+        let status = timeout(STATUS_TIMEOUT, maintenance.status(pb::StatusRequest {})).await??;
         Ok(status.into_inner())
     }
 
@@ -262,7 +266,8 @@ impl Etcd {
         revision: i64,
     ) -> Result<pb::HashKvResponse> {
         let mut maintenance = MaintenanceClient::new(connect(url, tls)?);
-        let hash = timeout(HASH, maintenance.hash_kv(pb::HashKvRequest { revision })).await??;
+        let hash =
+            timeout(HASH_TIMEOUT, maintenance.hash_kv(pb::HashKvRequest { revision })).await??;
         Ok(hash.into_inner())
     }
 }
@@ -272,7 +277,7 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Channel> {
     if let Some(tls) = tls {
         endpoint = endpoint.tls_config(tls.clone())?;
     }
-    Ok(endpoint.connect_timeout(CONNECT).tcp_nodelay(true).connect_lazy())
+    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy())
 }
 
 /// What a server says, or what has happened to the connection.

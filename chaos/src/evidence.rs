@@ -28,18 +28,18 @@ pub struct Evidence {
     pub watches: Vec<WatchLog>,
     /// Reads of all keys at one revision.
     #[serde(default)]
-    pub readings: Vec<Reading>,
+    pub readings: Vec<RevisionRead>,
     /// Compactions that were asked for.
     #[serde(default)]
     pub compactions: Vec<Compaction>,
     /// Contents of all members, each at one revision.
     pub members: Vec<MemberContents>,
     /// What masters said of themselves, in order of time.
-    pub masters: Vec<MasterSighting>,
+    pub masters: Vec<MasterObservation>,
     /// Writes of leader work that masters applied.
     pub fenced: Vec<FencedWrite>,
     /// Pods, in order of revision.
-    pub pods: Vec<PodSighting>,
+    pub pods: Vec<PodObservation>,
     /// What nodes offer to pods.
     pub nodes: BTreeMap<String, Resources>,
     /// Containers, sampled over time.
@@ -55,7 +55,7 @@ pub struct Evidence {
     pub traffic: Vec<TrafficWindow>,
     /// Processes that did not run after a step that gave them no reason to end.
     #[serde(default)]
-    pub ends: Vec<StepEnds>,
+    pub ends: Vec<StepExits>,
     /// What the logs of masters and agents say of panics, one entry for each log.
     #[serde(default)]
     pub panics: Vec<Panics>,
@@ -64,10 +64,10 @@ pub struct Evidence {
     pub quiet: Vec<QuietStep>,
     /// Who held locks.
     #[serde(default)]
-    pub held: Vec<Held>,
+    pub held: Vec<LockHold>,
     /// What was written under locks.
     #[serde(default)]
-    pub guarded: Vec<Guarded>,
+    pub guarded: Vec<GuardedWrite>,
     /// Jobs that are complete.
     #[serde(default)]
     pub jobs: Vec<JobCount>,
@@ -170,9 +170,9 @@ impl WatchLog {
     }
 }
 
-/// A read of all keys at one revision, with its answer.
+/// A read of all keys at one revision, with its result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reading {
+pub struct RevisionRead {
     /// When it was sent.
     pub sent: Nanos,
     /// When the answer came.
@@ -221,9 +221,9 @@ impl MemberContents {
     }
 }
 
-/// What a master said of itself.
+/// The status that a master reported at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MasterSighting {
+pub struct MasterObservation {
     /// When.
     pub at: Nanos,
     /// Which master.
@@ -327,7 +327,7 @@ pub struct Resources {
 
 /// A pod at one revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PodSighting {
+pub struct PodObservation {
     /// Revision of the change.
     pub revision: u64,
     /// The pod's identity.
@@ -404,9 +404,9 @@ pub struct TrafficWindow {
     pub late_ms: u64,
 }
 
-/// Who had ended by itself after a step in which no disk failed.
+/// The processes that exited unexpectedly after a step without disk faults.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StepEnds {
+pub struct StepExits {
     /// The faults.
     pub faults: String,
     /// The processes.
@@ -436,9 +436,9 @@ pub struct QuietStep {
     pub late_ms: u64,
 }
 
-/// Somebody held a lock.
+/// One client's tenure of a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Held {
+pub struct LockHold {
     /// Which lock.
     pub lock: String,
     /// The revision at which it was taken.
@@ -455,7 +455,7 @@ pub struct Held {
 
 /// A write that was acknowledged under a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Guarded {
+pub struct GuardedWrite {
     /// Which lock.
     pub lock: String,
     /// The holder's token.

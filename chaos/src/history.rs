@@ -44,25 +44,25 @@ pub struct Operation<I, O> {
     pub output: Option<O>,
 }
 
-/// A growing history that many clients write to.
+/// An append-only log of operations, shared by many clients.
 #[derive(Debug)]
-pub struct History<I, O> {
+pub struct OperationLog<I, O> {
     operations: Arc<Mutex<Vec<Operation<I, O>>>>,
 }
 
-impl<I, O> Clone for History<I, O> {
+impl<I, O> Clone for OperationLog<I, O> {
     fn clone(&self) -> Self {
         Self { operations: Arc::clone(&self.operations) }
     }
 }
 
-impl<I, O> Default for History<I, O> {
+impl<I, O> Default for OperationLog<I, O> {
     fn default() -> Self {
         Self { operations: Arc::default() }
     }
 }
 
-impl<I, O> History<I, O> {
+impl<I, O> OperationLog<I, O> {
     /// Adds an operation.
     pub fn push(&self, operation: Operation<I, O>) {
         self.lock().push(operation);

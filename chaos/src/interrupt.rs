@@ -5,8 +5,8 @@ use anyhow::{Context as _, Result};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Exit code after a second signal: the shell's for SIGINT.
-const AT_ONCE: i32 = 130;
+/// Exit code after a second signal; shells use it for SIGINT.
+const FORCED_EXIT_CODE: i32 = 130;
 
 /// Cancelled by the first signal; the second ends the process at once.
 ///
@@ -33,7 +33,7 @@ pub(crate) fn token() -> Result<CancellationToken> {
             _ = interrupt.recv() => {}
             _ = terminate.recv() => {}
         }
-        std::process::exit(AT_ONCE);
+        std::process::exit(FORCED_EXIT_CODE);
     });
     Ok(token)
 }

@@ -11,10 +11,10 @@ pub const LEVELS: &str = "info,quorate::audit=off,openraft=error,h2=warn,hyper=w
 
 const FENCE: &str = "quorate_raftstore::fence:";
 
-/// Adds all that the logs in the cluster's folder tell. A process whose log cannot be read tells
+/// Adds all that the logs in the cluster's directory tell. A process whose log cannot be read tells
 /// nothing.
-pub fn read(folder: &Path, evidence: &mut Evidence) {
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+pub fn read(dir: &Path, evidence: &mut Evidence) {
+    for entry in std::fs::read_dir(dir).into_iter().flatten().flatten() {
         let Ok(log) = std::fs::read(entry.path().join("log")) else { continue };
         let process = entry.file_name().to_string_lossy().into_owned();
         let text = String::from_utf8_lossy(&log);
@@ -42,7 +42,7 @@ fn decision(master: &str, line: &str) -> Option<FencedWrite> {
 fn panics(text: &str) -> Vec<String> {
     let pairs = text.lines().zip(text.lines().skip(1).chain([""]));
     let panics = pairs.filter(|(line, _)| line.contains("panicked at"));
-    panics.map(|(place, message)| format!("{place} {message}")).collect()
+    panics.map(|(location, message)| format!("{location} {message}")).collect()
 }
 
 #[cfg(test)]

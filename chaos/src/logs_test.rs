@@ -2,8 +2,8 @@ use super::*;
 
 #[test]
 fn decisions_and_panics_are_read_and_other_lines_are_not() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let home = folder.path().join("m1");
+    let dir = tempfile::tempdir().expect("a folder");
+    let home = dir.path().join("m1");
     std::fs::create_dir(&home).expect("a folder");
     let log = "2026-11-24T06:00:00.000000Z  INFO quorate: master started\n\
                2026-11-24T06:00:01.000000Z DEBUG quorate_raftstore::fence: leader work \
@@ -16,7 +16,7 @@ fn decisions_and_panics_are_read_and_other_lines_are_not() {
                2026-11-24T06:00:02.000000Z  INFO quorate: going on\n";
     std::fs::write(home.join("log"), log).expect("written");
     let mut evidence = Evidence::default();
-    read(folder.path(), &mut evidence);
+    read(dir.path(), &mut evidence);
     let expected = FencedWrite {
         master: "m1".into(),
         decided_in: 3,

@@ -10,9 +10,9 @@ use crate::history::Nanos;
 pub const BUCKET_MS: u64 = 100;
 const BUCKET: Nanos = BUCKET_MS * 1_000_000;
 
-/// How a call ended.
+/// How a request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum CallKind {
     /// With an answer of the store.
     Answered,
     /// With a definite refusal: no leader, overloaded, …
@@ -51,7 +51,7 @@ impl Meter {
     }
 
     /// Counts one call.
-    pub fn count(&self, sent: Nanos, ended: Nanos, kind: Kind) {
+    pub fn count(&self, sent: Nanos, ended: Nanos, kind: CallKind) {
         let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
         let index = usize::try_from(ended / BUCKET).unwrap_or(0);
         if buckets.len() <= index {
@@ -59,14 +59,14 @@ impl Meter {
         }
         let bucket = &mut buckets[index];
         match kind {
-            Kind::Answered => {
+            CallKind::Answered => {
                 let took = ended.saturating_sub(sent) / 1_000;
                 bucket.answered += 1;
                 bucket.total_us += took;
                 bucket.slowest_us = bucket.slowest_us.max(took);
             }
-            Kind::Refused => bucket.refused += 1,
-            Kind::Unknown => bucket.unknown += 1,
+            CallKind::Refused => bucket.refused += 1,
+            CallKind::Unknown => bucket.unknown += 1,
         }
     }
 

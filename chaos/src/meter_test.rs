@@ -3,10 +3,10 @@ use super::*;
 #[test]
 fn calls_are_counted_where_they_end() {
     let meter = Meter::default();
-    meter.count(0, 50_000_000, Kind::Answered);
-    meter.count(90_000_000, 250_000_000, Kind::Answered);
-    meter.count(0, 250_000_000, Kind::Refused);
-    meter.count(0, 299_000_000, Kind::Unknown);
+    meter.count(0, 50_000_000, CallKind::Answered);
+    meter.count(90_000_000, 250_000_000, CallKind::Answered);
+    meter.count(0, 250_000_000, CallKind::Refused);
+    meter.count(0, 299_000_000, CallKind::Unknown);
     let buckets = meter.buckets();
     assert_eq!(buckets.len(), 3);
     assert_eq!(

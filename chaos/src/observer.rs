@@ -12,22 +12,22 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::evidence::{
-    Container, ContainerSample, Evidence, MarkerRead, MasterSighting, StatusSample,
+    Container, ContainerSample, Evidence, MarkerRead, MasterObservation, StatusSample,
 };
 use crate::history::Clock;
 use crate::run::STATEFUL;
 use crate::target::{Target, has_marker, leads};
 
-/// Pause between two looks at the masters.
-const MASTERS: Duration = Duration::from_millis(100);
-/// Pause between two looks at the containers.
-const CONTAINERS: Duration = Duration::from_millis(1_000);
-/// Pause between two reads of the marker, and between two runs of `quorate status`.
-const PROBES: Duration = Duration::from_millis(1_000);
+/// Interval between status requests to the masters.
+const MASTER_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between container listings.
+const CONTAINER_POLL_INTERVAL: Duration = Duration::from_millis(1_000);
+/// Interval between reads of the marker, and between runs of `quorate status`.
+const PROBE_INTERVAL: Duration = Duration::from_millis(1_000);
 
 #[derive(Debug, Default)]
-struct Seen {
-    masters: Vec<MasterSighting>,
+struct Observations {
+    masters: Vec<MasterObservation>,
     containers: Vec<ContainerSample>,
     marker_reads: Vec<MarkerRead>,
     statuses: Vec<StatusSample>,
@@ -36,7 +36,7 @@ struct Seen {
 /// A running observer.
 #[derive(Debug)]
 pub struct Observer {
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observations>>,
     cancel: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -45,7 +45,7 @@ impl Observer {
     /// Starts looking.
     #[must_use]
     pub fn start(target: &Target, clock: Clock) -> Self {
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(Observations::default()));
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
         // Tasks "observer of masters" and "of containers": who does not answer is not seen.
@@ -65,9 +65,9 @@ impl Observer {
     #[must_use]
     pub fn leadership(&self) -> (u64, String) {
         let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        let term = seen.masters.iter().rev().take(9).map(|sighting| sighting.term).max();
-        let leader = seen.masters.iter().rev().take(30).find(|sighting| sighting.leads);
-        let leader = leader.map_or("nobody", |sighting| sighting.master.as_str());
+        let term = seen.masters.iter().rev().take(9).map(|observation| observation.term).max();
+        let leader = seen.masters.iter().rev().take(30).find(|observation| observation.leads);
+        let leader = leader.map_or("nobody", |observation| observation.master.as_str());
         (term.unwrap_or(0), leader.to_owned())
     }
 
@@ -83,7 +83,12 @@ impl Observer {
     }
 }
 
-async fn masters(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: CancellationToken) {
+async fn masters(
+    target: Target,
+    clock: Clock,
+    seen: Arc<Mutex<Observations>>,
+    cancel: CancellationToken,
+) {
     // One client for as long as the processes stay the same: TLS handshakes are expensive.
     let mut client: Option<(_, Client)> = None;
     while !cancel.is_cancelled() {
@@ -101,7 +106,7 @@ async fn masters(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: C
         // One that is not admitted, for instance because its disk is gone, tells nothing of the
         // cluster.
         let known = statuses.filter(|status| same && is_admitted(status));
-        let sightings = known.map(|status| MasterSighting {
+        let observations = known.map(|status| MasterObservation {
             at: clock.now(),
             pid: pids.get(&status.name).and_then(|pid| u32::try_from(*pid).ok()).unwrap_or(0),
             leads: leads(&status),
@@ -109,18 +114,23 @@ async fn masters(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: C
             revision: status.revision,
             master: status.name,
         });
-        let sightings: Vec<_> = sightings.collect();
-        seen.lock().unwrap_or_else(PoisonError::into_inner).masters.extend(sightings);
-        tokio::time::sleep(MASTERS).await;
+        let observations: Vec<_> = observations.collect();
+        seen.lock().unwrap_or_else(PoisonError::into_inner).masters.extend(observations);
+        tokio::time::sleep(MASTER_POLL_INTERVAL).await;
     }
 }
 
-async fn markers(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: CancellationToken) {
+async fn markers(
+    target: Target,
+    clock: Clock,
+    seen: Arc<Mutex<Observations>>,
+    cancel: CancellationToken,
+) {
     while !cancel.is_cancelled() {
         let reads = target.masters().into_iter().map(|master| read_marker(&target, clock, master));
         let reads = join_all(reads).await.into_iter().flatten();
         seen.lock().unwrap_or_else(PoisonError::into_inner).marker_reads.extend(reads);
-        cancel.run_until_cancelled(tokio::time::sleep(PROBES)).await;
+        cancel.run_until_cancelled(tokio::time::sleep(PROBE_INTERVAL)).await;
     }
 }
 
@@ -129,17 +139,23 @@ async fn read_marker(target: &Target, clock: Clock, master: String) -> Option<Ma
     Some(MarkerRead { at: clock.now(), master, found })
 }
 
-async fn statuses(target: Target, clock: Clock, seen: Arc<Mutex<Seen>>, cancel: CancellationToken) {
+async fn statuses(
+    target: Target,
+    clock: Clock,
+    seen: Arc<Mutex<Observations>>,
+    cancel: CancellationToken,
+) {
     while let Some(sample) = cancel.run_until_cancelled(run_status(&target, clock)).await {
         seen.lock().unwrap_or_else(PoisonError::into_inner).statuses.extend(sample);
-        cancel.run_until_cancelled(tokio::time::sleep(PROBES)).await;
+        cancel.run_until_cancelled(tokio::time::sleep(PROBE_INTERVAL)).await;
     }
 }
 
 /// Runs `quorate status`; `None` when the truth changed meanwhile, or it printed no report.
 async fn run_status(target: &Target, clock: Clock) -> Option<StatusSample> {
     let truth = || {
-        let phase = Some(target.notes()).filter(|notes| !notes.masters_change)?.phase;
+        let phase =
+            Some(target.fault_state()).filter(|fault_state| !fault_state.masters_change)?.phase;
         Some((phase, target.cluster().pids().ok()?, target.masters(), target.down()))
     };
     let (before, from) = (truth()?, clock.now());
@@ -165,7 +181,7 @@ fn is_admitted(status: &StatusResponse) -> bool {
 async fn containers(
     target: Target,
     clock: Clock,
-    seen: Arc<Mutex<Seen>>,
+    seen: Arc<Mutex<Observations>>,
     cancel: CancellationToken,
 ) {
     while !cancel.is_cancelled() {
@@ -173,7 +189,7 @@ async fn containers(
         let containers = containers.into_iter().map(container).collect();
         let sample = ContainerSample { at: clock.now(), containers };
         seen.lock().unwrap_or_else(PoisonError::into_inner).containers.push(sample);
-        tokio::time::sleep(CONTAINERS).await;
+        tokio::time::sleep(CONTAINER_POLL_INTERVAL).await;
     }
 }
 

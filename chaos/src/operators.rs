@@ -18,15 +18,15 @@ use serde_json::json;
 use tokio::process::Child;
 
 use crate::evidence::CheckKind;
-use crate::faults::{self, Mend};
-use crate::plan::{Direction, Fault, From, Who};
+use crate::faults::{self, Heal};
+use crate::plan::{Direction, Fault, PartitionFrom, Selector};
 use crate::target::Target;
 
 /// Timeout for a master to start, or to catch up.
-const RECOVERY: Duration = Duration::from_secs(30);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for an agent to reconnect after an earlier fault. Its node is Ready before that, and a
 /// clone that connects first is rightly accepted.
-const RECONNECT: Duration = Duration::from_secs(3);
+const RECONNECT_DELAY: Duration = Duration::from_secs(3);
 /// Flags that differ from those of the cluster.
 const OTHER_OPTIONS: [(&str, &str); 2] =
     [("--pod-cidr", "10.160.0.0/16"), ("--service-cidr", "10.224.0.0/16")];
@@ -53,36 +53,36 @@ pub enum Undo {
 /// Injects a fault, and returns its victims.
 ///
 /// # Errors
-/// When it cannot be injected; `mends` then holds what must be healed.
-pub(crate) async fn strike(
+/// When it cannot be injected; `heals` then holds what must be healed.
+pub(crate) async fn inject(
     target: &Target,
     fault: &Fault,
     random: &mut StdRng,
-    mends: &mut Vec<Mend>,
+    heals: &mut Vec<Heal>,
 ) -> Result<Vec<String>> {
     // Each of these is the one fault that the cluster tolerates.
-    target.wait_caught_up(&target.masters(), RECOVERY).await?;
-    let mut one = async |who: &Who| {
+    target.wait_caught_up(&target.masters(), RECOVERY_TIMEOUT).await?;
+    let mut one = async |who: &Selector| {
         target.resolve(who, random).await?.pop().context("no process matches the fault's target")
     };
     let victim = match fault {
         Fault::EmptyDisk { who, first } => {
-            return empty_disk(target, one(who).await?, *first, mends).await;
+            return empty_disk(target, one(who).await?, *first, heals).await;
         }
-        Fault::Distance { round_trip_ms } => return distance(target, *round_trip_ms, mends),
+        Fault::Distance { round_trip_ms } => return distance(target, *round_trip_ms, heals),
         Fault::OldDisk(who) => {
             let name = one(who).await?;
             save_disk(target, &name).await?;
-            mends.push(Mend::Operator(Undo::RollBack(name.clone())));
+            heals.push(Heal::Operator(Undo::RollBack(name.clone())));
             name
         }
         Fault::Reject { who, direction } => {
-            reject(target, one(who).await?, *direction, mends).await?
+            reject(target, one(who).await?, *direction, heals).await?
         }
-        Fault::OtherOptions(who) => other_options(target, one(who).await?, mends).await?,
-        Fault::CutOffBackup(who) => backup(target, one(who).await?, mends).await?,
-        Fault::CloneNode => clone_node(target, one(&Who::Node).await?, mends).await?,
-        Fault::JoinTwice => join_twice(target, one(&Who::Node).await?).await?,
+        Fault::OtherOptions(who) => other_options(target, one(who).await?, heals).await?,
+        Fault::CutOffBackup(who) => backup(target, one(who).await?, heals).await?,
+        Fault::CloneNode => clone_node(target, one(&Selector::Node).await?, heals).await?,
+        Fault::JoinTwice => join_twice(target, one(&Selector::Node).await?).await?,
         other => bail!("{other} is not an operator fault"),
     };
     Ok(vec![victim])
@@ -101,7 +101,7 @@ pub(crate) async fn undo(target: &Target, undo: Undo) -> Result<()> {
             others.into_iter().try_for_each(|other| cluster.start_again(&other))?;
             let written = target.write_without(&name).await;
             stop(target, &name, Signal::SIGKILL).await?;
-            target.notes().empty_disks.remove(&name);
+            target.fault_state().empty_disks.remove(&name);
             restore_disk(target, &name).await?;
             written.map(drop)
         }
@@ -115,7 +115,7 @@ pub(crate) async fn undo(target: &Target, undo: Undo) -> Result<()> {
             // It is about to forget entries that it acknowledged: a quorum without it must hold them.
             target.write_without(&name).await?;
             restore_disk(target, &name).await?;
-            target.wait_caught_up(&[name], RECOVERY).await
+            target.wait_caught_up(&[name], RECOVERY_TIMEOUT).await
         }
         Undo::StopClone(node, agent) => stop_clone(target, &node, *agent).await,
         Undo::Accept(from, to) => {
@@ -134,7 +134,7 @@ pub(crate) async fn check_writes(target: &Target, victim: &str, fault: &str) {
 async fn stop(target: &Target, name: &str, signal: Signal) -> Result<()> {
     // It may have exited by itself.
     drop(target.cluster().signal(name, signal));
-    target.cluster().wait_ended(name).await
+    target.cluster().wait_exited(name).await
 }
 
 async fn restart_with(target: &Target, name: &str, args: &[String]) -> Result<()> {
@@ -144,7 +144,7 @@ async fn restart_with(target: &Target, name: &str, args: &[String]) -> Result<()
 }
 
 fn saved_disk(target: &Target, name: &str) -> PathBuf {
-    target.folder().join(name).join("saved")
+    target.dir().join(name).join("saved")
 }
 
 async fn save_disk(target: &Target, name: &str) -> Result<()> {
@@ -169,7 +169,7 @@ async fn empty_disk(
     target: &Target,
     name: String,
     first: bool,
-    mends: &mut Vec<Mend>,
+    heals: &mut Vec<Heal>,
 ) -> Result<Vec<String>> {
     let victims = if first { target.masters() } else { vec![name.clone()] };
     let saved = async {
@@ -179,22 +179,22 @@ async fn empty_disk(
         save_disk(target, &name).await
     };
     if let Err(error) = saved.await {
-        mends.extend(victims.into_iter().map(Mend::Start));
+        heals.extend(victims.into_iter().map(Heal::Start));
         return Err(error);
     }
-    mends.push(Mend::Operator(Undo::Remount(name.clone())));
+    heals.push(Heal::Operator(Undo::Remount(name.clone())));
     target.wipe(&name)?;
-    target.notes().empty_disks.insert(name.clone());
+    target.fault_state().empty_disks.insert(name.clone());
     target.cluster().start_again(&name)?;
     Ok(vec![name])
 }
 
-fn distance(target: &Target, round_trip_ms: u64, mends: &mut Vec<Mend>) -> Result<Vec<String>> {
+fn distance(target: &Target, round_trip_ms: u64, heals: &mut Vec<Heal>) -> Result<Vec<String>> {
     let rule = Rule { delay: Duration::from_millis(round_trip_ms) / 2, ..Rule::default() };
     let masters = target.masters();
     for from in &masters {
         for to in masters.iter().filter(|to| *to != from) {
-            faults::set(target, from, to, rule, mends)?;
+            faults::set(target, from, to, rule, heals)?;
         }
     }
     Ok(masters)
@@ -204,7 +204,7 @@ async fn reject(
     target: &Target,
     name: String,
     direction: Direction,
-    mends: &mut Vec<Mend>,
+    heals: &mut Vec<Heal>,
 ) -> Result<String> {
     let cluster = target.cluster();
     for other in target.masters().iter().filter(|other| **other != name) {
@@ -212,7 +212,7 @@ async fn reject(
         for (way, from, to) in ways {
             if direction == way || direction == Direction::Both {
                 cluster.host(from)?.reject(cluster.host(to)?, PEER_PORT).await?;
-                mends.push(Mend::Operator(Undo::Accept(from.clone(), to.clone())));
+                heals.push(Heal::Operator(Undo::Accept(from.clone(), to.clone())));
             }
         }
     }
@@ -236,12 +236,12 @@ fn with_other_options(args: &[String]) -> Vec<String> {
 }
 
 /// Restarts a master with other CIDRs, makes it the leader, and has it allocate a ClusterIP.
-async fn other_options(target: &Target, name: String, mends: &mut Vec<Mend>) -> Result<String> {
+async fn other_options(target: &Target, name: String, heals: &mut Vec<Heal>) -> Result<String> {
     let own = target.cluster().command_of(&name)?;
     let other = with_other_options(&own);
-    mends.push(Mend::Operator(Undo::Arguments(name.clone(), own)));
+    heals.push(Heal::Operator(Undo::Arguments(name.clone(), own)));
     restart_with(target, &name, &other).await?;
-    wait_for(&format!("{name} is the leader"), RECOVERY, async || {
+    wait_for(&format!("{name} is the leader"), RECOVERY_TIMEOUT, async || {
         if target.leader().await? != name {
             target.observer()?.transfer_leader(Some(&name)).await?;
         }
@@ -262,14 +262,15 @@ async fn other_options(target: &Target, name: String, mends: &mut Vec<Mend>) -> 
             _ => Ok(()),
         }
     };
-    let (created, _) = wait_for(&format!("{name} creates a Service"), RECOVERY, async || {
-        // That of an earlier attempt whose answer was lost.
-        remove().await?;
-        let created = client.create(&service, &WriteOptions::default()).await?;
-        remove().await?;
-        Ok(created)
-    })
-    .await?;
+    let (created, _) =
+        wait_for(&format!("{name} creates a Service"), RECOVERY_TIMEOUT, async || {
+            // That of an earlier attempt whose answer was lost.
+            remove().await?;
+            let created = client.create(&service, &WriteOptions::default()).await?;
+            remove().await?;
+            Ok(created)
+        })
+        .await?;
     let address = created.value["spec"]["clusterIP"].as_str().unwrap_or_default();
     let failure = (!address.starts_with(SERVICE_PREFIX))
         .then(|| format!("{name} allocated the ClusterIP {address:?} from its own --service-cidr"));
@@ -278,8 +279,8 @@ async fn other_options(target: &Target, name: String, mends: &mut Vec<Mend>) -> 
 }
 
 /// Cuts a master off, writes through the others, and asks that master alone for a snapshot.
-async fn backup(target: &Target, name: String, mends: &mut Vec<Mend>) -> Result<String> {
-    faults::cut(target, &name, From::Masters, Direction::Both, mends)?;
+async fn backup(target: &Target, name: String, heals: &mut Vec<Heal>) -> Result<String> {
+    faults::cut(target, &name, PartitionFrom::Masters, Direction::Both, heals)?;
     let acknowledged = target.write_without(&name).await?;
     let file = target.cluster().file_behind_links()?;
     let master =
@@ -288,10 +289,10 @@ async fn backup(target: &Target, name: String, mends: &mut Vec<Mend>) -> Result<
     let only =
         json!({"cluster_id": file.cluster_id, "masters": [{"name": name, "url": master.url}]});
     std::fs::write(settings.path().join(ClusterFile::FILE_NAME), only.to_string())?;
-    std::os::unix::fs::symlink(target.folder().join("pki"), settings.path().join("pki"))?;
-    let folder = settings.path().display().to_string();
-    let snapshot = format!("{folder}/backup.snapshot");
-    let args = ["snapshot", "save", &snapshot, "--cluster", &folder, "--request-timeout", "3s"];
+    std::os::unix::fs::symlink(target.dir().join("pki"), settings.path().join("pki"))?;
+    let dir = settings.path().display().to_string();
+    let snapshot = format!("{dir}/backup.snapshot");
+    let args = ["snapshot", "save", &snapshot, "--cluster", &dir, "--request-timeout", "3s"];
     let output = target.cluster().quorate(&args).await?;
     let mut failure = None;
     if output.code == Some(0) {
@@ -309,13 +310,13 @@ fn saved_revision(printed: &str) -> Option<u64> {
     rest.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-async fn clone_node(target: &Target, node: String, mends: &mut Vec<Mend>) -> Result<String> {
+async fn clone_node(target: &Target, node: String, heals: &mut Vec<Heal>) -> Result<String> {
     let cluster = target.cluster();
     cluster.wait_ready().await?;
     build_web_image_for(&cluster.host(SPARE_HOST)?.daemon(), WEB_IMAGE).await?;
-    tokio::time::sleep(RECONNECT).await;
+    tokio::time::sleep(RECONNECT_DELAY).await;
     let agent = cluster.clone_node(&node).await?;
-    mends.push(Mend::Operator(Undo::StopClone(node.clone(), Box::new(agent))));
+    heals.push(Heal::Operator(Undo::StopClone(node.clone(), Box::new(agent))));
     Ok(node)
 }
 

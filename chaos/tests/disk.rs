@@ -7,16 +7,16 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_chaos::disk::{Disk, Names, Trouble};
+use quorate_chaos::disk::{Disk, DiskFault, NameDurability};
 use quorate_chaos::plan::Torn;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 fn disk() -> (tempfile::TempDir, Disk) {
-    let folder = tempfile::tempdir().expect("a directory");
-    fs::write(folder.path().join("there before"), "text").expect("written");
-    let disk = Disk::mount(folder.path(), Names::WithDirectory);
-    (folder, disk.expect("mounting needs root and /dev/fuse"))
+    let dir = tempfile::tempdir().expect("a directory");
+    fs::write(dir.path().join("there before"), "text").expect("written");
+    let disk = Disk::mount(dir.path(), NameDurability::WithDirectory);
+    (dir, disk.expect("mounting needs root and /dev/fuse"))
 }
 
 fn append(path: &Path) -> File {
@@ -25,8 +25,8 @@ fn append(path: &Path) -> File {
 
 #[test]
 fn files_are_files_until_the_power_fails() {
-    let (folder, disk) = disk();
-    let at = folder.path();
+    let (dir, disk) = disk();
+    let at = dir.path();
     assert_eq!(fs::read_to_string(at.join("there before")).expect("read"), "text");
     fs::create_dir(at.join("d")).expect("made");
     let path = at.join("d/log");
@@ -49,22 +49,22 @@ fn files_are_files_until_the_power_fails() {
 
 #[test]
 fn troubles_come_and_go() {
-    let (folder, disk) = disk();
-    let mut file = append(&folder.path().join("f"));
+    let (dir, disk) = disk();
+    let mut file = append(&dir.path().join("f"));
     let code = |result: std::io::Result<()>| result.map_err(|error| error.raw_os_error());
-    disk.trouble(Trouble::SyncsFail);
+    disk.inject(DiskFault::SyncsFail);
     file.write_all(b"lost").expect("written");
     assert_eq!(code(file.sync_all()), Err(Some(5)), "EIO");
-    disk.trouble(Trouble::WritesFail);
+    disk.inject(DiskFault::WritesFail);
     assert_eq!(code(file.write_all(b"x")), Err(Some(5)), "EIO");
     disk.heal();
-    disk.trouble(Trouble::Full { room: 3 });
+    disk.inject(DiskFault::Full { room: 3 });
     file.write_all(b"abc").expect("fits");
     assert_eq!(code(file.write_all(b"d")), Err(Some(28)), "ENOSPC");
-    let free = nix::sys::statvfs::statvfs(folder.path()).expect("statfs").blocks_available();
+    let free = nix::sys::statvfs::statvfs(dir.path()).expect("statfs").blocks_available();
     assert_eq!(free, 0);
     disk.heal();
-    disk.trouble(Trouble::SlowSyncs(Duration::from_millis(60)));
+    disk.inject(DiskFault::SlowSyncs(Duration::from_millis(60)));
     let start = std::time::Instant::now();
     file.sync_all().expect("synced");
     assert!(start.elapsed() >= Duration::from_millis(60));
@@ -72,9 +72,9 @@ fn troubles_come_and_go() {
 
 #[test]
 fn a_disk_that_is_dropped_is_unmounted_even_while_files_are_open() {
-    let (folder, disk) = disk();
-    let _file = append(&folder.path().join("f"));
+    let (dir, disk) = disk();
+    let _file = append(&dir.path().join("f"));
     drop(disk);
-    assert!(!folder.path().join("f").exists());
-    assert_eq!(fs::read_to_string(folder.path().join("there before")).expect("read"), "text");
+    assert!(!dir.path().join("f").exists());
+    assert_eq!(fs::read_to_string(dir.path().join("there before")).expect("read"), "text");
 }

@@ -121,7 +121,7 @@ impl Contents {
     }
 
     /// Flips one bit on the disk.
-    pub(super) fn rot(&mut self, random: &mut impl Rng) -> io::Result<u64> {
+    pub(super) fn flip_bit(&mut self, random: &mut impl Rng) -> io::Result<u64> {
         let offset = random.random_range(0..self.size.max(1));
         let mut byte = [0];
         self.file.read_exact_at(&mut byte, offset)?;

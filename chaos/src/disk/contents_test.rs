@@ -10,9 +10,9 @@ fn lose_all(file: &mut Contents) {
 }
 
 fn file() -> (tempfile::TempDir, Contents) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let contents = Contents::create(&folder.path().join("1")).expect("a file");
-    (folder, contents)
+    let dir = tempfile::tempdir().expect("a folder");
+    let contents = Contents::create(&dir.path().join("1")).expect("a file");
+    (dir, contents)
 }
 
 fn text(contents: &Contents) -> String {
@@ -21,7 +21,7 @@ fn text(contents: &Contents) -> String {
 
 #[test]
 fn a_crash_loses_what_was_not_synced_and_nothing_else() {
-    let (_folder, mut file) = file();
+    let (_dir, mut file) = file();
     file.write(0, b"synced").expect("written");
     file.sync();
     file.write(6, b" and not").expect("written");
@@ -34,7 +34,7 @@ fn a_crash_loses_what_was_not_synced_and_nothing_else() {
 
 #[test]
 fn a_truncation_that_was_not_synced_is_undone_even_when_it_was_written_over() {
-    let (_folder, mut file) = file();
+    let (_dir, mut file) = file();
     file.write(0, b"0123456789").expect("written");
     file.sync();
     file.set_size(3).expect("cut");
@@ -50,7 +50,7 @@ fn a_truncation_that_was_not_synced_is_undone_even_when_it_was_written_over() {
 
 #[test]
 fn what_a_failed_sync_lost_is_shown_until_the_crash_and_saved_by_no_later_sync() {
-    let (_folder, mut file) = file();
+    let (_dir, mut file) = file();
     file.write(0, b"good").expect("written");
     file.sync();
     file.write(4, b"doomed").expect("written");
@@ -67,7 +67,7 @@ fn torn(torn: Torn, write: &[u8]) -> (BTreeSet<usize>, BTreeSet<usize>) {
     let whole = [b"kept", write].concat();
     let (mut kept, mut sizes) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..60 {
-        let (_folder, mut file) = file();
+        let (_dir, mut file) = file();
         file.write(0, b"kept").expect("written");
         file.sync();
         file.write(4, write).expect("written");

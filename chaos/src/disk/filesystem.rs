@@ -17,15 +17,15 @@ use nix::errno::Errno;
 use super::Shared;
 use super::tree::{Kind, Tree};
 
-/// The kernel remembers nothing: after a crash, names and sizes are others.
-const FORGET: Duration = Duration::ZERO;
+/// The kernel must not cache entries or attributes, because a simulated crash changes them.
+const CACHE_TTL: Duration = Duration::ZERO;
 /// Size of a block of the disk.
 const BLOCK: u32 = 4096;
 /// Blocks of the disk.
 const BLOCKS: u64 = 16 << 20;
 
-/// A [`Tree`] for the kernel.
-pub(super) struct Served(pub(super) Arc<Shared>);
+/// Serves a [`Tree`] to the kernel through FUSE.
+pub(super) struct FuseDisk(pub(super) Arc<Shared>);
 
 type Result<T> = std::result::Result<T, Errno>;
 
@@ -58,7 +58,7 @@ fn attributes(tree: &Tree, number: u64) -> Result<FileAttr> {
     })
 }
 
-impl Served {
+impl FuseDisk {
     fn tree(&self) -> MutexGuard<'_, Tree> {
         // A panic in one call leaves the tree between two changes at worst, as a crash would.
         self.0.tree.lock().unwrap_or_else(PoisonError::into_inner)
@@ -68,7 +68,7 @@ impl Served {
     fn entry(&self, reply: ReplyEntry, change: impl FnOnce(&mut Tree) -> Result<u64>) {
         let mut tree = self.tree();
         match change(&mut tree).and_then(|number| attributes(&tree, number)) {
-            Ok(attributes) => reply.entry(&FORGET, &attributes, Generation(0)),
+            Ok(attributes) => reply.entry(&CACHE_TTL, &attributes, Generation(0)),
             Err(errno) => reply.error(code(errno)),
         }
     }
@@ -81,7 +81,7 @@ impl Served {
     }
 
     /// Takes `bytes` of the room that is left.
-    fn take_room(&self, bytes: u64) -> Result<()> {
+    fn reserve_space(&self, bytes: u64) -> Result<()> {
         let room = &self.0.room;
         let taken = room.fetch_update(Relaxed, Relaxed, |left| match left {
             u64::MAX => Some(left),
@@ -99,7 +99,7 @@ impl Served {
             Kind::File(contents) => contents.size(),
             Kind::Directory { .. } => return Err(Errno::EISDIR),
         };
-        self.take_room((offset + data.len() as u64).saturating_sub(size))?;
+        self.reserve_space((offset + data.len() as u64).saturating_sub(size))?;
         tree.write(number, offset, data)
     }
 
@@ -121,14 +121,14 @@ fn permissions(mode: u32) -> u16 {
     u16::try_from(mode & 0o7777).unwrap_or(0o600)
 }
 
-impl Filesystem for Served {
+impl Filesystem for FuseDisk {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         self.entry(reply, |tree| tree.lookup(parent.0, name));
     }
 
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         match attributes(&self.tree(), number.0) {
-            Ok(attributes) => reply.attr(&FORGET, &attributes),
+            Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(errno) => reply.error(code(errno)),
         }
     }
@@ -156,7 +156,7 @@ impl Filesystem for Served {
         let changed = sized
             .and_then(|()| mode.map_or(Ok(()), |mode| tree.set_mode(number.0, permissions(mode))));
         match changed.and_then(|()| attributes(&tree, number.0)) {
-            Ok(attributes) => reply.attr(&FORGET, &attributes),
+            Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(errno) => reply.error(code(errno)),
         }
     }
@@ -227,7 +227,7 @@ impl Filesystem for Served {
         match created {
             Ok(attributes) => {
                 let (handle, flags) = (FileHandle(attributes.ino.0), FopenFlags::empty());
-                reply.created(&FORGET, &attributes, Generation(0), handle, flags);
+                reply.created(&CACHE_TTL, &attributes, Generation(0), handle, flags);
             }
             Err(errno) => reply.error(code(errno)),
         }

@@ -1,7 +1,7 @@
 //! Simulated disk for fault injection: a FUSE file system that holds a master's data directory.
 //!
 //! It tracks what would survive a power loss: the bytes of each file as of its last `fsync` or
-//! `fdatasync`, and the directory entries according to [`Names`].
+//! `fdatasync`, and the directory entries according to [`NameDurability`].
 
 mod contents;
 mod filesystem;
@@ -19,9 +19,9 @@ use fuser::{BackgroundSession, Config, MountOption};
 use rand::Rng;
 
 use crate::plan::Torn;
-use filesystem::Served;
+use filesystem::FuseDisk;
 pub use mounts::unmount_stale;
-pub use tree::Names;
+pub use tree::NameDurability;
 use tree::Tree;
 
 /// Calls that the disk serves at a time: a slow sync delays no read.
@@ -39,9 +39,9 @@ struct Shared {
     room: AtomicU64,
 }
 
-/// What ails a disk.
+/// A fault of a simulated disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Trouble {
+pub enum DiskFault {
     /// Each sync fails with EIO, and loses what it should have written.
     SyncsFail,
     /// Each write fails with EIO.
@@ -62,7 +62,7 @@ pub struct Disk {
     shared: Arc<Shared>,
     /// `None` only while it is dropped.
     session: Option<BackgroundSession>,
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
 }
 
 impl Disk {
@@ -72,9 +72,9 @@ impl Disk {
     /// # Errors
     /// When the directory cannot be read, or nothing can be mounted: that needs `/dev/fuse` and
     /// the right to mount.
-    pub fn mount(at: &Path, names: Names) -> Result<Self> {
-        let folder = tempfile::Builder::new().prefix("quorate-disk-").tempdir()?;
-        let mut tree = Tree::new(folder.path(), names)?;
+    pub fn mount(at: &Path, names: NameDurability) -> Result<Self> {
+        let dir = tempfile::Builder::new().prefix("quorate-disk-").tempdir()?;
+        let mut tree = Tree::new(dir.path(), names)?;
         tree.import(at).with_context(|| format!("failed to copy {}", at.display()))?;
         let shared = Arc::new(Shared {
             tree: Mutex::new(tree),
@@ -91,14 +91,14 @@ impl Disk {
             MountOption::NoAtime,
         ];
         config.n_threads = Some(THREADS);
-        let served = Served(Arc::clone(&shared));
+        let served = FuseDisk(Arc::clone(&shared));
         let session = fuser::spawn_mount(served, at, &config).with_context(|| {
             format!(
                 "failed to mount a simulated disk at {} (needs root and /dev/fuse)",
                 at.display()
             )
         })?;
-        Ok(Self { at: at.to_owned(), shared, session: Some(session), _folder: folder })
+        Ok(Self { at: at.to_owned(), shared, session: Some(session), _dir: dir })
     }
 
     fn tree(&self) -> MutexGuard<'_, Tree> {
@@ -123,8 +123,8 @@ impl Disk {
     ///
     /// # Errors
     /// When the files behind the disk cannot be changed.
-    pub fn rot(&self, random: &mut impl Rng) -> Result<Option<String>> {
-        Ok(self.tree().rot(random)?)
+    pub fn flip_bit(&self, random: &mut impl Rng) -> Result<Option<String>> {
+        Ok(self.tree().flip_bit(random)?)
     }
 
     /// Number of syncs so far.
@@ -133,21 +133,21 @@ impl Disk {
         self.shared.syncs.load(Relaxed)
     }
 
-    /// Begins a trouble.
-    pub fn trouble(&self, trouble: Trouble) {
+    /// Begins a fault.
+    pub fn inject(&self, disk_fault: DiskFault) {
         let shared = &self.shared;
-        match trouble {
-            Trouble::SyncsFail => shared.syncs_fail.store(true, Relaxed),
-            Trouble::WritesFail => shared.writes_fail.store(true, Relaxed),
-            Trouble::Full { room } => shared.room.store(room, Relaxed),
-            Trouble::SlowSyncs(delay) => {
+        match disk_fault {
+            DiskFault::SyncsFail => shared.syncs_fail.store(true, Relaxed),
+            DiskFault::WritesFail => shared.writes_fail.store(true, Relaxed),
+            DiskFault::Full { room } => shared.room.store(room, Relaxed),
+            DiskFault::SlowSyncs(delay) => {
                 let delay = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
                 shared.sync_delay_ms.store(delay, Relaxed);
             }
         }
     }
 
-    /// Ends every trouble.
+    /// Ends every fault.
     pub fn heal(&self) {
         self.shared.syncs_fail.store(false, Relaxed);
         self.shared.writes_fail.store(false, Relaxed);

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, Result};
 use nix::mount::{MntFlags, umount2};
 
-/// Every disk of ours is named so, with the process id of its harness.
-const SOURCE: &str = "quorate-chaos-disk:";
+/// Prefix of a simulated disk's mount source; the harness's process id follows.
+const SOURCE_PREFIX: &str = "quorate-chaos-disk:";
 
 /// The name of this process's disks in the table of mounts.
 pub(super) fn source() -> String {
-    format!("{SOURCE}{}", std::process::id())
+    format!("{SOURCE_PREFIX}{}", std::process::id())
 }
 
 /// Unmounts, whoever still has files open there.
@@ -37,8 +37,8 @@ pub fn unmount_stale() -> Result<Vec<PathBuf>> {
 fn stale(table: &str, alive: impl Fn(u32) -> bool) -> Vec<PathBuf> {
     let mounted = table.lines().filter_map(|line| {
         let mut fields = line.split(' ');
-        let pid = fields.next()?.strip_prefix(SOURCE)?.parse().ok()?;
-        // The table writes a space as \040; folders of ours have none.
+        let pid = fields.next()?.strip_prefix(SOURCE_PREFIX)?.parse().ok()?;
+        // The table writes a space as \040; directories of ours have none.
         (!alive(pid)).then(|| PathBuf::from(fields.next().unwrap_or_default()))
     });
     mounted.collect()

@@ -40,20 +40,20 @@ pub(super) enum Kind {
     },
 }
 
-/// When a new name is on the disk.
+/// When a new directory entry becomes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Names {
+pub enum NameDurability {
     /// When its directory was synced, or the file itself: what the file systems of Linux do.
     WithFile,
     /// When its directory was synced, and not before: all that POSIX promises.
     WithDirectory,
 }
 
-/// A whole disk. The bytes of its files lie in a folder, one file each, by number.
+/// A whole disk. The bytes of its files lie in a directory, one file each, by number.
 #[derive(Debug)]
 pub(super) struct Tree {
-    folder: PathBuf,
-    promised: Names,
+    dir: PathBuf,
+    durability: NameDurability,
     nodes: BTreeMap<u64, Node>,
     next: u64,
 }
@@ -69,11 +69,11 @@ fn directory() -> Kind {
 }
 
 impl Tree {
-    /// An empty disk, whose files lie in `folder`.
-    pub(super) fn new(folder: &Path, promised: Names) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
+    /// An empty disk, whose files lie in `dir`.
+    pub(super) fn new(dir: &Path, durability: NameDurability) -> io::Result<Self> {
+        fs::create_dir_all(dir)?;
         let nodes = BTreeMap::new();
-        let mut tree = Self { folder: folder.to_owned(), promised, nodes, next: ROOT };
+        let mut tree = Self { dir: dir.to_owned(), durability, nodes, next: ROOT };
         tree.insert(directory(), 0o755);
         Ok(tree)
     }
@@ -169,7 +169,7 @@ impl Tree {
     }
 
     pub(super) fn create(&mut self, parent: u64, name: &OsStr, mode: u16) -> Result<u64> {
-        let path = self.folder.join(self.next.to_string());
+        let path = self.dir.join(self.next.to_string());
         let contents = Contents::create(&path).map_err(|error| errno(&error))?;
         self.make(parent, name, Kind::File(contents), mode)
     }
@@ -259,7 +259,7 @@ impl Tree {
             Kind::File(contents) => contents.sync(),
             Kind::Directory { now, on_disk } => on_disk.clone_from(now),
         }
-        if self.promised == Names::WithFile {
+        if self.durability == NameDurability::WithFile {
             self.sync_name(number);
         }
         self.collect();
@@ -323,7 +323,7 @@ impl Tree {
     }
 
     /// Flips a bit in one of the larger files; says which.
-    pub(super) fn rot(&mut self, random: &mut impl Rng) -> io::Result<Option<String>> {
+    pub(super) fn flip_bit(&mut self, random: &mut impl Rng) -> io::Result<Option<String>> {
         use rand::seq::IteratorRandom as _;
         let names = self.nodes.values().filter_map(|node| match &node.kind {
             Kind::Directory { now, .. } => Some(now.iter()),
@@ -339,7 +339,7 @@ impl Tree {
         if contents.size() == 0 {
             return Ok(None);
         }
-        let offset = contents.rot(random)?;
+        let offset = contents.flip_bit(random)?;
         Ok(Some(format!("byte {offset} of {}", name.to_string_lossy())))
     }
 
@@ -357,12 +357,12 @@ impl Tree {
             let below = now.values().chain(on_disk.values());
             look.extend(below.filter(|number| !reached.contains(number)));
         }
-        let folder = self.folder.clone();
+        let dir = self.dir.clone();
         self.nodes.retain(|number, _| {
             let keep = reached.contains(number);
             if !keep {
-                // A directory has no file here; one that cannot be removed goes with the folder.
-                let _ = fs::remove_file(folder.join(number.to_string()));
+                // A directory has no file here; one that cannot be removed goes with the directory.
+                let _ = fs::remove_file(dir.join(number.to_string()));
             }
             keep
         });

@@ -8,13 +8,13 @@ fn lose_all(tree: &mut Tree) {
 }
 
 fn tree() -> (tempfile::TempDir, Tree) {
-    tree_with(Names::WithDirectory)
+    tree_with(NameDurability::WithDirectory)
 }
 
-fn tree_with(names: Names) -> (tempfile::TempDir, Tree) {
-    let folder = tempfile::tempdir().expect("a folder");
-    let tree = Tree::new(folder.path(), names).expect("a tree");
-    (folder, tree)
+fn tree_with(names: NameDurability) -> (tempfile::TempDir, Tree) {
+    let dir = tempfile::tempdir().expect("a folder");
+    let tree = Tree::new(dir.path(), names).expect("a tree");
+    (dir, tree)
 }
 
 fn names(tree: &Tree, number: u64) -> Vec<String> {
@@ -24,7 +24,7 @@ fn names(tree: &Tree, number: u64) -> Vec<String> {
 
 #[test]
 fn a_name_is_on_the_disk_when_its_directory_was_synced() {
-    let (_folder, mut tree) = tree();
+    let (_dir, mut tree) = tree();
     let file = tree.create(ROOT, "kept".as_ref(), 0o644).expect("created");
     tree.write(file, 0, b"text").expect("written");
     tree.sync(ROOT).expect("synced");
@@ -38,7 +38,7 @@ fn a_name_is_on_the_disk_when_its_directory_was_synced() {
 
 #[test]
 fn a_rename_and_a_removal_are_undone_with_everything_below() {
-    let (folder, mut tree) = tree();
+    let (dir, mut tree) = tree();
     let old = tree.make_directory(ROOT, "old".as_ref(), 0o755).expect("made");
     let file = tree.create(old, "f".as_ref(), 0o644).expect("created");
     tree.write(file, 0, b"text").expect("written");
@@ -51,12 +51,12 @@ fn a_rename_and_a_removal_are_undone_with_everything_below() {
     assert_eq!(tree.read(file, 0, 9).expect("read"), b"text");
     tree.unlink(old, "f".as_ref()).expect("removed");
     tree.sync(old).expect("synced");
-    assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 0, "nothing is left of it");
+    assert_eq!(fs::read_dir(dir.path()).expect("a folder").count(), 0, "nothing is left of it");
 }
 
 #[test]
 fn a_file_lives_while_it_is_open_and_under_each_of_its_names() {
-    let (_folder, mut tree) = tree();
+    let (_dir, mut tree) = tree();
     let file = tree.create(ROOT, "one".as_ref(), 0o644).expect("created");
     tree.link(file, ROOT, "two".as_ref()).expect("linked");
     assert_eq!(tree.links(file), 2);
@@ -71,7 +71,7 @@ fn a_file_lives_while_it_is_open_and_under_each_of_its_names() {
 
 #[test]
 fn where_a_file_is_synced_with_its_names_those_above_and_renames_are_too() {
-    let (_folder, mut tree) = tree_with(Names::WithFile);
+    let (_dir, mut tree) = tree_with(NameDurability::WithFile);
     let log = tree.make_directory(ROOT, "log".as_ref(), 0o755).expect("made");
     let file = tree.create(log, "1.tmp".as_ref(), 0o644).expect("created");
     tree.create(log, "2".as_ref(), 0o644).expect("created");

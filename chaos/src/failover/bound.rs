@@ -17,8 +17,8 @@ use super::probe::{Shared, lock};
 use crate::history::Clock;
 use crate::target::Target;
 
-/// Pause between two pods of one client.
-const PAUSE: Duration = Duration::from_millis(60);
+/// Interval between the pod creations of one client.
+const CREATE_INTERVAL: Duration = Duration::from_millis(60);
 /// Clients that create; each begins at another master.
 const CLIENTS: u32 = 3;
 const LABEL: &str = "quorate.dev/failover";
@@ -26,7 +26,7 @@ const LABEL: &str = "quorate.dev/failover";
 pub(super) fn start(
     target: &Target,
     clock: Clock,
-    notes: &Shared,
+    samples: &Shared,
     cancel: &CancellationToken,
     tasks: &mut JoinSet<()>,
 ) -> Result<()> {
@@ -34,7 +34,7 @@ pub(super) fn start(
         let client = target.client(number)?;
         // Tasks "pod creator" and "pod watcher": they end when cancelled.
         tasks.spawn(create(client.clone(), number, clock, cancel.clone()));
-        tasks.spawn(watch(client, clock, Arc::clone(notes), cancel.clone()));
+        tasks.spawn(watch(client, clock, Arc::clone(samples), cancel.clone()));
     }
     Ok(())
 }
@@ -54,11 +54,11 @@ async fn create(client: Client, number: u32, clock: Clock, cancel: CancellationT
         });
         // A creation that fails is not bound: that is all there is to know of it.
         let _ = client.create(&pod, &WriteOptions::default()).await;
-        sleep(PAUSE).await;
+        sleep(CREATE_INTERVAL).await;
     }
 }
 
-async fn watch(client: Client, clock: Clock, notes: Shared, cancel: CancellationToken) {
+async fn watch(client: Client, clock: Clock, samples: Shared, cancel: CancellationToken) {
     let kind = <Pod as Typed>::kind();
     while !cancel.is_cancelled() {
         let options = WatchOptions { labels: LABEL.to_owned(), ..WatchOptions::default() };
@@ -69,7 +69,7 @@ async fn watch(client: Client, clock: Clock, notes: Shared, cancel: Cancellation
             let deleting = pod.value.pointer("/metadata/deletionTimestamp").is_some();
             let created = pod.name.rsplit('-').next().and_then(|text| text.parse().ok());
             let (Some(created), true, false) = (created, bound, deleting) else { continue };
-            lock(&notes).bound.push((created, clock.now()));
+            lock(&samples).bound.push((created, clock.now()));
             let options = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
             let (client, name) = (client.clone(), pod.name);
             // Task "pod deleter": another watcher's may have been quicker.

@@ -4,30 +4,30 @@ use super::*;
 fn percentiles_are_values_that_were_measured() {
     let series = Series {
         system: "quorate".into(),
-        how: How::Kill,
+        how: FailureMode::Kill,
         what: "write".into(),
         millis: (1..=200).rev().map(f64::from).collect(),
     };
     assert_eq!(series.percentile(0.5), 100.0);
     assert_eq!(series.percentile(0.99), 198.0);
     assert_eq!(series.percentile(1.0), 200.0);
-    let figures = Figures { series: vec![series], failed_writes: [("etcd".into(), 3)].into() };
-    let table = figures.table();
+    let results = Results { series: vec![series], failed_writes: [("etcd".into(), 3)].into() };
+    let table = results.table();
     assert!(table.contains("SIGKILL  write"), "{table}");
     assert!(table.contains("etcd: 3 writes failed"), "{table}");
-    let empty = Series { millis: Vec::new(), ..figures.series[0].clone() };
+    let empty = Series { millis: Vec::new(), ..results.series[0].clone() };
     assert!(empty.percentile(0.5).is_nan());
 }
 
 #[test]
 fn medians_of_two_binaries_are_compared() {
-    let mut figures = Figures::default();
+    let mut results = Results::default();
     for millis in [30.0, 10.0, 900.0] {
-        figures.add("quorate", How::Kill, "write", millis);
+        results.add("quorate", FailureMode::Kill, "write", millis);
     }
-    assert!(figures.ratios().is_empty());
-    figures.add("versus", How::Kill, "write", 20.0);
-    figures.add("versus", How::Kill, "watch event", 1.0);
-    assert_eq!(figures.ratios(), [(How::Kill, 30.0, 20.0)]);
-    assert!(figures.table().contains("ratio 1.50"), "{}", figures.table());
+    assert!(results.ratios().is_empty());
+    results.add("versus", FailureMode::Kill, "write", 20.0);
+    results.add("versus", FailureMode::Kill, "watch event", 1.0);
+    assert_eq!(results.ratios(), [(FailureMode::Kill, 30.0, 20.0)]);
+    assert!(results.table().contains("ratio 1.50"), "{}", results.table());
 }

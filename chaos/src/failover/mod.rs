@@ -22,23 +22,23 @@ use crate::interrupt;
 use probe::Probe;
 use system::System;
 
-/// Longest time that is waited for anything.
-const LIMIT: Duration = Duration::from_secs(30);
-/// How long after the first answer the probe goes on looking for failed writes.
-const AFTERMATH: Duration = Duration::from_millis(700);
-/// Kills of one binary's leader before it is the other's turn: the machine's speed drifts.
-const TURN: usize = 5;
+/// Timeout of every wait.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the probe keeps looking for failed writes after the first response.
+const OBSERVATION_PERIOD: Duration = Duration::from_millis(700);
+/// Leader kills before switching to the other binary, because the machine's speed drifts.
+const KILLS_PER_ROUND: usize = 5;
 /// Names in the figures: the binary under test, the one it is compared with, the main delay.
 const QUORATE: &str = "quorate";
 const VERSUS: &str = "versus";
 const WRITE: &str = "write";
 
-/// What happens to the leader.
+/// How the leader fails.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum,
 )]
 #[serde(rename_all = "kebab-case")]
-pub enum How {
+pub enum FailureMode {
     /// SIGKILL.
     Kill,
     /// SIGTERM: a graceful shutdown.
@@ -47,7 +47,7 @@ pub enum How {
     Cut,
 }
 
-impl How {
+impl FailureMode {
     fn name(self) -> &'static str {
         match self {
             Self::Kill => "SIGKILL",
@@ -63,7 +63,7 @@ pub struct Options {
     /// How often, per way.
     pub kills: usize,
     /// What happens to the leader.
-    pub how: Vec<How>,
+    pub how: Vec<FailureMode>,
     /// Measure etcd too?
     pub etcd: bool,
     /// Another binary to measure.
@@ -79,16 +79,16 @@ pub struct Series {
     /// `quorate`, `versus` or `etcd`
     pub system: String,
     /// What happened to the leader.
-    pub how: How,
+    pub how: FailureMode,
     /// What was waited for.
     pub what: String,
     /// Milliseconds.
     pub millis: Vec<f64>,
 }
 
-/// All series of a run.
+/// The measurements of a failover benchmark.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Figures {
+pub struct Results {
     /// One per system, way and goal.
     pub series: Vec<Series>,
     /// Writes that were not acknowledged after an orderly end, by system.
@@ -99,37 +99,38 @@ pub struct Figures {
 ///
 /// # Errors
 /// When a cluster does not come up, or does not recover in time.
-pub async fn measure(options: &Options) -> Result<Figures> {
-    let mut figures = Figures::default();
+pub async fn measure(options: &Options) -> Result<Results> {
+    let mut results = Results::default();
     let interrupted = interrupt::token()?;
     // One for all probes: the name of a pod that an earlier one left says when it was created.
     let clock = Clock::start();
     for how in options.how.iter().take_while(|_| !interrupted.is_cancelled()) {
-        let links = *how == How::Cut;
+        let links = *how == FailureMode::Cut;
         let mut systems = vec![System::quorate(None, links, options.pods).await?];
         if options.versus.is_some() {
             systems.push(System::quorate(options.versus.clone(), links, options.pods).await?);
         }
         let all: Vec<usize> = (1..=options.kills).collect();
         let round = |kills| Round { how: *how, kills, of: options.kills, clock };
-        for kills in all.chunks(if systems.len() > 1 { TURN } else { all.len().max(1) }) {
+        for kills in all.chunks(if systems.len() > 1 { KILLS_PER_ROUND } else { all.len().max(1) })
+        {
             for system in &mut systems {
-                series(system, round(kills), &mut figures, &interrupted).await?;
+                series(system, round(kills), &mut results, &interrupted).await?;
             }
         }
         drop(systems);
         if options.etcd && !interrupted.is_cancelled() {
-            series(&mut System::etcd(links).await?, round(&all), &mut figures, &interrupted)
+            series(&mut System::etcd(links).await?, round(&all), &mut results, &interrupted)
                 .await?;
         }
     }
-    Ok(figures)
+    Ok(results)
 }
 
 /// Consecutive kills of one system's leader.
 #[derive(Clone, Copy)]
 struct Round<'a> {
-    how: How,
+    how: FailureMode,
     /// Their numbers.
     kills: &'a [usize],
     /// The number of the very last.
@@ -140,7 +141,7 @@ struct Round<'a> {
 async fn series(
     system: &mut System,
     Round { how, kills, of, clock }: Round<'_>,
-    figures: &mut Figures,
+    results: &mut Results,
     interrupted: &CancellationToken,
 ) -> Result<()> {
     let probe = Probe::start(system, clock).await?;
@@ -151,13 +152,13 @@ async fn series(
         sleep(Duration::from_millis(pause)).await;
         let leader = system.leader().await?;
         let moment = probe.begin();
-        system.strike(&leader, how).await?;
+        system.inject(&leader, how).await?;
         let what = format!("{} after {} of {leader}", system.name(), how.name());
-        let (seen, _) = wait_for(&what, LIMIT, async || {
+        let (seen, _) = wait_for(&what, WAIT_TIMEOUT, async || {
             probe.seen(moment).context("clients are not served yet")
         })
         .await?;
-        sleep(AFTERMATH).await;
+        sleep(OBSERVATION_PERIOD).await;
         let (gap, failed) = probe.aftermath(moment);
         let delays = [
             ("bound pod", seen.bound),
@@ -168,10 +169,10 @@ async fn series(
         for (what, nanos) in delays {
             nanos
                 .into_iter()
-                .for_each(|nanos| figures.add(system.name(), how, what, millis(nanos)));
+                .for_each(|nanos| results.add(system.name(), how, what, millis(nanos)));
         }
-        if how == How::Terminate {
-            let count = figures.failed_writes.entry(system.name().to_owned()).or_default();
+        if how == FailureMode::Terminate {
+            let count = results.failed_writes.entry(system.name().to_owned()).or_default();
             *count += failed.len() as u64;
             failed.iter().for_each(|why| eprintln!("  a write failed: {why}"));
         }
@@ -185,7 +186,7 @@ async fn series(
             millis(gap),
             failed.len()
         );
-        system.mend(&leader, how).await?;
+        system.heal(&leader, how).await?;
     }
     probe.stop().await;
     Ok(())
@@ -206,12 +207,12 @@ impl Series {
     }
 }
 
-impl Figures {
-    fn find(&self, system: &str, how: How, what: &str) -> Option<usize> {
+impl Results {
+    fn find(&self, system: &str, how: FailureMode, what: &str) -> Option<usize> {
         self.series.iter().position(|s| s.system == system && s.how == how && s.what == what)
     }
 
-    fn add(&mut self, system: &str, how: How, what: &str, millis: f64) {
+    fn add(&mut self, system: &str, how: FailureMode, what: &str, millis: f64) {
         match self.find(system, how, what) {
             Some(at) => self.series[at].millis.push(millis),
             None => {
@@ -223,11 +224,14 @@ impl Figures {
 
     /// Median milliseconds until the next write, of the binary under test and of the other one.
     #[must_use]
-    pub fn ratios(&self) -> Vec<(How, f64, f64)> {
+    pub fn ratios(&self) -> Vec<(FailureMode, f64, f64)> {
         let median =
             |system, how| Some(self.series[self.find(system, how, WRITE)?].percentile(0.5));
         let both = |how| Some((how, median(QUORATE, how)?, median(VERSUS, how)?));
-        [How::Kill, How::Terminate, How::Cut].into_iter().filter_map(both).collect()
+        [FailureMode::Kill, FailureMode::Terminate, FailureMode::Cut]
+            .into_iter()
+            .filter_map(both)
+            .collect()
     }
 
     /// A table for people.

@@ -11,15 +11,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::bound;
 use super::system::System;
-use crate::etcd::{Ended, Etcd, put_of, text};
+use crate::etcd::{CallOutcome, Etcd, put_of, text};
 use crate::history::{Clock, Nanos};
 
 /// Writers and watchers; each begins at another server.
 const CLIENTS: usize = 3;
-/// Pause of a writer between two writes.
-const PAUSE: Duration = Duration::from_millis(2);
-/// How long a client waits for an answer before it turns to the next server.
-const PATIENCE: Duration = Duration::from_millis(150);
+/// Interval between the writes of one writer.
+const WRITE_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a client waits for a response before it tries the next server.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(150);
 const PREFIX: &str = "failover/";
 
 /// A write: when it was sent, and when it ended.
@@ -37,10 +37,9 @@ impl Write {
     }
 }
 
-/// What clients have noted. Times of sending are the writes' values, so that a watcher knows
-/// them.
+/// What the probes have recorded. A write's value is its send time, so that watchers know it.
 #[derive(Debug, Default)]
-pub(super) struct Notes {
+pub(super) struct Samples {
     writes: Vec<Write>,
     /// Sent and seen.
     events: Vec<(Nanos, Nanos)>,
@@ -48,26 +47,26 @@ pub(super) struct Notes {
     pub(super) bound: Vec<(Nanos, Nanos)>,
 }
 
-/// Delays from a moment on.
+/// The time from the leader's failure to the next write, watch event and bound pod.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Seen {
+pub(super) struct Delays {
     pub(super) write: Nanos,
     pub(super) event: Nanos,
     pub(super) bound: Option<Nanos>,
 }
 
-pub(super) type Shared = Arc<Mutex<Notes>>;
+pub(super) type Shared = Arc<Mutex<Samples>>;
 
-pub(super) fn lock(notes: &Mutex<Notes>) -> MutexGuard<'_, Notes> {
+pub(super) fn lock(samples: &Mutex<Samples>) -> MutexGuard<'_, Samples> {
     // Entries are pushed whole: a panic elsewhere leaves no half of one.
-    notes.lock().unwrap_or_else(PoisonError::into_inner)
+    samples.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Running clients.
 #[derive(Debug)]
 pub(super) struct Probe {
     clock: Clock,
-    notes: Shared,
+    samples: Shared,
     pods: bool,
     cancel: CancellationToken,
     tasks: JoinSet<()>,
@@ -75,59 +74,59 @@ pub(super) struct Probe {
 
 impl Probe {
     pub(super) async fn start(system: &System, clock: Clock) -> Result<Self> {
-        let notes = Shared::default();
+        let samples = Shared::default();
         let cancel = CancellationToken::new();
         let mut tasks = JoinSet::new();
         let urls = system.urls()?;
         for number in 0..CLIENTS {
-            let client = Etcd::new(&urls, None, number, PATIENCE)?;
+            let client = Etcd::new(&urls, None, number, REQUEST_TIMEOUT)?;
             // Tasks "writer" and "watcher": they end when cancelled; failures are what is measured.
-            let writer = write(client.clone(), number, clock, Arc::clone(&notes), cancel.clone());
+            let writer = write(client.clone(), number, clock, Arc::clone(&samples), cancel.clone());
             tasks.spawn(writer);
-            tasks.spawn(watch(client, clock, Arc::clone(&notes), cancel.clone()));
+            tasks.spawn(watch(client, clock, Arc::clone(&samples), cancel.clone()));
         }
         let pods = system.pods();
         if let Some(target) = pods {
-            bound::start(target, clock, &notes, &cancel, &mut tasks)?;
+            bound::start(target, clock, &samples, &cancel, &mut tasks)?;
         }
-        Ok(Self { clock, notes, pods: pods.is_some(), cancel, tasks })
+        Ok(Self { clock, samples, pods: pods.is_some(), cancel, tasks })
     }
 
     /// The moment from which on is measured; what was noted before is forgotten.
     pub(super) fn begin(&self) -> Nanos {
-        let mut notes = lock(&self.notes);
-        let keep = notes.writes.len().saturating_sub(50);
-        notes.writes.drain(..keep);
-        notes.events.clear();
-        notes.bound.clear();
+        let mut samples = lock(&self.samples);
+        let keep = samples.writes.len().saturating_sub(50);
+        samples.writes.drain(..keep);
+        samples.events.clear();
+        samples.bound.clear();
         self.clock.now()
     }
 
     /// The delays, once all of them are known. Only what was begun after `moment` counts.
-    pub(super) fn seen(&self, moment: Nanos) -> Option<Seen> {
-        let notes = lock(&self.notes);
+    pub(super) fn seen(&self, moment: Nanos) -> Option<Delays> {
+        let samples = lock(&self.samples);
         let first = |pairs: &[(Nanos, Nanos)]| {
             let later = pairs.iter().filter(|(sent, _)| *sent >= moment);
             later.map(|(_, seen)| seen - moment).min()
         };
-        let writes = notes.writes.iter().filter(|w| w.acknowledged() && w.sent >= moment);
-        Some(Seen {
+        let writes = samples.writes.iter().filter(|w| w.acknowledged() && w.sent >= moment);
+        Some(Delays {
             write: writes.map(|write| write.ended - moment).min()?,
-            event: first(&notes.events)?,
-            bound: if self.pods { Some(first(&notes.bound)?) } else { None },
+            event: first(&samples.events)?,
+            bound: if self.pods { Some(first(&samples.bound)?) } else { None },
         })
     }
 
     /// The longest time without an acknowledgement around `moment`, and why writes that were on
     /// their way then or sent later were not acknowledged, with the milliseconds that they took.
     pub(super) fn aftermath(&self, moment: Nanos) -> (Nanos, Vec<String>) {
-        let notes = lock(&self.notes);
+        let samples = lock(&self.samples);
         let mut acknowledged: Vec<Nanos> =
-            notes.writes.iter().filter(|w| w.acknowledged()).map(|w| w.ended).collect();
+            samples.writes.iter().filter(|w| w.acknowledged()).map(|w| w.ended).collect();
         acknowledged.sort_unstable();
         let before = acknowledged.partition_point(|ended| *ended < moment).saturating_sub(1);
         let gaps = acknowledged[before..].windows(2).map(|pair| pair[1] - pair[0]);
-        let failed = notes.writes.iter().filter(|w| w.ended >= moment).filter_map(|write| {
+        let failed = samples.writes.iter().filter(|w| w.ended >= moment).filter_map(|write| {
             let took = (write.ended - write.sent) / 1_000_000;
             Some(format!("{} ({took} ms)", write.failure.as_ref()?))
         });
@@ -144,26 +143,26 @@ async fn write(
     mut client: Etcd,
     number: usize,
     clock: Clock,
-    notes: Shared,
+    samples: Shared,
     cancel: CancellationToken,
 ) {
     let key = format!("{PREFIX}{number}");
     while !cancel.is_cancelled() {
         let sent = clock.now();
         let failure = match client.put(&key, &sent.to_string()).await {
-            Ended::Done(_) => None,
-            Ended::Refused(reason) => Some(format!("refused: {reason}")),
-            Ended::Unknown(reason) => Some(format!("unknown: {reason}")),
+            CallOutcome::Done(_) => None,
+            CallOutcome::Refused(reason) => Some(format!("refused: {reason}")),
+            CallOutcome::Unknown(reason) => Some(format!("unknown: {reason}")),
         };
-        lock(&notes).writes.push(Write { sent, ended: clock.now(), failure });
-        sleep(PAUSE).await;
+        lock(&samples).writes.push(Write { sent, ended: clock.now(), failure });
+        sleep(WRITE_INTERVAL).await;
     }
 }
 
-async fn watch(mut client: Etcd, clock: Clock, notes: Shared, cancel: CancellationToken) {
+async fn watch(mut client: Etcd, clock: Clock, samples: Shared, cancel: CancellationToken) {
     while !cancel.is_cancelled() {
         let Ok(mut stream) = client.watch(PREFIX, 0).await else {
-            sleep(PAUSE).await;
+            sleep(WRITE_INTERVAL).await;
             continue;
         };
         while let Some(Ok(response)) = cancel.run_until_cancelled(stream.next()).await {
@@ -171,7 +170,7 @@ async fn watch(mut client: Etcd, clock: Clock, notes: Shared, cancel: Cancellati
             let events = response.decode_events().unwrap_or_default();
             let puts = events.iter().filter_map(put_of);
             let sent = puts.filter_map(|kv| text(&kv.value).parse().ok());
-            lock(&notes).events.extend(sent.map(|sent| (sent, seen)));
+            lock(&samples).events.extend(sent.map(|sent| (sent, seen)));
         }
         client.move_on();
     }

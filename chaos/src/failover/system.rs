@@ -8,7 +8,7 @@ use quorate_testkit::etcd::EtcdCluster;
 use quorate_testkit::links::{CLIENTS, Links, Rule};
 use quorate_testkit::{Options, wait_for};
 
-use super::{How, LIMIT, QUORATE, VERSUS};
+use super::{FailureMode, QUORATE, VERSUS, WAIT_TIMEOUT};
 use crate::etcd::Etcd;
 use crate::target::Target;
 
@@ -87,7 +87,7 @@ impl System {
 
     /// Waits until all servers follow one leader and have applied what it has.
     pub(super) async fn wait_ready(&self) -> Result<()> {
-        wait_for("all servers follow one leader", LIMIT, async || {
+        wait_for("all servers follow one leader", WAIT_TIMEOUT, async || {
             let mut applied = Vec::new();
             for (name, url) in self.servers()? {
                 let status = Etcd::status(&url).await.with_context(|| name.clone())?;
@@ -104,11 +104,11 @@ impl System {
         .map(drop)
     }
 
-    pub(super) async fn strike(&self, name: &str, how: How) -> Result<()> {
+    pub(super) async fn inject(&self, name: &str, how: FailureMode) -> Result<()> {
         let signal = match how {
-            How::Kill => Signal::SIGKILL,
-            How::Terminate => Signal::SIGTERM,
-            How::Cut => {
+            FailureMode::Kill => Signal::SIGKILL,
+            FailureMode::Terminate => Signal::SIGTERM,
+            FailureMode::Cut => {
                 self.cut(name, Rule { cut: true, ..Rule::default() });
                 return Ok(());
             }
@@ -119,14 +119,14 @@ impl System {
         }
     }
 
-    pub(super) async fn mend(&mut self, name: &str, how: How) -> Result<()> {
-        if how == How::Cut {
+    pub(super) async fn heal(&mut self, name: &str, how: FailureMode) -> Result<()> {
+        if how == FailureMode::Cut {
             self.cut(name, Rule::default());
             return Ok(());
         }
         match self {
             Self::Quorate { target, .. } => {
-                target.cluster().wait_ended(name).await?;
+                target.cluster().wait_exited(name).await?;
                 target.cluster().start_again(name)
             }
             Self::Etcd(cluster) => cluster.start_again(name).await,

@@ -69,9 +69,9 @@ impl Default for Budget {
     }
 }
 
-/// What the search found for a whole history.
+/// The result of checking a whole history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Finding {
+pub struct CheckResult {
     /// Operations that were judged.
     pub checked: usize,
     /// One text per part that no order explains.
@@ -84,26 +84,26 @@ pub struct Finding {
 type Op<M> = Operation<<M as Model>::Input, <M as Model>::Output>;
 
 /// Judges a history, part by part.
-pub fn check<M: Model>(history: &[Operation<M::Input, M::Output>], budget: Budget) -> Finding {
+pub fn check<M: Model>(history: &[Operation<M::Input, M::Output>], budget: Budget) -> CheckResult {
     let mut parts: BTreeMap<M::Part, Vec<&Op<M>>> = BTreeMap::new();
     for operation in history {
         if operation.output.is_some() || !M::reads_only(&operation.input) {
             parts.entry(M::part(&operation.input)).or_default().push(operation);
         }
     }
-    let mut finding = Finding::default();
+    let mut finding = CheckResult::default();
     for (part, operations) in parts {
         finding.checked += operations.len();
         match Search::<M>::new(operations, budget).run() {
-            Answer::Linearizable => {}
-            Answer::Violation(text) => finding.violations.push(format!("{part:?}: {text}")),
-            Answer::NotDecided(text) => finding.not_decided.push(format!("{part:?}: {text}")),
+            SearchResult::Linearizable => {}
+            SearchResult::Violation(text) => finding.violations.push(format!("{part:?}: {text}")),
+            SearchResult::NotDecided(text) => finding.not_decided.push(format!("{part:?}: {text}")),
         }
     }
     finding
 }
 
-enum Answer {
+enum SearchResult {
     Linearizable,
     Violation(String),
     NotDecided(String),
@@ -160,16 +160,16 @@ impl<'h, M: Model> Search<'h, M> {
         }
     }
 
-    fn run(mut self) -> Answer {
+    fn run(mut self) -> SearchResult {
         let start = Instant::now();
         while let Some(node) = self.queue.pop_front() {
             if node.left == 0 {
-                return Answer::Linearizable;
+                return SearchResult::Linearizable;
             }
             self.looked_at += 1;
             let late = self.looked_at.is_multiple_of(1024) && start.elapsed() > self.budget.time;
             if late || self.looked_at > self.budget.configurations {
-                return Answer::NotDecided(format!(
+                return SearchResult::NotDecided(format!(
                     "undecided after {} configurations and {:.1?} ({} operations with a response, \
                      {} without)",
                     self.looked_at,
@@ -180,7 +180,7 @@ impl<'h, M: Model> Search<'h, M> {
             }
             self.expand(&node);
         }
-        Answer::Violation(self.explain())
+        SearchResult::Violation(self.explain())
     }
 
     fn expand(&mut self, node: &Node<M::State>) {

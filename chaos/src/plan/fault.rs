@@ -4,9 +4,9 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// What a fault needs of the cluster.
+/// A group of faults, named for what the cluster must support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Ability {
+pub enum Capability {
     /// Kill, terminate and pause processes.
     Processes,
     /// Partition and slow down the network.
@@ -27,7 +27,7 @@ pub enum Ability {
     Operators,
 }
 
-impl Ability {
+impl Capability {
     /// Its name, and what gives it to a cluster.
     pub(super) fn remedy(self) -> String {
         let remedy = match self {
@@ -45,13 +45,13 @@ impl Ability {
     }
 }
 
-/// What can be done to a cluster.
-pub type Abilities = std::collections::BTreeSet<Ability>;
+/// The fault groups that a cluster supports.
+pub type Capabilities = std::collections::BTreeSet<Capability>;
 
-/// Whom a fault hits. Which process that is, is decided when it strikes.
+/// Selects the processes that a fault targets. It is resolved when the fault is injected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Who {
+pub enum Selector {
     /// The master that leads.
     Leader,
     /// One that does not.
@@ -69,7 +69,7 @@ pub enum Who {
     Named(String),
 }
 
-impl Who {
+impl Selector {
     /// Is it a master, or several?
     pub(super) fn is_master(&self) -> bool {
         match self {
@@ -80,7 +80,7 @@ impl Who {
     }
 }
 
-impl fmt::Display for Who {
+impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Leader => f.write_str("the leader"),
@@ -94,10 +94,10 @@ impl fmt::Display for Who {
     }
 }
 
-/// From whom somebody is separated.
+/// The other side of a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum From {
+pub enum PartitionFrom {
     /// From the other masters only; clients and nodes still reach it.
     Masters,
     /// From clients and nodes only.
@@ -147,19 +147,19 @@ pub enum Torn {
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
     /// SIGKILL; started again when the fault is over.
-    Kill(Who),
+    Kill(Selector),
     /// SIGTERM; started again when the fault is over.
-    Terminate(Who),
+    Terminate(Selector),
     /// SIGSTOP, and SIGCONT when the fault is over.
-    Pause(Who),
+    Pause(Selector),
     /// Leadership is handed over by the API.
     Transfer,
     /// A network that drops everything.
     Cut {
         /// Who is cut off.
-        who: Who,
+        who: Selector,
         /// From whom.
-        from: From,
+        from: PartitionFrom,
         /// Which way.
         #[serde(default)]
         direction: Direction,
@@ -170,7 +170,7 @@ pub enum Fault {
     #[serde(rename_all = "kebab-case")]
     Slow {
         /// Who.
-        who: Who,
+        who: Selector,
         /// Milliseconds each way.
         delay_ms: u64,
         /// Share of what is lost, 0 to 1, and comes when TCP repeats it.
@@ -180,20 +180,20 @@ pub enum Fault {
     /// The power fails: SIGKILL, and what was not synced is gone from the disk.
     PowerCut {
         /// Whose.
-        who: Who,
+        who: Selector,
         /// How much of what was not synced has reached the disk.
         #[serde(default)]
         torn: Torn,
     },
     /// Every sync of the disk fails with EIO; then the power fails.
-    FailSyncs(Who),
+    FailSyncs(Selector),
     /// Every write to the disk fails with EIO.
-    FailWrites(Who),
+    FailWrites(Selector),
     /// The disk is full: writes fail with ENOSPC.
     #[serde(rename_all = "kebab-case")]
     FullDisk {
         /// Whose.
-        who: Who,
+        who: Selector,
         /// MiB that are still written before.
         #[serde(default)]
         room_mb: u64,
@@ -202,16 +202,16 @@ pub enum Fault {
     #[serde(rename_all = "kebab-case")]
     SlowDisk {
         /// Whose.
-        who: Who,
+        who: Selector,
         /// Milliseconds more.
         delay_ms: u64,
     },
     /// A bit of a database flips while its master is down; the master is replaced afterwards.
-    FlipBit(Who),
+    FlipBit(Selector),
     /// A master finds its disk empty; it is replaced afterwards.
-    Wipe(Who),
+    Wipe(Selector),
     /// A master is removed for good, and a new one is added in its place.
-    Replace(Who),
+    Replace(Selector),
     /// One more master is added, and removed when the fault is over.
     Grow,
     /// SIGKILL of an agent; its containers run on.
@@ -221,14 +221,14 @@ pub enum Fault {
     /// A node that reaches no master; its pods run on.
     CutNode,
     /// SIGKILL of a node's Docker daemon and containerd; started again when the fault is over.
-    KillDocker(Who),
+    KillDocker(Selector),
     /// SIGSTOP of them, and SIGCONT when the fault is over.
-    PauseDocker(Who),
+    PauseDocker(Selector),
     /// The wall clock of a process jumps, and back when the fault is over.
     #[serde(rename_all = "kebab-case")]
     Clock {
         /// Whose.
-        who: Who,
+        who: Selector,
         /// Forward, or backward when it is negative.
         by_seconds: i64,
     },
@@ -240,13 +240,13 @@ pub enum Fault {
     /// back when the fault is over.
     EmptyDisk {
         /// Which; `m1` founded the cluster.
-        who: Who,
+        who: Selector,
         /// Are all masters killed, and does this one come back before the others?
         #[serde(default)]
         first: bool,
     },
     /// The data of a master or a node is copied; when the fault is over, it restarts from the copy.
-    OldDisk(Who),
+    OldDisk(Selector),
     /// A copy of a node's machine runs at another address.
     CloneNode,
     /// Another machine joins under a node's name, as a node and as a master.
@@ -254,7 +254,7 @@ pub enum Fault {
     /// A firewall resets connections between a master and the others.
     Reject {
         /// Which master.
-        who: Who,
+        who: Selector,
         /// `in`: those to it; `out`: its own.
         #[serde(default)]
         direction: Direction,
@@ -266,9 +266,9 @@ pub enum Fault {
         round_trip_ms: u64,
     },
     /// A master restarts with other CIDRs than the cluster's, and becomes the leader.
-    OtherOptions(Who),
+    OtherOptions(Selector),
     /// A master is cut off from the others, and asked for a snapshot.
-    CutOffBackup(Who),
+    CutOffBackup(Selector),
 }
 
 /// The longest round trip between masters at which the default timers keep a leader.
@@ -284,7 +284,7 @@ impl Fault {
             Self::Clock { .. } => true,
             _ => {
                 let needs = self.needs();
-                !needs.contains(&Ability::Nodes) && !needs.contains(&Ability::Pods)
+                !needs.contains(&Capability::Nodes) && !needs.contains(&Capability::Pods)
             }
         }
     }
@@ -309,7 +309,7 @@ impl Fault {
             | Self::Cut { who, .. }
             | Self::Reject { who, .. }
             | Self::CutOffBackup(who)
-            | Self::Slow { who, .. } => *who == Who::Follower,
+            | Self::Slow { who, .. } => *who == Selector::Follower,
             _ => false,
         }
     }
@@ -335,40 +335,40 @@ impl Fault {
 
     /// What it takes.
     #[must_use]
-    pub fn needs(&self) -> &'static [Ability] {
+    pub fn needs(&self) -> &'static [Capability] {
         match self {
             Self::Transfer => &[],
             Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) if !who.is_master() => {
-                &[Ability::Nodes, Ability::Processes]
+                &[Capability::Nodes, Capability::Processes]
             }
-            Self::Kill(_) | Self::Terminate(_) | Self::Pause(_) => &[Ability::Processes],
-            Self::Cut { .. } | Self::Bridge | Self::Slow { .. } => &[Ability::Network],
-            Self::SlowDisk { .. } => &[Ability::Disks],
+            Self::Kill(_) | Self::Terminate(_) | Self::Pause(_) => &[Capability::Processes],
+            Self::Cut { .. } | Self::Bridge | Self::Slow { .. } => &[Capability::Network],
+            Self::SlowDisk { .. } => &[Capability::Disks],
             Self::PowerCut { .. }
             | Self::FailSyncs(_)
             | Self::FailWrites(_)
-            | Self::FullDisk { .. } => &[Ability::Disks, Ability::Processes],
-            Self::FlipBit(_) => &[Ability::Disks, Ability::Members],
-            Self::Wipe(_) | Self::Replace(_) | Self::Grow => &[Ability::Members],
-            Self::KillAgent | Self::KillNode => &[Ability::Nodes, Ability::Processes],
-            Self::CutNode => &[Ability::Nodes, Ability::Network],
-            Self::KillDocker(_) | Self::PauseDocker(_) => &[Ability::Nodes, Ability::Docker],
-            Self::Clock { who, .. } if who.is_master() => &[Ability::Clock],
-            Self::Clock { .. } => &[Ability::Clock, Ability::Nodes],
-            Self::DeletePod | Self::Drain => &[Ability::Pods],
-            Self::OldDisk(who) if !who.is_master() => &[Ability::Operators, Ability::Nodes],
-            Self::CloneNode | Self::JoinTwice => &[Ability::Operators, Ability::Nodes],
+            | Self::FullDisk { .. } => &[Capability::Disks, Capability::Processes],
+            Self::FlipBit(_) => &[Capability::Disks, Capability::Members],
+            Self::Wipe(_) | Self::Replace(_) | Self::Grow => &[Capability::Members],
+            Self::KillAgent | Self::KillNode => &[Capability::Nodes, Capability::Processes],
+            Self::CutNode => &[Capability::Nodes, Capability::Network],
+            Self::KillDocker(_) | Self::PauseDocker(_) => &[Capability::Nodes, Capability::Docker],
+            Self::Clock { who, .. } if who.is_master() => &[Capability::Clock],
+            Self::Clock { .. } => &[Capability::Clock, Capability::Nodes],
+            Self::DeletePod | Self::Drain => &[Capability::Pods],
+            Self::OldDisk(who) if !who.is_master() => &[Capability::Operators, Capability::Nodes],
+            Self::CloneNode | Self::JoinTwice => &[Capability::Operators, Capability::Nodes],
             Self::EmptyDisk { .. }
             | Self::OldDisk(_)
             | Self::Reject { .. }
             | Self::Distance { .. }
             | Self::OtherOptions(_)
-            | Self::CutOffBackup(_) => &[Ability::Operators],
+            | Self::CutOffBackup(_) => &[Capability::Operators],
         }
     }
 
     /// The master that an operator's fault hits.
-    pub(super) fn operators_master(&self) -> Option<&Who> {
+    pub(super) fn operators_master(&self) -> Option<&Selector> {
         match self {
             Self::OldDisk(who) if !who.is_master() => None,
             Self::EmptyDisk { who, .. }
@@ -384,7 +384,7 @@ impl Fault {
     #[must_use]
     pub fn leaves_one_bad_master(&self) -> bool {
         match self {
-            Self::FullDisk { who, .. } => !matches!(who, Who::Majority | Who::All),
+            Self::FullDisk { who, .. } => !matches!(who, Selector::Majority | Selector::All),
             Self::EmptyDisk { first, .. } => !first,
             Self::Reject { .. } | Self::OtherOptions(_) => true,
             _ => false,
@@ -394,15 +394,15 @@ impl Fault {
     /// May a master end because of what happens to its disk?
     #[must_use]
     pub fn damages_disks(&self) -> bool {
-        matches!(self, Self::Wipe(_)) || self.needs().contains(&Ability::Disks)
+        matches!(self, Self::Wipe(_)) || self.needs().contains(&Capability::Disks)
     }
 
     /// Whom it costs a disk or a vote: more than one at a time may cost the cluster.
     #[must_use]
-    pub fn replaces(&self) -> Option<&Who> {
+    pub fn replaces(&self) -> Option<&Selector> {
         match self {
             Self::FlipBit(who) | Self::Wipe(who) | Self::Replace(who) => Some(who),
-            Self::Grow => Some(&Who::Any),
+            Self::Grow => Some(&Selector::Any),
             _ => None,
         }
     }
@@ -417,9 +417,9 @@ impl fmt::Display for Fault {
             Self::Transfer => write!(f, "transfer the leadership"),
             Self::Cut { who, from, direction } => {
                 let from = match from {
-                    From::Masters => "the other masters",
-                    From::Clients => "clients and nodes",
-                    From::Everybody => "everybody",
+                    PartitionFrom::Masters => "the other masters",
+                    PartitionFrom::Clients => "clients and nodes",
+                    PartitionFrom::Everybody => "everybody",
                 };
                 let way = match direction {
                     Direction::Both => "",

@@ -12,7 +12,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
-pub use fault::{Abilities, Ability, Direction, Fault, From, Torn, Who};
+pub use fault::{Capabilities, Capability, Direction, Fault, PartitionFrom, Selector, Torn};
 pub use random::SHORTEST_STEP;
 pub use scenarios::SCENARIOS;
 
@@ -22,7 +22,7 @@ pub use scenarios::SCENARIOS;
 pub struct Step {
     /// What is broken.
     pub faults: Vec<Fault>,
-    /// Milliseconds until it is mended.
+    /// Milliseconds until it is healed.
     #[serde(default = "default_hold")]
     pub hold_ms: u64,
     /// Milliseconds of quiet after that.
@@ -34,7 +34,7 @@ impl Step {
     fn check(&self) -> Result<()> {
         ensure!(!self.faults.is_empty(), "steps: a step has no faults");
         let replaced: Vec<_> = self.faults.iter().filter_map(Fault::replaces).collect();
-        let one = replaced.iter().all(|who| !matches!(who, Who::Majority | Who::All));
+        let one = replaced.iter().all(|who| !matches!(who, Selector::Majority | Selector::All));
         ensure!(
             replaced.len() <= 1 && one,
             "steps: a step destroys the data or membership of more than one master, which a \
@@ -46,13 +46,16 @@ impl Step {
             "steps: flip-bit must be the only fault in its step, because it counts as the loss of \
              a disk"
         );
-        for fault in self.faults.iter().filter(|fault| fault.needs().contains(&Ability::Operators))
+        for fault in
+            self.faults.iter().filter(|fault| fault.needs().contains(&Capability::Operators))
         {
             ensure!(
                 self.faults.len() == 1,
                 "steps: \"{fault}\" must be the only fault in its step"
             );
-            let one = |who: &Who| who.is_master() && !matches!(who, Who::Majority | Who::All);
+            let one = |who: &Selector| {
+                who.is_master() && !matches!(who, Selector::Majority | Selector::All)
+            };
             ensure!(
                 fault.operators_master().is_none_or(one),
                 "steps: \"{fault}\" must target exactly one master"
@@ -83,7 +86,7 @@ fn default_rest() -> u64 {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Plan {
-    /// Feeds every choice that the plan leaves open, and the clients' dice.
+    /// Feeds every choice that the plan leaves open, and the clients' RNG.
     #[serde(default)]
     pub seed: u64,
     /// One after the other.
@@ -116,9 +119,9 @@ impl Plan {
 
     /// A random schedule of `steps` steps. The same seed and abilities make the same schedule.
     #[must_use]
-    pub fn random(seed: u64, steps: usize, abilities: &Abilities) -> Self {
+    pub fn random(seed: u64, steps: usize, capabilities: &Capabilities) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        Self { seed, steps: (0..steps).map(|_| random::step(&mut random, abilities)).collect() }
+        Self { seed, steps: (0..steps).map(|_| random::step(&mut random, capabilities)).collect() }
     }
 
     /// A schedule by name.
@@ -137,9 +140,9 @@ impl Plan {
     ///
     /// # Errors
     /// When nothing is; names what the cluster lacks, and what gives it.
-    pub fn within(mut self, abilities: &Abilities) -> Result<Self> {
-        let missing = self.missing(abilities);
-        let possible = |fault: &Fault| fault.needs().iter().all(|need| abilities.contains(need));
+    pub fn within(mut self, capabilities: &Capabilities) -> Result<Self> {
+        let missing = self.missing(capabilities);
+        let possible = |fault: &Fault| fault.needs().iter().all(|need| capabilities.contains(need));
         for step in &mut self.steps {
             step.faults.retain(possible);
         }
@@ -152,15 +155,15 @@ impl Plan {
         Ok(self)
     }
 
-    /// The kinds of fault that it has and `abilities` rule out, each with what would allow it.
+    /// The kinds of fault that it has and `capabilities` rule out, each with what would allow it.
     #[must_use]
-    pub fn missing(&self, abilities: &Abilities) -> Vec<String> {
-        self.needs().difference(abilities).map(|need| need.remedy()).collect()
+    pub fn missing(&self, capabilities: &Capabilities) -> Vec<String> {
+        self.needs().difference(capabilities).map(|need| need.remedy()).collect()
     }
 
     /// Everything that its faults need.
     #[must_use]
-    pub fn needs(&self) -> Abilities {
+    pub fn needs(&self) -> Capabilities {
         let faults = self.steps.iter().flat_map(|step| &step.faults);
         faults.flat_map(|fault| fault.needs()).copied().collect()
     }

@@ -1,8 +1,8 @@
 use super::*;
 
-fn everything() -> Abilities {
-    use Ability::{Clock, Disks, Docker, Members, Network, Nodes, Pods, Processes};
-    Abilities::from([Processes, Network, Disks, Members, Nodes, Pods, Docker, Clock])
+fn everything() -> Capabilities {
+    use Capability::{Clock, Disks, Docker, Members, Network, Nodes, Pods, Processes};
+    Capabilities::from([Processes, Network, Disks, Members, Nodes, Pods, Docker, Clock])
 }
 
 #[test]
@@ -33,7 +33,7 @@ fn a_plan_is_written_as_it_is_read() {
 #[test]
 fn names_of_processes_are_allowed_and_mistakes_are_named() {
     let plan = Plan::parse("steps: [{faults: [{kill: m2}], hold-ms: 5}]").expect("a plan");
-    assert_eq!(plan.steps[0].faults, [Fault::Kill(Who::Named("m2".into()))]);
+    assert_eq!(plan.steps[0].faults, [Fault::Kill(Selector::Named("m2".into()))]);
     assert_eq!((plan.steps[0].hold_ms, plan.steps[0].rest_ms), (5, default_rest()));
     for (text, part) in [
         ("steps: []", "at least one"),
@@ -50,13 +50,14 @@ fn names_of_processes_are_allowed_and_mistakes_are_named() {
 
 #[test]
 fn a_plan_keeps_to_what_is_possible() {
-    let within = |plan: Plan, abilities: Abilities| plan.within(&abilities).expect("possible");
-    let plan = within(Plan::random(7, 200, &everything()), Abilities::new());
+    let within =
+        |plan: Plan, capabilities: Capabilities| plan.within(&capabilities).expect("possible");
+    let plan = within(Plan::random(7, 200, &everything()), Capabilities::new());
     assert!(plan.steps.iter().flat_map(|s| &s.faults).all(|fault| *fault == Fault::Transfer));
     let mut masters = everything();
-    masters.remove(&Ability::Nodes);
-    masters.remove(&Ability::Pods);
-    masters.remove(&Ability::Docker);
+    masters.remove(&Capability::Nodes);
+    masters.remove(&Capability::Pods);
+    masters.remove(&Capability::Docker);
     let plan = Plan::random(7, 200, &masters);
     let same = within(plan.clone(), masters.clone());
     assert_eq!(same, plan, "it uses what it may, and nothing else");
@@ -66,7 +67,7 @@ fn a_plan_keeps_to_what_is_possible() {
 
 #[test]
 fn a_plan_of_which_nothing_is_possible_names_what_is_missing() {
-    let masters = Abilities::from([Ability::Processes, Ability::Network]);
+    let masters = Capabilities::from([Capability::Processes, Capability::Network]);
     let plan = Plan::scenario("nodes", 1).expect("a scenario");
     let error = plan.within(&masters).expect_err("there are no nodes").to_string();
     assert!(error.contains("nodes (--nodes or --hollow;") && error.contains("pods ("), "{error}");
@@ -102,10 +103,10 @@ fn a_step_is_quiet_when_the_leader_keeps_its_office() {
 
 #[test]
 fn operators_faults_are_drawn_alone_and_only_on_request() {
-    assert!(!Plan::random(7, 500, &everything()).needs().contains(&Ability::Operators));
-    let mut abilities = everything();
-    abilities.insert(Ability::Operators);
-    let plan = Plan::random(7, 500, &abilities);
+    assert!(!Plan::random(7, 500, &everything()).needs().contains(&Capability::Operators));
+    let mut capabilities = everything();
+    capabilities.insert(Capability::Operators);
+    let plan = Plan::random(7, 500, &capabilities);
     let yaml = serde_yaml_ng::to_string(&serde_json::to_value(&plan).expect("JSON")).expect("YAML");
     assert_eq!(Plan::parse(&yaml).expect("a valid plan"), plan);
     for fault in [

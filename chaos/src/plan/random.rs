@@ -6,23 +6,23 @@ use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::{Abilities, Ability, Direction, Fault, From, Step, Torn, Who};
+use super::{Capabilities, Capability, Direction, Fault, PartitionFrom, Selector, Step, Torn};
 
 /// No random step takes less time.
 pub const SHORTEST_STEP: Duration = Duration::from_millis(800);
-/// Share of steps that are an operator's fault, where those are possible.
-const OPERATORS: f64 = 0.35;
+/// Share of steps that are an operator fault, where those are possible.
+const OPERATOR_FAULT_SHARE: f64 = 0.35;
 
-/// A step whose faults need nothing else than `abilities`.
-pub(super) fn step(random: &mut StdRng, abilities: &Abilities) -> Step {
+/// A step whose faults need nothing else than `capabilities`.
+pub(super) fn step(random: &mut StdRng, capabilities: &Capabilities) -> Step {
     // Nothing is drawn for operators unless they are asked for: other seeds keep their plans.
-    let installed = abilities.contains(&Ability::Operators);
-    if installed && (abilities.len() == 1 || random.random_bool(OPERATORS)) {
-        return operators_step(random, abilities);
+    let installed = capabilities.contains(&Capability::Operators);
+    if installed && (capabilities.len() == 1 || random.random_bool(OPERATOR_FAULT_SHARE)) {
+        return operators_step(random, capabilities);
     }
-    let mut faults = vec![fault(random, abilities)];
+    let mut faults = vec![fault(random, capabilities)];
     if random.random_bool(0.2) {
-        let other = fault(random, abilities);
+        let other = fault(random, capabilities);
         if go_together(&faults[0], &other) {
             faults.push(other);
         }
@@ -39,8 +39,8 @@ pub(super) fn step(random: &mut StdRng, abilities: &Abilities) -> Step {
 }
 
 /// One fault, held long enough that `quorate status` has to notice it.
-fn operators_step(random: &mut StdRng, abilities: &Abilities) -> Step {
-    let founder = || Who::Named("m1".to_owned());
+fn operators_step(random: &mut StdRng, capabilities: &Capabilities) -> Step {
+    let founder = || Selector::Named("m1".to_owned());
     let direction = *[Direction::Both, Direction::In, Direction::Out]
         .choose(random)
         .unwrap_or(&Direction::Both);
@@ -49,17 +49,17 @@ fn operators_step(random: &mut StdRng, abilities: &Abilities) -> Step {
         Fault::EmptyDisk { who: founder(), first: false },
         Fault::EmptyDisk { who: one(random), first: random.random_bool(0.5) },
         Fault::OldDisk(one(random)),
-        Fault::OldDisk(Who::Node),
+        Fault::OldDisk(Selector::Node),
         Fault::CloneNode,
         Fault::JoinTwice,
         Fault::Reject { who: one(random), direction },
-        Fault::Reject { who: Who::Follower, direction: Direction::Out },
+        Fault::Reject { who: Selector::Follower, direction: Direction::Out },
         Fault::FullDisk { who: one(random), room_mb: 64 },
         Fault::Distance { round_trip_ms: random.random_range(20..=150) },
         Fault::OtherOptions(one(random)),
         Fault::CutOffBackup(one(random)),
     ];
-    faults.retain(|fault| fault.needs().iter().all(|need| abilities.contains(need)));
+    faults.retain(|fault| fault.needs().iter().all(|need| capabilities.contains(need)));
     Step {
         faults: faults.choose(random).cloned().into_iter().collect(),
         hold_ms: random.random_range(3_000..10_000),
@@ -75,7 +75,7 @@ fn go_together(one: &Fault, other: &Fault) -> bool {
     !both && !flips(one) && !flips(other)
 }
 
-fn fault(random: &mut StdRng, abilities: &Abilities) -> Fault {
+fn fault(random: &mut StdRng, capabilities: &Capabilities) -> Fault {
     let groups = [
         processes(random),
         network(random),
@@ -85,7 +85,7 @@ fn fault(random: &mut StdRng, abilities: &Abilities) -> Fault {
         docker(),
         clocks(random),
     ];
-    let possible = |fault: &Fault| fault.needs().iter().all(|need| abilities.contains(need));
+    let possible = |fault: &Fault| fault.needs().iter().all(|need| capabilities.contains(need));
     let mut groups = Vec::from(groups);
     groups.iter_mut().for_each(|group| group.retain(possible));
     groups.retain(|group| !group.is_empty());
@@ -93,33 +93,34 @@ fn fault(random: &mut StdRng, abilities: &Abilities) -> Fault {
     fault.unwrap_or(Fault::Transfer)
 }
 
-fn who(random: &mut StdRng) -> Who {
+fn who(random: &mut StdRng) -> Selector {
     match random.random_range(0..10) {
-        0..5 => Who::Leader,
-        5..8 => Who::Follower,
-        8 => Who::Any,
-        _ => Who::Majority,
+        0..5 => Selector::Leader,
+        5..8 => Selector::Follower,
+        8 => Selector::Any,
+        _ => Selector::Majority,
     }
 }
 
-fn one(random: &mut StdRng) -> Who {
-    if random.random_bool(0.4) { Who::Leader } else { Who::Follower }
+fn one(random: &mut StdRng) -> Selector {
+    if random.random_bool(0.4) { Selector::Leader } else { Selector::Follower }
 }
 
 fn processes(random: &mut StdRng) -> Vec<Fault> {
     vec![
         Fault::Transfer,
         Fault::Kill(who(random)),
-        Fault::Kill(Who::Leader),
-        Fault::Kill(if random.random_bool(0.3) { Who::All } else { Who::Follower }),
+        Fault::Kill(Selector::Leader),
+        Fault::Kill(if random.random_bool(0.3) { Selector::All } else { Selector::Follower }),
         Fault::Pause(who(random)),
-        Fault::Terminate(Who::Leader),
+        Fault::Terminate(Selector::Leader),
     ]
 }
 
 fn network(random: &mut StdRng) -> Vec<Fault> {
-    let from =
-        *[From::Masters, From::Clients, From::Everybody].choose(random).unwrap_or(&From::Everybody);
+    let from = *[PartitionFrom::Masters, PartitionFrom::Clients, PartitionFrom::Everybody]
+        .choose(random)
+        .unwrap_or(&PartitionFrom::Everybody);
     let direction = *[Direction::Both, Direction::In, Direction::Out]
         .choose(random)
         .unwrap_or(&Direction::Both);
@@ -127,7 +128,11 @@ fn network(random: &mut StdRng) -> Vec<Fault> {
     let loss = f64::from(random.random_range(0..20_u32)) / 100.0;
     vec![
         Fault::Cut { who: who(random), from, direction },
-        Fault::Cut { who: Who::Leader, from: From::Everybody, direction: Direction::Both },
+        Fault::Cut {
+            who: Selector::Leader,
+            from: PartitionFrom::Everybody,
+            direction: Direction::Both,
+        },
         Fault::Bridge,
         Fault::Slow { who: who(random), delay_ms, loss },
     ]
@@ -135,7 +140,7 @@ fn network(random: &mut StdRng) -> Vec<Fault> {
 
 fn disks(random: &mut StdRng) -> Vec<Fault> {
     let all_or = |random: &mut StdRng| {
-        if random.random_bool(0.3) { Who::All } else { who(random) }
+        if random.random_bool(0.3) { Selector::All } else { who(random) }
     };
     vec![
         // With zeros: `--scenario torn-zeros`.
@@ -158,7 +163,7 @@ fn nodes() -> Vec<Fault> {
 }
 
 fn docker() -> Vec<Fault> {
-    vec![Fault::KillDocker(Who::Node), Fault::PauseDocker(Who::Node)]
+    vec![Fault::KillDocker(Selector::Node), Fault::PauseDocker(Selector::Node)]
 }
 
 fn clocks(random: &mut StdRng) -> Vec<Fault> {
@@ -167,8 +172,8 @@ fn clocks(random: &mut StdRng) -> Vec<Fault> {
     let by_seconds = if random.random_bool(0.5) { seconds } else { -seconds };
     vec![
         Fault::Clock { who: who(random), by_seconds },
-        Fault::Clock { who: Who::Leader, by_seconds },
-        Fault::Clock { who: Who::All, by_seconds },
-        Fault::Clock { who: Who::Node, by_seconds },
+        Fault::Clock { who: Selector::Leader, by_seconds },
+        Fault::Clock { who: Selector::All, by_seconds },
+        Fault::Clock { who: Selector::Node, by_seconds },
     ]
 }

@@ -9,18 +9,18 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::evidence::{Evidence, MasterSighting};
-use crate::faults::Struck;
+use crate::evidence::{Evidence, MasterObservation};
+use crate::faults::InjectedFault;
 use crate::history::Nanos;
 use crate::meter::{Bucket, coarser};
 use crate::plan::Plan;
 use crate::target::Target;
 use crate::verdicts::{Outcome, Verdict, any_violation};
 
-/// Most pieces of time that a report shows.
-const BUCKETS: usize = 4_000;
-/// Sightings of masters that the next window is told of.
-const REMEMBERED: usize = 200;
+/// Maximum number of time buckets in a report.
+const MAX_BUCKETS: usize = 4_000;
+/// Maximum number of master observations that are carried over to the next window.
+const MAX_CARRIED_OBSERVATIONS: usize = 200;
 
 /// A run, judged.
 #[derive(Debug, Serialize, Deserialize)]
@@ -39,7 +39,7 @@ pub struct Report {
     /// How long it took.
     pub seconds: u64,
     /// What was broken.
-    pub faults: Vec<Struck>,
+    pub faults: Vec<InjectedFault>,
     /// Throughput, latency, errors.
     pub buckets: Vec<Bucket>,
     /// Length of a bucket in milliseconds.
@@ -49,17 +49,17 @@ pub struct Report {
     /// Was it ended early, by a signal?
     pub interrupted: bool,
     /// Who led, and when.
-    pub leaders: Vec<Reign>,
+    pub leaders: Vec<LeaderTerm>,
     /// Why the run could not be carried through.
     pub error: Option<String>,
-    /// What became of the promises.
+    /// What became of the invariants.
     pub verdicts: Vec<Verdict>,
 }
 
-/// One leader's term as it was seen.
+/// One leader's term, as observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Reign {
+pub struct LeaderTerm {
     /// The term.
     pub term: u64,
     /// Who led.
@@ -72,35 +72,35 @@ pub struct Reign {
 
 /// Terms, in order, from what masters said of themselves.
 #[must_use]
-pub fn leaders(sightings: &[MasterSighting]) -> Vec<Reign> {
-    let mut reigns: Vec<Reign> = Vec::new();
-    for seen in sightings.iter().filter(|sighting| sighting.leads) {
-        let known = reigns.iter_mut().rev().take(8);
+pub fn leaders(observations: &[MasterObservation]) -> Vec<LeaderTerm> {
+    let mut leader_terms: Vec<LeaderTerm> = Vec::new();
+    for seen in observations.iter().filter(|observation| observation.leads) {
+        let known = leader_terms.iter_mut().rev().take(8);
         let mut known = known.filter(|r| r.term == seen.term && r.leader == seen.master);
-        if let Some(reign) = known.next() {
-            reign.until = seen.at;
+        if let Some(leader_term) = known.next() {
+            leader_term.until = seen.at;
         } else {
             let (term, leader) = (seen.term, seen.master.clone());
-            reigns.push(Reign { term, leader, from: seen.at, until: seen.at });
+            leader_terms.push(LeaderTerm { term, leader, from: seen.at, until: seen.at });
         }
     }
-    reigns
+    leader_terms
 }
 
 /// What the next window must know of this one to judge terms: when each leader was seen, and
 /// what every master said last.
 #[must_use]
-pub fn remember(sightings: &[MasterSighting]) -> Vec<MasterSighting> {
-    let mut last: BTreeMap<(&str, u64), &MasterSighting> = BTreeMap::new();
-    for seen in sightings.iter().filter(|seen| seen.leads) {
+pub fn remember(observations: &[MasterObservation]) -> Vec<MasterObservation> {
+    let mut last: BTreeMap<(&str, u64), &MasterObservation> = BTreeMap::new();
+    for seen in observations.iter().filter(|seen| seen.leads) {
         last.insert((&seen.master, seen.term), seen);
     }
-    let newest: BTreeMap<&str, &MasterSighting> =
-        sightings.iter().map(|seen| (seen.master.as_str(), seen)).collect();
-    let mut all: Vec<MasterSighting> =
+    let newest: BTreeMap<&str, &MasterObservation> =
+        observations.iter().map(|seen| (seen.master.as_str(), seen)).collect();
+    let mut all: Vec<MasterObservation> =
         last.into_values().chain(newest.into_values()).cloned().collect();
     all.sort_by_key(|seen| seen.at);
-    all.split_off(all.len().saturating_sub(REMEMBERED))
+    all.split_off(all.len().saturating_sub(MAX_CARRIED_OBSERVATIONS))
 }
 
 impl Report {
@@ -148,7 +148,7 @@ impl Report {
 
     /// Throughput so far, in as many pieces as a page can show.
     pub fn set_buckets(&mut self, buckets: Vec<Bucket>) {
-        (self.buckets, self.bucket_ms) = coarser(&buckets, BUCKETS);
+        (self.buckets, self.bucket_ms) = coarser(&buckets, MAX_BUCKETS);
     }
 
     /// How things stand after a window, in one line.
@@ -160,14 +160,14 @@ impl Report {
              {checked} checks{}",
             window + 1,
             self.happened(),
-            self.count(|outcome| matches!(outcome, Outcome::Kept)),
+            self.count(|outcome| matches!(outcome, Outcome::Held)),
             self.count(|outcome| matches!(outcome, Outcome::Violated(_))),
             self.count(|outcome| matches!(outcome, Outcome::NotDecided(_))),
             if self.error.is_some() { "; RUN INCOMPLETE" } else { "" },
         )
     }
 
-    /// Number of promises of which this came.
+    /// Number of invariants of which this came.
     fn count(&self, wanted: fn(&Outcome) -> bool) -> usize {
         self.verdicts.iter().filter(|verdict| wanted(&verdict.outcome)).count()
     }
@@ -177,19 +177,19 @@ impl Report {
         self.faults.iter().filter(|fault| fault.skipped.is_none()).count()
     }
 
-    /// Was a promise broken, the run not carried through, or nothing broken at all?
+    /// Was an invariant broken, the run not carried through, or nothing broken at all?
     #[must_use]
     pub fn failed(&self) -> bool {
         self.error.is_some() || self.happened() == 0 || any_violation(&self.verdicts)
     }
 
-    /// Writes everything into `folder`.
+    /// Writes everything into `dir`.
     ///
     /// # Errors
     /// When a file cannot be written.
-    pub fn write(&self, folder: &Path, evidence: &Evidence) -> Result<()> {
+    pub fn write(&self, dir: &Path, evidence: &Evidence) -> Result<()> {
         let write = |name: &str, text: Vec<u8>| {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::write(&path, text)
                 .with_context(|| format!("failed to write {}", path.display()))
         };
@@ -225,13 +225,13 @@ impl Report {
     }
 }
 
-/// One line per promise, more for what was broken.
+/// One line per invariant, more for what was broken.
 #[must_use]
 pub fn verdict_lines(verdicts: &[Verdict]) -> Vec<String> {
     let mut lines = Vec::new();
     for verdict in verdicts {
         let word = match &verdict.outcome {
-            Outcome::Kept => "held       ",
+            Outcome::Held => "held       ",
             Outcome::Violated(_) => "VIOLATED   ",
             Outcome::NotDecided(_) => "undecided  ",
             Outcome::NotChecked => "not checked",

@@ -52,7 +52,7 @@ pub(super) fn page(report: &Report) -> String {
 fn headline(report: &Report) -> (&'static str, String) {
     let open = report.count(|outcome| matches!(outcome, Outcome::NotDecided(_)));
     let unchecked = report.count(|outcome| matches!(outcome, Outcome::NotChecked));
-    let kept = report.count(|outcome| matches!(outcome, Outcome::Kept));
+    let kept = report.count(|outcome| matches!(outcome, Outcome::Held));
     if any_violation(&report.verdicts) {
         return ("violated", "an invariant was violated".to_owned());
     }
@@ -102,7 +102,7 @@ fn timeline(report: &Report) -> String {
     chart(&mut svg, report, &scale, (20.0, "responses/s", "#2f6fb2", &throughput));
     chart(&mut svg, report, &scale, (110.0, "latency, ms", "#7a4fb0", &latency));
     chart(&mut svg, report, &scale, (200.0, "errors", "#c43b3b", &errors));
-    reigns(&mut svg, report, &scale);
+    leader_terms(&mut svg, report, &scale);
     svg.push_str(
         "</svg><p class=muted>Red bands mark active faults; hover for details. Latency is the \
          maximum per interval.</p>",
@@ -135,28 +135,29 @@ fn chart(
     );
 }
 
-fn reigns(svg: &mut String, report: &Report, scale: &Scale) {
+fn leader_terms(svg: &mut String, report: &Report, scale: &Scale) {
     const COLOURS: [&str; 5] = ["#2f6fb2", "#2e8b57", "#b8860b", "#7a4fb0", "#4f6272"];
     let _ = write!(svg, "<text x='0' y='303' font-size='12'>leader</text>");
-    for reign in &report.leaders {
-        let number = report.masters.iter().position(|master| *master == reign.leader).unwrap_or(0);
-        let (from, until) = (scale.x(reign.from), scale.x(reign.until));
+    for leader_term in &report.leaders {
+        let number =
+            report.masters.iter().position(|master| *master == leader_term.leader).unwrap_or(0);
+        let (from, until) = (scale.x(leader_term.from), scale.x(leader_term.until));
         let _ = write!(
             svg,
             "<rect x='{from:.1}' y='290' width='{:.1}' height='18' fill='{}'><title>{}: leader in \
              term {}</title></rect>",
             (until - from).max(2.0),
             COLOURS[number % COLOURS.len()],
-            escape(&reign.leader),
-            reign.term
+            escape(&leader_term.leader),
+            leader_term.term
         );
         if until - from > 40.0 {
             let _ = write!(
                 svg,
                 "<text x='{:.1}' y='303' font-size='10' style='fill:#fff'>{} t{}</text>",
                 from + 3.0,
-                escape(&reign.leader),
-                reign.term
+                escape(&leader_term.leader),
+                leader_term.term
             );
         }
     }
@@ -166,7 +167,7 @@ fn verdicts(report: &Report) -> String {
     let mut html = String::from("<table><tr><th>Invariant<th>Result<th>Coverage</tr>");
     for verdict in &report.verdicts {
         let (class, word, texts): (_, _, &[String]) = match &verdict.outcome {
-            Outcome::Kept => ("kept", "held", &[]),
+            Outcome::Held => ("kept", "held", &[]),
             Outcome::Violated(texts) => ("violated", "violated", texts),
             Outcome::NotDecided(texts) => ("open", "undecided", texts),
             Outcome::NotChecked => ("muted", "not checked", &[]),

@@ -16,13 +16,13 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 
-use crate::disk::Names;
+use crate::disk::NameDurability;
 use crate::evidence::Evidence;
 use crate::history::Clock;
 use crate::interrupt;
 use crate::logs;
 use crate::meter::Meter;
-use crate::plan::{Abilities, Plan, Step};
+use crate::plan::{Capabilities, Plan, Step};
 use crate::progress::Progress;
 use crate::report::{self, Report};
 use crate::target::Target;
@@ -34,18 +34,18 @@ use window::Window;
 #[derive(Debug)]
 pub enum Cluster {
     /// One that is started for the purpose.
-    Own {
+    Temporary {
         /// How.
         options: Options,
         /// Put the masters' data on disks that can be broken, which keep names like this.
-        disks: Option<Names>,
+        disks: Option<NameDurability>,
     },
     /// One that runs already.
     Running {
-        /// Its folder.
-        folder: PathBuf,
+        /// Its directory.
+        dir: PathBuf,
         /// What may be broken.
-        allowed: Abilities,
+        allowed: Capabilities,
     },
 }
 
@@ -74,8 +74,8 @@ pub struct Config {
 /// that is killed leaves what it knew. SIGINT and SIGTERM end it early, with a judgement.
 ///
 /// # Errors
-/// When the cluster does not start, when nothing of the plan can be broken in it, or when the report
-/// cannot be written; not when a promise is broken: the report says that.
+/// When the cluster does not start, when nothing of the plan can be broken in it, or when the
+/// report cannot be written; not when an invariant is broken: the report says that.
 pub async fn run(config: Config) -> Result<Report> {
     std::fs::create_dir_all(&config.out)
         .with_context(|| format!("failed to create the directory {}", config.out.display()))?;
@@ -83,8 +83,8 @@ pub async fn run(config: Config) -> Result<Report> {
     let mut progress = Progress::new(config.plan.steps.len(), config.duration);
     progress.line("starting the cluster");
     let target = start(&config).await?;
-    let plan = config.plan.clone().within(&target.abilities())?;
-    for missing in config.plan.missing(&target.abilities()) {
+    let plan = config.plan.clone().within(&target.capabilities())?;
+    for missing in config.plan.missing(&target.capabilities()) {
         progress.line(&format!("skipping the faults that need: {missing}"));
     }
     let mut run = Run {
@@ -106,7 +106,7 @@ pub async fn run(config: Config) -> Result<Report> {
 
 async fn start(config: &Config) -> Result<Target> {
     match &config.cluster {
-        Cluster::Own { options, disks } => {
+        Cluster::Temporary { options, disks } => {
             let mut options = options.clone();
             options.clocks = true;
             options.environment.push(("QUORATE_LOG".to_owned(), logs::LEVELS.to_owned()));
@@ -114,7 +114,7 @@ async fn start(config: &Config) -> Result<Target> {
             target.create_marker().await?;
             Ok(target)
         }
-        Cluster::Running { folder, allowed } => Target::attach(folder, allowed),
+        Cluster::Running { dir, allowed } => Target::attach(dir, allowed),
     }
 }
 
@@ -177,14 +177,14 @@ impl Run {
         let mut window = Window::new(self, target, number);
         window.evidence.masters = std::mem::take(&mut window.run.seen.masters);
         let ended = window.all_steps(steps, first, interrupted).await;
-        let Window { mut evidence, struck, .. } = window;
-        let folder = target.folder();
+        let Window { mut evidence, injected, .. } = window;
+        let dir = target.dir();
         if target.is_ours() {
-            logs::read(folder, &mut evidence);
+            logs::read(dir, &mut evidence);
         }
         self.progress.line("checking invariants");
         // It may take seconds, and everything else of this process waits on its own threads.
-        let verdicts = tokio::task::block_in_place(|| verdicts::judge(&evidence));
+        let verdicts = tokio::task::block_in_place(|| verdicts::check(&evidence));
         let failed = ended.is_err() || verdicts::any_violation(&verdicts);
         self.seen.masters = report::remember(&evidence.masters);
         let report = &mut self.report;
@@ -194,7 +194,7 @@ impl Run {
         }
         // What earlier windows have seen is in the report already.
         report.leaders.extend(report::leaders(evidence.masters.get(known..).unwrap_or_default()));
-        report.faults.extend(struck);
+        report.faults.extend(injected);
         report.add(number, verdicts, ended.err());
         report.set_buckets(self.meter.buckets());
         report.seconds = self.started.elapsed().as_secs();
@@ -207,10 +207,10 @@ impl Run {
             if failed && kept != self.config.out {
                 std::fs::copy(self.config.out.join("evidence.json"), kept.join("evidence.json"))?;
             }
-            report::keep_logs(folder, &kept.join("logs"))?;
+            report::keep_logs(dir, &kept.join("logs"))?;
         }
         if target.is_ours() {
-            report::empty_logs(folder)?;
+            report::empty_logs(dir)?;
         }
         Ok(failed)
     }

@@ -26,17 +26,17 @@ const PORT: u16 = 30_481;
 /// Pods whose number changes all the time, and which are so large that now and then there is one
 /// more than the nodes have room for.
 const CHURN: &str = "churn";
-/// Share of a node's processors that each of them asks for, in percent. Two of them leave enough for
-/// everything else.
-const SHARE: u64 = 40;
-/// Most of them that are ever asked for when there is room.
-const MOST: u64 = 8;
-/// What every other pod asks for, in thousandths of a processor.
-const SMALL: u64 = 10;
+/// CPU request of each large pod, in percent of a node. Two of them leave enough for all other
+/// pods.
+const LARGE_POD_CPU_PERCENT: u64 = 40;
+/// Upper bound on the number of large pods that count as fitting.
+const MAX_LARGE_PODS: u64 = 8;
+/// CPU request of every other pod, in millicores.
+const SMALL_POD_MILLICPU: u64 = 10;
 /// Pods with names of their own, which are deleted now and then.
 pub(crate) const STATEFUL: &str = "stateful";
-/// Of all Jobs and their pods.
-const JOBS: &str = "chaos=job";
+/// Label selector of all Jobs and their pods.
+const JOB_SELECTOR: &str = "chaos=job";
 
 /// What nodes offer to pods, by their names.
 ///
@@ -63,9 +63,10 @@ pub(super) async fn offers(client: &Client) -> Result<BTreeMap<String, Resources
 /// nodes beside all others.
 fn large(nodes: &BTreeMap<String, Resources>) -> (u64, u32) {
     let offers = nodes.values().map(|node| node.cpu_milli);
-    let each = (offers.clone().min().unwrap_or(0) / 100 * SHARE).max(SMALL);
-    let room: u64 = offers.map(|offered| (offered / each).min(MOST)).sum();
-    (each, u32::try_from(room.min(MOST)).unwrap_or(0))
+    let each =
+        (offers.clone().min().unwrap_or(0) / 100 * LARGE_POD_CPU_PERCENT).max(SMALL_POD_MILLICPU);
+    let room: u64 = offers.map(|offered| (offered / each).min(MAX_LARGE_PODS)).sum();
+    (each, u32::try_from(room.min(MAX_LARGE_PODS)).unwrap_or(0))
 }
 
 /// Makes everything, and waits until it is there. Does nothing to what is there already. Returns how
@@ -77,8 +78,10 @@ pub(super) async fn deploy(target: &Target) -> Result<u32> {
     let cluster = target.cluster();
     let (each, room) = large(&offers(&target.client(0)?).await?);
     // Beside real nodes, hollow ones get what nobody asks anything of.
-    let place = if target.docker { WITH_CONTAINERS } else { "" };
-    cluster.apply(&deployment(STEADY.0, WEB_IMAGE, STEADY.1, SMALL, place)).await?;
+    let placement = if target.docker { WITH_CONTAINERS } else { "" };
+    cluster
+        .apply(&deployment(STEADY.0, WEB_IMAGE, STEADY.1, SMALL_POD_MILLICPU, placement))
+        .await?;
     cluster.apply(&deployment(CHURN, WEB_IMAGE, 1, each, "")).await?;
     if target.docker {
         cluster.build_web_image(WEB_IMAGE).await?;
@@ -210,7 +213,7 @@ fn is_short(status: &DeploymentStatus) -> bool {
 /// # Errors
 /// When one is not complete yet.
 pub(super) async fn jobs(target: &Target) -> Result<Vec<JobCount>> {
-    let options = ListOptions { labels: JOBS.to_owned(), ..ListOptions::default() };
+    let options = ListOptions { labels: JOB_SELECTOR.to_owned(), ..ListOptions::default() };
     let client = target.client(0)?;
     let jobs: Vec<Job> = client.list_as(&options).await?;
     let pods: Vec<Pod> = client.list_as(&options).await?;
@@ -242,7 +245,7 @@ pub(super) async fn remove_jobs(target: &Target) -> Result<()> {
         return Ok(());
     }
     let client = target.client(0)?;
-    let options = ListOptions { labels: JOBS.to_owned(), ..ListOptions::default() };
+    let options = ListOptions { labels: JOB_SELECTOR.to_owned(), ..ListOptions::default() };
     let kind = <Job as Typed>::kind();
     for job in client.list(kind, &options).await?.items {
         let how = DeleteOptions::default();

@@ -17,28 +17,28 @@ use crate::etcd::Etcd;
 use crate::evidence::{Convergence, MemberContents};
 use crate::observer;
 use crate::target::Target;
-use crate::workload::{LOCKS, Running};
+use crate::workload::{LOCKS, RunningClients};
 
-/// How long the cluster may take, once everything is mended, for each of its goals.
-const CONVERGENCE: Duration = Duration::from_secs(30);
-/// The same for every goal after one that was missed.
-const AFTER_A_MISS: Duration = Duration::from_secs(2);
+/// Timeout of each convergence goal, once all faults are healed.
+const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout of the remaining goals after one has been missed.
+const TIMEOUT_AFTER_MISS: Duration = Duration::from_secs(2);
 
 impl Window<'_> {
-    /// Everything is mended: the cluster must reach its goals, and shows what it holds.
-    pub(super) async fn settle(&mut self, running: &mut Running) -> Result<()> {
+    /// Everything is healed: the cluster must reach its goals, and shows what it holds.
+    pub(super) async fn settle(&mut self, running: &mut RunningClients) -> Result<()> {
         if let Some(links) = self.target.cluster().links() {
             links.heal();
         }
         self.target.heal_disks();
         // `quorate up` may start processes before it records them.
-        self.target.notes().begin(true);
+        self.target.fault_state().begin(true);
         let target = self.target.clone();
         self.goal("every process runs, a master leads, nodes are ready", async || {
             target.cluster().heal().await
         })
         .await;
-        self.target.notes().begin(false);
+        self.target.fault_state().begin(false);
         self.goal("the leader does its work", async || {
             let leader = target.leader().await?;
             let work = target.observer_of(&leader)?.status().await?.leader_work_running;
@@ -51,16 +51,16 @@ impl Window<'_> {
         .await;
         running.stop_clients().await;
         let client = self.target.client(0)?;
-        let book = Arc::clone(&self.book);
+        let history = Arc::clone(&self.history);
         let mut marker = None;
         self.goal("a write is acknowledged", async || {
-            marker = Some(book.mark(&client, target.etcd(0)?).await?);
+            marker = Some(history.mark(&client, target.etcd(0)?).await?);
             Ok(())
         })
         .await;
         let marker = marker.context("no write was acknowledged after all faults were healed")?;
         self.goal("every watcher has seen the last write", async || {
-            let watched = book.watched().unwrap_or(marker);
+            let watched = history.watched().unwrap_or(marker);
             ensure!(watched >= marker, "a watcher is at revision {watched} of {marker}");
             Ok(())
         })
@@ -90,7 +90,7 @@ impl Window<'_> {
         }
         // Last, when next to nothing writes: members are asked one after another.
         self.members().await;
-        book.read_back(&client, target.etcd(0)?).await?;
+        history.read_back(&client, target.etcd(0)?).await?;
         self.final_state().await
     }
 
@@ -129,12 +129,12 @@ impl Window<'_> {
     }
 
     /// Waits for something that must come about, and records how long it took.
-    async fn goal(&mut self, what: &str, look: impl AsyncFnMut() -> Result<()>) {
+    async fn goal(&mut self, what: &str, check: impl AsyncFnMut() -> Result<()>) {
         let start = Instant::now();
         // The verdict is clear after one miss, and what follows depends on what is missing.
         let missed = self.evidence.convergence.iter().any(|goal| goal.took_ms.is_none());
-        let limit = if missed { AFTER_A_MISS } else { CONVERGENCE };
-        let reached = wait_for(what, limit, look).await;
+        let limit = if missed { TIMEOUT_AFTER_MISS } else { CONVERGENCE_TIMEOUT };
+        let reached = wait_for(what, limit, check).await;
         let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         self.evidence.convergence.push(Convergence {
             what: what.to_owned(),

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
-/// How long it sleeps at a time.
-const SLEEP: Duration = Duration::from_millis(20);
+/// Duration of each sleep.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Debug)]
 struct Sleeper {
@@ -18,18 +18,18 @@ struct Sleeper {
 
 impl Sleeper {
     fn note(&mut self) {
-        self.worst = self.worst.max(self.asleep_since.elapsed().saturating_sub(SLEEP));
+        self.worst = self.worst.max(self.asleep_since.elapsed().saturating_sub(SAMPLE_INTERVAL));
     }
 }
 
-/// Sleeps and looks at the clock, until it is dropped.
+/// Measures how late a sleeping task is woken, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Stalls {
+pub(super) struct StallDetector {
     sleeper: Arc<Mutex<Sleeper>>,
     _task: JoinSet<()>,
 }
 
-impl Stalls {
+impl StallDetector {
     pub(super) fn watch() -> Self {
         let sleeper = Sleeper { asleep_since: Instant::now(), worst: Duration::ZERO };
         let sleeper = Arc::new(Mutex::new(sleeper));
@@ -39,7 +39,7 @@ impl Stalls {
         task.spawn(async move {
             loop {
                 lock(&noted).asleep_since = Instant::now();
-                tokio::time::sleep(SLEEP).await;
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
                 lock(&noted).note();
             }
         });

@@ -10,18 +10,18 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::cron::Cron;
-use super::stalls::Stalls;
+use super::stalls::StallDetector;
 use super::{Run, pods};
 use crate::evidence::{
-    Container, CronRuns, DiskSwap, Evidence, QuietStep, SteadyWindow, StepEnds, TrafficWindow,
+    Container, CronRuns, DiskSwap, Evidence, QuietStep, SteadyWindow, StepExits, TrafficWindow,
 };
-use crate::faults::{self, Mend, Struck};
+use crate::faults::{self, Heal, InjectedFault};
 use crate::observer::Observer;
 use crate::operators;
-use crate::plan::{Ability, Fault, Step};
+use crate::plan::{Capability, Fault, Step};
 use crate::target::Target;
 use crate::verdicts::STALL_MS;
-use crate::workload::{self, Book, Running};
+use crate::workload::{self, History, RunningClients};
 
 /// Work without faults before the first one.
 const WARM_UP: Duration = Duration::from_secs(1);
@@ -29,16 +29,16 @@ const WARM_UP: Duration = Duration::from_secs(1);
 pub(super) struct Window<'a> {
     pub(super) run: &'a mut Run,
     pub(super) target: Target,
-    pub(super) book: Arc<Book>,
+    pub(super) history: Arc<History>,
     pub(super) evidence: Evidence,
-    pub(super) struck: Vec<Struck>,
+    pub(super) injected: Vec<InjectedFault>,
     number: usize,
     /// How many of the pods fit whose number changes all the time.
     pub(super) room: u32,
     cron: Option<Cron>,
     /// Requests to a service.
     load: Option<Load>,
-    stalls: Stalls,
+    stalls: StallDetector,
     /// How late a sleeper was woken in the last step.
     late_ms: u64,
     /// Did the last step spare the nodes?
@@ -53,19 +53,19 @@ pub(super) struct Window<'a> {
 
 impl<'a> Window<'a> {
     pub(super) fn new(run: &'a mut Run, target: &Target, number: usize) -> Self {
-        let book = Book::new(run.clock, Arc::clone(&run.meter), number);
+        let history = History::new(run.clock, Arc::clone(&run.meter), number);
         let (target, evidence) = (target.clone(), Evidence::default());
         Self {
             run,
             target,
-            book,
+            history,
             evidence,
-            struck: Vec::new(),
+            injected: Vec::new(),
             number,
             room: 0,
             cron: None,
             load: None,
-            stalls: Stalls::watch(),
+            stalls: StallDetector::watch(),
             late_ms: 0,
             calm: true,
             spared_containers: true,
@@ -89,11 +89,16 @@ impl<'a> Window<'a> {
         self.load = pods::traffic(&self.target)?;
         let observer = Observer::start(&self.target, self.run.clock);
         let (clients, compact) = (self.run.config.clients, self.target.is_ours());
-        let load = workload::Load { clients, pods, compact, ..workload::Load::default() };
+        let load = workload::WorkloadOptions {
+            clients,
+            pods,
+            compact,
+            ..workload::WorkloadOptions::default()
+        };
         let target = self.target.clone();
         let (client, etcd) = (|number| target.client(number), |number| target.etcd(number));
         let seed = self.run.report.seed.wrapping_add(first as u64);
-        let mut running = Running::start(load, seed, &self.book, client, etcd).await?;
+        let mut running = RunningClients::start(load, seed, &self.history, client, etcd).await?;
         self.stalls.take_ms();
         sleep(WARM_UP).await;
         let mut result = Ok(());
@@ -113,38 +118,38 @@ impl<'a> Window<'a> {
         if let Some(load) = self.load.take() {
             load.stop().await;
         }
-        self.book.hand_over(&mut self.evidence);
-        self.evidence.checks = std::mem::take(&mut self.target.notes().checks);
+        self.history.move_into(&mut self.evidence);
+        self.evidence.checks = std::mem::take(&mut self.target.fault_state().checks);
         result.and(settled)?;
         if let Some(cron) = self.cron.take() {
             self.evidence.cron = Some(self.cron_runs(&cron).await?);
             cron.remove(&self.target).await?;
         }
         pods::remove_jobs(&self.target).await?;
-        self.book.clean_up(&self.target.client(0)?, self.target.etcd(0)?).await
+        self.history.clean_up(&self.target.client(0)?, self.target.etcd(0)?).await
     }
 
     async fn cron_runs(&self, cron: &Cron) -> Result<CronRuns> {
-        let turned = self.struck.iter().filter(|s| s.turns_clock && s.skipped.is_none());
+        let turned = self.injected.iter().filter(|s| s.turns_clock && s.skipped.is_none());
         cron.runs(&self.target, self.run.clock.now(), turned.count() as u64).await
     }
 
-    /// Carries the faults of a step out; says how they are mended.
-    async fn strike(&mut self, step: &Step) -> Vec<Mend> {
-        let mut mends = Vec::new();
-        self.target.notes().begin(step.faults.iter().any(|fault| fault.replaces().is_some()));
+    /// Carries the faults of a step out; says how they are healed.
+    async fn inject(&mut self, step: &Step) -> Vec<Heal> {
+        let mut heals = Vec::new();
+        self.target.fault_state().begin(step.faults.iter().any(|fault| fault.replaces().is_some()));
         for fault in &step.faults {
             let from = self.run.clock.now();
             let target = self.target.clone();
-            let struck = faults::strike(&target, fault, &mut self.run.random, &mut mends).await;
-            let (victims, skipped) = match struck {
+            let injected = faults::inject(&target, fault, &mut self.run.random, &mut heals).await;
+            let (victims, skipped) = match injected {
                 Ok(victims) => (victims, None),
                 Err(error) => (Vec::new(), Some(format!("{error:#}"))),
             };
             if let Some(why) = &skipped {
                 self.run.progress.line(&format!("skipped: {fault}: {why}"));
             }
-            self.struck.push(Struck {
+            self.injected.push(InjectedFault {
                 fault: fault.to_string(),
                 victims,
                 from,
@@ -154,7 +159,7 @@ impl<'a> Window<'a> {
                 skipped,
             });
         }
-        mends
+        heals
     }
 
     async fn step(
@@ -169,15 +174,15 @@ impl<'a> Window<'a> {
             if self.spared_containers { pods::steady(&self.target).await } else { None };
         self.load.iter().for_each(Load::forget_messages);
         let asked = self.load.as_ref().map(Load::counts);
-        let first = self.struck.len();
-        let mut before = Before { containers, asked, term: observer.leadership().0 };
-        let mends = self.strike(step).await;
-        let spares = step.faults.iter().zip(&self.struck[first..]).all(|(fault, struck)| {
-            fault.spares_containers() || daemons_keep_containers(&self.target, fault, struck)
+        let first = self.injected.len();
+        let mut before = StepBaseline { containers, asked, term: observer.leadership().0 };
+        let heals = self.inject(step).await;
+        let spares = step.faults.iter().zip(&self.injected[first..]).all(|(fault, injected)| {
+            fault.spares_containers() || daemons_keep_containers(&self.target, fault, injected)
         });
         self.spared_containers = spares;
         before.containers = before.containers.filter(|_| spares);
-        let names: Vec<String> = self.struck[first..].iter().map(Struck::title).collect();
+        let names: Vec<String> = self.injected[first..].iter().map(InjectedFault::title).collect();
         let names = names.join(" and ");
         let totals = self.run.meter.totals();
         self.run.steps_begun = number + 1;
@@ -188,37 +193,37 @@ impl<'a> Window<'a> {
             cron.touch(&self.target, number).await;
         }
         pause(step.hold_ms, interrupted).await;
-        self.mend(step, first, mends).await.with_context(|| format!("failed to heal: {names}"))?;
+        self.heal(step, first, heals).await.with_context(|| format!("failed to heal: {names}"))?;
         pause(step.rest_ms, interrupted).await;
         // As a supervisor does: a master that ended later because of its disk runs again.
-        let ended = self.target.revive().await?;
+        let ended = self.target.restart_exited().await?;
         for name in &ended {
             self.run.progress.line(&format!("{name} exited unexpectedly after: {names}"));
         }
         let spares_disks = !step.faults.iter().any(Fault::damages_disks);
         if std::mem::replace(&mut self.spared_disks, spares_disks) && spares_disks {
-            self.evidence.ends.push(StepEnds { faults: names.clone(), ended });
+            self.evidence.ends.push(StepExits { faults: names.clone(), ended });
         }
         self.note(step, names, before, observer).await;
         Ok(())
     }
 
     /// Heals the faults of a step, which are those from `first` on.
-    async fn mend(&mut self, step: &Step, first: usize, mends: Vec<Mend>) -> Result<()> {
-        if let ([fault], [struck]) = (&step.faults[..], &self.struck[first..])
-            && let [victim] = &struck.victims[..]
+    async fn heal(&mut self, step: &Step, first: usize, heals: Vec<Heal>) -> Result<()> {
+        if let ([fault], [injected]) = (&step.faults[..], &self.injected[first..])
+            && let [victim] = &injected.victims[..]
             && fault.leaves_one_bad_master()
-            && self.target.abilities().contains(&Ability::Operators)
+            && self.target.capabilities().contains(&Capability::Operators)
         {
-            operators::check_writes(&self.target, victim, &struck.title()).await;
+            operators::check_writes(&self.target, victim, &injected.title()).await;
         }
-        let mended = faults::mend(&self.target, mends, &mut self.run.random).await;
+        let healed = faults::heal(&self.target, heals, &mut self.run.random).await;
         let until = self.run.clock.now();
-        for (fault, struck) in step.faults.iter().zip(&mut self.struck[first..]) {
-            struck.until = until;
+        for (fault, injected) in step.faults.iter().zip(&mut self.injected[first..]) {
+            injected.until = until;
             if matches!(fault, Fault::EmptyDisk { .. } | Fault::OldDisk(_)) {
-                let from = struck.from;
-                let swaps = struck.victims.iter().cloned();
+                let from = injected.from;
+                let swaps = injected.victims.iter().cloned();
                 self.evidence.disk_swaps.extend(swaps.map(|master| DiskSwap {
                     master,
                     from,
@@ -226,11 +231,17 @@ impl<'a> Window<'a> {
                 }));
             }
         }
-        mended.inspect(|()| self.target.notes().begin(false))
+        healed.inspect(|()| self.target.fault_state().begin(false))
     }
 
     /// Notes what has come of a step for those whom it spared.
-    async fn note(&mut self, step: &Step, faults: String, before: Before, observer: &Observer) {
+    async fn note(
+        &mut self,
+        step: &Step,
+        faults: String,
+        before: StepBaseline,
+        observer: &Observer,
+    ) {
         let (term, _) = observer.leadership();
         let after = match &before.containers {
             Some(_) => pods::steady(&self.target).await,
@@ -263,8 +274,8 @@ impl<'a> Window<'a> {
     }
 }
 
-/// How things stood before a step.
-struct Before {
+/// The state before a step, for comparison afterwards.
+struct StepBaseline {
     /// Those that nobody changes, unless an earlier fault may have touched them.
     containers: Option<Vec<Container>>,
     /// Requests to the service so far.
@@ -274,9 +285,9 @@ struct Before {
 }
 
 /// Did a daemon die that finds its containers again, and keeps them?
-fn daemons_keep_containers(target: &Target, fault: &Fault, struck: &Struck) -> bool {
+fn daemons_keep_containers(target: &Target, fault: &Fault, injected: &InjectedFault) -> bool {
     let keeps = |node: &String| target.cluster().host(node).is_ok_and(Host::keeps_containers);
-    matches!(fault, Fault::KillDocker(_)) && struck.victims.iter().all(keeps)
+    matches!(fault, Fault::KillDocker(_)) && injected.victims.iter().all(keeps)
 }
 
 async fn pause(millis: u64, interrupted: &CancellationToken) {

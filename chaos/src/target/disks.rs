@@ -7,30 +7,30 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
-use quorate_testkit::membership::Vacancy;
+use quorate_testkit::membership::VacantSlot;
 use quorate_testkit::wait_for;
 use rand::Rng;
 
 use super::Target;
-use crate::disk::{Disk, Names, Trouble, unmount_stale};
+use crate::disk::{Disk, DiskFault, NameDurability, unmount_stale};
 use crate::plan::Torn;
 
-/// Longest time until a master that has just been started answers who the members are.
-const LIST: Duration = Duration::from_secs(30);
+/// Timeout for a master that has just started to return the member list.
+const MEMBER_LIST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The disks by master; none when masters write to the machine's own.
 #[derive(Debug)]
 pub(super) struct Disks {
-    names: Names,
+    names: NameDurability,
     mounted: Mutex<BTreeMap<String, Disk>>,
-    /// The place of one master more, as it was left.
-    spare: Mutex<Option<Vacancy>>,
-    /// Places whose masters are gone, and that could not be filled again at once.
-    vacant: Mutex<Vec<Vacancy>>,
+    /// The slot of one master more, as it was left.
+    spare: Mutex<Option<VacantSlot>>,
+    /// Slots whose masters are gone, and that could not be filled again at once.
+    vacant: Mutex<Vec<VacantSlot>>,
 }
 
 impl Disks {
-    pub(super) fn new(names: Names) -> Self {
+    pub(super) fn new(names: NameDurability) -> Self {
         Self { names, mounted: Mutex::default(), spare: Mutex::default(), vacant: Mutex::default() }
     }
 
@@ -38,7 +38,7 @@ impl Disks {
         self.mounted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn vacant(&self) -> MutexGuard<'_, Vec<Vacancy>> {
+    fn vacant(&self) -> MutexGuard<'_, Vec<VacantSlot>> {
         self.vacant.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -58,7 +58,7 @@ impl Target {
         }
         for name in self.masters() {
             self.cluster.signal(&name, Signal::SIGTERM)?;
-            self.cluster.wait_ended(&name).await?;
+            self.cluster.wait_exited(&name).await?;
             let disk = Disk::mount(&self.cluster.data_dir(&name), self.disks.names)?;
             self.disks.lock().insert(name.clone(), disk);
             self.cluster.start_again(&name)?;
@@ -80,15 +80,15 @@ impl Target {
         self.on_disk(master, |disk| disk.crash(torn, random))?
     }
 
-    /// Begins a trouble of a master's disk.
+    /// Begins a fault of a master's disk.
     ///
     /// # Errors
     /// When the master has no disk of ours.
-    pub fn trouble(&self, master: &str, trouble: Trouble) -> Result<()> {
-        self.on_disk(master, |disk| disk.trouble(trouble))
+    pub fn inject_disk_fault(&self, master: &str, disk_fault: DiskFault) -> Result<()> {
+        self.on_disk(master, |disk| disk.inject(disk_fault))
     }
 
-    /// Ends every trouble of a master's disk.
+    /// Ends every fault of a master's disk.
     ///
     /// # Errors
     /// When the master has no disk of ours.
@@ -96,7 +96,7 @@ impl Target {
         self.on_disk(master, Disk::heal)
     }
 
-    /// Ends every trouble of every disk.
+    /// Ends every fault of every disk.
     pub fn heal_disks(&self) {
         self.disks.lock().values().for_each(Disk::heal);
     }
@@ -106,7 +106,7 @@ impl Target {
     /// # Errors
     /// When the master has no disk of ours, or there is nothing on it.
     pub fn flip_bit(&self, master: &str, random: &mut impl Rng) -> Result<String> {
-        let flipped = self.on_disk(master, |disk| disk.rot(random))??;
+        let flipped = self.on_disk(master, |disk| disk.flip_bit(random))??;
         flipped.with_context(|| format!("the disk of {master} holds no data"))
     }
 
@@ -115,8 +115,8 @@ impl Target {
     /// # Errors
     /// When that is not possible.
     pub fn wipe(&self, master: &str) -> Result<()> {
-        let folder = self.cluster.data_dir(master);
-        for entry in std::fs::read_dir(&folder)? {
+        let dir = self.cluster.data_dir(master);
+        for entry in std::fs::read_dir(&dir)? {
             let path = entry?.path();
             if path.is_dir() {
                 std::fs::remove_dir_all(&path)?;
@@ -133,64 +133,64 @@ impl Target {
         self.disks.lock().get(master).into_iter().for_each(Disk::sync_all);
     }
 
-    /// Removes a master for good, and adds a new one in its place; returns its name when it has
+    /// Removes a master for good, and adds a new one in its slot; returns its name when it has
     /// its vote.
     ///
     /// # Errors
     /// When the others refuse, or it does not catch up.
     pub async fn replace(&self, master: &str) -> Result<String> {
-        let place = self.cluster.remove_master(master).await?;
-        self.fill(place).await
+        let slot = self.cluster.remove_master(master).await?;
+        self.fill(slot).await
     }
 
-    /// Finishes what other faults have interrupted: whose removal was not answered is removed, whose
-    /// admission was not answered is forgotten, and each place has a master again.
+    /// Finishes what other faults have interrupted: whose removal was not answered is removed,
+    /// whose admission was not answered is forgotten, and each slot has a master again.
     ///
     /// # Errors
     /// As [`Target::replace`].
-    pub async fn fill_places(&self) -> Result<()> {
+    pub async fn fill_slots(&self) -> Result<()> {
         let list = async || Ok(self.observer()?.members().await?);
-        let (members, _) = wait_for("the member list", LIST, list).await?;
+        let (members, _) = wait_for("the member list", MEMBER_LIST_TIMEOUT, list).await?;
         let masters = self.masters();
         for stray in members.iter().filter(|member| !masters.contains(&member.name)) {
             self.cluster.remove_member(&stray.name).await?;
         }
         for name in masters {
             if !members.iter().any(|member| member.name == name) {
-                let place = self.cluster.remove_master(&name).await?;
-                self.disks.vacant().push(place);
+                let slot = self.cluster.remove_master(&name).await?;
+                self.disks.vacant().push(slot);
             }
         }
         loop {
-            let Some(place) = self.disks.vacant().pop() else { return Ok(()) };
-            self.fill(place).await?;
+            let Some(slot) = self.disks.vacant().pop() else { return Ok(()) };
+            self.fill(slot).await?;
         }
     }
 
-    async fn fill(&self, place: Vacancy) -> Result<String> {
-        let last = place.last().to_owned();
-        self.disks.vacant().push(place.clone());
-        let name = self.admit(place).await?;
+    async fn fill(&self, slot: VacantSlot) -> Result<String> {
+        let last = slot.last().to_owned();
+        self.disks.vacant().push(slot.clone());
+        let name = self.admit(slot).await?;
         self.disks.vacant().retain(|vacancy| vacancy.last() != last);
         self.cluster.wait_voter(&name).await?;
         Ok(name)
     }
 
-    /// A place for one master more.
+    /// A slot for one master more.
     ///
     /// # Errors
     /// When there is no room for it.
-    pub fn spare_place(&self) -> Result<Vacancy> {
+    pub fn spare_slot(&self) -> Result<VacantSlot> {
         let spare = self.disks.spare.lock().unwrap_or_else(PoisonError::into_inner).take();
-        spare.map_or_else(|| self.cluster.new_place(), Ok)
+        spare.map_or_else(|| self.cluster.new_slot(), Ok)
     }
 
     /// Adds one master more.
     ///
     /// # Errors
     /// As [`Target::replace`].
-    pub async fn grow(&self, place: Vacancy) -> Result<String> {
-        let name = self.admit(place).await?;
+    pub async fn grow(&self, slot: VacantSlot) -> Result<String> {
+        let name = self.admit(slot).await?;
         self.cluster.wait_voter(&name).await?;
         Ok(name)
     }
@@ -200,18 +200,18 @@ impl Target {
     /// # Errors
     /// When the others refuse.
     pub async fn shrink(&self, master: &str) -> Result<()> {
-        let place = self.cluster.remove_master(master).await?;
+        let slot = self.cluster.remove_master(master).await?;
         self.disks.lock().remove(master);
         let mut spare = self.disks.spare.lock().unwrap_or_else(PoisonError::into_inner);
-        *spare = Some(place);
+        *spare = Some(slot);
         Ok(())
     }
 
-    async fn admit(&self, place: Vacancy) -> Result<String> {
+    async fn admit(&self, slot: VacantSlot) -> Result<String> {
         let with_disk = !self.disks.is_empty();
-        self.disks.lock().remove(place.last());
+        self.disks.lock().remove(slot.last());
         let mut mounted = None;
-        let name = self.cluster.add_master(place, |data| {
+        let name = self.cluster.add_master(slot, |data| {
             if with_disk {
                 mounted = Some(Disk::mount(data, self.disks.names)?);
             }

@@ -14,27 +14,27 @@ use quorate_testkit::wait_for;
 use serde_json::json;
 use tokio::time::timeout;
 
-use super::{ATTEMPT, CALL, Target, client};
+use super::{ATTEMPT_TIMEOUT, CALL_TIMEOUT, Target, client};
 use crate::evidence::{Check, CheckKind};
 
 const MARKER: &str = "quorate-chaos-founded";
 /// Timeout for a write while a quorum runs, elections included.
-const WRITE: Duration = Duration::from_secs(20);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What the faults tell the observer and the checkers.
+/// State that injected faults share with the observer and the checkers.
 #[derive(Debug, Default)]
-pub(crate) struct Notes {
+pub(crate) struct FaultState {
     /// Results of checks since the last window.
     pub(crate) checks: Vec<Check>,
     /// Masters that were started on an empty disk.
     pub(crate) empty_disks: BTreeSet<String>,
-    /// Counts the calls of [`Notes::begin`].
+    /// Counts the calls of [`FaultState::begin`].
     pub(crate) phase: u64,
     /// Is the harness's own list of masters and their processes out of date?
     pub(crate) masters_change: bool,
 }
 
-impl Notes {
+impl FaultState {
     /// Begins a phase: a status that spans two phases is not checked.
     pub(crate) fn begin(&mut self, masters_change: bool) {
         self.phase += 1;
@@ -43,13 +43,13 @@ impl Notes {
 }
 
 impl Target {
-    pub(crate) fn notes(&self) -> MutexGuard<'_, Notes> {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn fault_state(&self) -> MutexGuard<'_, FaultState> {
+        self.fault_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records the result of a check.
     pub(crate) fn check(&self, kind: CheckKind, failure: Option<String>) {
-        self.notes().checks.push(Check { kind, failure });
+        self.fault_state().checks.push(Check { kind, failure });
     }
 
     /// Creates the marker.
@@ -61,7 +61,7 @@ impl Target {
             Err(error) if !error.is_already_exists() => Err(error.into()),
             _ => Ok(()),
         };
-        wait_for("the marker is created", WRITE, create).await.map(drop)
+        wait_for("the marker is created", WRITE_TIMEOUT, create).await.map(drop)
     }
 
     /// Changes the marker through any master but `excluded`; returns the acknowledged revision.
@@ -72,11 +72,11 @@ impl Target {
             file.masters.rotate_left(1);
             let patch = json!({"data": {"value": rand::random::<u64>().to_string()}});
             let (kind, options) = (<ConfigMap as Typed>::kind(), PatchOptions::default());
-            let client = client(&file, CALL, ATTEMPT)?;
+            let client = client(&file, CALL_TIMEOUT, ATTEMPT_TIMEOUT)?;
             let written = client.patch(kind, "default", MARKER, PatchType::Merge, &patch, &options);
             Ok(written.await?.revision)
         };
-        Ok(wait_for("a write is acknowledged", WRITE, write).await?.0)
+        Ok(wait_for("a write is acknowledged", WRITE_TIMEOUT, write).await?.0)
     }
 
     /// Waits until these masters have applied a new write.
@@ -96,7 +96,7 @@ impl Target {
 
     /// Masters that cannot take part: dead, paused, or on an empty disk.
     pub(crate) fn down(&self) -> BTreeSet<String> {
-        let mut down = self.notes().empty_disks.clone();
+        let mut down = self.fault_state().empty_disks.clone();
         let is_down = |name: &String| {
             self.cluster.runs(name).is_ok_and(|runs| !runs) || self.cluster.is_paused(name)
         };
@@ -108,7 +108,7 @@ impl Target {
 /// Does a linearizable read find the marker? `None` when it gets no answer.
 pub(crate) async fn has_marker(client: &Client) -> Option<bool> {
     let read = client.get(<ConfigMap as Typed>::kind(), "default", MARKER);
-    match timeout(ATTEMPT, read).await.ok()? {
+    match timeout(ATTEMPT_TIMEOUT, read).await.ok()? {
         Ok(_) => Some(true),
         Err(error) => error.is_not_found().then_some(false),
     }

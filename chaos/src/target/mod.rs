@@ -12,32 +12,32 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use quorate_client::v1::StatusResponse;
 use quorate_client::{Client, ClientOptions, ClusterFile};
-use quorate_testkit::membership::place;
+use quorate_testkit::membership::slot;
 use quorate_testkit::{Options, TestCluster, wait_for};
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 
-use crate::disk::Names;
+use crate::disk::NameDurability;
 use crate::etcd::Etcd;
-use crate::plan::{Abilities, Ability, Who};
+use crate::plan::{Capabilities, Capability, Selector};
 use disks::Disks;
-use marker::Notes;
+use marker::FaultState;
 pub(crate) use marker::has_marker;
 
-/// After this time a client's call is over.
-const CALL: Duration = Duration::from_secs(5);
-/// After this time a client asks the next master, when it may.
-const ATTEMPT: Duration = Duration::from_secs(1);
-/// How long a master gets to say who it is.
-const STATUS: Duration = Duration::from_millis(500);
+/// Timeout of a client's request, retries included.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of one attempt, after which a client tries the next master if that is safe.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of a status request.
+const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How long a fault that needs a leader waits for one.
-const ELECTION: Duration = Duration::from_secs(4);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A cluster under test.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Before the cluster: its folder can be removed once they are unmounted.
+    /// Before the cluster: its directory can be removed once they are unmounted.
     disks: Arc<Disks>,
     cluster: Arc<TestCluster>,
     /// Names of the processes of nodes.
@@ -45,8 +45,8 @@ pub struct Target {
     /// Do pods of ours run in Docker? On hollow nodes they have no containers.
     pub docker: bool,
     /// In somebody else's cluster: what may be broken.
-    allowed: Option<Abilities>,
-    notes: Arc<Mutex<Notes>>,
+    allowed: Option<Capabilities>,
+    fault_state: Arc<Mutex<FaultState>>,
 }
 
 impl Target {
@@ -55,17 +55,17 @@ impl Target {
     ///
     /// # Errors
     /// When it does not come up.
-    pub async fn start(options: Options, disks: Option<Names>) -> Result<Self> {
+    pub async fn start(options: Options, disks: Option<NameDurability>) -> Result<Self> {
         let docker = options.nodes > 0;
         let cluster = TestCluster::start(options).await?;
         let file = cluster.file()?;
         let target = Self {
-            disks: Arc::new(Disks::new(disks.unwrap_or(Names::WithFile))),
+            disks: Arc::new(Disks::new(disks.unwrap_or(NameDurability::WithFile))),
             cluster: Arc::new(cluster),
             nodes: file.nodes.into_iter().map(|node| node.name).collect(),
             docker,
             allowed: None,
-            notes: Arc::default(),
+            fault_state: Arc::default(),
         };
         if disks.is_some() {
             target.move_to_disks().await?;
@@ -78,15 +78,15 @@ impl Target {
     ///
     /// # Errors
     /// When it does not run as a whole.
-    pub fn attach(folder: &Path, allowed: &Abilities) -> Result<Self> {
-        let cluster = TestCluster::attach(folder)?;
+    pub fn attach(dir: &Path, allowed: &Capabilities) -> Result<Self> {
+        let cluster = TestCluster::attach(dir)?;
         let nodes = cluster.file()?.nodes.into_iter().map(|node| node.name).collect();
         Ok(Self {
-            disks: Arc::new(Disks::new(Names::WithFile)),
+            disks: Arc::new(Disks::new(NameDurability::WithFile)),
             docker: false,
             nodes,
             allowed: Some(allowed.clone()),
-            notes: Arc::default(),
+            fault_state: Arc::default(),
             cluster: Arc::new(cluster),
         })
     }
@@ -119,20 +119,23 @@ impl Target {
 
     /// What can be done to it.
     #[must_use]
-    pub fn abilities(&self) -> Abilities {
-        let abilities = [
-            (Ability::Processes, true),
-            (Ability::Network, self.cluster.links().is_some()),
-            (Ability::Disks, !self.disks.is_empty()),
-            (Ability::Members, self.is_ours() && self.masters().len() > 2),
-            (Ability::Nodes, !self.nodes.is_empty()),
-            (Ability::Pods, !self.nodes.is_empty()),
-            (Ability::Docker, self.cluster.hosts().is_some() && self.docker),
-            (Ability::Operators, self.cluster.is_installed() && self.masters().len() > 2),
-            (Ability::Clock, self.masters().iter().all(|name| self.cluster.has_clock(name))),
+    pub fn capabilities(&self) -> Capabilities {
+        let capabilities = [
+            (Capability::Processes, true),
+            (Capability::Network, self.cluster.links().is_some()),
+            (Capability::Disks, !self.disks.is_empty()),
+            (Capability::Members, self.is_ours() && self.masters().len() > 2),
+            (Capability::Nodes, !self.nodes.is_empty()),
+            (Capability::Pods, !self.nodes.is_empty()),
+            (Capability::Docker, self.cluster.hosts().is_some() && self.docker),
+            (Capability::Operators, self.cluster.is_installed() && self.masters().len() > 2),
+            (Capability::Clock, self.masters().iter().all(|name| self.cluster.has_clock(name))),
         ];
-        let able = abilities.into_iter().filter(|(_, able)| *able).map(|(ability, _)| ability);
-        let may = |ability: &Ability| self.allowed.as_ref().is_none_or(|may| may.contains(ability));
+        let able =
+            capabilities.into_iter().filter(|(_, able)| *able).map(|(capability, _)| capability);
+        let may = |capability: &Capability| {
+            self.allowed.as_ref().is_none_or(|may| may.contains(capability))
+        };
         able.filter(may).collect()
     }
 
@@ -144,7 +147,7 @@ impl Target {
         let mut file = self.cluster.file()?;
         let masters = file.masters.len().max(1);
         file.masters.rotate_left(number as usize % masters);
-        client(&file, CALL, ATTEMPT)
+        client(&file, CALL_TIMEOUT, ATTEMPT_TIMEOUT)
     }
 
     /// The n-th client of etcd's API; `None` when the masters of `quorate up` speak TLS.
@@ -157,7 +160,7 @@ impl Target {
         if tls.is_some() && !self.cluster.is_installed() {
             return Ok(None);
         }
-        Ok(Some(Etcd::new(&file.urls(), tls.as_ref(), number as usize, ATTEMPT)?))
+        Ok(Some(Etcd::new(&file.urls(), tls.as_ref(), number as usize, ATTEMPT_TIMEOUT)?))
     }
 
     /// A client that no rule of the proxy touches, for looking at what is.
@@ -165,7 +168,7 @@ impl Target {
     /// # Errors
     /// As [`Target::client`].
     pub fn observer(&self) -> Result<Client> {
-        client(&self.cluster.file_behind_links()?, CALL, STATUS)
+        client(&self.cluster.file_behind_links()?, CALL_TIMEOUT, STATUS_TIMEOUT)
     }
 
     /// The same of one master.
@@ -175,7 +178,7 @@ impl Target {
     pub fn observer_of(&self, master: &str) -> Result<Client> {
         let mut file = self.cluster.file_behind_links()?;
         file.masters.retain(|entry| entry.name == master);
-        client(&file, CALL, CALL)
+        client(&file, CALL_TIMEOUT, CALL_TIMEOUT)
     }
 
     /// What every master that answers says of itself.
@@ -200,7 +203,8 @@ impl Target {
     /// # Errors
     /// When nobody does in time.
     pub async fn wait_leader(&self) -> Result<String> {
-        let (leader, _) = wait_for("a leader", ELECTION, async || self.leader().await).await?;
+        let (leader, _) =
+            wait_for("a leader", ELECTION_TIMEOUT, async || self.leader().await).await?;
         Ok(leader)
     }
 
@@ -208,29 +212,29 @@ impl Target {
     ///
     /// # Errors
     /// When there is none such.
-    pub async fn resolve(&self, who: &Who, random: &mut StdRng) -> Result<Vec<String>> {
+    pub async fn resolve(&self, who: &Selector, random: &mut StdRng) -> Result<Vec<String>> {
         let leader = match who {
-            Who::Leader | Who::Follower => Some(self.wait_leader().await?),
+            Selector::Leader | Selector::Follower => Some(self.wait_leader().await?),
             _ => None,
         };
         let mut masters = self.masters();
         masters.shuffle(random);
         Ok(match who {
-            Who::Leader => leader.into_iter().collect(),
-            Who::Follower => {
+            Selector::Leader => leader.into_iter().collect(),
+            Selector::Follower => {
                 masters.into_iter().filter(|name| Some(name) != leader.as_ref()).take(1).collect()
             }
-            Who::Any => masters.into_iter().take(1).collect(),
-            Who::Majority => {
+            Selector::Any => masters.into_iter().take(1).collect(),
+            Selector::Majority => {
                 let majority = masters.len() / 2 + 1;
                 masters.into_iter().take(majority).collect()
             }
-            Who::All => masters,
-            Who::Node => vec![self.any_node(random)?],
-            Who::Named(name) => {
-                // A master that was replaced is meant by its place.
+            Selector::All => masters,
+            Selector::Node => vec![self.any_node(random)?],
+            Selector::Named(name) => {
+                // A master that was replaced is meant by its slot.
                 let all = self.processes();
-                let found = all.iter().find(|known| *known == name || place(known) == name);
+                let found = all.iter().find(|known| *known == name || slot(known) == name);
                 let unknown =
                     || format!("unknown process {name}; the cluster has {}", all.join(", "));
                 vec![found.with_context(unknown)?.clone()]
@@ -242,7 +246,7 @@ impl Target {
     ///
     /// # Errors
     /// When one cannot be started.
-    pub async fn revive(&self) -> Result<Vec<String>> {
+    pub async fn restart_exited(&self) -> Result<Vec<String>> {
         let mut ended = Vec::new();
         for name in self.masters().iter().chain(&self.nodes) {
             if !self.cluster.runs(name)? {
@@ -254,9 +258,9 @@ impl Target {
         Ok(ended)
     }
 
-    /// The folder with the logs of all processes.
+    /// The directory with the logs of all processes.
     #[must_use]
-    pub fn folder(&self) -> &Path {
+    pub fn dir(&self) -> &Path {
         self.cluster.dir()
     }
 

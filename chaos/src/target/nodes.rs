@@ -9,7 +9,7 @@ use quorate_testkit::wait_for;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::{ELECTION, Target};
+use super::{ELECTION_TIMEOUT, Target};
 
 impl Target {
     /// Any process of nodes.
@@ -66,7 +66,7 @@ impl Target {
     pub async fn uncordon(&self, node: &str) -> Result<()> {
         let patch = serde_json::json!({"spec": {"unschedulable": null}});
         let (kind, options) = (<Node as Typed>::kind(), PatchOptions::default());
-        wait_for(&format!("{node} is uncordoned"), ELECTION, async || {
+        wait_for(&format!("{node} is uncordoned"), ELECTION_TIMEOUT, async || {
             let client = self.observer()?;
             client.patch(kind, "", node, PatchType::Merge, &patch, &options).await?;
             Ok(())

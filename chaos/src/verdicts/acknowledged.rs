@@ -3,17 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::{Evidence, Write};
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no lost acknowledged write",
-    promise: "after all faults, each key holds its last acknowledged write at the acknowledged \
-              revision, or a later write",
-    judge,
+    description: "after all faults, each key holds its last acknowledged write at the \
+                  acknowledged revision, or a later write",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let writes = &evidence.writes;
     let Some(kept) = &writes.kept else { return findings };
@@ -27,7 +27,7 @@ fn judge(evidence: &Evidence) -> Findings {
         }
     }
     for (key, write) in newest {
-        findings.look();
+        findings.count_check();
         match (kept.get(key), write.value) {
             (None, None) => {}
             // A deletion whose answer was lost.

@@ -1,4 +1,4 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Evidence, Write, Writes};
 use crate::verdicts::violations;
 
@@ -19,9 +19,9 @@ fn what_is_there_or_replaced_is_fine() {
         vec![write("b", 9, 0), write("c", None, 0)],
         &[("a", 2, 6), ("b", 9, 12)],
     );
-    assert!(violations(&PROMISE, &good).is_empty());
+    assert!(violations(&INVARIANT, &good).is_empty());
     let deleted = evidence(vec![write("a", 1, 5), write("a", None, 6)], vec![], &[]);
-    assert!(violations(&PROMISE, &deleted).is_empty());
+    assert!(violations(&INVARIANT, &deleted).is_empty());
 }
 
 #[test]
@@ -29,9 +29,9 @@ fn what_is_gone_or_older_or_elsewhere_is_found() {
     let acknowledged = || vec![write("a", 1, 5), write("a", 2, 6)];
     for kept in [&[][..], &[("a", 1, 5)], &[("a", 2, 7)], &[("a", 7, 9)]] {
         let bad = evidence(acknowledged(), vec![], kept);
-        assert_eq!(violations(&PROMISE, &bad).len(), 1, "{kept:?}");
+        assert_eq!(violations(&INVARIANT, &bad).len(), 1, "{kept:?}");
     }
     // A deletion that was acknowledged, and the value is back.
     let bad = evidence(vec![write("a", 1, 5), write("a", None, 6)], vec![], &[("a", 1, 5)]);
-    assert_eq!(violations(&PROMISE, &bad).len(), 1);
+    assert_eq!(violations(&INVARIANT, &bad).len(), 1);
 }

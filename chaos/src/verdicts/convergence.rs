@@ -1,17 +1,17 @@
 //! Convergence checker: once all faults are healed, the cluster reaches its desired state within a
 //! time limit.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "bounded convergence",
-    promise: "once all faults are healed, the cluster reaches its desired state within a time \
-              limit",
-    judge,
+    description: "once all faults are healed, the cluster reaches its desired state within a time \
+                  limit",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for goal in &evidence.convergence {
         let in_time = goal.took_ms.is_some_and(|took| took <= goal.limit_ms);

@@ -1,4 +1,4 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Convergence, Evidence};
 use crate::verdicts::violations;
 
@@ -12,6 +12,6 @@ fn too_late_and_never_are_found() {
     };
     for (took, expected) in [(Some(100), 0), (Some(101), 1), (None, 1)] {
         let evidence = Evidence { convergence: vec![goal(took)], ..Evidence::default() };
-        assert_eq!(violations(&PROMISE, &evidence).len(), expected, "{took:?}");
+        assert_eq!(violations(&INVARIANT, &evidence).len(), expected, "{took:?}");
     }
 }

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no burst of cron runs",
-    promise: "a CronJob that is due every minute runs at most once per minute, plus once per \
-              clock jump",
-    judge,
+    description: "a CronJob that is due every minute runs at most once per minute, plus once per \
+                  clock jump",
+    check,
 };
 
 const MINUTE: u64 = 60_000_000_000;
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let Some(cron) = &evidence.cron else { return findings };
     let mut seen = BTreeSet::new();

@@ -5,7 +5,7 @@ use crate::evidence::CronRuns;
 fn runs(minutes: u64, turns: u64, scheduled: &[&str]) -> Vec<String> {
     let scheduled = scheduled.iter().map(|time| (*time).to_owned()).collect();
     let cron = CronRuns { from: MINUTE, until: (minutes + 1) * MINUTE, turns, scheduled };
-    violations(&PROMISE, &Evidence { cron: Some(cron), ..Evidence::default() })
+    violations(&INVARIANT, &Evidence { cron: Some(cron), ..Evidence::default() })
 }
 
 #[test]

@@ -1,19 +1,19 @@
 //! Leader stability checker: no election happens while the leader is running and reaches a quorum.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no election without cause",
-    promise: "a running leader that reaches a quorum keeps its leadership despite load, clock \
-              skew, node faults or the loss of one follower",
-    judge,
+    description: "a running leader that reaches a quorum keeps its leadership despite load, clock \
+                  skew, node faults or the loss of one follower",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for step in &evidence.quiet {
-        if !findings.judges(step.late_ms) {
+        if !findings.counts_step(step.late_ms) {
             continue;
         }
         findings.expect(step.before == step.after, || {

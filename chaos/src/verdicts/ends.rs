@@ -1,16 +1,16 @@
 //! Crash checker: no master or agent exits unexpectedly.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no process ends by itself",
-    promise: "masters and agents exit only when they are killed, asked to shut down, or their \
-              disk fails",
-    judge,
+    description: "masters and agents exit only when they are killed, asked to shut down, or their \
+                  disk fails",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for step in &evidence.ends {
         findings.expect(step.ended.is_empty(), || {

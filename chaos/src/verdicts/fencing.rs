@@ -1,16 +1,16 @@
 //! Fencing checker: writes of a deposed leader's scheduler and controllers have no effect.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "deposed leaders decide nothing",
-    promise: "a write that the scheduler or a controller issued in one term has no effect in a \
-              later term",
-    judge,
+    description: "a write that the scheduler or a controller issued in one term has no effect in \
+                  a later term",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     // Only decisions that came too late prove anything; the others may well have an effect.
     for write in evidence.fenced.iter().filter(|write| write.decided_in < write.committed_in) {

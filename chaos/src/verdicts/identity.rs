@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "unique stateful identity",
-    promise: "two pods of a StatefulSet never run under the same name at the same time",
-    judge,
+    description: "two pods of a StatefulSet never run under the same name at the same time",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for sample in &evidence.containers {
         let mut running: BTreeMap<&str, (&str, &str)> = BTreeMap::new();

@@ -1,4 +1,4 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Container, ContainerSample, Evidence};
 use crate::verdicts::violations;
 
@@ -25,6 +25,6 @@ fn two_at_the_same_time_are_found() {
     let (old, new) = (container("u", "n1", true), container("v", "n2", true));
     let stopped = container("u", "n1", false);
     let good = samples(vec![vec![old.clone()], vec![stopped, new.clone()], vec![new.clone()]]);
-    assert!(violations(&PROMISE, &good).is_empty());
-    assert_eq!(violations(&PROMISE, &samples(vec![vec![old, new]])).len(), 1);
+    assert!(violations(&INVARIANT, &good).is_empty());
+    assert_eq!(violations(&INVARIANT, &samples(vec![vec![old, new]])).len(), 1);
 }

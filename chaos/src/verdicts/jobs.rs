@@ -1,16 +1,16 @@
 //! Job checker: a completed Job has exactly the requested number of completions.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "jobs are done as often as asked",
-    promise: "a completed Job has counted exactly its requested completions, and no additional \
-              pods succeeded",
-    judge,
+    description: "a completed Job has counted exactly its requested completions, and no \
+                  additional pods succeeded",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for job in &evidence.jobs {
         findings.expect(job.counted == job.wanted && job.succeeded <= job.wanted, || {

@@ -1,38 +1,38 @@
 //! Linearizability checkers for the register, transaction, set and list histories. Requests with an
 //! unknown outcome may or may not have taken effect.
 
-use super::{Findings, Promise, budget};
+use super::{Findings, Invariant, budget};
 use crate::evidence::Evidence;
 use crate::history::Operation;
 use crate::linear::{Lists, Model, Registers, Sets, Transactions, check};
 
-pub(super) const REGISTERS: Promise = Promise {
+pub(super) const REGISTERS: Invariant = Invariant {
     name: "linearizable registers",
-    promise: "reads, writes and compare-and-set on a key take effect in one order, each between \
-              its request and its response",
-    judge: |evidence: &Evidence| judge::<Registers>(&evidence.registers),
+    description: "reads, writes and compare-and-set on a key take effect in one order, each \
+                  between its request and its response",
+    check: |evidence: &Evidence| check_history::<Registers>(&evidence.registers),
 };
 
-pub(super) const TRANSACTIONS: Promise = Promise {
+pub(super) const TRANSACTIONS: Invariant = Invariant {
     name: "linearizable transactions",
-    promise: "multi-key transactions are atomic and take effect in one order",
-    judge: |evidence: &Evidence| judge::<Transactions>(&evidence.transactions),
+    description: "multi-key transactions are atomic and take effect in one order",
+    check: |evidence: &Evidence| check_history::<Transactions>(&evidence.transactions),
 };
 
-pub(super) const SETS: Promise = Promise {
+pub(super) const SETS: Invariant = Invariant {
     name: "linearizable lists of objects",
-    promise: "a list includes every object whose creation was acknowledged before it, and none \
-              whose deletion was",
-    judge: |evidence: &Evidence| judge::<Sets>(&evidence.sets),
+    description: "a list includes every object whose creation was acknowledged before it, and \
+                  none whose deletion was",
+    check: |evidence: &Evidence| check_history::<Sets>(&evidence.sets),
 };
 
-pub(super) const LISTS: Promise = Promise {
+pub(super) const LISTS: Invariant = Invariant {
     name: "linearizable appends",
-    promise: "every append appears once, and all readers see the same order",
-    judge: |evidence: &Evidence| judge::<Lists>(&evidence.lists),
+    description: "every append appears once, and all readers see the same order",
+    check: |evidence: &Evidence| check_history::<Lists>(&evidence.lists),
 };
 
-fn judge<M: Model>(history: &[Operation<M::Input, M::Output>]) -> Findings {
+fn check_history<M: Model>(history: &[Operation<M::Input, M::Output>]) -> Findings {
     let found = check::<M>(history, budget());
     Findings {
         checked: found.checked,

@@ -3,25 +3,25 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
-use crate::evidence::{Evidence, Held};
+use super::{Findings, Invariant};
+use crate::evidence::{Evidence, LockHold};
 
-pub(super) const FENCED: Promise = Promise {
+pub(super) const FENCED: Invariant = Invariant {
     name: "locks are fenced",
-    promise: "no write under a lock succeeds after another client has acquired the lock",
-    judge: fenced,
+    description: "no write under a lock succeeds after another client has acquired the lock",
+    check: fenced,
 };
 
-pub(super) const LEASES: Promise = Promise {
+pub(super) const LEASES: Invariant = Invariant {
     name: "leases live their time",
-    promise: "a lock that was not released is not acquired by another client until the TTL has \
-              passed since its last acknowledged renewal",
-    judge: lived,
+    description: "a lock that was not released is not acquired by another client until the TTL \
+                  has passed since its last acknowledged renewal",
+    check: lived,
 };
 
 /// Holders of each lock, in order.
-fn holders(evidence: &Evidence) -> BTreeMap<&str, Vec<&Held>> {
-    let mut holders: BTreeMap<&str, Vec<&Held>> = BTreeMap::new();
+fn holders(evidence: &Evidence) -> BTreeMap<&str, Vec<&LockHold>> {
+    let mut holders: BTreeMap<&str, Vec<&LockHold>> = BTreeMap::new();
     for held in &evidence.held {
         holders.entry(&held.lock).or_default().push(held);
     }

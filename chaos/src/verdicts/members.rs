@@ -2,16 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::{Evidence, MemberContents};
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "members agree",
-    promise: "members at the same revision hold the same keys with the same values and revisions",
-    judge,
+    description: "members at the same revision hold the same keys with the same values and \
+                  revisions",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let mut first: BTreeMap<(u64, &str), &MemberContents> = BTreeMap::new();
     for member in &evidence.members {

@@ -1,4 +1,4 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Evidence, MemberContents};
 use crate::verdicts::violations;
 
@@ -12,9 +12,9 @@ fn a_hash_tells_of_keys_that_are_no_objects() {
     let hash = |name: &str, compacted, hash| MemberContents::of_hash(name, 9, compacted, hash);
     let mut members = vec![hash("m1", 4, 77), hash("m2", 4, 77), hash("m3", 5, 78)];
     let evidence = Evidence { members: members.clone(), ..Evidence::default() };
-    assert_eq!(violations(&PROMISE, &evidence), Vec::<String>::new(), "m3 has compacted more");
+    assert_eq!(violations(&INVARIANT, &evidence), Vec::<String>::new(), "m3 has compacted more");
     members.push(hash("m4", 4, 78));
-    let found = violations(&PROMISE, &Evidence { members, ..Evidence::default() });
+    let found = violations(&INVARIANT, &Evidence { members, ..Evidence::default() });
     assert!(found.len() == 1 && found[0].starts_with("m1 and m4 differ in"), "{found:?}");
 }
 
@@ -26,12 +26,13 @@ fn members_may_differ_at_different_revisions_only() {
         member("m3", 6, &[("a", "2")]),
     ];
     assert!(
-        violations(&PROMISE, &Evidence { members: good.clone(), ..Evidence::default() }).is_empty()
+        violations(&INVARIANT, &Evidence { members: good.clone(), ..Evidence::default() })
+            .is_empty()
     );
     for other in [&[][..], &[("a", "2")], &[("a", "1"), ("b", "1")]] {
         let mut bad = good.clone();
         bad.push(member("m4", 5, other));
         let evidence = Evidence { members: bad, ..Evidence::default() };
-        assert_eq!(violations(&PROMISE, &evidence).len(), 1, "{other:?}");
+        assert_eq!(violations(&INVARIANT, &evidence).len(), 1, "{other:?}");
     }
 }

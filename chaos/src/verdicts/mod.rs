@@ -32,19 +32,20 @@ use serde::{Deserialize, Serialize};
 use crate::evidence::Evidence;
 use crate::linear::Budget;
 
-/// Most violations of one promise that are spelled out.
-const SHOWN: usize = 20;
+/// Maximum number of violations that are listed per invariant.
+const MAX_LISTED_VIOLATIONS: usize = 20;
 
 /// A machine that wakes a sleeper this late, in milliseconds, may do the same to masters and agents,
 /// whose time-outs are not much longer: what comes of it is no fault of theirs.
 pub(crate) const STALL_MS: u64 = 300;
 
-/// What became of a promise.
+/// What became of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
     /// Everything that was looked at agrees.
-    Kept,
+    #[serde(rename = "kept")]
+    Held,
     /// Broken, and how.
     Violated(Vec<String>),
     /// The search ran out of time or memory.
@@ -53,12 +54,12 @@ pub enum Outcome {
     NotChecked,
 }
 
-/// A promise with what became of it.
+/// An invariant with what became of it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     /// Short name.
     pub name: String,
-    /// The promise, in one sentence.
+    /// The invariant, in one sentence.
     pub promise: String,
     /// What became of it.
     pub outcome: Outcome,
@@ -93,9 +94,9 @@ impl Verdict {
         }
     }
 
-    /// Adds the verdict on the same promise in a later window: the worst outcome stays.
+    /// Adds the verdict on the same invariant in a later window: the worst outcome stays.
     pub fn add(&mut self, later: Self, window: usize) {
-        use Outcome::{Kept, NotChecked, NotDecided, Violated};
+        use Outcome::{Held, NotChecked, NotDecided, Violated};
         let named = |texts: Vec<String>| -> Vec<String> {
             texts.into_iter().map(|text| format!("window {window}: {text}")).collect()
         };
@@ -113,7 +114,7 @@ impl Verdict {
             (NotDecided(texts), _) => NotDecided(texts),
             (_, NotDecided(more)) => NotDecided(named(more)),
             (NotChecked, NotChecked) => NotChecked,
-            _ => Kept,
+            _ => Held,
         };
         self.outcome = sum;
     }
@@ -129,17 +130,17 @@ pub(crate) struct Findings {
 }
 
 impl Findings {
-    fn look(&mut self) {
+    fn count_check(&mut self) {
         self.checked += 1;
     }
 
-    /// Is a step judged in which a sleeper was woken so late?
-    fn judges(&mut self, late_ms: u64) -> bool {
+    /// Counts a step as checked or as stalled. Returns whether it is to be checked.
+    fn counts_step(&mut self, late_ms: u64) -> bool {
         let steps = self.steps.get_or_insert_default();
-        let judges = late_ms < STALL_MS;
-        let count = if judges { &mut steps.judged } else { &mut steps.stalled };
+        let on_time = late_ms < STALL_MS;
+        let count = if on_time { &mut steps.judged } else { &mut steps.stalled };
         *count += 1;
-        judges
+        on_time
     }
 
     fn violation(&mut self, text: String) {
@@ -148,75 +149,75 @@ impl Findings {
 
     /// Looks at one thing, which is a violation unless `kept`.
     fn expect(&mut self, kept: bool, text: impl FnOnce() -> String) {
-        self.look();
+        self.count_check();
         if !kept {
             self.violation(text());
         }
     }
 }
 
-/// A promise and its judge.
-struct Promise {
+/// An invariant and its checker.
+struct Invariant {
     name: &'static str,
-    promise: &'static str,
-    judge: fn(&Evidence) -> Findings,
+    description: &'static str,
+    check: fn(&Evidence) -> Findings,
 }
 
-const PROMISES: &[Promise] = &[
+const INVARIANTS: &[Invariant] = &[
     linearizable::REGISTERS,
     linearizable::TRANSACTIONS,
     linearizable::SETS,
     linearizable::LISTS,
-    acknowledged::PROMISE,
-    refused::PROMISE,
-    watch::ordered::PROMISE,
-    watch::unique::PROMISE,
-    watch::reliable::PROMISE,
-    watch::atomic::PROMISE,
-    watch::resumable::PROMISE,
-    watch::bookmarks::PROMISE,
-    watch::previous::PROMISE,
-    past::STAYS,
+    acknowledged::INVARIANT,
+    refused::INVARIANT,
+    watch::ordered::INVARIANT,
+    watch::unique::INVARIANT,
+    watch::reliable::INVARIANT,
+    watch::atomic::INVARIANT,
+    watch::resumable::INVARIANT,
+    watch::bookmarks::INVARIANT,
+    watch::previous::INVARIANT,
+    past::STABLE_READS,
     past::COMPACTION,
-    members::PROMISE,
-    one_cluster::PROMISE,
-    status::PROMISE,
+    members::INVARIANT,
+    one_cluster::INVARIANT,
+    status::INVARIANT,
     operators::WRITES,
     operators::NAMES,
     operators::SETTINGS,
     operators::BACKUP,
-    one_leader::PROMISE,
-    elections::PROMISE,
-    progress::PROMISE,
-    fencing::PROMISE,
+    one_leader::INVARIANT,
+    elections::INVARIANT,
+    progress::INVARIANT,
+    fencing::INVARIANT,
     locks::FENCED,
     locks::LEASES,
-    one_node::PROMISE,
-    overcommit::PROMISE,
-    identity::PROMISE,
-    jobs::PROMISE,
-    cron::PROMISE,
-    restarts::PROMISE,
-    traffic::PROMISE,
-    orphans::PROMISE,
-    ends::PROMISE,
-    panics::PROMISE,
-    convergence::PROMISE,
+    one_node::INVARIANT,
+    overcommit::INVARIANT,
+    identity::INVARIANT,
+    jobs::INVARIANT,
+    cron::INVARIANT,
+    restarts::INVARIANT,
+    traffic::INVARIANT,
+    orphans::INVARIANT,
+    ends::INVARIANT,
+    panics::INVARIANT,
+    convergence::INVARIANT,
 ];
 
-/// Judges every promise.
+/// Checks every invariant.
 #[must_use]
-pub fn judge(evidence: &Evidence) -> Vec<Verdict> {
-    PROMISES.iter().map(|promise| verdict(promise, (promise.judge)(evidence))).collect()
+pub fn check(evidence: &Evidence) -> Vec<Verdict> {
+    INVARIANTS.iter().map(|invariant| verdict(invariant, (invariant.check)(evidence))).collect()
 }
 
-/// Was any promise broken?
+/// Was any invariant broken?
 #[must_use]
 pub fn any_violation(verdicts: &[Verdict]) -> bool {
     verdicts.iter().any(|verdict| matches!(verdict.outcome, Outcome::Violated(_)))
 }
 
-fn verdict(promise: &Promise, findings: Findings) -> Verdict {
+fn verdict(invariant: &Invariant, findings: Findings) -> Verdict {
     let outcome = if !findings.violations.is_empty() {
         Outcome::Violated(shortened(findings.violations))
     } else if !findings.not_decided.is_empty() {
@@ -224,11 +225,11 @@ fn verdict(promise: &Promise, findings: Findings) -> Verdict {
     } else if findings.checked == 0 {
         Outcome::NotChecked
     } else {
-        Outcome::Kept
+        Outcome::Held
     };
     Verdict {
-        name: promise.name.to_owned(),
-        promise: promise.promise.to_owned(),
+        name: invariant.name.to_owned(),
+        promise: invariant.description.to_owned(),
         outcome,
         checked: findings.checked,
         steps: findings.steps,
@@ -237,9 +238,9 @@ fn verdict(promise: &Promise, findings: Findings) -> Verdict {
 
 fn shortened(mut texts: Vec<String>) -> Vec<String> {
     let total = texts.len();
-    if total > SHOWN {
-        texts.truncate(SHOWN);
-        texts.push(format!("… and {} more", total - SHOWN));
+    if total > MAX_LISTED_VIOLATIONS {
+        texts.truncate(MAX_LISTED_VIOLATIONS);
+        texts.push(format!("… and {} more", total - MAX_LISTED_VIOLATIONS));
     }
     texts
 }
@@ -249,8 +250,8 @@ fn budget() -> Budget {
 }
 
 #[cfg(test)]
-fn violations(promise: &Promise, evidence: &Evidence) -> Vec<String> {
-    (promise.judge)(evidence).violations
+fn violations(invariant: &Invariant, evidence: &Evidence) -> Vec<String> {
+    (invariant.check)(evidence).violations
 }
 
 #[cfg(test)]

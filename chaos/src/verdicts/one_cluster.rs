@@ -2,17 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "one cluster per id",
-    promise: "every master that answers a linearizable read has the marker object created at \
-              bootstrap",
-    judge,
+    description: "every master that answers a linearizable read has the marker object created at \
+                  bootstrap",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let mut reported = BTreeSet::new();
     for read in &evidence.marker_reads {

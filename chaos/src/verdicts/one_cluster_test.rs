@@ -1,11 +1,11 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Evidence, MarkerRead};
 use crate::verdicts::violations;
 
 fn judged(reads: &[(&str, bool)]) -> Vec<String> {
     let read = |&(master, found): &(&str, bool)| MarkerRead { at: 0, master: master.into(), found };
     let marker_reads = reads.iter().map(read).collect();
-    violations(&PROMISE, &Evidence { marker_reads, ..Evidence::default() })
+    violations(&INVARIANT, &Evidence { marker_reads, ..Evidence::default() })
 }
 
 #[test]

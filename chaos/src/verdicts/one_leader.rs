@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "one leader per term",
-    promise: "no two masters ever claim to be the leader of the same term",
-    judge,
+    description: "no two masters ever claim to be the leader of the same term",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let mut leaders: BTreeMap<u64, &str> = BTreeMap::new();
-    for sighting in evidence.masters.iter().filter(|sighting| sighting.leads) {
-        let first = *leaders.entry(sighting.term).or_insert(&sighting.master);
-        findings.expect(first == sighting.master, || {
+    for observation in evidence.masters.iter().filter(|observation| observation.leads) {
+        let first = *leaders.entry(observation.term).or_insert(&observation.master);
+        findings.expect(first == observation.master, || {
             format!(
                 "term {}: both {first} and {} claimed leadership",
-                sighting.term, sighting.master
+                observation.term, observation.master
             )
         });
     }

@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no pod on two nodes",
-    promise: "a pod is only ever bound to one node, and its containers run only there",
-    judge,
+    description: "a pod is only ever bound to one node, and its containers run only there",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let mut nodes: BTreeMap<&str, (BTreeSet<&str>, &str)> = BTreeMap::new();
     for pod in &evidence.pods {

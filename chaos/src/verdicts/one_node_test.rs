@@ -1,9 +1,9 @@
-use super::PROMISE;
-use crate::evidence::{Container, ContainerSample, Evidence, PodSighting, Resources};
+use super::INVARIANT;
+use crate::evidence::{Container, ContainerSample, Evidence, PodObservation, Resources};
 use crate::verdicts::violations;
 
-fn pod(uid: &str, node: Option<&str>) -> PodSighting {
-    PodSighting {
+fn pod(uid: &str, node: Option<&str>) -> PodObservation {
+    PodObservation {
         revision: 1,
         uid: uid.into(),
         name: "default/web".into(),
@@ -33,11 +33,11 @@ fn a_pod_that_moves_is_found() {
         pods: vec![pod("u", None), pod("u", Some("n1")), pod("v", Some("n2"))],
         ..Evidence::default()
     };
-    assert!(violations(&PROMISE, &evidence).is_empty());
+    assert!(violations(&INVARIANT, &evidence).is_empty());
     let containers = vec![running("u", "n2")];
     evidence.containers.push(ContainerSample { at: 1, containers });
-    assert_eq!(violations(&PROMISE, &evidence).len(), 1, "a container elsewhere");
+    assert_eq!(violations(&INVARIANT, &evidence).len(), 1, "a container elsewhere");
     evidence.containers.clear();
     evidence.pods.push(pod("u", Some("n2")));
-    assert_eq!(violations(&PROMISE, &evidence).len(), 1, "a second binding");
+    assert_eq!(violations(&INVARIANT, &evidence).len(), 1, "a second binding");
 }

@@ -1,35 +1,36 @@
 //! Checkers for operator faults. The checks run while each fault is active; this module reports
 //! their recorded results.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::{CheckKind, Evidence};
 
-pub(super) const WRITES: Promise = Promise {
+pub(super) const WRITES: Invariant = Invariant {
     name: "one bad master stops no writes",
-    promise: "while one master is behind a firewall, short of disk space, misconfigured or on an \
-              empty disk, the others acknowledge writes",
-    judge: |evidence| judge(evidence, CheckKind::Writes),
+    description: "while one master is behind a firewall, short of disk space, misconfigured or on \
+                  an empty disk, the others acknowledge writes",
+    check: |evidence| check(evidence, CheckKind::Writes),
 };
 
-pub(super) const NAMES: Promise = Promise {
+pub(super) const NAMES: Invariant = Invariant {
     name: "one machine per name",
-    promise: "a second join under a node's name is refused, and a node's clone starts no container",
-    judge: |evidence| judge(evidence, CheckKind::Names),
+    description: "a second join under a node's name is refused, and a node's clone starts no \
+                  container",
+    check: |evidence| check(evidence, CheckKind::Names),
 };
 
-pub(super) const SETTINGS: Promise = Promise {
+pub(super) const SETTINGS: Invariant = Invariant {
     name: "settings are the cluster's",
-    promise: "a master that was started with another service CIDR allocates from the cluster's",
-    judge: |evidence| judge(evidence, CheckKind::Settings),
+    description: "a master that was started with another service CIDR allocates from the cluster's",
+    check: |evidence| check(evidence, CheckKind::Settings),
 };
 
-pub(super) const BACKUP: Promise = Promise {
+pub(super) const BACKUP: Invariant = Invariant {
     name: "no stale backup",
-    promise: "`snapshot save` fails, or holds every write that was acknowledged before it",
-    judge: |evidence| judge(evidence, CheckKind::Backup),
+    description: "`snapshot save` fails, or holds every write that was acknowledged before it",
+    check: |evidence| check(evidence, CheckKind::Backup),
 };
 
-fn judge(evidence: &Evidence, kind: CheckKind) -> Findings {
+fn check(evidence: &Evidence, kind: CheckKind) -> Findings {
     let mut findings = Findings::default();
     for check in evidence.checks.iter().filter(|check| check.kind == kind) {
         findings.expect(check.failure.is_none(), || check.failure.clone().unwrap_or_default());

@@ -10,11 +10,11 @@ fn each_invariant_reports_its_own_failed_checks() {
         (SETTINGS, CheckKind::Settings),
         (BACKUP, CheckKind::Backup),
     ];
-    let both = |(_, kind): &(Promise, CheckKind)| {
+    let both = |(_, kind): &(Invariant, CheckKind)| {
         [None, Some(format!("{kind:?}"))].map(|failure| Check { kind: *kind, failure })
     };
     let evidence = Evidence { checks: all.iter().flat_map(both).collect(), ..Evidence::default() };
-    for (promise, kind) in &all {
-        assert_eq!(violations(promise, &evidence), [format!("{kind:?}")]);
+    for (invariant, kind) in &all {
+        assert_eq!(violations(invariant, &evidence), [format!("{kind:?}")]);
     }
 }

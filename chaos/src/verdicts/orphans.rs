@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no orphan containers",
-    promise: "after convergence, every container belongs to an existing pod",
-    judge,
+    description: "after convergence, every container belongs to an existing pod",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let Some(pods) = &evidence.final_pods else { return findings };
     let pods: BTreeSet<&str> = pods.iter().map(String::as_str).collect();

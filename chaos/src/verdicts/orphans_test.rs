@@ -1,4 +1,4 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Container, Evidence};
 use crate::verdicts::violations;
 
@@ -19,6 +19,6 @@ fn a_container_without_its_pod_is_found() {
         final_containers: vec![container.clone()],
         ..Evidence::default()
     };
-    assert!(violations(&PROMISE, &evidence(&["u", "v"])).is_empty());
-    assert_eq!(violations(&PROMISE, &evidence(&["v"])).len(), 1);
+    assert!(violations(&INVARIANT, &evidence(&["u", "v"])).is_empty());
+    assert_eq!(violations(&INVARIANT, &evidence(&["v"])).len(), 1);
 }

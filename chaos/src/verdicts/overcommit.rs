@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::{Evidence, Resources};
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no node overcommitted",
-    promise: "at no revision do the pods bound to a node request more than its allocatable \
-              resources",
-    judge,
+    description: "at no revision do the pods bound to a node request more than its allocatable \
+                  resources",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let mut bound: BTreeMap<&str, (&str, Resources)> = BTreeMap::new();
     let mut used: BTreeMap<&str, Resources> = BTreeMap::new();

@@ -1,18 +1,18 @@
 //! Panic checker: no master or agent logs a panic.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "nothing panics",
-    promise: "no task of a master or agent panics, even if the process survives it",
-    judge,
+    description: "no task of a master or agent panics, even if the process survives it",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for log in &evidence.panics {
-        findings.look();
+        findings.count_check();
         for message in &log.messages {
             findings.violation(format!("{}: {message}", log.process));
         }

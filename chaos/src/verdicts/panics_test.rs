@@ -9,8 +9,8 @@ fn every_panic_is_a_violation() {
         messages: messages.iter().map(|message| (*message).to_owned()).collect(),
     };
     let mut evidence = Evidence { panics: vec![log("m1", &[])], ..Evidence::default() };
-    assert_eq!(violations(&PROMISE, &evidence), Vec::<String>::new());
+    assert_eq!(violations(&INVARIANT, &evidence), Vec::<String>::new());
     evidence.panics.push(log("n1", &["panicked at a.rs:1:1: no", "panicked at b.rs:2:2: none"]));
-    let found = violations(&PROMISE, &evidence);
+    let found = violations(&INVARIANT, &evidence);
     assert_eq!(found, ["n1: panicked at a.rs:1:1: no", "n1: panicked at b.rs:2:2: none"]);
 }

@@ -3,21 +3,21 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const STAYS: Promise = Promise {
+pub(super) const STABLE_READS: Invariant = Invariant {
     name: "the past stays",
-    promise: "all reads at one revision return the same keys, on every master and regardless of \
-              compaction of older revisions",
-    judge: stays,
+    description: "all reads at one revision return the same keys, on every master and regardless \
+                  of compaction of older revisions",
+    check: stays,
 };
 
-pub(super) const COMPACTION: Promise = Promise {
+pub(super) const COMPACTION: Invariant = Invariant {
     name: "compaction is exact",
-    promise: "a read fails as compacted only if a compaction past its revision was requested, and \
-              always once that compaction is acknowledged",
-    judge: exact,
+    description: "a read fails as compacted only if a compaction past its revision was requested, \
+                  and always once that compaction is acknowledged",
+    check: exact,
 };
 
 fn stays(evidence: &Evidence) -> Findings {

@@ -1,9 +1,9 @@
 use super::*;
-use crate::evidence::{Compaction, Reading};
+use crate::evidence::{Compaction, RevisionRead};
 use crate::verdicts::violations;
 
-fn reading(sent: u64, revision: u64, digest: Option<u64>) -> Reading {
-    Reading { sent, answered: sent + 2, revision, digest }
+fn reading(sent: u64, revision: u64, digest: Option<u64>) -> RevisionRead {
+    RevisionRead { sent, answered: sent + 2, revision, digest }
 }
 
 #[test]
@@ -11,9 +11,9 @@ fn a_revision_that_reads_differently_is_found() {
     let mut readings = vec![reading(1, 5, Some(7)), reading(2, 6, Some(8)), reading(3, 5, Some(7))];
     readings.push(reading(4, 5, None));
     let mut evidence = Evidence { readings, ..Evidence::default() };
-    assert_eq!(violations(&STAYS, &evidence), Vec::<String>::new());
+    assert_eq!(violations(&STABLE_READS, &evidence), Vec::<String>::new());
     evidence.readings.push(reading(5, 6, Some(7)));
-    assert!(violations(&STAYS, &evidence)[0].starts_with("revision 6 "));
+    assert!(violations(&STABLE_READS, &evidence)[0].starts_with("revision 6 "));
 }
 
 #[test]

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
-use crate::evidence::{Evidence, MasterSighting};
+use super::{Findings, Invariant};
+use crate::evidence::{Evidence, MasterObservation};
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "nothing goes back",
-    promise: "a master's term never decreases, even across restarts, and its applied revision \
-              never decreases while it runs",
-    judge,
+    description: "a master's term never decreases, even across restarts, and its applied revision \
+                  never decreases while it runs",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
-    let mut last: BTreeMap<&str, &MasterSighting> = BTreeMap::new();
+    let mut last: BTreeMap<&str, &MasterObservation> = BTreeMap::new();
     for now in &evidence.masters {
         let Some(before) = last.insert(&now.master, now) else { continue };
         let same_life = now.pid == before.pid;

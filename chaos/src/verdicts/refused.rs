@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "a refused write has no effect",
-    promise: "the value of a definitely rejected write is never seen by a reader or a watcher",
-    judge,
+    description: "the value of a definitely rejected write is never seen by a reader or a watcher",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let kept = evidence.writes.kept.iter().flatten();
     let kept = kept.map(|(key, (value, _))| (key.as_str(), *value));

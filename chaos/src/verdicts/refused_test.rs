@@ -1,4 +1,4 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Evidence, WatchItem, WatchLog, Write, Writes};
 use crate::verdicts::violations;
 
@@ -16,7 +16,7 @@ fn refused(watched: u64, kept: u64) -> Evidence {
 
 #[test]
 fn a_refused_value_that_shows_up_is_found() {
-    assert!(violations(&PROMISE, &refused(1, 1)).is_empty());
-    assert_eq!(violations(&PROMISE, &refused(7, 1)).len(), 1);
-    assert_eq!(violations(&PROMISE, &refused(1, 7)).len(), 1);
+    assert!(violations(&INVARIANT, &refused(1, 1)).is_empty());
+    assert_eq!(violations(&INVARIANT, &refused(7, 1)).len(), 1);
+    assert_eq!(violations(&INVARIANT, &refused(1, 7)).len(), 1);
 }

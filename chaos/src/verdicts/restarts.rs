@@ -3,20 +3,20 @@
 
 use std::collections::BTreeMap;
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "no container notices a master's death",
-    promise: "containers of unchanged pods keep their ids and start times during master faults, \
-              and during agent and Docker faults that leave containers running",
-    judge,
+    description: "containers of unchanged pods keep their ids and start times during master \
+                  faults, and during agent and Docker faults that leave containers running",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for window in &evidence.steady {
-        if !findings.judges(window.late_ms) {
+        if !findings.counts_step(window.late_ms) {
             continue;
         }
         let after: BTreeMap<&str, _> =

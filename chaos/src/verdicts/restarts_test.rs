@@ -1,4 +1,4 @@
-use super::PROMISE;
+use super::INVARIANT;
 use crate::evidence::{Container, Evidence, SteadyWindow};
 use crate::verdicts::{STALL_MS, violations};
 
@@ -25,9 +25,9 @@ fn window(after: Vec<Container>) -> Evidence {
 fn every_kind_of_notice_is_found() {
     let same = container("a", "t1", true);
     let new = container("b", "t2", true);
-    assert!(violations(&PROMISE, &window(vec![same, new.clone()])).is_empty());
+    assert!(violations(&INVARIANT, &window(vec![same, new.clone()])).is_empty());
     for bad in [new, container("a", "t2", true), container("a", "t1", false)] {
-        assert_eq!(violations(&PROMISE, &window(vec![bad.clone()])).len(), 1, "{bad:?}");
+        assert_eq!(violations(&INVARIANT, &window(vec![bad.clone()])).len(), 1, "{bad:?}");
     }
 }
 
@@ -36,14 +36,14 @@ fn what_had_ended_before_may_go() {
     let same = container("a", "t1", true);
     let mut evidence = window(vec![same]);
     evidence.steady[0].before.push(container("b", "t0", false));
-    assert_eq!(violations(&PROMISE, &evidence), Vec::<String>::new());
+    assert_eq!(violations(&INVARIANT, &evidence), Vec::<String>::new());
 }
 
 #[test]
 fn a_step_in_which_the_machine_stood_still_is_not_judged() {
     let mut evidence = window(Vec::new());
     evidence.steady[0].late_ms = STALL_MS;
-    assert_eq!(violations(&PROMISE, &evidence), Vec::<String>::new());
+    assert_eq!(violations(&INVARIANT, &evidence), Vec::<String>::new());
     evidence.steady[0].late_ms = STALL_MS - 1;
-    assert_eq!(violations(&PROMISE, &evidence).len(), 1);
+    assert_eq!(violations(&INVARIANT, &evidence).len(), 1);
 }

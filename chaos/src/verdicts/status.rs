@@ -2,23 +2,23 @@
 //! with what the harness knows independently: which masters were down, and which applied nothing
 //! while the others made progress.
 
-use super::{Findings, Promise};
-use crate::evidence::{Evidence, MasterSighting, StatusSample};
+use super::{Findings, Invariant};
+use crate::evidence::{Evidence, MasterObservation, StatusSample};
 use crate::history::Nanos;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "status is truthful",
-    promise: "`quorate status` never reports healthy while a master is down or stuck, and never \
-              overstates how many master failures the cluster tolerates",
-    judge,
+    description: "`quorate status` never reports healthy while a master is down or stuck, and \
+                  never overstates how many master failures the cluster tolerates",
+    check,
 };
 
 /// Time that the cluster gets to notice a master that applies nothing.
-const NOTICE: Nanos = 5_000_000_000;
+const DETECTION_GRACE: Nanos = 5_000_000_000;
 /// The master must still be stuck this long after the status: it may have been reachable again.
-const RESUME: Nanos = 2_000_000_000;
+const RECOVERY_GRACE: Nanos = 2_000_000_000;
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for sample in &evidence.statuses {
         let reason = |master: &String| match sample.down.contains(master) {
@@ -47,13 +47,15 @@ fn judge(evidence: &Evidence) -> Findings {
 
 /// Did one process stay at one revision from well before the status until after it, although
 /// another master had applied more from the beginning?
-fn is_stuck(master: &str, sample: &StatusSample, sightings: &[MasterSighting]) -> bool {
-    let Some(since) = sample.from.checked_sub(NOTICE) else { return false };
-    let earlier = || sightings.iter().filter(|seen| seen.at <= since);
+fn is_stuck(master: &str, sample: &StatusSample, observations: &[MasterObservation]) -> bool {
+    let Some(since) = sample.from.checked_sub(DETECTION_GRACE) else { return false };
+    let earlier = || observations.iter().filter(|seen| seen.at <= since);
     let before = earlier().rfind(|seen| seen.master == master);
     // The second: the answer of the first may have been given long before it was recorded.
-    let after =
-        sightings.iter().filter(|s| s.master == master && s.at >= sample.until + RESUME).nth(1);
+    let after = observations
+        .iter()
+        .filter(|s| s.master == master && s.at >= sample.until + RECOVERY_GRACE)
+        .nth(1);
     let (Some(before), Some(after)) = (before, after) else { return false };
     (before.pid, before.revision) == (after.pid, after.revision)
         && earlier().any(|seen| seen.master != master && seen.revision > before.revision)

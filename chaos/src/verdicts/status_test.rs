@@ -1,14 +1,14 @@
-use super::PROMISE;
-use crate::evidence::{Evidence, MasterSighting, StatusSample};
+use super::INVARIANT;
+use crate::evidence::{Evidence, MasterObservation, StatusSample};
 use crate::verdicts::violations;
 
 const SECOND: u64 = 1_000_000_000;
 
 /// A status at second 10 of 20. `revisions` gives those of m1 and of m3 at each second.
 fn judged(said: (&str, usize), down: &[&str], revisions: fn(u64) -> (u64, u64)) -> Vec<String> {
-    let sightings = |second: u64| {
+    let observations = |second: u64| {
         let (m1, m3) = revisions(second);
-        [("m1", m1), ("m3", m3)].map(|(master, revision)| MasterSighting {
+        [("m1", m1), ("m3", m3)].map(|(master, revision)| MasterObservation {
             at: second * SECOND,
             master: master.into(),
             pid: 1,
@@ -25,8 +25,8 @@ fn judged(said: (&str, usize), down: &[&str], revisions: fn(u64) -> (u64, u64)) 
         masters: ["m1", "m2", "m3"].map(str::to_owned).into(),
         down: down.iter().map(|name| (*name).to_owned()).collect(),
     };
-    let masters = (0..20).flat_map(sightings).collect();
-    violations(&PROMISE, &Evidence { masters, statuses: vec![sample], ..Evidence::default() })
+    let masters = (0..20).flat_map(observations).collect();
+    violations(&INVARIANT, &Evidence { masters, statuses: vec![sample], ..Evidence::default() })
 }
 
 #[test]

@@ -1,18 +1,18 @@
 //! Service availability checker: requests to a Service succeed during control-plane faults.
 
-use super::{Findings, Promise};
+use super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(super) const PROMISE: Promise = Promise {
+pub(super) const INVARIANT: Invariant = Invariant {
     name: "services serve without masters",
-    promise: "no request to a Service fails during faults that affect only masters",
-    judge,
+    description: "no request to a Service fails during faults that affect only masters",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for window in &evidence.traffic {
-        if !findings.judges(window.late_ms) {
+        if !findings.counts_step(window.late_ms) {
             continue;
         }
         findings.checked += usize::try_from(window.sent).unwrap_or(usize::MAX);

@@ -9,20 +9,20 @@ use rand::Rng;
 use tokio::time::sleep;
 
 use super::{Worker, lock};
-use crate::etcd::{Ended, Etcd};
-use crate::evidence::{Guarded, Held};
-use crate::meter::Kind as Counted;
+use crate::etcd::{CallOutcome, Etcd};
+use crate::evidence::{GuardedWrite, LockHold};
+use crate::meter::CallKind;
 
 /// Keys of locks begin with this.
 pub(crate) const LOCKS: &str = "quorate.dev/chaos/lock/";
 /// What they guard.
 pub(super) const GUARDED: &str = "quorate.dev/chaos/guarded/";
-/// Locks that are worked on.
-const COUNT: u32 = 3;
+/// Number of locks that clients compete for.
+const LOCK_COUNT: u32 = 3;
 /// Seconds that a lease is asked for.
 const TTL: std::ops::Range<i64> = 1..4;
-/// Writes of one holder at most.
-const WRITES: u32 = 12;
+/// Exclusive upper bound on the writes of one lock holder.
+const MAX_WRITES_PER_HOLD: u32 = 12;
 
 /// Tries to take a lock, works under it, and leaves it in one of the ways in which clients do.
 pub(super) async fn step(worker: &mut Worker) {
@@ -32,27 +32,27 @@ pub(super) async fn step(worker: &mut Worker) {
 }
 
 async fn hold(worker: &mut Worker, etcd: &mut Etcd) {
-    let name = format!("{}/{}", worker.book.window, worker.random.random_range(0..COUNT));
+    let name = format!("{}/{}", worker.history.window, worker.random.random_range(0..LOCK_COUNT));
     let wanted = worker.random.random_range(TTL);
-    let sent = worker.book.clock.now();
-    let Ended::Done((lease, ttl)) = etcd.lease_grant(wanted).await else { return };
-    let asked = worker.book.clock.now();
+    let sent = worker.history.clock.now();
+    let CallOutcome::Done((lease, ttl)) = etcd.lease_grant(wanted).await else { return };
+    let asked = worker.history.clock.now();
     let taken = etcd.txn(take(&name, lease)).await;
-    let answered = worker.book.clock.now();
-    worker.book.meter.count(asked, answered, counted(&taken));
+    let answered = worker.history.clock.now();
+    worker.history.meter.count(asked, answered, counted(&taken));
     let token = match taken {
-        Ended::Done(response) if response.succeeded => {
+        CallOutcome::Done(response) if response.succeeded => {
             u64::try_from(response.header.unwrap_or_default().revision).unwrap_or(0)
         }
-        Ended::Done(_) | Ended::Refused(_) => {
+        CallOutcome::Done(_) | CallOutcome::Refused(_) => {
             // Somebody else has it: the lease is of no use.
             drop(etcd.lease_revoke(lease).await);
             return;
         }
         // It may be ours and nobody knows: the lease ends it.
-        Ended::Unknown(_) => return,
+        CallOutcome::Unknown(_) => return,
     };
-    let mut held = Held {
+    let mut held = LockHold {
         lock: name.clone(),
         token,
         taken_at: answered,
@@ -61,13 +61,13 @@ async fn hold(worker: &mut Worker, etcd: &mut Etcd) {
         ttl_ms: u64::try_from(ttl).unwrap_or(0) * 1_000,
         given_up: false,
     };
-    for _ in 0..worker.random.random_range(1..WRITES) {
+    for _ in 0..worker.random.random_range(1..MAX_WRITES_PER_HOLD) {
         if !write(worker, etcd, &name, token).await {
             break;
         }
         if worker.random.random_bool(0.4) {
-            let sent = worker.book.clock.now();
-            if let Ended::Done(true) = etcd.lease_keep_alive(lease).await {
+            let sent = worker.history.clock.now();
+            if let CallOutcome::Done(true) = etcd.lease_keep_alive(lease).await {
                 held.renewed_at = sent;
             }
         }
@@ -78,30 +78,30 @@ async fn hold(worker: &mut Worker, etcd: &mut Etcd) {
         held.given_up = true;
         drop(etcd.lease_revoke(lease).await);
     }
-    lock(&worker.book.held).push(held);
+    lock(&worker.history.held).push(held);
 }
 
 /// Writes what the lock guards; is it still held?
 async fn write(worker: &Worker, etcd: &mut Etcd, name: &str, token: u64) -> bool {
-    let sent = worker.book.clock.now();
-    let ended = etcd.txn(guarded(name, token, worker.book.value())).await;
-    let answered = worker.book.clock.now();
-    worker.book.meter.count(sent, answered, counted(&ended));
-    let Ended::Done(response) = ended else { return true };
+    let sent = worker.history.clock.now();
+    let ended = etcd.txn(guarded(name, token, worker.history.value())).await;
+    let answered = worker.history.clock.now();
+    worker.history.meter.count(sent, answered, counted(&ended));
+    let CallOutcome::Done(response) = ended else { return true };
     if response.succeeded {
         let revision = response.header.unwrap_or_default().revision;
         let revision = u64::try_from(revision).unwrap_or(0);
-        let write = Guarded { lock: name.to_owned(), token, revision };
-        lock(&worker.book.guarded).push(write);
+        let write = GuardedWrite { lock: name.to_owned(), token, revision };
+        lock(&worker.history.guarded).push(write);
     }
     response.succeeded
 }
 
-fn counted<T>(ended: &Ended<T>) -> Counted {
+fn counted<T>(ended: &CallOutcome<T>) -> CallKind {
     match ended {
-        Ended::Done(_) => Counted::Answered,
-        Ended::Refused(_) => Counted::Refused,
-        Ended::Unknown(_) => Counted::Unknown,
+        CallOutcome::Done(_) => CallKind::Answered,
+        CallOutcome::Refused(_) => CallKind::Refused,
+        CallOutcome::Unknown(_) => CallKind::Unknown,
     }
 }
 

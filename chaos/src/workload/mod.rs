@@ -26,16 +26,17 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::etcd::{Ended, Etcd};
+use crate::etcd::{CallOutcome, Etcd};
 use crate::evidence::{
-    Compaction, Evidence, Guarded, Held, PodSighting, Reading, WatchLog, Write, Writes,
+    Compaction, Evidence, GuardedWrite, LockHold, PodObservation, RevisionRead, WatchLog, Write,
+    Writes,
 };
-use crate::history::{Clock, History, Nanos, Operation};
+use crate::history::{Clock, Nanos, Operation, OperationLog};
 use crate::linear::{
     ListInput, ListOutput, RegisterInput, RegisterOutput, SetInput, SetOutput, TransactionInput,
     TransactionOutput,
 };
-use crate::meter::{Kind as Counted, Meter};
+use crate::meter::{CallKind, Meter};
 
 pub(crate) use locks::LOCKS;
 pub use pods::{WITH_CONTAINERS, deployment, job, service, stateful_set};
@@ -44,8 +45,8 @@ pub use pods::{WITH_CONTAINERS, deployment, job, service, stateful_set};
 pub(crate) const LABEL: &str = "quorate.dev/chaos";
 /// Keys of objects in the evidence begin with this.
 pub(crate) const OBJECTS: &str = "object/";
-/// Names of the clients' objects begin with this: nobody else's are written or removed.
-const NAMES: &str = "quorate-chaos-";
+/// Name prefix of the clients' objects. No other object is written or deleted.
+const NAME_PREFIX: &str = "quorate-chaos-";
 /// Keys of transactions, by etcd's API, begin with this. Every key of ours is below
 /// `quorate.dev/chaos/`, for the same reason.
 pub(crate) const TRANSACTIONS: &str = "quorate.dev/chaos/transaction/";
@@ -58,38 +59,38 @@ const TURNS_PER_KEY: u64 = 400;
 const TURNS_PER_WINDOW: u64 = 100_000 * KEYS;
 /// Most values of a window.
 const VALUES_PER_WINDOW: u64 = 1_000_000_000;
-/// Deletions at a time when a window is over.
-const DELETIONS: usize = 16;
+/// Number of concurrent deletions at the end of a window.
+const CONCURRENT_DELETES: usize = 16;
 /// Objects of a kind that are worked on at the same time.
 const KEYS: u64 = 4;
 
-/// What the clients have seen; shared by all of them.
+/// The history of one window: everything that its clients and watchers have recorded.
 #[derive(Debug)]
-pub struct Book {
+pub struct History {
     /// The run's clock.
     pub clock: Clock,
     /// Throughput and latency.
     pub meter: Arc<Meter>,
     /// Which window of the run it is for.
     window: usize,
-    held: Mutex<Vec<Held>>,
-    guarded: Mutex<Vec<Guarded>>,
+    held: Mutex<Vec<LockHold>>,
+    guarded: Mutex<Vec<GuardedWrite>>,
     next: AtomicU64,
     turns: AtomicU64,
-    registers: History<RegisterInput, RegisterOutput>,
-    sets: History<SetInput, SetOutput>,
-    lists: History<ListInput, ListOutput>,
-    transactions: History<TransactionInput, TransactionOutput>,
+    registers: OperationLog<RegisterInput, RegisterOutput>,
+    sets: OperationLog<SetInput, SetOutput>,
+    lists: OperationLog<ListInput, ListOutput>,
+    transactions: OperationLog<TransactionInput, TransactionOutput>,
     writes: Mutex<Writes>,
     watches: Mutex<Vec<WatchLog>>,
-    readings: Mutex<Vec<Reading>>,
+    readings: Mutex<Vec<RevisionRead>>,
     compactions: Mutex<Vec<Compaction>>,
-    pods: Mutex<Vec<PodSighting>>,
+    pods: Mutex<Vec<PodObservation>>,
     /// The newest revision that every watcher has seen something of, one entry each.
     reached: Mutex<Vec<u64>>,
 }
 
-impl Book {
+impl History {
     /// An empty one, for the n-th window of a run: keys and values of different windows differ,
     /// so that a late effect of an earlier one cannot be mistaken.
     #[must_use]
@@ -102,10 +103,10 @@ impl Book {
             guarded: Mutex::default(),
             next: AtomicU64::new(window as u64 * VALUES_PER_WINDOW + 1),
             turns: AtomicU64::new(window as u64 * TURNS_PER_WINDOW),
-            registers: History::default(),
-            sets: History::default(),
-            lists: History::default(),
-            transactions: History::default(),
+            registers: OperationLog::default(),
+            sets: OperationLog::default(),
+            lists: OperationLog::default(),
+            transactions: OperationLog::default(),
             writes: Mutex::default(),
             watches: Mutex::default(),
             readings: Mutex::default(),
@@ -128,21 +129,21 @@ impl Book {
 
     /// The key to work on now.
     fn key(&self, prefix: &str) -> String {
-        format!("{NAMES}{prefix}-{}", self.turn())
+        format!("{NAME_PREFIX}{prefix}-{}", self.turn())
     }
 
     /// Notes what became of a write of an object.
-    fn note(&self, name: &str, value: Option<u64>, answer: &Answer<u64>) {
+    fn note(&self, name: &str, value: Option<u64>, answer: &Reply<u64>) {
         self.note_key(&format!("{OBJECTS}{name}"), value, answer);
     }
 
-    fn note_key(&self, key: &str, value: Option<u64>, answer: &Answer<u64>) {
+    fn note_key(&self, key: &str, value: Option<u64>, answer: &Reply<u64>) {
         let write = |revision| Write { key: key.to_owned(), value, revision };
         let mut writes = lock(&self.writes);
         match answer {
-            Answer::Done(revision) => writes.acknowledged.push(write(*revision)),
-            Answer::Unknown => writes.unknown.push(write(0)),
-            Answer::Conflict | Answer::Missing | Answer::Refused(_) => {
+            Reply::Done(revision) => writes.acknowledged.push(write(*revision)),
+            Reply::Unknown => writes.unknown.push(write(0)),
+            Reply::Conflict | Reply::Missing | Reply::Refused(_) => {
                 writes.refused.push(write(0));
             }
         }
@@ -164,21 +165,21 @@ impl Book {
         if let Some(mut etcd) = etcd {
             let (key, value) = (format!("{TRANSACTIONS}marker"), self.value());
             let answer = match etcd.put(&key, &value.to_string()).await {
-                Ended::Done(revision) => Answer::Done(u64::try_from(revision)?),
-                Ended::Refused(text) => Answer::Refused(text),
-                Ended::Unknown(_) => Answer::Unknown,
+                CallOutcome::Done(revision) => Reply::Done(u64::try_from(revision)?),
+                CallOutcome::Refused(text) => Reply::Refused(text),
+                CallOutcome::Unknown(_) => Reply::Unknown,
             };
             self.note_key(&key, Some(value), &answer);
             first = Some(acknowledged(answer)?);
         }
         let value = self.value();
-        let name = format!("{NAMES}marker-{value}");
+        let name = format!("{NAME_PREFIX}marker-{value}");
         let object = config_map(&name, "marker", value, None);
-        let answer = Answer::of(client.create(&object, &WriteOptions::default()).await);
+        let answer = Reply::of(client.create(&object, &WriteOptions::default()).await);
         let answer = match answer {
-            Answer::Done(object) => Answer::Done(object.revision),
-            Answer::Unknown => Answer::Unknown,
-            other => Answer::Refused(format!("{other:?}")),
+            Reply::Done(object) => Reply::Done(object.revision),
+            Reply::Unknown => Reply::Unknown,
+            other => Reply::Refused(format!("{other:?}")),
         };
         self.note(&name, Some(value), &answer);
         let last = acknowledged(answer)?;
@@ -231,7 +232,8 @@ impl Book {
             }
         };
         let names = list.items.into_iter().map(|object| object.name);
-        let mut deletions = futures::stream::iter(names.map(delete)).buffer_unordered(DELETIONS);
+        let mut deletions =
+            futures::stream::iter(names.map(delete)).buffer_unordered(CONCURRENT_DELETES);
         while let Some(deleted) = deletions.next().await {
             deleted?;
         }
@@ -244,7 +246,7 @@ impl Book {
     }
 
     /// Moves everything into `evidence`.
-    pub fn hand_over(&self, evidence: &mut Evidence) {
+    pub fn move_into(&self, evidence: &mut Evidence) {
         evidence.registers = self.registers.take();
         evidence.sets = self.sets.take();
         evidence.lists = self.lists.take();
@@ -264,16 +266,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn acknowledged(answer: Answer<u64>) -> Result<u64> {
+fn acknowledged(answer: Reply<u64>) -> Result<u64> {
     match answer {
-        Answer::Done(revision) => Ok(revision),
+        Reply::Done(revision) => Ok(revision),
         other => bail!("a write failed after all faults were healed: {other:?}"),
     }
 }
 
-/// How a call ended, as far as a history is concerned.
+/// The outcome of a request, as the history records it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Answer<T> {
+enum Reply<T> {
     Done(T),
     /// A precondition did not hold, or the name is taken.
     Conflict,
@@ -285,7 +287,7 @@ enum Answer<T> {
     Unknown,
 }
 
-impl<T> Answer<T> {
+impl<T> Reply<T> {
     fn of(result: Result<T, ClientError>) -> Self {
         match result {
             Ok(value) => Self::Done(value),
@@ -298,22 +300,22 @@ impl<T> Answer<T> {
         }
     }
 
-    fn counted(&self) -> Counted {
+    fn counted(&self) -> CallKind {
         match self {
-            Self::Done(_) | Self::Conflict | Self::Missing => Counted::Answered,
-            Self::Refused(_) => Counted::Refused,
-            Self::Unknown => Counted::Unknown,
+            Self::Done(_) | Self::Conflict | Self::Missing => CallKind::Answered,
+            Self::Refused(_) => CallKind::Refused,
+            Self::Unknown => CallKind::Unknown,
         }
     }
 }
 
-/// One client with its own endpoint order, its own dice, and the shared book.
+/// One client with its own endpoint order, its own RNG, and the shared history.
 struct Worker {
     number: u32,
     client: Client,
     etcd: Option<Etcd>,
     random: StdRng,
-    book: Arc<Book>,
+    history: Arc<History>,
     pause: Duration,
 }
 
@@ -322,17 +324,17 @@ impl Worker {
     async fn ask<T>(
         &self,
         call: impl Future<Output = Result<T, ClientError>>,
-    ) -> (Nanos, Nanos, Answer<T>) {
-        let sent = self.book.clock.now();
-        let answer = Answer::of(call.await);
-        let answered = self.book.clock.now();
-        self.book.meter.count(sent, answered, answer.counted());
+    ) -> (Nanos, Nanos, Reply<T>) {
+        let sent = self.history.clock.now();
+        let answer = Reply::of(call.await);
+        let answered = self.history.clock.now();
+        self.history.meter.count(sent, answered, answer.counted());
         (sent, answered, answer)
     }
 
     fn push<I, O>(
         &self,
-        history: &History<I, O>,
+        history: &OperationLog<I, O>,
         (sent, answered): (Nanos, Nanos),
         input: I,
         output: Option<O>,
@@ -363,9 +365,9 @@ fn value_of(object: &Value) -> Option<u64> {
     object.pointer("/data/value")?.as_str()?.parse().ok()
 }
 
-/// What to run.
+/// Which clients and watchers to run.
 #[derive(Clone, Copy, Debug)]
-pub struct Load {
+pub struct WorkloadOptions {
     /// Clients that work on objects.
     pub clients: u32,
     /// Watchers of objects.
@@ -378,7 +380,7 @@ pub struct Load {
     pub compact: bool,
 }
 
-impl Default for Load {
+impl Default for WorkloadOptions {
     fn default() -> Self {
         let pause = Duration::from_millis(10);
         Self { clients: 9, watchers: 3, pause, pods: false, compact: false }
@@ -387,7 +389,7 @@ impl Default for Load {
 
 /// Running clients and watchers.
 #[derive(Debug)]
-pub struct Running {
+pub struct RunningClients {
     clients: Group,
     watchers: Group,
 }
@@ -405,15 +407,15 @@ impl Group {
     }
 }
 
-impl Running {
+impl RunningClients {
     /// Starts clients; `client` makes the n-th, `etcd` the n-th of etcd's API, where there is one.
     ///
     /// # Errors
     /// When a client cannot be made, or the watchers find nobody to ask where to begin.
     pub async fn start(
-        load: Load,
+        load: WorkloadOptions,
         seed: u64,
-        book: &Arc<Book>,
+        history: &Arc<History>,
         client: impl Fn(u32) -> Result<Client>,
         etcd: impl Fn(u32) -> Result<Option<Etcd>>,
     ) -> Result<Self> {
@@ -423,22 +425,22 @@ impl Running {
             let cancel = watchers.cancel.clone();
             // Tasks "watcher": they end when cancelled.
             let watcher =
-                watchers::run(number, client(number)?, revision, Arc::clone(book), cancel);
+                watchers::run(number, client(number)?, revision, Arc::clone(history), cancel);
             watchers.tasks.spawn(watcher);
             if let Some(etcd) = etcd(number)? {
-                let (book, cancel) = (Arc::clone(book), watchers.cancel.clone());
-                watchers.tasks.spawn(watchers::run_etcd(number, etcd, revision, book, cancel));
+                let (history, cancel) = (Arc::clone(history), watchers.cancel.clone());
+                watchers.tasks.spawn(watchers::run_etcd(number, etcd, revision, history, cancel));
             }
         }
         if load.pods {
-            let (book, cancel) = (Arc::clone(book), watchers.cancel.clone());
+            let (history, cancel) = (Arc::clone(history), watchers.cancel.clone());
             // Task "pod watcher": the same.
-            watchers.tasks.spawn(pods::watch(client(1)?, book, cancel));
+            watchers.tasks.spawn(pods::watch(client(1)?, history, cancel));
         }
         if let Some(etcd) = etcd(0)?.filter(|_| load.compact) {
-            let (book, cancel) = (Arc::clone(book), clients.cancel.clone());
+            let (history, cancel) = (Arc::clone(history), clients.cancel.clone());
             // Task "reader of the past": the same.
-            clients.tasks.spawn(past::run(etcd, StdRng::seed_from_u64(seed), book, cancel));
+            clients.tasks.spawn(past::run(etcd, StdRng::seed_from_u64(seed), history, cancel));
         }
         for number in 0..load.clients {
             let worker = Worker {
@@ -446,7 +448,7 @@ impl Running {
                 client: client(number)?,
                 etcd: etcd(number)?,
                 random: StdRng::seed_from_u64(seed.wrapping_mul(1_000_003) + u64::from(number)),
-                book: Arc::clone(book),
+                history: Arc::clone(history),
                 pause: load.pause,
             };
             // Tasks "client": they record every failure, and end when cancelled.

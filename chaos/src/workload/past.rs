@@ -10,24 +10,24 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 
-use super::{Book, lock};
-use crate::etcd::{COMPACTED, Ended, Etcd};
-use crate::evidence::{Compaction, Reading};
+use super::{History, lock};
+use crate::etcd::{COMPACTED, CallOutcome, Etcd};
+use crate::evidence::{Compaction, RevisionRead};
 use crate::history::Nanos;
 
-/// Between two calls.
-const PAUSE: Duration = Duration::from_millis(50);
-/// Share of the calls that compact: one in two seconds, so most faults meet a sweep.
-const COMPACTIONS: f64 = 0.025;
-/// Share of those that read the present.
-const PRESENT: f64 = 0.25;
-/// How long a revision is asked for. Masters compact by themselves only what is much older.
-const REMEMBERED: Nanos = 5_000_000_000;
+/// Interval between requests.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+/// Share of requests that compact: one every two seconds, so most faults overlap a compaction.
+const COMPACTION_SHARE: f64 = 0.025;
+/// Share of requests that read the current revision.
+const CURRENT_READ_SHARE: f64 = 0.25;
+/// How long a revision keeps being read. Automatic compaction removes only much older ones.
+const MAX_REVISION_AGE: Nanos = 5_000_000_000;
 
 struct Reader {
     etcd: Etcd,
     random: StdRng,
-    book: Arc<Book>,
+    history: Arc<History>,
     /// Revisions that were read while they were the present, and when; the oldest first.
     known: VecDeque<(Nanos, u64)>,
     /// The last compaction that was asked for.
@@ -35,24 +35,29 @@ struct Reader {
 }
 
 /// Reads and compacts until cancelled.
-pub(super) async fn run(etcd: Etcd, random: StdRng, book: Arc<Book>, cancel: CancellationToken) {
-    let mut reader = Reader { etcd, random, book, known: VecDeque::new(), compacted: 0 };
+pub(super) async fn run(
+    etcd: Etcd,
+    random: StdRng,
+    history: Arc<History>,
+    cancel: CancellationToken,
+) {
+    let mut reader = Reader { etcd, random, history, known: VecDeque::new(), compacted: 0 };
     while !cancel.is_cancelled() {
         reader.step().await;
         reader.etcd.move_on();
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(REQUEST_INTERVAL).await;
     }
 }
 
 impl Reader {
     async fn step(&mut self) {
-        let now = self.book.clock.now();
-        self.known.retain(|(at, _)| at + REMEMBERED > now);
-        if self.known.is_empty() || self.random.random_bool(PRESENT) {
+        let now = self.history.clock.now();
+        self.known.retain(|(at, _)| at + MAX_REVISION_AGE > now);
+        if self.known.is_empty() || self.random.random_bool(CURRENT_READ_SHARE) {
             return self.read(0).await;
         }
         let (_, any) = self.known[self.random.random_range(0..self.known.len())];
-        if self.random.random_bool(COMPACTIONS / (1.0 - PRESENT)) {
+        if self.random.random_bool(COMPACTION_SHARE / (1.0 - CURRENT_READ_SHARE)) {
             return self.compact(any).await;
         }
         // The oldest one that is left is where a sweep that takes too much would show.
@@ -63,20 +68,20 @@ impl Reader {
 
     /// 0 is the present.
     async fn read(&mut self, revision: u64) {
-        let sent = self.book.clock.now();
+        let sent = self.history.clock.now();
         let ended = self.etcd.all_keys(revision.cast_signed()).await;
-        let answered = self.book.clock.now();
+        let answered = self.history.clock.now();
         let (revision, digest) = match ended {
-            Ended::Done(found) if revision == 0 => {
+            CallOutcome::Done(found) if revision == 0 => {
                 let present = found.header.unwrap_or_default().revision.cast_unsigned();
                 self.known.push_back((answered, present));
                 (present, Some(digest(&found)))
             }
-            Ended::Done(found) => (revision, Some(digest(&found))),
-            Ended::Refused(text) if text.contains(COMPACTED) => (revision, None),
-            Ended::Refused(_) | Ended::Unknown(_) => return,
+            CallOutcome::Done(found) => (revision, Some(digest(&found))),
+            CallOutcome::Refused(text) if text.contains(COMPACTED) => (revision, None),
+            CallOutcome::Refused(_) | CallOutcome::Unknown(_) => return,
         };
-        lock(&self.book.readings).push(Reading { sent, answered, revision, digest });
+        lock(&self.history.readings).push(RevisionRead { sent, answered, revision, digest });
     }
 
     async fn compact(&mut self, revision: u64) {
@@ -84,10 +89,10 @@ impl Reader {
             return;
         }
         self.compacted = revision;
-        let sent = self.book.clock.now();
-        let done = matches!(self.etcd.compact(revision.cast_signed()).await, Ended::Done(_));
-        let acknowledged = done.then(|| self.book.clock.now());
-        lock(&self.book.compactions).push(Compaction { sent, acknowledged, revision });
+        let sent = self.history.clock.now();
+        let done = matches!(self.etcd.compact(revision.cast_signed()).await, CallOutcome::Done(_));
+        let acknowledged = done.then(|| self.history.clock.now());
+        lock(&self.history.compactions).push(Compaction { sent, acknowledged, revision });
     }
 }
 

@@ -8,61 +8,61 @@ use quorate_client::{Client, Event, Object, WatchOptions};
 use quorate_objects::{Typed, pod};
 use tokio_util::sync::CancellationToken;
 
-use super::{Book, lock};
-use crate::evidence::{PodSighting, Resources};
+use super::{History, lock};
+use crate::evidence::{PodObservation, Resources};
 
 /// Watches all pods until cancelled.
-pub(super) async fn watch(client: Client, book: Arc<Book>, cancel: CancellationToken) {
+pub(super) async fn watch(client: Client, history: Arc<History>, cancel: CancellationToken) {
     let mut alive = BTreeMap::new();
     while !cancel.is_cancelled() {
         let mut watch = client.watch(<Pod as Typed>::kind(), WatchOptions::default());
         // What is there comes first, up to a bookmark.
         let mut initial = Some(BTreeMap::new());
         while let Some(Ok(event)) = cancel.run_until_cancelled(watch.next()).await {
-            let sighting = match event {
-                Event::Added(object) | Event::Modified(object) => sighting(&object, false),
-                Event::Deleted(object) => sighting(&object, true),
+            let observation = match event {
+                Event::Added(object) | Event::Modified(object) => observation(&object, false),
+                Event::Deleted(object) => observation(&object, true),
                 Event::Bookmark(_) => {
                     if let Some(initial) = initial.take() {
-                        lock(&book.pods).extend(relisted(&mut alive, initial));
+                        lock(&history.pods).extend(relisted(&mut alive, initial));
                     }
                     continue;
                 }
             };
-            let Some(sighting) = sighting else { continue };
+            let Some(observation) = observation else { continue };
             if let Some(initial) = &mut initial {
-                initial.insert(sighting.uid.clone(), sighting);
+                initial.insert(observation.uid.clone(), observation);
                 continue;
             }
-            if sighting.gone {
-                alive.remove(&sighting.uid);
+            if observation.gone {
+                alive.remove(&observation.uid);
             } else {
-                alive.insert(sighting.uid.clone(), sighting.clone());
+                alive.insert(observation.uid.clone(), observation.clone());
             }
-            lock(&book.pods).push(sighting);
+            lock(&history.pods).push(observation);
         }
     }
 }
 
 /// What a new list says: first who has gone since the last one, then who is there.
 fn relisted(
-    alive: &mut BTreeMap<String, PodSighting>,
-    initial: BTreeMap<String, PodSighting>,
-) -> Vec<PodSighting> {
+    alive: &mut BTreeMap<String, PodObservation>,
+    initial: BTreeMap<String, PodObservation>,
+) -> Vec<PodObservation> {
     let before = std::mem::replace(alive, initial);
     let gone = before.into_values().filter(|pod| !alive.contains_key(&pod.uid));
-    let mut sightings: Vec<_> = gone.map(|pod| PodSighting { gone: true, ..pod }).collect();
-    sightings.extend(alive.values().cloned());
+    let mut observations: Vec<_> = gone.map(|pod| PodObservation { gone: true, ..pod }).collect();
+    observations.extend(alive.values().cloned());
     // All of it is true at the same time: who has left a node comes before those in its place.
-    sightings.sort_by_key(|pod| pod.node.is_some() && !pod.gone && !pod.finished);
-    sightings
+    observations.sort_by_key(|pod| pod.node.is_some() && !pod.gone && !pod.finished);
+    observations
 }
 
-fn sighting(object: &Object, gone: bool) -> Option<PodSighting> {
+fn observation(object: &Object, gone: bool) -> Option<PodObservation> {
     let typed: Pod = object.typed().ok()?;
     let requests = pod::requests(&typed);
     let positive = |number: i64| u64::try_from(number).unwrap_or(0);
-    Some(PodSighting {
+    Some(PodObservation {
         revision: object.revision,
         uid: object.uid.clone(),
         name: format!("{}/{}", object.namespace, object.name),
@@ -83,15 +83,21 @@ pub const WITH_CONTAINERS: &str = "affinity: {nodeAffinity: \
     {requiredDuringSchedulingIgnoredDuringExecution: {nodeSelectorTerms: [{matchExpressions: \
     [{key: quorate.dev/hollow, operator: DoesNotExist}]}]}}}";
 
-/// A Deployment of pods that ask for `cpu_milli` thousandths of a processor. `place`: a line of the
-/// pods' spec that says where they may be, or "".
+/// A Deployment of pods that ask for `cpu_milli` thousandths of a processor. `placement`: a line of
+/// the pods' spec that says where they may be, or "".
 #[must_use]
-pub fn deployment(name: &str, image: &str, replicas: u32, cpu_milli: u64, place: &str) -> String {
+pub fn deployment(
+    name: &str,
+    image: &str,
+    replicas: u32,
+    cpu_milli: u64,
+    placement: &str,
+) -> String {
     format!(
         "apiVersion: apps/v1\nkind: Deployment\nmetadata: {{name: {name}}}\nspec:\n  replicas: \
          {replicas}\n  selector: {{matchLabels: {{app: {name}}}}}\n  template:\n    metadata: \
          {{labels: {{app: {name}}}}}\n    spec:\n      terminationGracePeriodSeconds: 1\n      \
-         {place}\n      containers:\n      - name: web\n        image: '{image}'\n        \
+         {placement}\n      containers:\n      - name: web\n        image: '{image}'\n        \
          resources: {{requests: {{cpu: {cpu_milli}m, memory: 8Mi}}}}\n"
     )
 }

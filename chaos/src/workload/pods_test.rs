@@ -1,7 +1,7 @@
 use super::*;
 
-fn pod(uid: &str, finished: bool) -> PodSighting {
-    PodSighting {
+fn pod(uid: &str, finished: bool) -> PodObservation {
+    PodObservation {
         revision: 1,
         uid: uid.into(),
         name: format!("default/{uid}"),
@@ -14,12 +14,12 @@ fn pod(uid: &str, finished: bool) -> PodSighting {
 
 #[test]
 fn in_a_new_list_those_who_have_left_a_node_come_first() {
-    let by_uid = |pods: Vec<PodSighting>| -> BTreeMap<String, PodSighting> {
+    let by_uid = |pods: Vec<PodObservation>| -> BTreeMap<String, PodObservation> {
         pods.into_iter().map(|pod| (pod.uid.clone(), pod)).collect()
     };
     let mut alive = by_uid(vec![pod("b", false), pod("c", false)]);
-    let sightings = relisted(&mut alive, by_uid(vec![pod("a", false), pod("c", true)]));
-    let uids: Vec<&str> = sightings.iter().map(|pod| pod.uid.as_str()).collect();
+    let observations = relisted(&mut alive, by_uid(vec![pod("a", false), pod("c", true)]));
+    let uids: Vec<&str> = observations.iter().map(|pod| pod.uid.as_str()).collect();
     assert_eq!(uids, ["b", "c", "a"]);
-    assert!(sightings[0].gone && !sightings[1].gone);
+    assert!(observations[0].gone && !observations[1].gone);
 }

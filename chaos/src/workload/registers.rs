@@ -3,11 +3,11 @@
 use quorate_client::{DeleteOptions, WriteOptions};
 use rand::Rng;
 
-use super::{Answer, NAMESPACE, Worker, config_map, config_map_kind, value_of};
+use super::{NAMESPACE, Reply, Worker, config_map, config_map_kind, value_of};
 use crate::linear::{RegisterInput, RegisterOutput, Versioned};
 
 pub(super) async fn step(worker: &mut Worker) {
-    let key = worker.book.key("register");
+    let key = worker.history.key("register");
     match worker.random.random_range(0..100) {
         0..40 => drop(read(worker, key).await),
         40..60 => write(worker, key).await,
@@ -25,22 +25,22 @@ async fn read(worker: &Worker, key: String) -> Option<Versioned> {
     let call = worker.client.get(config_map_kind(), NAMESPACE, &key);
     let (sent, answered, answer) = worker.ask(call).await;
     let found = match answer {
-        Answer::Done(object) => Some(Versioned {
+        Reply::Done(object) => Some(Versioned {
             value: value_of(&object.value).unwrap_or_default(),
             revision: object.revision,
         }),
-        Answer::Missing => None,
+        Reply::Missing => None,
         // Without an answer a read says nothing.
         _ => return None,
     };
-    let history = &worker.book.registers;
+    let history = &worker.history.registers;
     let output = Some(RegisterOutput::Found(found));
     worker.push(history, (sent, answered), RegisterInput::Read { key }, output);
     found
 }
 
 async fn create(worker: &Worker, key: String) {
-    let value = worker.book.value();
+    let value = worker.history.value();
     let object = config_map(&key, "register", value, None);
     let options = WriteOptions::default();
     let call = async { Ok(worker.client.create(&object, &options).await?.revision) };
@@ -48,7 +48,7 @@ async fn create(worker: &Worker, key: String) {
 }
 
 async fn write(worker: &Worker, key: String) {
-    let value = worker.book.value();
+    let value = worker.history.value();
     let object = config_map(&key, "register", value, None);
     let options = WriteOptions::default();
     let call = async { Ok(worker.client.update(&object, &options).await?.revision) };
@@ -56,7 +56,7 @@ async fn write(worker: &Worker, key: String) {
 }
 
 async fn compare_and_set(worker: &Worker, key: String, expected: u64) {
-    let value = worker.book.value();
+    let value = worker.history.value();
     let mut object = config_map(&key, "register", value, None);
     object["metadata"]["resourceVersion"] = expected.to_string().into();
     let options = WriteOptions::default();
@@ -72,14 +72,14 @@ async fn delete(worker: &Worker, key: String) {
         Ok(deleted.object.revision)
     };
     let (sent, answered, answer) = worker.ask(call).await;
-    worker.book.note(&key, None, &answer);
+    worker.history.note(&key, None, &answer);
     let output = match answer {
-        Answer::Done(_) => Some(RegisterOutput::Deleted),
-        Answer::Missing => Some(RegisterOutput::Missing),
-        Answer::Unknown => None,
-        Answer::Conflict | Answer::Refused(_) => return,
+        Reply::Done(_) => Some(RegisterOutput::Deleted),
+        Reply::Missing => Some(RegisterOutput::Missing),
+        Reply::Unknown => None,
+        Reply::Conflict | Reply::Refused(_) => return,
     };
-    let history = &worker.book.registers;
+    let history = &worker.history.registers;
     worker.push(history, (sent, answered), RegisterInput::Delete { key }, output);
 }
 
@@ -91,13 +91,13 @@ async fn record(
     input: RegisterInput,
 ) {
     let (sent, answered, answer) = worker.ask(call).await;
-    worker.book.note(key, Some(value), &answer);
+    worker.history.note(key, Some(value), &answer);
     let output = match answer {
-        Answer::Done(revision) => Some(RegisterOutput::Written(revision)),
-        Answer::Conflict => Some(RegisterOutput::Mismatch),
-        Answer::Missing => Some(RegisterOutput::Missing),
-        Answer::Unknown => None,
-        Answer::Refused(_) => return,
+        Reply::Done(revision) => Some(RegisterOutput::Written(revision)),
+        Reply::Conflict => Some(RegisterOutput::Mismatch),
+        Reply::Missing => Some(RegisterOutput::Missing),
+        Reply::Unknown => None,
+        Reply::Refused(_) => return,
     };
-    worker.push(&worker.book.registers, (sent, answered), input, output);
+    worker.push(&worker.history.registers, (sent, answered), input, output);
 }

@@ -4,17 +4,17 @@ use anyhow::{Result, bail};
 use quorate_proto::etcd::etcdserverpb as pb;
 use rand::Rng;
 
-use super::{Answer, TRANSACTIONS, Worker};
-use crate::etcd::{Ended, Etcd, end_of, text};
+use super::{Reply, TRANSACTIONS, Worker};
+use crate::etcd::{CallOutcome, Etcd, end_of, text};
 use crate::linear::{TransactionInput, TransactionOutput};
-use crate::meter::Kind as Counted;
+use crate::meter::CallKind;
 
 /// Keys of a group.
 const KEYS: u32 = 3;
 
 pub(super) async fn step(worker: &mut Worker) {
     let Some(mut etcd) = worker.etcd.take() else { return };
-    let group = u32::try_from(worker.book.turn()).unwrap_or(u32::MAX);
+    let group = u32::try_from(worker.history.turn()).unwrap_or(u32::MAX);
     let reads: Vec<u32> = (0..KEYS).collect();
     let look = TransactionInput { group, reads: reads.clone(), ..TransactionInput::default() };
     let found = carry_out(worker, &mut etcd, look).await;
@@ -28,7 +28,7 @@ pub(super) async fn step(worker: &mut Worker) {
         let change = TransactionInput {
             group,
             conditions: vec![(guard, seen)],
-            writes: writes.map(|key| (*key, worker.book.value())).collect(),
+            writes: writes.map(|key| (*key, worker.history.value())).collect(),
             reads,
         };
         carry_out(worker, &mut etcd, change).await;
@@ -42,30 +42,30 @@ async fn carry_out(
     etcd: &mut Etcd,
     input: TransactionInput,
 ) -> Option<TransactionOutput> {
-    let sent = worker.book.clock.now();
+    let sent = worker.history.clock.now();
     let ended = etcd.txn(request(&input)).await;
-    let answered = worker.book.clock.now();
+    let answered = worker.history.clock.now();
     let (output, answer, counted) = match ended {
-        Ended::Done(response) => {
+        CallOutcome::Done(response) => {
             let output = output(&response);
             let answer = if output.succeeded {
                 let revision = response.header.unwrap_or_default().revision;
-                Answer::Done(u64::try_from(revision).unwrap_or(0))
+                Reply::Done(u64::try_from(revision).unwrap_or(0))
             } else {
-                Answer::Conflict
+                Reply::Conflict
             };
-            (Some(output), answer, Counted::Answered)
+            (Some(output), answer, CallKind::Answered)
         }
-        Ended::Unknown(_) => (None, Answer::Unknown, Counted::Unknown),
-        Ended::Refused(text) => (None, Answer::Refused(text), Counted::Refused),
+        CallOutcome::Unknown(_) => (None, Reply::Unknown, CallKind::Unknown),
+        CallOutcome::Refused(text) => (None, Reply::Refused(text), CallKind::Refused),
     };
-    worker.book.meter.count(sent, answered, counted);
+    worker.history.meter.count(sent, answered, counted);
     for (number, value) in &input.writes {
-        worker.book.note_key(&key(input.group, *number), Some(*value), &answer);
+        worker.history.note_key(&key(input.group, *number), Some(*value), &answer);
     }
     // What was refused had no effect and no answer: it is no part of the history.
-    if !matches!(answer, Answer::Refused(_)) {
-        let history = &worker.book.transactions;
+    if !matches!(answer, Reply::Refused(_)) {
+        let history = &worker.history.transactions;
         worker.push(history, (sent, answered), input, output.clone());
     }
     output
@@ -135,7 +135,7 @@ pub(super) async fn delete_all(etcd: &mut Etcd, prefix: &str) -> Result<()> {
     };
     let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestDeleteRange(delete)) };
     match etcd.txn(pb::TxnRequest { success: vec![op], ..pb::TxnRequest::default() }).await {
-        Ended::Done(_) => Ok(()),
+        CallOutcome::Done(_) => Ok(()),
         other => bail!("failed to delete the keys under {prefix}: {other:?}"),
     }
 }
@@ -150,7 +150,7 @@ pub(super) async fn read_all(etcd: &mut Etcd) -> Result<Vec<(String, (u64, u64))
     let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestRange(range)) };
     let request = pb::TxnRequest { success: vec![op], ..pb::TxnRequest::default() };
     let response = match etcd.txn(request).await {
-        Ended::Done(response) => response,
+        CallOutcome::Done(response) => response,
         other => bail!("failed to read all keys: {other:?}"),
     };
     let ranges = response.responses.into_iter().filter_map(|op| match op.response {

@@ -9,15 +9,15 @@ use quorate_client::{Client, ClientError, Event, ListOptions, Object, WatchOptio
 use quorate_proto::etcd::mvccpb;
 use tokio_util::sync::CancellationToken;
 
-use super::{Book, LABEL, NAMESPACE, OBJECTS, TRANSACTIONS, config_map_kind, lock, value_of};
+use super::{History, LABEL, NAMESPACE, OBJECTS, TRANSACTIONS, config_map_kind, lock, value_of};
 use crate::etcd::{Etcd, text};
 use crate::evidence::{WatchItem, WatchLog};
 
-/// Pause before a watch that could not be opened is opened elsewhere.
-const RETRY: Duration = Duration::from_millis(50);
+/// Delay before a watch that failed to open is retried on another master.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How often a watcher of keys asks how far it has come, at most.
-const PROGRESS: Duration = Duration::from_millis(100);
+/// Minimum interval between the progress requests of an etcd watcher.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Watches until cancelled. A watch that ends with an error (its history is compacted, or
 /// nobody answers) is one log; the next begins with a new list.
@@ -25,10 +25,10 @@ pub(super) async fn run(
     number: u32,
     client: Client,
     revision: u64,
-    book: Arc<Book>,
+    history: Arc<History>,
     cancel: CancellationToken,
 ) {
-    let place = place(&book, revision);
+    let watcher_index = watcher_index(&history, revision);
     let mut from = revision;
     let mut turn = 0;
     while !cancel.is_cancelled() {
@@ -48,14 +48,14 @@ pub(super) async fn run(
         let mut watch = client.watch(config_map_kind(), options);
         while let Some(Ok(event)) = cancel.run_until_cancelled(watch.next()).await {
             log.items.push(item(event));
-            reach(&book, place, &log);
+            reach(&history, watcher_index, &log);
         }
-        lock(&book.watches).push(log);
+        lock(&history.watches).push(log);
         // As every client does that is told its history is gone: list, and go on from there.
         while let Some(Err(_)) = cancel.run_until_cancelled(relist(&client, &mut from)).await {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
-        if let Some(reached) = lock(&book.reached).get_mut(place) {
+        if let Some(reached) = lock(&history.reached).get_mut(watcher_index) {
             *reached = (*reached).max(from);
         }
     }
@@ -66,19 +66,19 @@ async fn relist(client: &Client, from: &mut u64) -> Result<(), ClientError> {
     Ok(())
 }
 
-fn place(book: &Book, revision: u64) -> usize {
-    let mut reached = lock(&book.reached);
+fn watcher_index(history: &History, revision: u64) -> usize {
+    let mut reached = lock(&history.reached);
     reached.push(revision);
     reached.len() - 1
 }
 
 /// Notes the newest revision that the watcher has seen something of.
-fn reach(book: &Book, place: usize, log: &WatchLog) {
+fn reach(history: &History, watcher_index: usize, log: &WatchLog) {
     let newest = match log.items.last() {
         Some(WatchItem::Change { revision, .. } | WatchItem::Bookmark(revision)) => *revision,
         _ => return,
     };
-    if let Some(reached) = lock(&book.reached).get_mut(place) {
+    if let Some(reached) = lock(&history.reached).get_mut(watcher_index) {
         *reached = (*reached).max(newest);
     }
 }
@@ -90,10 +90,10 @@ pub(super) async fn run_etcd(
     number: u32,
     mut client: Etcd,
     revision: u64,
-    book: Arc<Book>,
+    history: Arc<History>,
     cancel: CancellationToken,
 ) {
-    let place = place(&book, revision);
+    let watcher_index = watcher_index(&history, revision);
     let log_after = |from| WatchLog {
         name: format!("etcd watcher {number} after {from}"),
         prefix: TRANSACTIONS.to_owned(),
@@ -105,17 +105,17 @@ pub(super) async fn run_etcd(
     while !cancel.is_cancelled() {
         let start = i64::try_from(complete + 1).unwrap_or(i64::MAX);
         let Ok(mut stream) = client.watch(TRANSACTIONS, start).await else {
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             continue;
         };
         if !log.items.is_empty() {
             log.items.push(WatchItem::Resumed(complete));
         }
-        let mut ask = tokio::time::interval(PROGRESS);
+        let mut ask = tokio::time::interval(PROGRESS_INTERVAL);
         while let Some(Ok(response)) = cancel.run_until_cancelled(stream.next()).await {
             if response.compact_revision > 0 {
                 complete = complete.max(response.compact_revision.cast_unsigned() - 1);
-                lock(&book.watches).push(std::mem::replace(&mut log, log_after(complete)));
+                lock(&history.watches).push(std::mem::replace(&mut log, log_after(complete)));
             }
             if response.canceled {
                 break;
@@ -136,11 +136,11 @@ pub(super) async fn run_etcd(
             {
                 complete = complete.max(*revision);
             }
-            reach(&book, place, &log);
+            reach(&history, watcher_index, &log);
         }
         client.move_on();
     }
-    lock(&book.watches).push(log);
+    lock(&history.watches).push(log);
 }
 
 fn etcd_item(event: &mvccpb::Event) -> Option<WatchItem> {

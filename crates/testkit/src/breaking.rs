@@ -14,11 +14,11 @@ use quorate_client::ClusterFile;
 use quorate_fs_util::replace_file;
 use tokio::process::Command;
 
-use crate::cluster::{PATIENCE, TestCluster};
+use crate::cluster::{TestCluster, WAIT_TIMEOUT};
 use crate::host::Hosts;
 use crate::installed::{CLIENT_PORT, PEER_PORT};
 use crate::links::{Destination, Links};
-use crate::membership::place;
+use crate::membership::slot;
 use crate::process;
 use crate::wait::wait_for;
 
@@ -60,20 +60,20 @@ impl TestCluster {
     pub async fn kill(&self, name: &str) -> Result<()> {
         let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
         self.signal(name, Signal::SIGKILL)?;
-        self.wait_pid_ended(name, pid).await
+        self.wait_pid_exited(name, pid).await
     }
 
     /// Waits until a process has ended.
     ///
     /// # Errors
     /// When there is no such process, or it does not end.
-    pub async fn wait_ended(&self, name: &str) -> Result<()> {
+    pub async fn wait_exited(&self, name: &str) -> Result<()> {
         let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
-        self.wait_pid_ended(name, pid).await
+        self.wait_pid_exited(name, pid).await
     }
 
-    async fn wait_pid_ended(&self, name: &str, pid: i32) -> Result<()> {
-        wait_for(&format!("exit of {name}"), PATIENCE, async || {
+    async fn wait_pid_exited(&self, name: &str, pid: i32) -> Result<()> {
+        wait_for(&format!("exit of {name}"), WAIT_TIMEOUT, async || {
             ensure!(self.is_gone(pid), "process {pid} is still running");
             Ok(())
         })
@@ -92,7 +92,7 @@ impl TestCluster {
     ///
     /// # Errors
     /// When the binary lacks the feature `fault-injection`.
-    pub fn turn_clock(&self, name: &str, by_seconds: i64) -> Result<()> {
+    pub fn skew_clock(&self, name: &str, by_seconds: i64) -> Result<()> {
         let path = self.clock(name);
         ensure!(path.exists(), "cannot skew the clock of {name}: its binary lacks fault injection");
         Ok(replace_file(&path, format!("{by_seconds}\n").as_bytes(), 0o644)?)
@@ -121,7 +121,7 @@ impl TestCluster {
             }
         } else if self.links.is_some() {
             for master in &mut file.masters {
-                let port = address(&master.url)?.port() - BEHIND;
+                let port = address(&master.url)?.port() - PROXY_PORT_OFFSET;
                 let scheme = master.url.split("://").next().unwrap_or("http");
                 master.url = format!("{scheme}://127.0.0.1:{port}");
             }
@@ -216,7 +216,7 @@ impl TestCluster {
     pub async fn copy_files_of(&self, name: &str, from: &Path, to: &Path) -> Result<()> {
         let paused = self.signal(name, Signal::SIGSTOP).is_ok();
         let copied = async {
-            wait_for(&format!("{name} is paused"), PATIENCE, async || {
+            wait_for(&format!("{name} is paused"), WAIT_TIMEOUT, async || {
                 ensure!(self.is_paused(name) || !self.runs(name)?, "it is still running");
                 Ok(())
             })
@@ -257,7 +257,7 @@ impl TestCluster {
         Ok(replace_file(&path, &serde_json::to_vec_pretty(&file)?, 0o644)?)
     }
 
-    /// A process whose command line names this cluster's folder.
+    /// A process whose command line names this cluster's directory.
     pub(crate) fn is_alive(&self, pid: i32) -> bool {
         process::command_line(pid).contains(&*self.dir.to_string_lossy())
     }
@@ -266,12 +266,12 @@ impl TestCluster {
         let line = process::command_line(pid);
         // Somebody else's has its id by now, or it may be ending.
         let is_other = !line.is_empty() && !line.contains(&*self.dir.to_string_lossy());
-        is_other || process::has_ended(pid)
+        is_other || process::has_exited(pid)
     }
 }
 
-/// With a proxy, masters are reached at ports this much above those that they listen on.
-pub(crate) const BEHIND: u16 = 50;
+/// With the proxy, a server is reached at its listening port plus this offset.
+pub(crate) const PROXY_PORT_OFFSET: u16 = 50;
 
 /// Proxies in front of the ports that `quorate up --port-base` will use, or of those of masters on
 /// hosts; for hosts, also at the address that they have for this machine.
@@ -288,14 +288,14 @@ pub(crate) fn links_of(dir: &Path, port_base: u16, masters: u16, hosts: Option<&
         let faces = [Some(Ipv4Addr::LOCALHOST), hosts.map(Hosts::gateway)];
         destinations.extend(faces.into_iter().flatten().map(|face| Destination {
             name: format!("m{number}"),
-            advertised: SocketAddr::from((face, port + BEHIND)),
+            advertised: SocketAddr::from((face, port + PROXY_PORT_OFFSET)),
             real,
             callers: callers.to_vec(),
         }));
     }
     let dir = dir.to_owned();
-    let by_place = |file| pids(file).into_iter().map(|(name, pid)| (place(&name).to_owned(), pid));
-    let processes = move || ClusterFile::load(&dir).map(by_place).into_iter().flatten().collect();
+    let by_slot = |file| pids(file).into_iter().map(|(name, pid)| (slot(&name).to_owned(), pid));
+    let processes = move || ClusterFile::load(&dir).map(by_slot).into_iter().flatten().collect();
     let hosts = hosts.into_iter().flat_map(Hosts::every);
     let addresses = hosts.map(|(node, host)| (IpAddr::V4(host.address()), node.to_owned()));
     Links::start(destinations, Arc::new(processes), Arc::new(addresses.collect()))

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use quorate_client::{ClusterFile, ListOptions};
 use quorate_objects::node;
 
-use crate::breaking::{BEHIND, CLOCK_FILE, links_of};
+use crate::breaking::{CLOCK_FILE, PROXY_PORT_OFFSET, links_of};
 use crate::host::Hosts;
 use crate::links::Links;
 use crate::nodes::{self, CLUSTER_LABEL};
@@ -22,8 +22,9 @@ use crate::ports::PortBase;
 use crate::process::{self, Output};
 pub use crate::state::{is_serving, name, node_of};
 
-/// For waits on a healthy cluster: far beyond what it takes, also on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout of waits on a healthy cluster. It is generous, so that a busy machine does not fail a
+/// test.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What to start.
 #[derive(Debug, Clone)]
@@ -48,10 +49,10 @@ pub struct Options {
     pub rebalance_max_moves: u16,
     /// Put a proxy in front of every master: see [`TestCluster::links`].
     pub links: bool,
-    /// Keep ports for one more master: see [`TestCluster::new_place`].
-    pub spare_place: bool,
+    /// Keep ports for one more master: see [`TestCluster::new_slot`].
+    pub spare_slot: bool,
     /// Processes built with fault injection have clocks that can be skewed: see
-    /// [`TestCluster::turn_clock`].
+    /// [`TestCluster::skew_clock`].
     pub clocks: bool,
     /// The binary under test, when not [`process::binary`].
     pub binary: Option<PathBuf>,
@@ -74,7 +75,7 @@ impl Default for Options {
             insecure: false,
             rebalance_max_moves: 0,
             links: false,
-            spare_place: false,
+            spare_slot: false,
             clocks: false,
             binary: None,
             first_binary: None,
@@ -91,13 +92,13 @@ pub struct TestCluster {
     pub(crate) cluster_id: String,
     pub(crate) environment: Vec<(String, String)>,
     pub(crate) links: Option<Links>,
-    /// Before the folder: what runs there ends first.
+    /// Before the directory: what runs there ends first.
     pub(crate) hosts: Option<Hosts>,
     pub(crate) installed: bool,
     pub(crate) port_base: u16,
     /// Number of masters at the start.
     pub(crate) first_masters: u16,
-    pub(crate) spare_place: bool,
+    pub(crate) spare_slot: bool,
     /// Somebody else's is neither stopped nor removed.
     owned: bool,
     /// Command lines of the processes as they were started.
@@ -107,14 +108,14 @@ pub struct TestCluster {
 }
 
 impl TestCluster {
-    /// Starts a cluster in a temporary folder, on ports of its own, and waits until a master
+    /// Starts a cluster in a temporary directory, on ports of its own, and waits until a master
     /// leads and all nodes are ready.
     ///
     /// # Errors
     /// When it does not come up; the error carries what `quorate up` and the logs say.
     pub async fn start(options: Options) -> Result<Self> {
         let temp = tempfile::Builder::new().prefix("quorate-test-").tempdir()?;
-        let ports = PortBase::reserve(options.masters + u16::from(options.spare_place))?;
+        let ports = PortBase::reserve(options.masters + u16::from(options.spare_slot))?;
         let dir = temp.path().join("cluster");
         let mut cluster = Self::start_in(&dir, ports.number(), options).await?;
         cluster._ports = Some(ports);
@@ -129,22 +130,22 @@ impl TestCluster {
     pub async fn start_in(dir: &Path, port_base: u16, options: Options) -> Result<Self> {
         let binary = options.binary.clone().map_or_else(process::binary, Ok)?;
         let first = options.first_binary.as_ref().unwrap_or(&binary).clone();
-        let places = options.masters + u16::from(options.spare_place);
+        let slots = options.masters + u16::from(options.spare_slot);
         let mut environment = options.environment.clone();
         if options.clocks {
             environment.push((CLOCK_FILE.0.to_owned(), CLOCK_FILE.1.to_owned()));
         }
-        let hosts = nodes::start_hosts(port_base, places, &options).await?;
+        let hosts = nodes::start_hosts(port_base, slots, &options).await?;
         let mut cluster = Self {
             binary,
             dir: dir.to_owned(),
             cluster_id: String::new(),
-            links: options.links.then(|| links_of(dir, port_base, places, hosts.as_ref())),
+            links: options.links.then(|| links_of(dir, port_base, slots, hosts.as_ref())),
             hosts,
             installed: options.installed,
             port_base,
             first_masters: options.masters,
-            spare_place: options.spare_place,
+            spare_slot: options.spare_slot,
             owned: true,
             environment,
             commands: Mutex::default(),
@@ -167,8 +168,8 @@ impl TestCluster {
         let port_base = self.port_base;
         // `up` starts agents on this machine only.
         let nodes = if options.own_docker { 0 } else { options.nodes };
-        let numbers =
-            [options.masters, nodes, port_base, port_base + BEHIND].map(|n| n.to_string());
+        let numbers = [options.masters, nodes, port_base, port_base + PROXY_PORT_OFFSET]
+            .map(|n| n.to_string());
         let [masters, nodes, base, public] = numbers.each_ref().map(String::as_str);
         let hollow = options.hollow.to_string();
         let mut args = vec!["--masters", masters, "--nodes", nodes, "--port-base", base];
@@ -196,7 +197,7 @@ impl TestCluster {
     /// leaves it running.
     ///
     /// # Errors
-    /// When the folder has no cluster, or one of its processes does not run.
+    /// When the directory has no cluster, or one of its processes does not run.
     pub fn attach(dir: &Path) -> Result<Self> {
         let dir = std::fs::canonicalize(dir)
             .with_context(|| format!("failed to open the cluster directory {}", dir.display()))?;
@@ -209,7 +210,7 @@ impl TestCluster {
             installed: false,
             port_base: 0,
             first_masters: 0,
-            spare_place: false,
+            spare_slot: false,
             owned: false,
             environment: Vec::new(),
             commands: Mutex::default(),
@@ -222,11 +223,11 @@ impl TestCluster {
             .filter(|(_, pid)| !cluster.is_alive(*pid))
             .map(|(name, _)| name)
             .collect();
-        let folder = cluster.dir.display();
+        let dir = cluster.dir.display();
         ensure!(
             idle.is_empty(),
-            "the cluster in {folder} has stopped processes: {}; start them with `quorate up --dir \
-             {folder}`",
+            "the cluster in {dir} has stopped processes: {}; start them with `quorate up --dir \
+             {dir}`",
             idle.join(", ")
         );
         cluster.remember_commands()?;
@@ -291,7 +292,7 @@ impl TestCluster {
         .await
     }
 
-    /// The cluster's folder.
+    /// The cluster's directory.
     #[must_use]
     pub fn dir(&self) -> &Path {
         &self.dir
@@ -384,7 +385,7 @@ impl Drop for TestCluster {
                 let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
             }
         }
-        // It only ever held the name of the last `up`; a missing folder is as good.
+        // It only ever held the name of the last `up`; a missing directory is as good.
         let _ = std::fs::remove_dir_all(self.dir.with_extension("state"));
         if self.cluster_id.is_empty() {
             return;

@@ -9,11 +9,11 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use tokio::process::Command;
 
-/// Longest time that one call may take.
-const LIMIT: Duration = Duration::from_secs(60);
+/// Timeout of one `docker` command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often containers are listed anew because one of them was removed before it was inspected.
-const LOOKS: usize = 5;
+/// Attempts to list containers; one fails if a container is removed before it is inspected.
+const MAX_LIST_ATTEMPTS: usize = 5;
 
 /// One container, as `docker inspect` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -79,7 +79,7 @@ impl Daemon {
         loop {
             let ids: Vec<String> = self.run(&args).await?.lines().map(str::to_owned).collect();
             match self.inspect(&ids).await {
-                Err(error) if looks < LOOKS && is_gone(&error) => looks += 1,
+                Err(error) if looks < MAX_LIST_ATTEMPTS && is_gone(&error) => looks += 1,
                 inspected => return inspected,
             }
         }
@@ -123,7 +123,7 @@ impl Daemon {
             command.args(["--host", address]);
         }
         let child = command.args(args).stdin(Stdio::null()).kill_on_drop(true).output();
-        let output = tokio::time::timeout(LIMIT, child)
+        let output = tokio::time::timeout(COMMAND_TIMEOUT, child)
             .await
             .with_context(|| format!("docker {} timed out", args[0]))?
             .context("failed to run docker")?;

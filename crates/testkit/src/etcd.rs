@@ -15,8 +15,8 @@ use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use tonic::transport::Endpoint;
 
-use crate::breaking::BEHIND;
-use crate::cluster::PATIENCE;
+use crate::breaking::PROXY_PORT_OFFSET;
+use crate::cluster::WAIT_TIMEOUT;
 use crate::links::{Destination, Links};
 use crate::ports::PortBase;
 use crate::wait::wait_for;
@@ -31,7 +31,7 @@ pub struct EtcdCluster {
     processes: Processes,
     links: Option<Links>,
     ports: PortBase,
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
 }
 
 impl EtcdCluster {
@@ -53,10 +53,10 @@ impl EtcdCluster {
 
     fn of(members: u16, links: bool) -> Result<Self> {
         let ports = PortBase::reserve(members)?;
-        let folder = tempfile::Builder::new().prefix("quorate-etcd-").tempdir()?;
+        let dir = tempfile::Builder::new().prefix("quorate-etcd-").tempdir()?;
         let processes = Processes::default();
         let links = links.then(|| links_of(members, ports.number(), Arc::clone(&processes)));
-        let cluster = Self { members, processes, links, ports, folder };
+        let cluster = Self { members, processes, links, ports, dir };
         cluster.spawn_all()?;
         Ok(cluster)
     }
@@ -69,7 +69,7 @@ impl EtcdCluster {
         let all = (1..=self.members)
             .map(|n| format!("{}={}", name(n), self.public(peer(self.base(), n))));
         let (client, peer) = (client(self.base(), number), peer(self.base(), number));
-        let log = self.folder.path().join(format!("{}.log", name(number)));
+        let log = self.dir.path().join(format!("{}.log", name(number)));
         let child = Command::new("etcd")
             .args(["--name", &name(number)])
             .args(["--initial-cluster", &all.collect::<Vec<_>>().join(",")])
@@ -98,12 +98,12 @@ impl EtcdCluster {
     }
 
     fn data(&self, number: u16) -> PathBuf {
-        self.folder.path().join(name(number))
+        self.dir.path().join(name(number))
     }
 
     /// Where others find what listens at `address`.
     fn public(&self, address: SocketAddr) -> String {
-        let behind = if self.links.is_some() { BEHIND } else { 0 };
+        let behind = if self.links.is_some() { PROXY_PORT_OFFSET } else { 0 };
         url(SocketAddr::new(address.ip(), address.port() + behind))
     }
 
@@ -137,8 +137,8 @@ impl EtcdCluster {
 
     /// Where data and logs are.
     #[must_use]
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Process ids by name.
@@ -163,7 +163,7 @@ impl EtcdCluster {
     pub async fn start_again(&self, member: &str) -> Result<()> {
         let number = (1..=self.members).find(|number| name(*number) == member);
         let number = number.with_context(|| format!("no etcd member {member}"))?;
-        wait_for(&format!("exit of {member}"), PATIENCE, async || {
+        wait_for(&format!("exit of {member}"), WAIT_TIMEOUT, async || {
             let ended = self.lock().get_mut(member).map(Child::try_wait).transpose()?.flatten();
             ensure!(ended.is_some(), "it is still running");
             Ok(())
@@ -202,14 +202,14 @@ impl EtcdCluster {
     /// # Errors
     /// When the others do not agree in time.
     pub async fn replace_last(&self) -> Result<()> {
-        let first = Endpoint::from_shared(url(client(self.base(), 1)))?.timeout(PATIENCE);
+        let first = Endpoint::from_shared(url(client(self.base(), 1)))?.timeout(WAIT_TIMEOUT);
         let mut cluster = ClusterClient::new(first.connect().await?);
         let members = cluster.member_list(pb::MemberListRequest::default()).await?.into_inner();
         let name = name(self.members);
         let last = members.members.into_iter().find(|member| member.name == name);
         let id = last.with_context(|| format!("no etcd member {name}"))?.id;
         // Members are not changed until all have been connected for some seconds.
-        wait_for("removal of a member", PATIENCE, async || {
+        wait_for("removal of a member", WAIT_TIMEOUT, async || {
             Ok(cluster.member_remove(pb::MemberRemoveRequest { id }).await.map(drop)?)
         })
         .await?;
@@ -218,7 +218,7 @@ impl EtcdCluster {
         std::fs::remove_dir_all(self.data(self.members))?;
         let peer_ur_ls = vec![self.public(peer(self.base(), self.members))];
         let request = pb::MemberAddRequest { peer_ur_ls, ..Default::default() };
-        wait_for("addition of a member", PATIENCE, async || {
+        wait_for("addition of a member", WAIT_TIMEOUT, async || {
             Ok(cluster.member_add(request.clone()).await.map(drop)?)
         })
         .await?;
@@ -256,7 +256,7 @@ fn links_of(members: u16, base: u16, processes: Processes) -> Links {
             Destination {
                 callers,
                 name: name(number),
-                advertised: SocketAddr::new(real.ip(), real.port() + BEHIND),
+                advertised: SocketAddr::new(real.ip(), real.port() + PROXY_PORT_OFFSET),
                 real,
             }
         })

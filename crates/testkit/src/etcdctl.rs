@@ -6,17 +6,17 @@ use anyhow::{Context, Result};
 
 use crate::process::{Output, run};
 
-/// In the place of etcdctl's own limits, which a busy machine exceeds. The one for dialling, 2 s, is also
-/// that for logging in, and a password is slow to check on purpose.
-const PATIENCE: &str = "20s";
+/// Replaces etcdctl's default timeouts, which a busy machine exceeds. Its 2 s dial timeout also
+/// covers logging in, and password checks are slow on purpose.
+const TIMEOUT: &str = "20s";
 
 /// The program, and what it needs in its environment.
 #[must_use]
 pub fn program() -> (&'static str, [(&'static str, &'static OsStr); 3]) {
     let env = [
         ("ETCDCTL_API", "3"),
-        ("ETCDCTL_DIAL_TIMEOUT", PATIENCE),
-        ("ETCDCTL_COMMAND_TIMEOUT", PATIENCE),
+        ("ETCDCTL_DIAL_TIMEOUT", TIMEOUT),
+        ("ETCDCTL_COMMAND_TIMEOUT", TIMEOUT),
     ];
     ("etcdctl", env.map(|(name, value)| (name, OsStr::new(value))))
 }

@@ -25,8 +25,8 @@ impl Helm {
     /// # Errors
     /// When there is none.
     pub fn open(cluster: &TestCluster) -> Result<Self> {
-        let place = format!("quorate-helm/helm-{VERSION}");
-        let program = installed("QUORATE_HELM", &place, "install-helm.sh")?;
+        let cache_path = format!("quorate-helm/helm-{VERSION}");
+        let program = installed("QUORATE_HELM", &cache_path, "install-helm.sh")?;
         let home = cluster.dir().join("helm-home");
         std::fs::create_dir_all(&home)?;
         Ok(Self { program, kubeconfig: cluster.dir().join("kubeconfig"), home })

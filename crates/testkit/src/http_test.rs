@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 use super::{HttpError, body, get};
 use crate::closed::closed_address;
 
-const LIMIT: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[tokio::test]
 async fn reads_the_body_of_an_answer() {
@@ -20,14 +20,14 @@ async fn reads_the_body_of_an_answer() {
         stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nhello\n").await.unwrap();
         String::from_utf8_lossy(&request[..read]).into_owned()
     });
-    assert_eq!(get(address, "/x", LIMIT).await.unwrap(), "hello\n");
+    assert_eq!(get(address, "/x", TIMEOUT).await.unwrap(), "hello\n");
     assert!(server.await.unwrap().starts_with("GET /x HTTP/1.0\r\n"));
 }
 
 #[tokio::test]
 async fn a_refused_connection_is_told_apart() {
     let address = closed_address().unwrap();
-    assert!(matches!(get(address, "/", LIMIT).await, Err(HttpError::Connect(_))));
+    assert!(matches!(get(address, "/", TIMEOUT).await, Err(HttpError::Connect(_))));
 }
 
 #[test]

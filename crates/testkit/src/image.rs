@@ -36,21 +36,21 @@ pub async fn build_web_image(tag: &str) -> Result<()> {
 pub async fn build_web_image_for(daemon: &Daemon, tag: &str) -> Result<()> {
     let context = tempfile::tempdir().context("failed to create the image's build directory")?;
     write_context(context.path()).context("failed to write the image's files")?;
-    let folder = context.path().display().to_string();
-    let args = ["build", "--quiet", "--network=none", "-t", tag, &folder];
+    let dir = context.path().display().to_string();
+    let args = ["build", "--quiet", "--network=none", "-t", tag, &dir];
     daemon.run(&args.map(str::to_owned)).await?;
     Ok(())
 }
 
-fn write_context(folder: &Path) -> Result<()> {
-    let bin = folder.join("rootfs/bin");
-    let cgi_bin = folder.join("rootfs/www/cgi-bin");
-    for dir in [&bin, &cgi_bin, &folder.join("rootfs/etc"), &folder.join("rootfs/tmp")] {
-        std::fs::create_dir_all(dir)?;
+fn write_context(dir: &Path) -> Result<()> {
+    let bin = dir.join("rootfs/bin");
+    let cgi_bin = dir.join("rootfs/www/cgi-bin");
+    for path in [&bin, &cgi_bin, &dir.join("rootfs/etc"), &dir.join("rootfs/tmp")] {
+        std::fs::create_dir_all(path)?;
     }
-    std::fs::write(folder.join("Dockerfile"), DOCKERFILE)?;
-    std::fs::write(folder.join("rootfs/etc/passwd"), "root:x:0:0:root:/:/bin/sh\n")?;
-    std::fs::write(folder.join("rootfs/www/index.html"), "it works\n")?;
+    std::fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
+    std::fs::write(dir.join("rootfs/etc/passwd"), "root:x:0:0:root:/:/bin/sh\n")?;
+    std::fs::write(dir.join("rootfs/www/index.html"), "it works\n")?;
     let script = cgi_bin.join("hello");
     std::fs::write(&script, CGI)?;
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))?;

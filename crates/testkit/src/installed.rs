@@ -17,8 +17,8 @@ use quorate_client::ClusterFile;
 use quorate_fs_util::replace_file;
 use serde_json::{Value, json};
 
-use crate::breaking::BEHIND;
-use crate::cluster::{Options, PATIENCE, TestCluster};
+use crate::breaking::PROXY_PORT_OFFSET;
+use crate::cluster::{Options, TestCluster, WAIT_TIMEOUT};
 use crate::host::{Host, Hosts};
 use crate::membership::number;
 use crate::nodes;
@@ -34,23 +34,23 @@ pub const SPARE_HOST: &str = "spare";
 /// Directory of the administrator's settings.
 const ADMIN: &str = "admin";
 
-/// Makes the hosts of an installed cluster with `places` masters at most.
-pub(crate) async fn start_hosts(port_base: u16, places: u16, options: &Options) -> Result<Hosts> {
+/// Makes the hosts of an installed cluster with `slots` masters at most.
+pub(crate) async fn start_hosts(port_base: u16, slots: u16, options: &Options) -> Result<Hosts> {
     ensure!(
         !options.insecure && options.hollow == 0 && options.rebalance_max_moves == 0,
         "a cluster made by init and join uses TLS, real nodes and the default settings"
     );
     let mut hosts = Hosts::start(port_base, &nodes::names(options.nodes), &[]).await?;
-    for place in 1..=places {
-        hosts.add(&format!("m{place}"), false).await?;
+    for slot in 1..=slots {
+        hosts.add(&format!("m{slot}"), false).await?;
     }
     if options.spare_host {
         hosts.add(SPARE_HOST, options.nodes > 0).await?;
     }
     if options.links {
-        for place in 1..=places {
-            let name = format!("m{place}");
-            let proxy = port_base + BEHIND + place;
+        for slot in 1..=slots {
+            let name = format!("m{slot}");
+            let proxy = port_base + PROXY_PORT_OFFSET + slot;
             hosts.redirect(&name, CLIENT_PORT, proxy).await?;
             hosts.redirect(&name, PEER_PORT, proxy + 100).await?;
         }
@@ -90,8 +90,8 @@ impl TestCluster {
         for node in first {
             self.join_node(binary, node).await?;
         }
-        for place in 2..=options.masters {
-            let name = format!("m{place}");
+        for slot in 2..=options.masters {
+            let name = format!("m{slot}");
             self.join_master(binary, &name).await?;
             self.start_with(&name, binary)?;
             self.wait_voter(&name).await?;
@@ -102,7 +102,7 @@ impl TestCluster {
         Ok(())
     }
 
-    /// Runs `quorate join` for a master on the host of its place, and does not start it.
+    /// Runs `quorate join` for a master on the host of its slot, and does not start it.
     pub(crate) async fn join_master(&self, binary: &Path, name: &str) -> Result<()> {
         let printed = self.join(binary, name, &["--no-agent"], "master").await?;
         self.record_master(name, &printed).await
@@ -124,13 +124,13 @@ impl TestCluster {
         let token = self.join_token(binary, role).await?;
         let args = [&["join", token.as_str()], flags].concat();
         let join = async || self.set_up(binary, name, name, &args).await?.ok();
-        Ok(wait_for(&format!("{name} joins"), PATIENCE, join).await?.0)
+        Ok(wait_for(&format!("{name} joins"), WAIT_TIMEOUT, join).await?.0)
     }
 
     async fn join_token(&self, binary: &Path, role: &str) -> Result<String> {
         let args = ["token", "create", "--role", role];
         let create = async || self.run(binary, &args, None).await?.ok();
-        Ok(wait_for("a join token", PATIENCE, create).await?.0.trim().to_owned())
+        Ok(wait_for("a join token", WAIT_TIMEOUT, create).await?.0.trim().to_owned())
     }
 
     /// Runs `quorate join` once on the spare host, with a token for `role`, and starts nothing.
@@ -233,9 +233,10 @@ impl TestCluster {
         replace_file(&self.cli_dir().join(ClusterFile::FILE_NAME), &newest, 0o644)?;
         let address = self.host(name)?.address();
         let url = match self.links {
-            Some(_) => {
-                SocketAddr::from((Ipv4Addr::LOCALHOST, self.port_base + BEHIND + number(name)))
-            }
+            Some(_) => SocketAddr::from((
+                Ipv4Addr::LOCALHOST,
+                self.port_base + PROXY_PORT_OFFSET + number(name),
+            )),
             None => SocketAddr::from((address, CLIENT_PORT)),
         };
         let entry = json!({

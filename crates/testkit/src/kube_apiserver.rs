@@ -19,8 +19,8 @@ const VERSION: &str = "1.34.3";
 const PREFIX: &str = "/kubernetes";
 /// Whoever shows this is an administrator.
 const TOKEN: &str = "administrator";
-/// Its first start writes hundreds of objects.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// Timeout of the first start, which writes hundreds of objects.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One that runs; dropping it kills it.
 #[derive(Debug)]
@@ -34,14 +34,14 @@ impl KubeApiserver {
     /// QUORATE_KUBE_APISERVER names, and waits until it is ready. The masters must speak plain HTTP.
     ///
     /// # Errors
-    /// When there is none, or it does not become ready; its log is in the cluster's folder.
+    /// When there is none, or it does not become ready; its log is in the cluster's directory.
     pub async fn start(cluster: &TestCluster) -> Result<Self> {
-        let place = format!("quorate-conda/kubernetes-server-{VERSION}/bin/kube-apiserver");
+        let cache_path = format!("quorate-conda/kubernetes-server-{VERSION}/bin/kube-apiserver");
         let script = "install-kube-apiserver.sh";
-        let program = installed("QUORATE_KUBE_APISERVER", &place, script)?;
-        let folder = cluster.dir().join("kube-apiserver");
-        std::fs::create_dir_all(&folder)?;
-        let file = |name: &str| folder.join(name).display().to_string();
+        let program = installed("QUORATE_KUBE_APISERVER", &cache_path, script)?;
+        let dir = cluster.dir().join("kube-apiserver");
+        std::fs::create_dir_all(&dir)?;
+        let file = |name: &str| dir.join(name).display().to_string();
         std::fs::write(file("tokens"), format!("{TOKEN},admin,admin,\"system:masters\"\n"))?;
         // Any key will do to sign tokens with.
         let pki = file("pki");
@@ -81,7 +81,7 @@ impl KubeApiserver {
         );
         let kubectl = Kubectl::newest(cluster).await?.with_kubeconfig(&kubeconfig)?;
         let started = Self { _process: process, kubectl };
-        wait_for("kube-apiserver is ready", PATIENCE, async || {
+        wait_for("kube-apiserver is ready", STARTUP_TIMEOUT, async || {
             started.kubectl.ok(&["get", "--raw", "/readyz"]).await?;
             started.kubectl.ok(&["get", "namespace", "default"]).await.map(drop)
         })

@@ -11,10 +11,10 @@ use tokio::process::{Child, Command};
 use crate::cluster::TestCluster;
 use crate::process::Output;
 
-/// Longest time that a command may take.
-const LIMIT: Duration = Duration::from_secs(90);
-/// Further kubectls, as paths separated by colons.
-const MORE: &str = "QUORATE_KUBECTL";
+/// Timeout of one command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+/// Environment variable with more kubectl binaries, as colon-separated paths.
+const EXTRA_BINARIES_ENV: &str = "QUORATE_KUBECTL";
 
 /// One kubectl, talking to one cluster.
 #[derive(Clone, Debug)]
@@ -34,7 +34,7 @@ impl Kubectl {
     /// When there is none, or one does not work.
     pub async fn all(cluster: &TestCluster) -> Result<Vec<Self>> {
         let mut programs = installed()?;
-        let more = std::env::var_os(MORE).unwrap_or_default();
+        let more = std::env::var_os(EXTRA_BINARIES_ENV).unwrap_or_default();
         programs.extend(std::env::split_paths(&more).filter(|path| !path.as_os_str().is_empty()));
         let mut all = Vec::new();
         for program in programs {
@@ -78,7 +78,7 @@ impl Kubectl {
     pub fn with_kubeconfig(&self, text: &str) -> Result<Self> {
         let mut file = tempfile::Builder::new().prefix("kubeconfig-").tempfile_in(&self.home)?;
         std::io::Write::write_all(&mut file, text.as_bytes())?;
-        // It goes with the cluster's folder.
+        // It goes with the cluster's directory.
         let (_, kubeconfig) = file.keep()?;
         Ok(Self { kubeconfig, ..self.clone() })
     }
@@ -129,9 +129,10 @@ impl Kubectl {
         if let (Some(text), Some(mut pipe)) = (stdin, child.stdin.take()) {
             pipe.write_all(text.as_bytes()).await.context("failed to write to kubectl")?;
         }
-        let ended = tokio::time::timeout(LIMIT, child.wait_with_output());
-        let output =
-            ended.await.with_context(|| format!("`{name}` timed out after {LIMIT:?}"))??;
+        let ended = tokio::time::timeout(COMMAND_TIMEOUT, child.wait_with_output());
+        let output = ended
+            .await
+            .with_context(|| format!("`{name}` timed out after {COMMAND_TIMEOUT:?}"))??;
         Ok(Output {
             command: name,
             code: output.status.code(),
@@ -169,12 +170,12 @@ impl Kubectl {
 }
 
 fn installed() -> Result<Vec<PathBuf>> {
-    let folder = match std::env::var_os("QUORATE_KUBECTL_DIR") {
-        Some(folder) => PathBuf::from(folder),
+    let dir = match std::env::var_os("QUORATE_KUBECTL_DIR") {
+        Some(dir) => PathBuf::from(dir),
         None => PathBuf::from(std::env::var_os("HOME").context("HOME is not set")?)
             .join(".cache/quorate-kubectl"),
     };
-    let Ok(entries) = std::fs::read_dir(&folder) else { return Ok(Vec::new()) };
+    let Ok(entries) = std::fs::read_dir(&dir) else { return Ok(Vec::new()) };
     let named = |path: &PathBuf| {
         path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kubectl-"))
     };

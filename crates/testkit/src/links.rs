@@ -26,14 +26,14 @@ use crate::sockets;
 /// Everybody who is no process of the cluster.
 pub const CLIENTS: &str = "clients";
 
-/// Pause between two looks whether a master is there (again).
-const PROBE: Duration = Duration::from_millis(5);
-/// Longest time for a connection on this machine.
-const CONNECT: Duration = Duration::from_secs(2);
+/// Interval between checks whether a master is listening.
+const PROBE_INTERVAL: Duration = Duration::from_millis(5);
+/// Timeout of a local connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Bytes taken at once.
 const CHUNK: usize = 16 * 1024;
-/// Chunks on their way in one direction.
-const ON_THE_WAY: usize = 256;
+/// Maximum number of chunks in flight in one direction.
+const MAX_CHUNKS_IN_FLIGHT: usize = 256;
 /// What a lost packet costs: TCP sends it again after this time.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 
@@ -178,7 +178,7 @@ impl Proxy {
     async fn run(self) {
         loop {
             if !is_there(self.destination.real).await {
-                sleep(PROBE).await;
+                sleep(PROBE_INTERVAL).await;
                 continue;
             }
             match TcpListener::bind(self.destination.advertised).await {
@@ -188,7 +188,7 @@ impl Proxy {
                         "proxy: failed to listen on {}: {error}",
                         self.destination.advertised
                     );
-                    sleep(CONNECT).await;
+                    sleep(CONNECT_TIMEOUT).await;
                 }
             }
         }
@@ -263,7 +263,7 @@ impl Proxy {
 }
 
 async fn is_there(address: SocketAddr) -> bool {
-    matches!(timeout(CONNECT, TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
 /// One connection through the proxy.
@@ -278,15 +278,15 @@ struct Connection {
 
 impl Connection {
     async fn run(self, client: TcpStream) {
-        let mut forth = Way { key: (self.from.clone(), self.to.clone()), rules: self.rules };
+        let mut forth = Direction { key: (self.from.clone(), self.to.clone()), rules: self.rules };
         forth.open().await;
-        let Ok(Ok(server)) = timeout(CONNECT, TcpStream::connect(self.real)).await else {
+        let Ok(Ok(server)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(self.real)).await else {
             self.gone.cancel();
             // The proxy drops this task together with the listener.
             return std::future::pending().await;
         };
         let _ = (client.set_nodelay(true), server.set_nodelay(true));
-        let back = Way { key: (self.to, self.from), rules: forth.rules.clone() };
+        let back = Direction { key: (self.to, self.from), rules: forth.rules.clone() };
         let (client_reads, client_writes) = client.into_split();
         let (server_reads, server_writes) = server.into_split();
         tokio::select! {
@@ -304,12 +304,12 @@ impl Connection {
 }
 
 /// One direction of a connection.
-struct Way {
+struct Direction {
     key: (String, String),
     rules: watch::Receiver<Rules>,
 }
 
-impl Way {
+impl Direction {
     fn rule(&mut self) -> Rule {
         self.rules.borrow_and_update().get(&self.key).copied().unwrap_or_default()
     }
@@ -325,9 +325,9 @@ impl Way {
 
     /// Carries everything until the sender is done; returns the receiver's side still open.
     async fn carry(mut self, mut from: OwnedReadHalf, to: OwnedWriteHalf) -> OwnedWriteHalf {
-        let (sender, receiver) = mpsc::channel(ON_THE_WAY);
+        let (sender, receiver) = mpsc::channel(MAX_CHUNKS_IN_FLIGHT);
         let rules = self.rules.clone();
-        let deliver = Way { key: self.key.clone(), rules }.deliver(receiver, to);
+        let deliver = Direction { key: self.key.clone(), rules }.deliver(receiver, to);
         let take = async {
             let mut buffer = vec![0; CHUNK];
             let mut due = Instant::now();

@@ -5,8 +5,8 @@ use anyhow::{Context, Result, ensure};
 use super::*;
 use crate::closed::closed_address;
 
-/// Far beyond what loopback takes.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// Far longer than anything takes over loopback.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server that sends back what it gets.
 async fn echo(address: SocketAddr) -> Result<JoinSet<()>> {
@@ -26,7 +26,7 @@ async fn echo(address: SocketAddr) -> Result<JoinSet<()>> {
 
 async fn connect(address: SocketAddr) -> Result<TcpStream> {
     let (stream, _) =
-        crate::wait_for("a connection", PATIENCE, async || Ok(TcpStream::connect(address).await?))
+        crate::wait_for("a connection", TIMEOUT, async || Ok(TcpStream::connect(address).await?))
             .await?;
     Ok(stream)
 }
@@ -38,7 +38,7 @@ async fn exchange(stream: &mut TcpStream, text: &str) -> Result<()> {
 
 async fn answer(stream: &mut TcpStream, text: &str) -> Result<()> {
     let mut buffer = vec![0; text.len()];
-    timeout(PATIENCE, stream.read_exact(&mut buffer)).await.context("no answer")??;
+    timeout(TIMEOUT, stream.read_exact(&mut buffer)).await.context("no answer")??;
     ensure!(buffer == text.as_bytes());
     Ok(())
 }
@@ -92,7 +92,7 @@ async fn a_port_that_is_cut_off_from_all_its_callers_answers_no_handshake() -> R
     links.set("m2", "m1", cut);
     exchange(&mut connect(advertised).await?, "one may still come").await?;
     links.set("m1", "m3", cut);
-    crate::wait_for("no handshake", PATIENCE, async || {
+    crate::wait_for("no handshake", TIMEOUT, async || {
         let answer = timeout(Duration::from_millis(200), TcpStream::connect(advertised)).await;
         ensure!(answer.is_err(), "{answer:?}");
         Ok(())
@@ -149,7 +149,7 @@ async fn a_dead_server_refuses_through_the_proxy_too() -> Result<()> {
     let mut stream = connect(advertised).await?;
     exchange(&mut stream, "one").await?;
     drop(server);
-    let end = timeout(PATIENCE, stream.read(&mut [0])).await.context("the connection stays")?;
+    let end = timeout(TIMEOUT, stream.read(&mut [0])).await.context("the connection stays")?;
     ensure!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     // From the moment that the connection has broken, not some time later.
     let refused = TcpStream::connect(advertised).await;

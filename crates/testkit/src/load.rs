@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::http::{self, HttpError};
 
-/// Longest time for one connection, and for one answer.
-const LIMIT: Duration = Duration::from_secs(5);
-/// Error messages kept.
-const MESSAGES: usize = 10;
+/// Timeout for connecting, and again for the response.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of error messages kept.
+const MAX_MESSAGES: usize = 10;
 
 /// What has happened so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -121,7 +121,7 @@ impl Load {
 async fn ask(shared: &Shared, addresses: &[SocketAddr], path: &str, expected: &str) {
     let mut result = Err("no address".to_owned());
     for (tried, address) in addresses.iter().enumerate() {
-        match http::get(*address, path, LIMIT).await {
+        match http::get(*address, path, REQUEST_TIMEOUT).await {
             Ok(body) if body.contains(expected) => {
                 shared.retried.fetch_add(u64::from(tried > 0), Ordering::SeqCst);
                 result = Ok(());
@@ -141,7 +141,7 @@ async fn ask(shared: &Shared, addresses: &[SocketAddr], path: &str, expected: &s
     if let Err(message) = result {
         shared.failed.fetch_add(1, Ordering::SeqCst);
         if let Ok(mut messages) = shared.messages.lock()
-            && messages.len() < MESSAGES
+            && messages.len() < MAX_MESSAGES
         {
             messages.push(message);
         }

@@ -58,5 +58,5 @@ async fn many_earlier_errors_hide_no_later_one() {
     requests(&load, 20).await;
     before.extend(load.messages());
     load.stop().await;
-    assert_eq!(before.len(), 2 * super::MESSAGES);
+    assert_eq!(before.len(), 2 * super::MAX_MESSAGES);
 }

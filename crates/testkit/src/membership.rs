@@ -13,38 +13,38 @@ use quorate_client::v1::AddMemberRequest;
 use quorate_client::{Client, ClientOptions};
 use serde_json::Value;
 
-use crate::cluster::{PATIENCE, TestCluster};
+use crate::cluster::{TestCluster, WAIT_TIMEOUT};
 use crate::ports::is_free;
 use crate::wait::wait_for;
 
-/// Longest time for one call that changes the members.
-const CALL: Duration = Duration::from_secs(10);
-/// A member that is behind by fewer entries has caught up.
-const CAUGHT_UP: u64 = 1_000;
+/// Timeout of one membership change request.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A member that lags by fewer log entries than this has caught up.
+const MAX_LAG: u64 = 1_000;
 
-/// The place of a master: `m1` of `m1-2`.
+/// The slot of a master: `m1` of `m1-2`.
 #[must_use]
-pub fn place(name: &str) -> &str {
-    name.split_once('-').map_or(name, |(place, _)| place)
+pub fn slot(name: &str) -> &str {
+    name.split_once('-').map_or(name, |(slot, _)| slot)
 }
 
-/// Who has the place next.
+/// Who has the slot next.
 fn successor(name: &str) -> String {
-    let (place, number) = name.split_once('-').unwrap_or((name, "1"));
-    format!("{place}-{}", number.parse::<u32>().unwrap_or(1) + 1)
+    let (slot, number) = name.split_once('-').unwrap_or((name, "1"));
+    format!("{slot}-{}", number.parse::<u32>().unwrap_or(1) + 1)
 }
 
-/// A master that is no longer one: what its successor needs.
+/// A master's slot that is free, with what its next occupant needs.
 #[derive(Clone, Debug)]
-pub struct Vacancy {
+pub struct VacantSlot {
     last: String,
     /// Its entry in `cluster.json`.
     entry: Value,
     command: Vec<String>,
 }
 
-impl Vacancy {
-    /// Who had the place last.
+impl VacantSlot {
+    /// Who had the slot last.
     #[must_use]
     pub fn last(&self) -> &str {
         &self.last
@@ -59,7 +59,7 @@ impl Vacancy {
 
 impl TestCluster {
     fn admin(&self) -> Result<Client> {
-        let options = ClientOptions { timeout: CALL, ..ClientOptions::default() };
+        let options = ClientOptions { timeout: CALL_TIMEOUT, ..ClientOptions::default() };
         Ok(Client::from_cluster_file(&self.file_behind_links()?, options)?)
     }
 
@@ -69,7 +69,7 @@ impl TestCluster {
     /// As [`TestCluster::remove_master`].
     pub async fn remove_member(&self, name: &str) -> Result<()> {
         // Whoever is asked may end before it answers: the one that is removed, for instance.
-        wait_for(&format!("removal of {name}"), PATIENCE, async || {
+        wait_for(&format!("removal of {name}"), WAIT_TIMEOUT, async || {
             match self.admin()?.remove_member(name).await {
                 // An earlier attempt whose answer was lost.
                 Err(error) if error.is_not_found() => Ok(()),
@@ -84,21 +84,21 @@ impl TestCluster {
     ///
     /// # Errors
     /// When the others refuse: for instance because they are no majority without it.
-    pub async fn remove_master(&self, name: &str) -> Result<Vacancy> {
+    pub async fn remove_master(&self, name: &str) -> Result<VacantSlot> {
         self.remove_member(name).await?;
         if self.pids()?.contains_key(name) {
             // It ends by itself when it learns that it is removed; whether it does is another
             // test's question. Its successor needs the ports, which it holds to its very end.
             let _ = self.signal(name, Signal::SIGCONT);
             let _ = self.signal(name, Signal::SIGKILL);
-            self.wait_ended(name).await?;
+            self.wait_exited(name).await?;
         }
         let command = self.commands.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
         let command = command.with_context(|| format!("no {name} in this cluster"))?;
         // On a host, `quorate join` looks at the ports itself.
         if !self.installed {
             let free = async || ports_free(&command);
-            wait_for(&format!("the ports of {name} are free"), PATIENCE, free).await?;
+            wait_for(&format!("the ports of {name} are free"), WAIT_TIMEOUT, free).await?;
         }
         let mut taken = None;
         self.change_file(|file| {
@@ -108,16 +108,16 @@ impl TestCluster {
             Ok(())
         })?;
         let entry = taken.with_context(|| format!("no {name} in cluster.json"))?;
-        Ok(Vacancy { last: name.to_owned(), entry, command })
+        Ok(VacantSlot { last: name.to_owned(), entry, command })
     }
 
-    /// A place that nobody has had: that of a master more than the cluster was started with.
+    /// A slot that nobody has had: that of a master more than the cluster was started with.
     ///
     /// # Errors
     /// When no port is left for it.
-    pub fn new_place(&self) -> Result<Vacancy> {
+    pub fn new_slot(&self) -> Result<VacantSlot> {
         ensure!(
-            self.spare_place,
+            self.spare_slot,
             "this cluster was started without a spare slot for another master"
         );
         let file: Value = serde_json::from_slice(&std::fs::read(self.dir.join("cluster.json"))?)?;
@@ -139,10 +139,10 @@ impl TestCluster {
             let old = value_of(&command, flag).map(moved).unwrap_or_default();
             set(&mut command, flag, old);
         }
-        Ok(Vacancy { last: self.last_in(format!("m{to}")), entry, command })
+        Ok(VacantSlot { last: self.last_in(format!("m{to}")), entry, command })
     }
 
-    /// The last name that was tried in the place of `name`: a join that failed has used one up.
+    /// The last name that was tried in the slot of `name`: a join that failed has used one up.
     fn last_in(&self, mut name: String) -> String {
         while self.installed && self.dir.join(successor(&name)).exists() {
             name = successor(&name);
@@ -150,17 +150,17 @@ impl TestCluster {
         name
     }
 
-    /// Adds a new master in a place that is free, starts it, and returns its name. `prepare` is
-    /// given the folder for its data before that.
+    /// Adds a new master in a slot that is free, starts it, and returns its name. `prepare` is
+    /// given the directory for its data before that.
     ///
     /// # Errors
     /// When the others refuse, or it cannot be started.
     pub async fn add_master(
         &self,
-        place: Vacancy,
+        slot: VacantSlot,
         prepare: impl FnOnce(&Path) -> Result<()>,
     ) -> Result<String> {
-        let Vacancy { last, mut entry, mut command } = place;
+        let VacantSlot { last, mut entry, mut command } = slot;
         let name = successor(&self.last_in(last));
         if self.installed {
             self.join_master(&self.binary, &name).await?;
@@ -177,7 +177,7 @@ impl TestCluster {
             learner: false,
         };
         let mut asked_before = false;
-        wait_for(&format!("addition of {name}"), PATIENCE, async || {
+        wait_for(&format!("addition of {name}"), WAIT_TIMEOUT, async || {
             let added = self.admin()?.add_member(request.clone()).await;
             match added {
                 // An earlier attempt whose answer was lost.
@@ -225,14 +225,14 @@ impl TestCluster {
     /// # Errors
     /// When that does not come about.
     pub async fn wait_voter(&self, name: &str) -> Result<()> {
-        wait_for(&format!("{name} is promoted to voter"), PATIENCE, async || {
+        wait_for(&format!("{name} is promoted to voter"), WAIT_TIMEOUT, async || {
             let members = self.admin()?.members().await?;
             let member = members.iter().find(|member| member.name == name);
             let member = member.with_context(|| format!("{name} is not a member"))?;
             ensure!(!member.learner, "{name} is a learner");
             // The leader alone knows it, and of itself it knows nothing.
             let lag = member.lag.unwrap_or(0);
-            ensure!(lag < CAUGHT_UP, "{name} is {lag} log entries behind");
+            ensure!(lag < MAX_LAG, "{name} is {lag} log entries behind");
             Ok(())
         })
         .await
@@ -251,12 +251,12 @@ impl TestCluster {
     }
 }
 
-/// The number of a master's place.
+/// The number of a master's slot.
 pub(crate) fn number(name: &str) -> u16 {
-    place(name).trim_start_matches('m').parse().unwrap_or(0)
+    slot(name).trim_start_matches('m').parse().unwrap_or(0)
 }
 
-/// An address of the place `from` as the place `to` has it.
+/// An address of the slot `from` as the slot `to` has it.
 fn move_ports(address: &str, from: u16, to: u16) -> String {
     let Some((host, port)) = address.rsplit_once(':') else { return address.to_owned() };
     let port: u16 = port.parse().unwrap_or(0);

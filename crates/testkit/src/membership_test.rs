@@ -4,7 +4,7 @@ use super::*;
 fn a_place_outlives_whoever_has_it() {
     assert_eq!(successor("m1"), "m1-2");
     assert_eq!(successor("m1-2"), "m1-3");
-    assert_eq!((place("m3-14"), place("m3")), ("m3", "m3"));
+    assert_eq!((slot("m3-14"), slot("m3")), ("m3", "m3"));
     assert_eq!(number("m12-3"), 12);
 }
 

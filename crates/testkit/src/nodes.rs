@@ -9,19 +9,19 @@ use quorate_client::ListOptions;
 use serde_json::json;
 use tokio::time::timeout;
 
-use crate::breaking::BEHIND;
+use crate::breaking::PROXY_PORT_OFFSET;
 use crate::cluster::{Options, TestCluster};
 use crate::docker::{Container, Daemon};
 use crate::host::{Host, Hosts};
-use crate::membership::place;
+use crate::membership::slot;
 use crate::{image, installed};
 
 /// Label on each container: the cluster's id.
 pub(crate) const CLUSTER_LABEL: &str = "quorate.dev/cluster";
 /// Label on each container: the node's name.
 const NODE_LABEL: &str = "quorate.dev/node";
-/// How long a daemon may take to show its containers to somebody who does not insist.
-const GLANCE: Duration = Duration::from_secs(2);
+/// Timeout of a best-effort container listing.
+const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names that `quorate up` gives to nodes.
 pub(crate) fn names(nodes: u16) -> Vec<String> {
@@ -30,17 +30,17 @@ pub(crate) fn names(nodes: u16) -> Vec<String> {
 
 /// Where clients and agents reach the masters of a cluster with links.
 fn public_ports(port_base: u16, masters: u16) -> Vec<u16> {
-    (1..=masters).map(|number| port_base + BEHIND + number).collect()
+    (1..=masters).map(|number| port_base + PROXY_PORT_OFFSET + number).collect()
 }
 
 /// The hosts that a cluster asks for, before any of its processes runs.
 pub(crate) async fn start_hosts(
     port_base: u16,
-    places: u16,
+    slots: u16,
     options: &Options,
 ) -> Result<Option<Hosts>> {
     if options.installed {
-        return installed::start_hosts(port_base, places, options).await.map(Some);
+        return installed::start_hosts(port_base, slots, options).await.map(Some);
     }
     if !options.own_docker || options.nodes == 0 {
         return Ok(None);
@@ -49,7 +49,7 @@ pub(crate) async fn start_hosts(
         options.links && options.insecure,
         "nodes on simulated hosts need the proxy (`links`) and plain HTTP (`insecure`)"
     );
-    let ports = public_ports(port_base, places);
+    let ports = public_ports(port_base, slots);
     Hosts::start(port_base, &names(options.nodes), &ports).await.map(Some)
 }
 
@@ -73,7 +73,7 @@ impl TestCluster {
         let looks = self.daemons().into_iter().map(|daemon| {
             let label = label.clone();
             // Task "glance": ends with the look, which has a limit.
-            tokio::spawn(async move { timeout(GLANCE, daemon.containers(&label)).await })
+            tokio::spawn(async move { timeout(LIST_TIMEOUT, daemon.containers(&label)).await })
         });
         let mut all = Vec::new();
         for look in looks.collect::<Vec<_>>() {
@@ -136,7 +136,7 @@ impl TestCluster {
     }
 
     pub(crate) fn own_host(&self, node: &str) -> Option<&Host> {
-        self.hosts.as_ref()?.get(place(node))
+        self.hosts.as_ref()?.get(slot(node))
     }
 
     /// Builds the web image for every daemon.

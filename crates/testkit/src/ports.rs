@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
 
 /// First port base that is tried; below the range of ephemeral ports.
-const FIRST: u16 = 21_000;
+const FIRST_BASE: u16 = 21_000;
 /// Distance of two bases: a cluster uses base for its endpoint, base + 1… for clients and
 /// base + 101… for peers, and a proxy in front of it base + 51… and base + 151…
 const STEP: u16 = 200;
@@ -28,13 +28,13 @@ impl PortBase {
     /// # Errors
     /// When all are taken.
     pub fn reserve(masters: u16) -> Result<Self> {
-        for base in (0..BASES).map(|n| FIRST + n * STEP) {
+        for base in (0..BASES).map(|n| FIRST_BASE + n * STEP) {
             let Some(lock) = lock(base)? else { continue };
             if ports(base, masters).all(|port| is_free((Ipv4Addr::LOCALHOST, port))) {
                 return Ok(Self { base, _lock: lock });
             }
         }
-        bail!("no free port range at or above {FIRST}; too many test clusters may be running")
+        bail!("no free port range at or above {FIRST_BASE}; too many test clusters may be running")
     }
 
     /// The number for `quorate up --port-base`.
@@ -51,7 +51,7 @@ pub(crate) fn is_reserved(base: u16) -> Result<bool> {
 
 /// The lock of a base; `None` when somebody else holds it.
 fn lock(base: u16) -> Result<Option<Flock<File>>> {
-    let path = lock_folder()?.join(format!("{base}.lock"));
+    let path = lock_dir()?.join(format!("{base}.lock"));
     let file = OpenOptions::new()
         .create(true)
         .truncate(false)
@@ -71,11 +71,10 @@ pub(crate) fn is_free(address: impl ToSocketAddrs) -> bool {
     TcpListener::bind(address).is_ok()
 }
 
-fn lock_folder() -> Result<PathBuf> {
-    let folder = std::env::temp_dir().join(format!("quorate-ports-{}", nix::unistd::getuid()));
-    std::fs::create_dir_all(&folder)
-        .with_context(|| format!("failed to create {}", folder.display()))?;
-    Ok(folder)
+fn lock_dir() -> Result<PathBuf> {
+    let dir = std::env::temp_dir().join(format!("quorate-ports-{}", nix::unistd::getuid()));
+    std::fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
+    Ok(dir)
 }
 
 #[cfg(test)]

@@ -10,20 +10,20 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use tokio::process::Command;
 
-/// Longest time that any command may take; one that should be prompt is checked for that.
-const LIMIT: Duration = Duration::from_secs(90);
+/// Default timeout of a command. Tests that expect a fast command check its duration separately.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A program that a script in `deploy/` has installed at `place` below `~/.cache`, or another one that
-/// the environment names.
+/// A program that a script in `deploy/` has installed at `cache_path` below `~/.cache`, or another
+/// one that the environment names.
 ///
 /// # Errors
 /// When it is not there.
-pub(crate) fn installed(variable: &str, place: &str, script: &str) -> Result<PathBuf> {
+pub(crate) fn installed(variable: &str, cache_path: &str, script: &str) -> Result<PathBuf> {
     let program = match std::env::var_os(variable) {
         Some(path) => PathBuf::from(path),
         None => PathBuf::from(std::env::var_os("HOME").context("HOME is not set")?)
             .join(".cache")
-            .join(place),
+            .join(cache_path),
     };
     ensure!(program.is_file(), "{} not found; run deploy/{script}", program.display());
     Ok(program)
@@ -61,7 +61,7 @@ pub(crate) fn command_line(pid: i32) -> String {
 
 /// Has a process given back everything, or is there none? One that is ending loses its command
 /// line before its sockets: only a zombie all of whose other threads have ended holds nothing.
-pub(crate) fn has_ended(pid: i32) -> bool {
+pub(crate) fn has_exited(pid: i32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let threads = || std::fs::read_dir(format!("/proc/{pid}/task")).map_or(0, Iterator::count);
     match stat.rsplit_once(") ").and_then(|(_, rest)| rest.chars().next()) {
@@ -84,7 +84,7 @@ pub const TICKS: f64 = 100.0;
 ///
 /// # Errors
 /// When there is no such process.
-pub fn processor_seconds(pid: i32) -> Result<f64> {
+pub fn cpu_seconds(pid: i32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // utime and stime are fields 14 and 15; the name before them may hold spaces.
     let rest = stat.rsplit_once(')').context("failed to parse the process's stat file")?.1;
@@ -189,7 +189,7 @@ pub async fn run<S: AsRef<OsStr>>(
     env: &[(&str, &OsStr)],
     input: Option<&str>,
 ) -> Result<Output> {
-    run_within(LIMIT, program, args, env, input).await
+    run_within(COMMAND_TIMEOUT, program, args, env, input).await
 }
 
 /// The same for a command that may take longer than most.

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_client::v1::StatusResponse;
 use quorate_client::{Client, ClientOptions, ListOptions};
 
-use crate::cluster::{PATIENCE, TestCluster};
+use crate::cluster::{TestCluster, WAIT_TIMEOUT};
 use crate::wait::wait_for;
 
 /// Lines of each log in a description of the cluster.
@@ -86,12 +86,12 @@ impl TestCluster {
         .await
     }
 
-    /// Waits for `look` to return `Ok`; on failure the error shows the cluster's state.
+    /// Waits for `check` to return `Ok`; on failure the error shows the cluster's state.
     ///
     /// # Errors
     /// When that does not come about.
-    pub async fn wait<T>(&self, what: &str, look: impl AsyncFnMut() -> Result<T>) -> Result<T> {
-        self.wait_within(what, PATIENCE, look).await
+    pub async fn wait<T>(&self, what: &str, check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+        self.wait_within(what, WAIT_TIMEOUT, check).await
     }
 
     /// The same with a deadline of its own.
@@ -102,9 +102,9 @@ impl TestCluster {
         &self,
         what: &str,
         deadline: Duration,
-        look: impl AsyncFnMut() -> Result<T>,
+        check: impl AsyncFnMut() -> Result<T>,
     ) -> Result<T> {
-        match wait_for(what, deadline, look).await {
+        match wait_for(what, deadline, check).await {
             Ok((value, _)) => Ok(value),
             Err(error) => Err(anyhow!("{error:#}\n{}", self.describe().await)),
         }
@@ -160,15 +160,15 @@ impl TestCluster {
 
     pub(crate) fn logs(&self) -> String {
         let mut text = String::new();
-        let mut folders: Vec<PathBuf> = std::fs::read_dir(&self.dir)
+        let mut dirs: Vec<PathBuf> = std::fs::read_dir(&self.dir)
             .map(|entries| entries.filter_map(|entry| Some(entry.ok()?.path())).collect())
             .unwrap_or_default();
-        folders.sort();
-        for folder in folders {
-            let Ok(log) = std::fs::read_to_string(folder.join("log")) else { continue };
+        dirs.sort();
+        for dir in dirs {
+            let Ok(log) = std::fs::read_to_string(dir.join("log")) else { continue };
             let lines: Vec<&str> = log.lines().collect();
             let tail = &lines[lines.len().saturating_sub(LOG_TAIL)..];
-            text.push_str(&format!("--- end of {}/log\n{}\n", folder.display(), tail.join("\n")));
+            text.push_str(&format!("--- end of {}/log\n{}\n", dir.display(), tail.join("\n")));
         }
         text
     }

@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 /// Label on every object that writers make.
 const LABEL: &str = "quorate.dev/written-by";
 
-/// Pause between two writes of one writer: writing must not starve what it watches.
-const PAUSE: Duration = Duration::from_millis(5);
+/// Interval between the writes of one writer, so that writers do not starve the cluster.
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A ConfigMap in namespace `default`.
 #[must_use]
@@ -77,7 +77,7 @@ impl Writers {
                     count += 1;
                     let name = format!("{label}-{number}-{count}");
                     write(&client, &label, name, &journal).await;
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(WRITE_INTERVAL).await;
                 }
             });
         }

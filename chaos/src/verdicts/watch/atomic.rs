@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Findings, Promise};
+use super::super::{Findings, Invariant};
 use crate::evidence::{Evidence, WatchItem};
 
-pub(in crate::verdicts) const PROMISE: Promise = Promise {
+pub(in crate::verdicts) const INVARIANT: Invariant = Invariant {
     name: "watch: atomic",
-    promise: "the events of one revision are delivered together, with no other event or bookmark \
-              between them",
-    judge,
+    description: "the events of one revision are delivered together, with no other event or \
+                  bookmark between them",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for log in &evidence.watches {
         // Revision to the number of the group of neighbours it was seen in.

@@ -1,22 +1,22 @@
 //! Watch bookmark checker: a bookmark never overtakes an event that it covers.
 
-use super::super::{Findings, Promise};
+use super::super::{Findings, Invariant};
 use crate::evidence::{Evidence, WatchItem};
 
-pub(in crate::verdicts) const PROMISE: Promise = Promise {
+pub(in crate::verdicts) const INVARIANT: Invariant = Invariant {
     name: "watch: bookmarks",
-    promise: "no event at or below a bookmark's revision is delivered after the bookmark",
-    judge,
+    description: "no event at or below a bookmark's revision is delivered after the bookmark",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for log in &evidence.watches {
         let mut complete = 0;
         for item in &log.items {
             match item {
                 WatchItem::Bookmark(revision) => {
-                    findings.look();
+                    findings.count_check();
                     complete = complete.max(*revision);
                 }
                 WatchItem::Change { revision, key, .. } if *revision <= complete => {

@@ -1,12 +1,15 @@
 //! Watch order checker: events are delivered in revision order.
 
-use super::super::{Findings, Promise};
+use super::super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(in crate::verdicts) const PROMISE: Promise =
-    Promise { name: "watch: ordered", promise: "events are delivered in revision order", judge };
+pub(in crate::verdicts) const INVARIANT: Invariant = Invariant {
+    name: "watch: ordered",
+    description: "events are delivered in revision order",
+    check,
+};
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for log in &evidence.watches {
         let mut last = log.from;

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Findings, Promise};
+use super::super::{Findings, Invariant};
 use crate::evidence::{Evidence, WatchItem};
 
-pub(in crate::verdicts) const PROMISE: Promise = Promise {
+pub(in crate::verdicts) const INVARIANT: Invariant = Invariant {
     name: "watch: previous values",
-    promise: "an event's previous value is the value of the key's preceding event; it may be \
-              missing only at a compaction revision",
-    judge,
+    description: "an event's previous value is the value of the key's preceding event; it may be \
+                  missing only at a compaction revision",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for log in &evidence.watches {
         let mut values: BTreeMap<&str, Option<u64>> = BTreeMap::new();

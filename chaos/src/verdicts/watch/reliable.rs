@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use super::super::{Findings, Promise};
+use super::super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(in crate::verdicts) const PROMISE: Promise = Promise {
+pub(in crate::verdicts) const INVARIANT: Invariant = Invariant {
     name: "watch: reliable",
-    promise: "every acknowledged write is delivered with its value to every watch on its key, and \
-              no two watches contradict each other",
-    judge,
+    description: "every acknowledged write is delivered with its value to every watch on its key, \
+                  and no two watches contradict each other",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     let mut truth: BTreeMap<(u64, &str), Option<u64>> = BTreeMap::new();
     for write in &evidence.writes.acknowledged {

@@ -1,16 +1,16 @@
 //! Watch resume checker: an interrupted watch continues after the revision that it was resumed
 //! from.
 
-use super::super::{Findings, Promise};
+use super::super::{Findings, Invariant};
 use crate::evidence::{Evidence, WatchItem};
 
-pub(in crate::verdicts) const PROMISE: Promise = Promise {
+pub(in crate::verdicts) const INVARIANT: Invariant = Invariant {
     name: "watch: resumable",
-    promise: "a resumed watch delivers nothing older than the revision it was resumed from",
-    judge,
+    description: "a resumed watch delivers nothing older than the revision it was resumed from",
+    check,
 };
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for log in &evidence.watches {
         let mut resumed = None;

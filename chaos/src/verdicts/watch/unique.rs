@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use super::super::{Findings, Promise};
+use super::super::{Findings, Invariant};
 use crate::evidence::Evidence;
 
-pub(in crate::verdicts) const PROMISE: Promise =
-    Promise { name: "watch: unique", promise: "no event is delivered twice on one watch", judge };
+pub(in crate::verdicts) const INVARIANT: Invariant = Invariant {
+    name: "watch: unique",
+    description: "no event is delivered twice on one watch",
+    check,
+};
 
-fn judge(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for log in &evidence.watches {
         let mut seen = BTreeSet::new();

@@ -14,9 +14,9 @@ use crate::docker::{Daemon, docker};
 use crate::process;
 use crate::wait::wait_for;
 
-/// How long a daemon may take to answer: after a crash it first ends the containers that it does
-/// not keep, with ten seconds of grace for each.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// Timeout for a daemon to respond. After a crash it first stops the containers that it does not
+/// keep, with a grace period of ten seconds each.
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(90);
 /// Its own network, which nothing uses; every host has the same.
 const OWN_NETWORK: &str = "172.30.0.1/24";
 
@@ -27,7 +27,7 @@ const DOCKERD: usize = 1;
 #[derive(Debug)]
 pub(super) struct Engine {
     name: String,
-    folder: PathBuf,
+    dir: PathBuf,
     pub(super) live_restore: bool,
     /// Process ids of containerd and dockerd, as they were started last.
     pids: Mutex<[Option<i32>; 2]>,
@@ -35,14 +35,13 @@ pub(super) struct Engine {
 
 impl Engine {
     pub(super) fn new(name: &str, live_restore: bool) -> Result<Self> {
-        let folder = remains::folder(name);
-        fs::create_dir_all(&folder)
-            .with_context(|| format!("failed to create {}", folder.display()))?;
-        Ok(Self { name: name.to_owned(), folder, live_restore, pids: Mutex::default() })
+        let dir = remains::dir(name);
+        fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
+        Ok(Self { name: name.to_owned(), dir, live_restore, pids: Mutex::default() })
     }
 
     pub(super) fn socket(&self) -> PathBuf {
-        self.folder.join("docker.sock")
+        self.dir.join("docker.sock")
     }
 
     pub(super) fn client(&self) -> Daemon {
@@ -50,7 +49,7 @@ impl Engine {
     }
 
     async fn configure(&self) -> Result<()> {
-        let path = |name: &str| self.folder.join(name).display().to_string();
+        let path = |name: &str| self.dir.join(name).display().to_string();
         let mut config = serde_json::json!({
             "hosts": [format!("unix://{}", self.socket().display())],
             "containerd": path("containerd.sock"),
@@ -68,7 +67,7 @@ impl Engine {
         if let Ok(driver) = docker(&driver).await {
             config["storage-driver"] = driver.trim().into();
         }
-        fs::write(self.folder.join("daemon.json"), config.to_string())?;
+        fs::write(self.dir.join("daemon.json"), config.to_string())?;
         let containerd = format!(
             "version = 2\nroot = {:?}\nstate = {:?}\ndisabled_plugins = \
              [\"io.containerd.grpc.v1.cri\"]\n[grpc]\naddress = {:?}\n[ttrpc]\naddress = {:?}\n",
@@ -77,38 +76,38 @@ impl Engine {
             path("containerd.sock"),
             path("containerd.sock.ttrpc")
         );
-        Ok(fs::write(self.folder.join("containerd.toml"), containerd)?)
+        Ok(fs::write(self.dir.join("containerd.toml"), containerd)?)
     }
 
     pub(super) async fn start(&self, host: &Host) -> Result<()> {
-        if !self.folder.join("daemon.json").exists() {
+        if !self.dir.join("daemon.json").exists() {
             self.configure().await?;
         }
-        self.go_on();
+        self.resume();
         if !self.runs(CONTAINERD) {
             self.spawn(CONTAINERD, host, "containerd", ["--config", "containerd.toml"])?;
         }
         if !self.runs(DOCKERD) {
             // A number that somebody else has by now would keep it from starting.
-            let _ = fs::remove_file(self.folder.join("docker.pid"));
+            let _ = fs::remove_file(self.dir.join("docker.pid"));
             self.spawn(DOCKERD, host, "dockerd", ["--config-file", "daemon.json"])?;
         }
         let client = self.client();
         let what = format!("Docker answers on {}", self.name);
-        let answers = wait_for(&what, PATIENCE, async || {
+        let answers = wait_for(&what, DAEMON_TIMEOUT, async || {
             ensure!(self.runs(DOCKERD), "dockerd has exited");
             client.run(&["version".to_owned()]).await.map(drop)
         });
-        answers.await.map(drop).with_context(|| self.last_words())
+        answers.await.map(drop).with_context(|| self.log_tail())
     }
 
     fn spawn(&self, which: usize, host: &Host, program: &str, args: [&str; 2]) -> Result<()> {
-        let log = self.folder.join(format!("{program}.log"));
+        let log = self.dir.join(format!("{program}.log"));
         let log = fs::OpenOptions::new().append(true).create(true).open(log)?;
         let mut child = host
             .command(program)
             .arg(args[0])
-            .arg(self.folder.join(args[1]))
+            .arg(self.dir.join(args[1]))
             .stdin(std::process::Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
@@ -125,7 +124,7 @@ impl Engine {
     /// Its process, when it runs.
     fn pid(&self, which: usize) -> Option<i32> {
         let pid = self.pids.lock().unwrap_or_else(PoisonError::into_inner)[which]?;
-        process::command_line(pid).contains(&*self.folder.to_string_lossy()).then_some(pid)
+        process::command_line(pid).contains(&*self.dir.to_string_lossy()).then_some(pid)
     }
 
     fn runs(&self, which: usize) -> bool {
@@ -145,7 +144,7 @@ impl Engine {
 
     pub(super) async fn kill(&self) -> Result<()> {
         self.signal(Signal::SIGKILL)?;
-        wait_for(&format!("exit of Docker on {}", self.name), PATIENCE, async || {
+        wait_for(&format!("exit of Docker on {}", self.name), DAEMON_TIMEOUT, async || {
             ensure!(!self.runs(DOCKERD) && !self.runs(CONTAINERD), "it is still running");
             Ok(())
         })
@@ -157,7 +156,7 @@ impl Engine {
         self.signal(Signal::SIGSTOP)
     }
 
-    pub(super) fn go_on(&self) {
+    pub(super) fn resume(&self) {
         for pid in [CONTAINERD, DOCKERD].into_iter().filter_map(|which| self.pid(which)) {
             // It may have ended just now.
             let _ = kill(Pid::from_raw(pid), Signal::SIGCONT);
@@ -165,19 +164,19 @@ impl Engine {
     }
 
     /// Removes what a machine keeps in memory, and has lost when it comes up again.
-    pub(super) fn forget_memory(&self) -> Result<()> {
+    pub(super) fn clear_runtime_state(&self) -> Result<()> {
         for name in ["run", "run-containerd"] {
-            let folder = self.folder.join(name);
-            if folder.exists() {
-                fs::remove_dir_all(&folder)
-                    .with_context(|| format!("failed to remove {}", folder.display()))?;
+            let dir = self.dir.join(name);
+            if dir.exists() {
+                fs::remove_dir_all(&dir)
+                    .with_context(|| format!("failed to remove {}", dir.display()))?;
             }
         }
         Ok(())
     }
 
-    fn last_words(&self) -> String {
-        let log = fs::read_to_string(self.folder.join("dockerd.log")).unwrap_or_default();
+    fn log_tail(&self) -> String {
+        let log = fs::read_to_string(self.dir.join("dockerd.log")).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
         let last = lines[lines.len().saturating_sub(5)..].join("\n");
         format!("last log lines of Docker on {}:\n{last}", self.name)

@@ -137,7 +137,7 @@ impl Drop for Hosts {
 /// One host.
 #[derive(Debug)]
 pub struct Host {
-    /// Of its network namespace, of its folder, and of the control group of its containers.
+    /// Of its network namespace, of its directory, and of the control group of its containers.
     name: String,
     /// This machine's end of its link.
     link: String,
@@ -222,7 +222,7 @@ impl Host {
 
     /// SIGCONT. Does nothing when it runs, or not at all.
     pub fn continue_docker(&self) {
-        self.engine.go_on();
+        self.engine.resume();
     }
 
     /// Everything on it ends at once, as when the power fails: all processes and containers, and
@@ -232,8 +232,8 @@ impl Host {
     /// When a process does not end.
     pub async fn cut_power(&self) -> Result<()> {
         let name = self.name.clone();
-        tokio::task::spawn_blocking(move || remains::end_all(&name)).await??;
-        self.engine.forget_memory()
+        tokio::task::spawn_blocking(move || remains::kill_all(&name)).await??;
+        self.engine.clear_runtime_state()
     }
 
     /// Cuts its link, as pulling the cable would.
@@ -244,7 +244,7 @@ impl Host {
         network::set_link(&self.link, "down").await
     }
 
-    /// Mends its link.
+    /// Heals its link.
     ///
     /// # Errors
     /// When that is not possible.
@@ -260,7 +260,7 @@ fn check_programs() -> Result<()> {
     );
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there =
-        |program: &str| std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
+        |program: &str| std::env::split_paths(&path).any(|dir| dir.join(program).is_file());
     let missing = PROGRAMS.iter().find(|(program, _)| !is_there(program));
     if let Some((program, package)) = missing {
         anyhow::bail!("simulated hosts need {program}, which is not in PATH (package {package})");

@@ -18,23 +18,23 @@ use super::network;
 use crate::{ports, process};
 
 const NAMESPACES: &str = "/var/run/netns";
-const GROUPS: &str = "/sys/fs/cgroup";
-/// Longest time that killed processes may take to be gone.
-const ENDING: Duration = Duration::from_secs(20);
-/// Pause between two looks at them.
-const LOOK: Duration = Duration::from_millis(20);
+const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+/// Timeout for killed processes to exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
+/// Interval between checks whether they have exited.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A host's network namespace, as a file.
 pub(super) fn namespace(name: &str) -> PathBuf {
     Path::new(NAMESPACES).join(name)
 }
 
-/// A host's folder.
-pub(super) fn folder(name: &str) -> PathBuf {
-    folders().join(name)
+/// A host's directory.
+pub(super) fn dir(name: &str) -> PathBuf {
+    dirs().join(name)
 }
 
-fn folders() -> PathBuf {
+fn dirs() -> PathBuf {
     std::env::temp_dir().join("quorate-hosts")
 }
 
@@ -58,14 +58,14 @@ pub(super) fn remove_stale(own: u16) -> Result<Vec<String>> {
 /// Removes a bridge with all its hosts.
 pub(super) fn remove(bridge: &str) -> Result<()> {
     for name in hosts_of(bridge) {
-        end_all(&name)?;
-        let folder = folder(&name);
-        if folder.exists() {
-            fs::remove_dir_all(&folder)
-                .with_context(|| format!("failed to remove {}", folder.display()))?;
+        kill_all(&name)?;
+        let dir = dir(&name);
+        if dir.exists() {
+            fs::remove_dir_all(&dir)
+                .with_context(|| format!("failed to remove {}", dir.display()))?;
         }
-        for hierarchy in entries(Path::new(GROUPS)).into_iter().chain([String::new()]) {
-            remove_groups(&Path::new(GROUPS).join(hierarchy).join(&name));
+        for hierarchy in entries(Path::new(CGROUP_ROOT)).into_iter().chain([String::new()]) {
+            remove_groups(&Path::new(CGROUP_ROOT).join(hierarchy).join(&name));
         }
         if namespace(&name).exists() {
             run(&["ip", "netns", "delete", &name])?;
@@ -85,34 +85,37 @@ fn hosts_of(bridge: &str) -> Vec<String> {
 }
 
 fn all_hosts() -> BTreeSet<String> {
-    let names = entries(Path::new(NAMESPACES)).into_iter().chain(entries(&folders()));
+    let names = entries(Path::new(NAMESPACES)).into_iter().chain(entries(&dirs()));
     names.filter(|name| network::base_of(name).is_some()).collect()
 }
 
-fn entries(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn entries(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().into_string().ok()).collect()
 }
 
 /// Ends every process and container of a host, and unmounts what they had mounted.
-pub(super) fn end_all(name: &str) -> Result<()> {
+pub(super) fn kill_all(name: &str) -> Result<()> {
     let started = Instant::now();
     loop {
         let alive = processes(name);
         if alive.is_empty() {
             break;
         }
-        ensure!(started.elapsed() < ENDING, "processes {alive:?} on host {name} did not exit");
+        ensure!(
+            started.elapsed() < EXIT_TIMEOUT,
+            "processes {alive:?} on host {name} did not exit"
+        );
         for pid in alive {
             // It may have ended meanwhile.
             let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    let folder = folder(name);
+    let dir = dir(name);
     let table =
         fs::read_to_string("/proc/self/mounts").context("failed to read /proc/self/mounts")?;
-    for at in mounts_under(&table, &folder).into_iter().rev() {
+    for at in mounts_under(&table, &dir).into_iter().rev() {
         umount2(&at, MntFlags::MNT_DETACH)
             .with_context(|| format!("failed to unmount {}", at.display()))?;
     }
@@ -120,9 +123,9 @@ pub(super) fn end_all(name: &str) -> Result<()> {
 }
 
 /// In the order in which they were made.
-pub(super) fn mounts_under(table: &str, folder: &Path) -> Vec<PathBuf> {
-    let places = table.lines().filter_map(|line| line.split(' ').nth(1));
-    places.map(PathBuf::from).filter(|at| at.starts_with(folder)).collect()
+pub(super) fn mounts_under(table: &str, dir: &Path) -> Vec<PathBuf> {
+    let mount_points = table.lines().filter_map(|line| line.split(' ').nth(1));
+    mount_points.map(PathBuf::from).filter(|at| at.starts_with(dir)).collect()
 }
 
 /// Processes of the host's network (daemons, agent), and those of its control group
@@ -135,7 +138,7 @@ fn processes(name: &str) -> Vec<i32> {
         (own.is_some() && own == network) || is_in_group(&groups, name)
     };
     let all = entries(Path::new("/proc")).into_iter().filter_map(|pid| pid.parse().ok());
-    all.filter(is_of_host).filter(|pid| !process::has_ended(*pid)).collect()
+    all.filter(is_of_host).filter(|pid| !process::has_exited(*pid)).collect()
 }
 
 /// Lines like `8:pids:/qrh21000-n1/0123456789ab`.

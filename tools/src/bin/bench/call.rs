@@ -15,16 +15,16 @@ use tokio::net::TcpStream;
 /// Before each message: not compressed, and its length.
 const PREFIX_BYTES: usize = 5;
 
-/// A connection to a server of etcd's API, which many clients may share.
+/// A connection to an etcd API server, which many clients may share.
 #[derive(Clone)]
-pub struct Caller {
+pub struct RawClient {
     requests: SendRequest<Bytes>,
     put: Request<()>,
     range: Request<()>,
     watch: Request<()>,
 }
 
-impl Caller {
+impl RawClient {
     /// Connects to `url`, which is `http://HOST:PORT`.
     pub async fn connect(url: &str) -> Result<Self> {
         let address =

@@ -5,13 +5,13 @@ use std::fmt::Write as _;
 const ROW: usize = 22;
 const LABELS: usize = 460;
 const WIDTH: usize = 960;
-/// The longest bar means this many times better.
-const MOST: f64 = 8.0;
+/// The ratio that the longest bar represents.
+const MAX_RATIO: f64 = 8.0;
 
 /// One bar per figure: how many times better than etcd. The line is at 1.
 pub fn advantages(rows: &[(String, f64)]) -> String {
     let height = (rows.len() + 3) * ROW;
-    let scale = (WIDTH - LABELS - 60) as f64 / MOST;
+    let scale = (WIDTH - LABELS - 60) as f64 / MAX_RATIO;
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
          font-family=\"sans-serif\" font-size=\"13\">\n<rect width=\"100%\" height=\"100%\" \
@@ -20,7 +20,7 @@ pub fn advantages(rows: &[(String, f64)]) -> String {
     );
     for (number, (name, advantage)) in rows.iter().enumerate() {
         let y = (number + 2) * ROW;
-        let length = advantage.clamp(0.0, MOST) * scale;
+        let length = advantage.clamp(0.0, MAX_RATIO) * scale;
         let colour = if *advantage >= 1.0 { "#2a7f62" } else { "#c0562f" };
         let end = LABELS as f64 + length + 6.0;
         // Writing to a String cannot fail.

@@ -13,8 +13,8 @@ use crate::workload::{self, Workload};
 
 /// Clients of the loads before and after.
 const CLIENTS: usize = 64;
-/// Longest time until a new member has everything.
-const PATIENCE: Duration = Duration::from_secs(300);
+/// Timeout for a new member to receive all keys.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Fills the store, and measures it before and after; `time` is that of one load.
 pub async fn measure(
@@ -57,7 +57,7 @@ pub async fn measure(
     report.add(kind, &label("restart of all to serving"), "s", restarting.elapsed().as_secs_f64());
     let joining = Instant::now();
     let url = servers.replace_one().await?;
-    wait_for("a new member with all keys", PATIENCE, async || {
+    wait_for("a new member with all keys", CATCH_UP_TIMEOUT, async || {
         let mut kv = Kv::new(client::connect(&url).await?);
         let found = kv.range(client::count()).await?.into_inner().count;
         ensure!(usize::try_from(found).is_ok_and(|found| found >= keys), "{found} keys");

@@ -11,7 +11,7 @@ use quorate_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use crate::client;
 use crate::report::Report;
 use crate::servers::Servers;
-use crate::workload::PATIENCE;
+use crate::workload::RESPONSE_TIMEOUT;
 
 const LEASES: usize = 200;
 /// Of each one.
@@ -22,7 +22,7 @@ const TTL: i64 = 3600;
 /// Renewals a second, at the leader and at another server.
 pub async fn measure(servers: &Servers, report: &mut Report) -> Result<()> {
     for (url, role) in servers.leader_first().await?.iter().zip(["the leader", "a follower"]) {
-        let rate = tokio::time::timeout(PATIENCE, renew(url))
+        let rate = tokio::time::timeout(RESPONSE_TIMEOUT, renew(url))
             .await
             .context("timed out renewing leases")??;
         report.add(servers.kind, &format!("renewals of leases, one stream to {role}"), "/s", rate);

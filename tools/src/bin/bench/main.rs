@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use clap::Parser;
 
-use report::{Probe, Report};
-use servers::{Kind, Servers};
+use report::{MachineBaseline, Report};
+use servers::{Servers, System};
 use watchers::Watchers;
 use workload::Workload;
 
@@ -70,7 +70,7 @@ struct Args {
     keys: usize,
     /// Measure only this system
     #[arg(long, value_enum)]
-    only: Option<Kind>,
+    only: Option<System>,
     /// Compare with another `quorate` binary instead of etcd; prints a table and writes no files
     #[arg(long, value_name = "BINARY", conflicts_with = "only")]
     versus: Option<PathBuf>,
@@ -88,12 +88,12 @@ async fn main() -> Result<()> {
             versus::Loads { rounds: args.rounds, what: args.loads, clients: args.clients, time };
         return versus::compare(other, &loads).await;
     }
-    let systems: Vec<Kind> = match args.only {
+    let systems: Vec<System> = match args.only {
         Some(kind) => vec![kind],
-        None => vec![Kind::Etcd, Kind::Quorate],
+        None => vec![System::Etcd, System::Quorate],
     };
     let start = Instant::now();
-    let mut report = Report::new(Probe::measure(&args.out).await?);
+    let mut report = Report::new(MachineBaseline::measure(&args.out).await?);
     for round in 0..args.rounds {
         // Neither always goes first.
         let mut order = systems.clone();
@@ -113,7 +113,7 @@ async fn main() -> Result<()> {
 }
 
 /// One system in one round.
-async fn run(kind: Kind, args: &Args, report: &mut Report) -> Result<()> {
+async fn run(kind: System, args: &Args, report: &mut Report) -> Result<()> {
     let mut servers = Servers::start(kind).await?;
     report.add(kind, "memory at rest, three servers", "MB", servers.resident_mb());
     let time = Duration::from_secs_f64(args.seconds);

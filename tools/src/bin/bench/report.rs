@@ -14,7 +14,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::chart;
 use crate::client;
-use crate::servers::{Kind, Load};
+use crate::servers::{LoadStats, System};
 use crate::workload::Latencies;
 
 /// Syncs that the disk is measured with.
@@ -23,8 +23,8 @@ const SYNCS: usize = 200;
 /// Calls that the network is measured with.
 const CALLS: usize = 500;
 
-/// What the machine can do at best.
-pub struct Probe {
+/// The machine's raw disk and loopback latency.
+pub struct MachineBaseline {
     /// Median of writing and syncing 4 KiB, in ms.
     fdatasync_ms: f64,
     /// Median of a gRPC call over loopback to a server that does nothing, in ms.
@@ -32,7 +32,7 @@ pub struct Probe {
     processors: usize,
 }
 
-impl Probe {
+impl MachineBaseline {
     /// Measures the disk that `out` is on.
     pub async fn measure(out: &Path) -> Result<Self> {
         std::fs::create_dir_all(out)
@@ -78,49 +78,49 @@ async fn round_trip() -> Result<f64> {
     Ok(median(&mut times))
 }
 
-/// One line of the table: a figure of each system in each round.
-struct Figure {
+/// One row of the table: a measurement of each system in each round.
+struct Metric {
     name: String,
     unit: &'static str,
-    values: BTreeMap<Kind, Vec<f64>>,
+    values: BTreeMap<System, Vec<f64>>,
 }
 
-impl Figure {
-    fn median(&self, kind: Kind) -> Option<f64> {
+impl Metric {
+    fn median(&self, kind: System) -> Option<f64> {
         let mut values = self.values.get(&kind)?.clone();
         Some(median(&mut values))
     }
 
     /// How much better Quorate is: 2 means twice as fast, or half the time.
     fn advantage(&self) -> Option<f64> {
-        let (ours, theirs) = (self.median(Kind::Quorate)?, self.median(Kind::Etcd)?);
+        let (ours, theirs) = (self.median(System::Quorate)?, self.median(System::Etcd)?);
         Some(if self.unit == "/s" { ours / theirs } else { theirs / ours })
     }
 }
 
 /// All figures.
 pub struct Report {
-    probe: Probe,
-    figures: Vec<Figure>,
+    probe: MachineBaseline,
+    figures: Vec<Metric>,
 }
 
 impl Report {
-    pub fn new(probe: Probe) -> Self {
+    pub fn new(probe: MachineBaseline) -> Self {
         Self { probe, figures: Vec::new() }
     }
 
-    pub fn add(&mut self, kind: Kind, name: &str, unit: &'static str, value: f64) {
+    pub fn add(&mut self, kind: System, name: &str, unit: &'static str, value: f64) {
         eprintln!("  {name}: {value:.3} {unit}");
         let at = self.figures.iter().position(|figure| figure.name == name);
         let at = at.unwrap_or_else(|| {
             let values = BTreeMap::new();
-            self.figures.push(Figure { name: name.to_owned(), unit, values });
+            self.figures.push(Metric { name: name.to_owned(), unit, values });
             self.figures.len() - 1
         });
         self.figures[at].values.entry(kind).or_default().push(value);
     }
 
-    pub fn load(&mut self, kind: Kind, what: &str, load: &Load) {
+    pub fn load(&mut self, kind: System, what: &str, load: &LoadStats) {
         let name = |of: &str| format!("{what}: {of}");
         self.add(kind, &name("rate"), "/s", load.rate);
         self.add(kind, &name("median"), "ms", load.median);
@@ -128,14 +128,14 @@ impl Report {
         self.add(kind, &name("processor time each, three servers"), "µs", load.cpu);
     }
 
-    pub fn watch(&mut self, kind: Kind, what: &str, delays: &Latencies) {
+    pub fn watch(&mut self, kind: System, what: &str, delays: &Latencies) {
         let name = |of: &str| format!("{what}: delay, {of}");
         self.add(kind, &name("median"), "ms", delays.quantile(0.5));
         self.add(kind, &name("p99"), "ms", delays.quantile(0.99));
     }
 
     /// Writes `bench.json` and `bench.svg`.
-    pub fn write(&self, folder: &Path) -> Result<()> {
+    pub fn write(&self, dir: &Path) -> Result<()> {
         let figures: Vec<Value> = self.figures.iter().map(json_of).collect();
         let all = json!({
             "processors": self.probe.processors,
@@ -153,7 +153,7 @@ impl Report {
             ("bench.svg", chart::advantages(&rows)),
         ];
         for (name, text) in files {
-            let path = folder.join(name);
+            let path = dir.join(name);
             std::fs::write(&path, text)
                 .with_context(|| format!("failed to write {}", path.display()))?;
             println!("wrote {}", path.display());
@@ -162,16 +162,16 @@ impl Report {
     }
 }
 
-fn json_of(figure: &Figure) -> Value {
+fn json_of(figure: &Metric) -> Value {
     let rounds = |kind| figure.values.get(&kind).cloned().unwrap_or_default();
     json!({
         "name": figure.name,
         "unit": figure.unit,
-        "etcd": figure.median(Kind::Etcd),
-        "quorate": figure.median(Kind::Quorate),
+        "etcd": figure.median(System::Etcd),
+        "quorate": figure.median(System::Quorate),
         "times_better": figure.advantage(),
-        "etcd_rounds": rounds(Kind::Etcd),
-        "quorate_rounds": rounds(Kind::Quorate),
+        "etcd_rounds": rounds(System::Etcd),
+        "quorate_rounds": rounds(System::Quorate),
     })
 }
 
@@ -197,7 +197,7 @@ impl fmt::Display for Report {
             let value = |kind| figure.median(kind).map_or("-".to_owned(), number);
             let better = figure.advantage().map_or("-".to_owned(), |x| format!("{x:.2}"));
             let name = format!("{} [{}]", figure.name, figure.unit);
-            let (etcd, quorate) = (value(Kind::Etcd), value(Kind::Quorate));
+            let (etcd, quorate) = (value(System::Etcd), value(System::Quorate));
             writeln!(f, " {name:<62}{etcd:>12}{quorate:>12}{better:>15}")?;
         }
         write!(f, "{line}")

@@ -7,24 +7,24 @@ use anyhow::{Context, Result, bail};
 use quorate_proto::etcd::etcdserverpb::StatusRequest;
 use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_testkit::etcd::EtcdCluster;
-use quorate_testkit::process::processor_seconds;
+use quorate_testkit::process::cpu_seconds;
 use quorate_testkit::{Options, TestCluster, wait_for};
 
 use crate::client::{self, Kv};
 use crate::workload::{self, Workload};
 
-/// Longest time for a start.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Timeout for a server to start serving.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);
 const MEGABYTE: f64 = 1e6;
 
-/// Which system.
+/// The system under test.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Kind {
+pub enum System {
     Etcd,
     Quorate,
 }
 
-impl std::fmt::Display for Kind {
+impl std::fmt::Display for System {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Etcd => "etcd",
@@ -38,8 +38,8 @@ enum Processes {
     Quorate(TestCluster),
 }
 
-/// What a load came to.
-pub struct Load {
+/// Throughput, latency and CPU cost of one load.
+pub struct LoadStats {
     /// Operations a second.
     pub rate: f64,
     /// Times of an operation in milliseconds: the median, and the 99th percentile.
@@ -51,7 +51,7 @@ pub struct Load {
 
 /// Three servers.
 pub struct Servers {
-    pub kind: Kind,
+    pub kind: System,
     /// Where clients reach them.
     pub urls: Vec<String>,
     processes: Processes,
@@ -59,10 +59,10 @@ pub struct Servers {
 
 impl Servers {
     /// Starts three, and waits until each answers a linearizable read.
-    pub async fn start(kind: Kind) -> Result<Self> {
+    pub async fn start(kind: System) -> Result<Self> {
         match kind {
-            Kind::Etcd => Self::serving(kind, Processes::Etcd(EtcdCluster::start(false)?)).await,
-            Kind::Quorate => Self::start_quorate(None).await,
+            System::Etcd => Self::serving(kind, Processes::Etcd(EtcdCluster::start(false)?)).await,
+            System::Quorate => Self::start_quorate(None).await,
         }
     }
 
@@ -70,10 +70,10 @@ impl Servers {
     pub async fn start_quorate(first_binary: Option<PathBuf>) -> Result<Self> {
         let options = Options { nodes: 0, insecure: true, first_binary, ..Options::default() };
         let processes = Processes::Quorate(TestCluster::start(options).await?);
-        Self::serving(Kind::Quorate, processes).await
+        Self::serving(System::Quorate, processes).await
     }
 
-    async fn serving(kind: Kind, processes: Processes) -> Result<Self> {
+    async fn serving(kind: System, processes: Processes) -> Result<Self> {
         let urls = match &processes {
             Processes::Etcd(etcd) => etcd.urls(),
             Processes::Quorate(cluster) => {
@@ -101,7 +101,7 @@ impl Servers {
 
     async fn wait_serving(&self) -> Result<()> {
         for url in &self.urls {
-            wait_for(&format!("{} at {url}", self.kind), PATIENCE, async || {
+            wait_for(&format!("{} at {url}", self.kind), STARTUP_TIMEOUT, async || {
                 let mut kv = Kv::new(client::connect(url).await?);
                 kv.range(client::get(0, false)).await?;
                 Ok(())
@@ -135,8 +135,8 @@ impl Servers {
             Processes::Etcd(etcd) => etcd.replace_last().await?,
             Processes::Quorate(cluster) => {
                 let last = cluster.file()?.masters.pop().context("no masters")?.name;
-                let place = cluster.remove_master(&last).await?;
-                cluster.add_master(place, |_| Ok(())).await?;
+                let slot = cluster.remove_master(&last).await?;
+                cluster.add_master(slot, |_| Ok(())).await?;
             }
         }
         Ok(url)
@@ -152,12 +152,12 @@ impl Servers {
     }
 
     /// Runs a load, and measures what it costs the three.
-    pub async fn load(&self, what: Workload, clients: usize, time: Duration) -> Result<Load> {
+    pub async fn load(&self, what: Workload, clients: usize, time: Duration) -> Result<LoadStats> {
         let urls = self.leader_first().await?;
         let before = self.cpu_seconds();
         let done = workload::run(&urls, what, clients, time).await?;
         let cpu = self.cpu_seconds() - before;
-        Ok(Load {
+        Ok(LoadStats {
             rate: done.per_second(),
             median: done.latencies.quantile(0.5),
             p99: done.latencies.quantile(0.99),
@@ -167,7 +167,7 @@ impl Servers {
 
     /// Processor time of all three so far, in seconds.
     fn cpu_seconds(&self) -> f64 {
-        self.pids().into_iter().filter_map(|pid| processor_seconds(pid).ok()).sum()
+        self.pids().into_iter().filter_map(|pid| cpu_seconds(pid).ok()).sum()
     }
 
     /// Resident memory of all three, in MB.
@@ -187,11 +187,11 @@ impl Servers {
 
     /// Files of all three, in MB.
     pub fn disk_mb(&self) -> f64 {
-        let folder = match &self.processes {
-            Processes::Etcd(etcd) => etcd.folder(),
+        let dir = match &self.processes {
+            Processes::Etcd(etcd) => etcd.dir(),
             Processes::Quorate(cluster) => cluster.dir(),
         };
-        size(folder) / MEGABYTE
+        size(dir) / MEGABYTE
     }
 
     pub fn stop(self) -> Result<()> {
@@ -208,9 +208,9 @@ fn kibibytes(pid: i32, field: &str) -> Option<f64> {
     status.split_once(field)?.1.split_whitespace().next()?.parse().ok()
 }
 
-fn size(folder: &Path) -> f64 {
+fn size(dir: &Path) -> f64 {
     use std::os::unix::fs::MetadataExt as _;
-    let Ok(entries) = std::fs::read_dir(folder) else { return 0.0 };
+    let Ok(entries) = std::fs::read_dir(dir) else { return 0.0 };
     let of = |path: PathBuf| match path.symlink_metadata() {
         Ok(meta) if meta.is_dir() => size(&path),
         // What is allocated: both systems reserve space ahead.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use crate::report::median;
-use crate::servers::{Load, Servers};
+use crate::servers::{LoadStats, Servers};
 use crate::workload::Workload;
 
 /// The loads that are compared.
@@ -43,7 +43,7 @@ pub async fn compare(other: &Path, loads: &Loads) -> Result<()> {
                     figures.push(servers.load(workload, *clients, loads.time).await?);
                 }
             }
-            let column = |of: fn(&Load) -> f64| {
+            let column = |of: fn(&LoadStats) -> f64| {
                 let mut values: Vec<f64> = own.iter().map(of).collect();
                 let pairs = own.iter().zip(&others);
                 let mut ratios: Vec<f64> = pairs.map(|(a, b)| of(a) / of(b)).collect();

@@ -9,9 +9,9 @@ use quorate_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::call::Caller;
+use crate::call::RawClient;
 use crate::client::{self, KEY_SPACE, Kv};
-use crate::workload::{Latencies, PATIENCE};
+use crate::workload::{Latencies, RESPONSE_TIMEOUT};
 
 /// Puts that watchers wait for.
 const WATCHED_PUTS: u64 = 60;
@@ -22,9 +22,9 @@ const STREAMS: usize = 10;
 /// Watches on each stream of those who watch keys of their own.
 const OWN_KEYS: usize = 10;
 
-/// What many watchers of one key came to.
+/// The result of the benchmark with many watchers on one key.
 #[derive(Debug)]
-pub struct Watched {
+pub struct WatchStats {
     /// From sending a put to the event at each of them.
     pub delays: Latencies,
     /// What the servers take more memory than before, in MB.
@@ -54,7 +54,7 @@ impl Watchers {
                     Some(ended) = tasks.join_next() => ended?.context("a watch was refused"),
                 }
             };
-            tokio::time::timeout(PATIENCE, created)
+            tokio::time::timeout(RESPONSE_TIMEOUT, created)
                 .await
                 .context("timed out creating watches")??;
         }
@@ -80,7 +80,7 @@ pub async fn watch(
     urls: &[String],
     watchers: usize,
     resident_mb: impl Fn() -> f64,
-) -> Result<Watched> {
+) -> Result<WatchStats> {
     let before = resident_mb();
     let streams = STREAMS.min(watchers);
     let share = |number| watchers / streams + usize::from(number < watchers % streams);
@@ -93,7 +93,7 @@ pub async fn watch(
         kv.put(client::put(0)).await?;
         let mut missing = watchers;
         while missing > 0 {
-            let (arrived, count) = tokio::time::timeout(PATIENCE, open.events.recv())
+            let (arrived, count) = tokio::time::timeout(RESPONSE_TIMEOUT, open.events.recv())
                 .await
                 .context("an event did not reach all watchers")?
                 .context("the watches ended")?;
@@ -104,7 +104,7 @@ pub async fn watch(
     }
     let more_mb = resident_mb() - before;
     open.close().await;
-    Ok(Watched { delays: Latencies::new(delays, begun.elapsed()), more_mb })
+    Ok(WatchStats { delays: Latencies::new(delays, begun.elapsed()), more_mb })
 }
 
 async fn watch_stream(
@@ -119,7 +119,7 @@ async fn watch_stream(
     };
     // All of them first: etcd sends no headers before it has something to say.
     let requests: Vec<_> = keys.iter().map(create).collect();
-    let mut stream = Caller::connect(&url).await?.watch(&requests).await?;
+    let mut stream = RawClient::connect(&url).await?.watch(&requests).await?;
     let mut created = 0;
     while created < keys.len() {
         for answer in stream.next().await? {

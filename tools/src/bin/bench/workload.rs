@@ -8,7 +8,7 @@ use quorate_proto::etcd::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use crate::call::Caller;
+use crate::call::RawClient;
 use crate::client::{self, KEY_SPACE, Kv};
 
 /// Connections that many clients share, as programs with many tasks do.
@@ -19,8 +19,8 @@ pub const WARM_UP: Duration = Duration::from_millis(500);
 const FILL_OPS: usize = 100;
 /// Transactions on their way at once, while filling.
 const FILL_TASKS: usize = 16;
-/// Longest wait for an answer, or for a watcher's event.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for a response or a watch event.
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A kind of load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -76,7 +76,7 @@ impl Latencies {
     }
 }
 
-async fn operate(caller: &mut Caller, workload: Workload, number: u64) -> Result<()> {
+async fn operate(caller: &mut RawClient, workload: Workload, number: u64) -> Result<()> {
     match workload {
         Workload::Put => caller.put(&client::put(number)).await,
         Workload::LargePut => caller.put(&client::large_put(number)).await,
@@ -94,10 +94,10 @@ pub async fn run(
     workload: Workload,
     clients: usize,
     time: Duration,
-) -> Result<Done> {
+) -> Result<LoadResult> {
     let mut connections = Vec::new();
     for url in urls.iter().cycle().take(clients.min(CONNECTIONS)) {
-        connections.push(Caller::connect(url).await?);
+        connections.push(RawClient::connect(url).await?);
     }
     let begin = Instant::now() + WARM_UP;
     let end = begin + time;
@@ -120,7 +120,7 @@ pub async fn run(
         });
     }
     let (mut times, mut all) = (Vec::new(), 0);
-    let limit = tokio::time::Instant::from_std(end + PATIENCE);
+    let limit = tokio::time::Instant::from_std(end + RESPONSE_TIMEOUT);
     while let Some(done) =
         timeout_at(limit, tasks.join_next()).await.context("timed out waiting for a response")?
     {
@@ -130,18 +130,18 @@ pub async fn run(
     }
     let elapsed = begin.elapsed();
     ensure!(!times.is_empty(), "no {workload} were answered");
-    Ok(Done { latencies: Latencies::new(times, elapsed), all })
+    Ok(LoadResult { latencies: Latencies::new(times, elapsed), all })
 }
 
-/// What a load came to.
+/// The raw result of one load.
 #[derive(Debug)]
-pub struct Done {
+pub struct LoadResult {
     pub latencies: Latencies,
     /// Operations, those of the warm-up included.
     pub all: usize,
 }
 
-impl Done {
+impl LoadResult {
     pub fn per_second(&self) -> f64 {
         self.latencies.per_second()
     }

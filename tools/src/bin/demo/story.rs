@@ -75,7 +75,7 @@ pub async fn run() -> Result<Report> {
 
 /// Where the demo's cluster lives: a fixed place, so that the next run finds and removes what
 /// a killed run left behind.
-fn folder() -> Result<PathBuf> {
+fn cluster_dir() -> Result<PathBuf> {
     let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
     let home = || std::env::var_os("HOME").map(|home| PathBuf::from(home).join(".local/state"));
     let state = state.filter(|path| path.is_absolute()).or_else(home).context("HOME is not set")?;
@@ -83,7 +83,7 @@ fn folder() -> Result<PathBuf> {
 }
 
 async fn start(steps: &Steps, ports: &PortBase) -> Result<TestCluster> {
-    let dir = folder()?;
+    let dir = cluster_dir()?;
     if dir.join("cluster.json").exists() {
         steps.say("removing the cluster of a demo that was killed");
         let args = ["down", "--dir", &dir.to_string_lossy()];

@@ -21,17 +21,17 @@ use quorate_client::{Client, ListOptions, WriteOptions};
 use quorate_objects::{Kind, kinds};
 use quorate_testkit::{Options, TestCluster, wait_for};
 use serde_json::{Value, json};
-use usage::Usage;
+use usage::CpuUsage;
 
 /// Pods in one namespace: what one list answers.
 const PER_NAMESPACE: usize = 3_000;
 const PODS_PER_NODE: usize = 30;
-/// Between two probes of the API.
-const PROBE: Duration = Duration::from_millis(20);
-/// Before a creation is tried again that a master could not carry out, or of which nobody knows.
-const RETRY: Duration = Duration::from_millis(50);
-/// Between two looks at how many pods are not bound yet.
-const LOOK: Duration = Duration::from_millis(200);
+/// Interval between API latency probes.
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// Delay before retrying a creation that failed or has an unknown outcome.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// Interval between checks for pending pods.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// As in what is measured: a client that costs less leaves more to it.
 #[global_allocator]
@@ -124,13 +124,13 @@ async fn running(nodes: u32, args: &Args) -> Result<Value> {
     let leader = cluster.leader().await?;
     let small = cluster.status_of(&leader).await?.resident_bytes;
     let probes = Probes::start(cluster.client()?);
-    let before = Usage::now(&cluster)?;
+    let before = CpuUsage::now(&cluster)?;
     let writes = cluster.status().await?.revision;
     let start = Instant::now();
     let created = create_all(&cluster, pods, args.clients, pod).await?;
     let bound = until_none(&client, "spec.nodeName=", start, limit).await?;
     let running = until_none(&client, "status.phase!=Running", start, limit).await?;
-    let spent = Usage::now(&cluster)?.since(&before);
+    let spent = CpuUsage::now(&cluster)?.since(&before);
     let writes = cluster.status().await?.revision - writes;
     let probed = probes.stop().await?;
 
@@ -266,7 +266,7 @@ async fn create(client: &Client, value: &Value) -> Result<()> {
             }
             Err(error) => return Err(error.into()),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -290,13 +290,13 @@ async fn until_none(
         if start.elapsed() > limit {
             bail!("there are still pods with {fields} after {limit:?}");
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// What the API took to answer.
+/// API latencies measured by the probes.
 #[derive(Default)]
-struct Probed {
+struct ProbeStats {
     single: Vec<Duration>,
     lists: Vec<Duration>,
     /// Calls on single objects that failed.
@@ -308,7 +308,7 @@ struct Probed {
 /// Asks the API for single objects and lists, all the time.
 struct Probes {
     stop: Arc<AtomicBool>,
-    task: tokio::task::JoinHandle<Result<Probed>>,
+    task: tokio::task::JoinHandle<Result<ProbeStats>>,
 }
 
 impl Probes {
@@ -316,7 +316,7 @@ impl Probes {
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
-            let mut probed = Probed { writes: 1, ..Probed::default() };
+            let mut probed = ProbeStats { writes: 1, ..ProbeStats::default() };
             let kind: &'static Kind = &kinds::CONFIG_MAP;
             let value = json!({"apiVersion": "v1", "kind": "ConfigMap",
                                "metadata": {"namespace": "default", "name": "probe"},
@@ -345,14 +345,14 @@ impl Probes {
                     client.list(&kinds::POD, &options).await?;
                     probed.lists.push(start.elapsed());
                 }
-                tokio::time::sleep(PROBE).await;
+                tokio::time::sleep(PROBE_INTERVAL).await;
             }
             Ok(probed)
         });
         Self { stop, task }
     }
 
-    async fn stop(self) -> Result<Probed> {
+    async fn stop(self) -> Result<ProbeStats> {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await?
     }

@@ -10,7 +10,7 @@ use quorate_objects::kinds;
 use quorate_testkit::{Options, TestCluster, wait_for};
 use serde_json::{Value, json};
 
-use crate::usage::Usage;
+use crate::usage::CpuUsage;
 use crate::{
     PODS_PER_NODE, add, create_all, create_namespace, create_namespaces, deployment, per_second,
     pod, rounded, until_none,
@@ -21,8 +21,8 @@ const REPLICAS: usize = 300;
 /// The namespace of the Deployments.
 const DEPLOYED: &str = "deployed";
 
-/// Nodes registered at the same time.
-const AT_ONCE: usize = 64;
+/// Number of nodes that are registered concurrently.
+const CONCURRENT_REGISTRATIONS: usize = 64;
 
 /// Creates the pods, and waits until all are bound; the figures' names begin with `registered_`.
 pub async fn measure(nodes: u32, clients: usize, limit: Duration) -> Result<Value> {
@@ -31,7 +31,7 @@ pub async fn measure(nodes: u32, clients: usize, limit: Duration) -> Result<Valu
     let client = cluster.client()?;
     let mut tasks = tokio::task::JoinSet::new();
     for number in 0..nodes {
-        if tasks.len() >= AT_ONCE
+        if tasks.len() >= CONCURRENT_REGISTRATIONS
             && let Some(ended) = tasks.join_next().await
         {
             ended??;
@@ -48,12 +48,12 @@ pub async fn measure(nodes: u32, clients: usize, limit: Duration) -> Result<Valu
     let pods = usize::try_from(nodes)? * PODS_PER_NODE;
     create_namespaces(&client, pods).await?;
     let leader = cluster.leader().await?;
-    let before = Usage::now(&cluster)?;
+    let before = CpuUsage::now(&cluster)?;
     let writes = cluster.status().await?.revision;
     let start = Instant::now();
-    let created = create_all(&cluster, pods, clients, undemanding).await?;
+    let created = create_all(&cluster, pods, clients, tolerant_pod).await?;
     let bound = until_none(&client, "spec.nodeName=", start, limit).await?;
-    let spent = Usage::now(&cluster)?.since(&before);
+    let spent = CpuUsage::now(&cluster)?.since(&before);
     let writes = cluster.status().await?.revision - writes;
     let mut figures = json!({
         "registered_created_per_second": per_second(pods, created),
@@ -88,8 +88,8 @@ async fn deployed(
 ) -> Result<Value> {
     let client = cluster.client()?;
     create_namespace(&client, DEPLOYED).await?;
-    let spec = undemanding("", "")["spec"].take();
-    let before = Usage::now(cluster)?;
+    let spec = tolerant_pod("", "")["spec"].take();
+    let before = CpuUsage::now(cluster)?;
     let writes = cluster.status().await?.revision;
     let start = Instant::now();
     let count = pods.div_ceil(REPLICAS);
@@ -108,7 +108,7 @@ async fn deployed(
     };
     wait_for("the Deployments have their pods", limit, created).await?;
     let bound = until_none(&client, "spec.nodeName=", start, limit).await?;
-    let spent = Usage::now(cluster)?.since(&before);
+    let spent = CpuUsage::now(cluster)?.since(&before);
     let writes = cluster.status().await?.revision - writes;
     let mut figures = json!({
         "deployed_deployments": count,
@@ -134,7 +134,7 @@ async fn register(client: &Client, number: u32) -> Result<()> {
 }
 
 /// A pod that may go to nodes from which nothing is heard.
-fn undemanding(namespace: &str, name: &str) -> Value {
+fn tolerant_pod(namespace: &str, name: &str) -> Value {
     let mut value = pod(namespace, name);
     value["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
     value

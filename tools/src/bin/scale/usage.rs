@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use quorate_testkit::TestCluster;
-use quorate_testkit::process::{TICKS, processor_seconds};
+use quorate_testkit::process::{TICKS, cpu_seconds};
 use serde_json::{Map, Value};
 
 use crate::rounded;
 
-/// Processor time in seconds, up to a moment.
-pub struct Usage {
+/// Cumulative CPU time in seconds, at one moment.
+pub struct CpuUsage {
     at: Instant,
     masters: BTreeMap<String, f64>,
     agents: f64,
@@ -20,7 +20,7 @@ pub struct Usage {
     machine: f64,
 }
 
-impl Usage {
+impl CpuUsage {
     /// Up to now.
     pub fn now(cluster: &TestCluster) -> Result<Self> {
         let file = cluster.file()?;
@@ -32,24 +32,24 @@ impl Usage {
             machine: 0.0,
         };
         for (name, pid) in cluster.pids()? {
-            let used = processor_seconds(pid)?;
+            let used = cpu_seconds(pid)?;
             if file.masters.iter().any(|master| master.name == name) {
                 usage.masters.insert(name, used);
             } else if file.nodes.iter().any(|node| node.name == name) {
                 usage.agents += used;
             }
         }
-        usage.bench = processor_seconds(i32::try_from(std::process::id())?)?;
+        usage.bench = cpu_seconds(i32::try_from(std::process::id())?)?;
         usage.machine = of_machine()?;
         Ok(usage)
     }
 
     /// What was used in between.
-    pub fn since(mut self, before: &Self) -> Spent {
+    pub fn since(mut self, before: &Self) -> CpuDelta {
         for (name, used) in &mut self.masters {
             *used -= before.masters.get(name).copied().unwrap_or_default();
         }
-        Spent {
+        CpuDelta {
             seconds: self.at.duration_since(before.at).as_secs_f64(),
             masters: self.masters,
             agents: self.agents - before.agents,
@@ -59,8 +59,8 @@ impl Usage {
     }
 }
 
-/// Processor time in seconds, between two moments.
-pub struct Spent {
+/// CPU time in seconds between two moments.
+pub struct CpuDelta {
     seconds: f64,
     masters: BTreeMap<String, f64>,
     agents: f64,
@@ -68,7 +68,7 @@ pub struct Spent {
     machine: f64,
 }
 
-impl Spent {
+impl CpuDelta {
     /// By process and pod, and of what the machine has. Names begin with `prefix`.
     pub fn figures(&self, prefix: &str, leader: &str, pods: usize) -> Value {
         let processors = std::thread::available_parallelism().map_or(1, usize::from) as f64;
