@@ -391,7 +391,7 @@ fn classes_of_service() {
         let containers = json!([{"name": "a", "image": "img:1", "resources": resources}]);
         let init = json!([{"name": "i", "image": "img:1", "resources": init}]);
         let spec = json!({"containers": containers, "initContainers": init});
-        crate::pod::qos_class(&serde_json::from_value(spec).unwrap())
+        crate::domain::pod::qos_class(&serde_json::from_value(spec).unwrap())
     };
     for (resources, wanted) in [
         (json!({}), "BestEffort"),
@@ -430,7 +430,7 @@ fn what_pods_ask_for() {
         let spec = json!({"initContainers": init, "containers": main,
             "overhead": {"cpu": overhead}});
         let pod = serde_json::from_value(json!({"spec": spec})).unwrap();
-        crate::pod::requests(&pod).cpu_millis
+        crate::domain::pod::requests(&pod).cpu_millis
     };
     assert_eq!(asks(&[], "0"), 2000);
     assert_eq!(asks(&[(1, false), (1, false)], "250m"), 2250);

@@ -2,41 +2,30 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
-pub mod affinity;
-pub mod bootstrap_token;
 pub mod custom;
 mod decode;
+mod domain;
 mod error;
-mod hash;
-pub mod job;
 pub mod jsonpath;
 mod kind;
 pub mod kinds;
-pub mod lists;
 pub mod manifest;
-mod meta;
-pub mod names;
-pub mod net;
-pub mod node;
-pub mod pod;
-pub mod quantity;
-pub mod rbac;
-mod replicas;
-pub mod schedule;
+pub mod merge_keys;
 mod selector;
 pub mod semantic;
-pub mod storage;
-mod template;
-pub mod time;
-mod yaml_scan;
+mod validation;
+mod values;
 
 pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_with};
+pub use domain::{affinity, bootstrap_token, job, node, pod, storage};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
-pub use hash::fnv;
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;
-pub use replicas::MAX_REPLICAS;
 pub use selector::{FieldSelector, Selector, SelectorError};
+pub use validation::replicas::MAX_REPLICAS;
+pub use validation::{names, rbac};
+pub use values::hash::fnv;
+pub use values::{net, quantity, schedule, time};
 
 pub use k8s_openapi;
 

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 use crate::error::Errors;
-use crate::names;
+use crate::validation::names;
 
 /// Requirements and values of one selector: a list compares each with every object.
 const MAX_TERMS: usize = 1000;
@@ -259,7 +259,7 @@ fn from_expression(expression: &LabelSelectorRequirement) -> Result<Requirement,
 
 /// Checks a selector of the API inside an object.
 pub(crate) fn validate(selector: &LabelSelector, path: &str, errors: &mut Errors) {
-    crate::meta::validate_labels(
+    crate::validation::meta::validate_labels(
         selector.match_labels.as_ref(),
         &format!("{path}.matchLabels"),
         errors,

@@ -9,7 +9,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::quantity::Quantity;
+use crate::values::quantity::Quantity;
 
 /// Pod fields that are false when omitted. Other booleans may default to true, or inherit a
 /// pod-level setting.

@@ -4,7 +4,14 @@
 use quorate_objects::{FieldError, Invalid, SelectorError};
 use quorate_store::StoreError;
 
-use crate::apply::ConflictCause;
+/// One field that another manager owns and that the applied configuration would change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConflictCause {
+    /// Whose it is, as Kubernetes words it: `conflict with "kubectl" using apps/v1`.
+    pub message: String,
+    /// The field: `.spec.replicas`
+    pub field: String,
+}
 
 /// The sort of a [`RegistryError`], for mapping to gRPC and HTTP codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -122,6 +129,14 @@ pub enum RegistryError {
 }
 
 impl RegistryError {
+    /// A request that has used up its attempts because of concurrent writers.
+    pub(crate) fn contended() -> Self {
+        Self::Unavailable {
+            reason: "too many concurrent writes to the same objects; try again".into(),
+            leader: None,
+        }
+    }
+
     /// The sort of error.
     #[must_use]
     pub fn code(&self) -> Code {

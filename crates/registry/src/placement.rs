@@ -11,10 +11,9 @@ use quorate_store::Term;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::commit::Outcome;
 use crate::error::RegistryError;
 use crate::options::WriteOptions;
-use crate::registry::Registry;
+use crate::txn::Outcome;
 
 /// Pods that can wait for a placement. Further pods are written without a node and go through the
 /// scheduler's regular queue.
@@ -64,15 +63,11 @@ impl PlacementChannel {
         decider.try_send(NewPod { pod: Arc::clone(pod), answer }).ok()?;
         tokio::time::timeout(PLACEMENT_TIMEOUT, answered).await.ok()?.ok()
     }
-}
 
-impl Registry {
-    /// From now on whoever reads this is asked where the pods go that are created here, until it
-    /// is dropped, or somebody else calls this.
-    #[must_use]
-    pub fn place_new_pods(&self) -> mpsc::Receiver<NewPod> {
+    /// Replaces the channel; the caller receives all new pods from now on.
+    pub(crate) fn subscribe(&self) -> mpsc::Receiver<NewPod> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        *self.inner.placements.0.write() = Some(sender);
+        *self.0.write() = Some(sender);
         receiver
     }
 
@@ -87,7 +82,7 @@ impl Registry {
         if pod::node_name(pod).is_some() || options.dry_run {
             return None;
         }
-        let placement = self.inner.placements.ask(pod).await?;
+        let placement = self.ask(pod).await?;
         if options.fence.is_some_and(|fence| fence != placement.fence) {
             // Either its term is over or the writer's.
             let _ = placement.written.send(false);

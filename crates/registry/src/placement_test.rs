@@ -5,7 +5,7 @@ use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::options::RegistryOptions;
+use crate::{Registry, RegistryOptions};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -1,25 +1,31 @@
-//! [`Registry`] handle: its shared state and the read path (get, list, watch).
+//! [`Registry`] handle: its shared state, the read path (get, list, watch), and the load and commit
+//! steps that all writes use.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_objects::{FieldSelector, Kind, Selector};
-use quorate_store::{Consistency, MemberId, SharedStore};
-use tokio_util::sync::CancellationToken;
+use bytes::Bytes;
+use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::net::Ipv4Net;
+use quorate_objects::{FieldSelector, Kind, Selector, kinds};
+use quorate_store::{Consistency, MemberId, SharedStore, Term};
+use tokio::sync::mpsc;
 
+use crate::admission::locks::NamespaceLocks;
 use crate::cache::Cache;
+use crate::cache::pending_writes::PendingWrites;
+use crate::cache::watcher::{ObjectWatcher, WatchOptions};
+use crate::cidrs::{Cidrs, resolve};
 use crate::error::RegistryError;
 use crate::events::EventRecorder;
-use crate::fresh::PendingWrites;
 use crate::heartbeats::Heartbeats;
 use crate::metrics::Metrics;
-use crate::object::{Object, ObjectKey};
+use crate::object::partial_decode::ScannedObject;
+use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::{ListOptions, ListRevision, RegistryOptions};
-use crate::placement::PlacementChannel;
-use crate::proposer::Proposer;
-use crate::quota::NamespaceLocks;
-use crate::system::cidrs::Cidrs;
-use crate::watcher::{ObjectWatcher, WatchOptions};
+use crate::placement::{NewPod, PlacementChannel};
+use crate::txn::proposer::Proposer;
+use crate::txn::{Loaded, Outcome, TxnBuilder, read_object};
 
 /// Typed objects over the store. Cheap to clone.
 #[derive(Clone)]
@@ -55,41 +61,6 @@ pub struct List {
 }
 
 impl Registry {
-    /// Starts the cache and the recorder of events, which run until `cancel`.
-    #[must_use]
-    pub fn start(store: SharedStore, options: RegistryOptions, cancel: CancellationToken) -> Self {
-        let cache = Arc::new(Cache::new(options.watch_ring));
-        let (events, queue) = EventRecorder::new();
-        // Task "registry cache": ends with `cancel` only; it logs and retries its failures.
-        let pending_writes = Arc::<PendingWrites>::default();
-        let known = Arc::clone(&pending_writes);
-        let feed = crate::feed::run(Arc::clone(&store), Arc::clone(&cache), known, cancel.clone());
-        tokio::spawn(feed);
-        let (heartbeats, metrics) = <(Arc<Heartbeats>, _)>::default();
-        heartbeats.serve_peer_queries(&*store);
-        let quota_locks = NamespaceLocks::default();
-        let proposer = Proposer::new(Arc::clone(&store), options.request_timeout);
-        let registry = Self {
-            inner: Arc::new(Inner {
-                store,
-                proposer,
-                cache,
-                options,
-                heartbeats,
-                metrics,
-                events,
-                quota_locks,
-                pending_writes,
-                placements: PlacementChannel::default(),
-                cidrs: Cidrs::default(),
-            }),
-        };
-        // Task "event recorder": ends with `cancel` only; an event that cannot be written is
-        // logged and dropped.
-        tokio::spawn(crate::events::run(registry.clone(), queue, cancel));
-        registry
-    }
-
     /// Waits until the cache has read its first list.
     ///
     /// # Errors
@@ -146,6 +117,42 @@ impl Registry {
     #[must_use]
     pub fn options(&self) -> &RegistryOptions {
         &self.inner.options
+    }
+
+    /// The cluster's pod CIDR. It becomes `configured` if the cluster has none yet.
+    ///
+    /// # Errors
+    /// When the store cannot be read or written; only until one call has succeeded.
+    pub async fn pod_cidr(&self, configured: Ipv4Net) -> Result<Ipv4Net, RegistryError> {
+        let Inner { store, proposer, cidrs, .. } = &*self.inner;
+        resolve(store, proposer, &cidrs.pods, "pod-cidr", configured).await
+    }
+
+    /// The cluster's Service CIDR. It becomes that of the options if the cluster has none yet.
+    ///
+    /// # Errors
+    /// As [`Self::pod_cidr`].
+    pub async fn service_cidr(&self) -> Result<Ipv4Net, RegistryError> {
+        let Inner { store, proposer, cidrs, options, .. } = &*self.inner;
+        resolve(store, proposer, &cidrs.services, "service-cidr", options.service_cidr).await
+    }
+
+    /// The same for code that cannot wait, after [`Self::service_cidr`] has succeeded.
+    pub(crate) fn known_service_cidr(&self) -> Ipv4Net {
+        self.inner.cidrs.known_service_cidr().unwrap_or(self.inner.options.service_cidr)
+    }
+
+    /// One sentence for each CIDR flag of this master that differs from the cluster's value.
+    #[must_use]
+    pub fn ignored_options(&self) -> Vec<String> {
+        self.inner.cidrs.ignored_options()
+    }
+
+    /// Subscribes to the pods created on this master, to choose their nodes before they are
+    /// written. The subscription ends when the receiver is dropped or this is called again.
+    #[must_use]
+    pub fn place_new_pods(&self) -> mpsc::Receiver<NewPod> {
+        self.inner.placements.subscribe()
     }
 
     /// Waits until the cache is recent enough for a read with this consistency.
@@ -256,6 +263,47 @@ impl Registry {
         }
         let interval = self.inner.options.bookmark_interval;
         ObjectWatcher::start(Arc::clone(&self.inner.cache), options, interval)
+    }
+
+    /// Commits a transaction that puts the object at `key`. Returns the parsed metadata and stashes
+    /// it for the watch cache, along with the decoded `pod` if there is one.
+    pub(crate) async fn commit_object(
+        &self,
+        key: &ObjectKey,
+        txn: TxnBuilder,
+        stored: &Bytes,
+        pod: Option<Arc<Pod>>,
+        fence: Option<Term>,
+    ) -> Result<(Outcome, ScannedObject), RegistryError> {
+        let seen = Arc::new(scan_metadata(key.kind, stored)?);
+        let store_key = key.store_key();
+        if key.kind == &kinds::POD {
+            self.inner.pending_writes.note(
+                store_key.clone(),
+                stored.clone(),
+                Arc::clone(&seen),
+                pod,
+            );
+        }
+        let outcome = txn.commit(&self.inner.proposer, fence).await;
+        if !matches!(outcome, Ok(Outcome::Done(_))) {
+            self.inner.pending_writes.take(&store_key, stored);
+        }
+        let seen = Arc::try_unwrap(seen).unwrap_or_else(|shared| ScannedObject::clone(&shared));
+        Ok((outcome?, seen))
+    }
+
+    /// The object as the cache has it, or else as the store has it.
+    pub(crate) async fn load(&self, key: &ObjectKey) -> Result<Loaded, RegistryError> {
+        if let Some(object) = self.inner.cache.get(key.kind, &key.namespace, &key.name) {
+            return Ok(Loaded { object, verified: false });
+        }
+        self.reload(key).await
+    }
+
+    /// The object as the store has it now.
+    pub(crate) async fn reload(&self, key: &ObjectKey) -> Result<Loaded, RegistryError> {
+        Ok(Loaded { object: read_object(&self.inner.store, key).await?, verified: true })
     }
 }
 

@@ -28,7 +28,7 @@ use serde_json::{Map, Value, json};
 use crate::error::{Errors, FieldError};
 use crate::jsonpath::JsonPath;
 use crate::kind::{Column, Kind, Ops, ScalePaths};
-use crate::time;
+use crate::values::time;
 
 pub(crate) use schema::Schema;
 pub(crate) use structural::{SchemaBudget, check};
@@ -277,7 +277,7 @@ impl Custom {
     pub fn validate(&self, kind: &Kind, value: &Value) -> Vec<FieldError> {
         let mut errors = Errors::default();
         match metadata(value) {
-            Ok(meta) => crate::meta::validate(kind, &meta, &mut errors),
+            Ok(meta) => crate::validation::meta::validate(kind, &meta, &mut errors),
             Err(wrong) => return wrong,
         }
         self.schema().validate(value, &mut errors);
@@ -287,7 +287,7 @@ impl Custom {
     pub fn validate_update(&self, kind: &Kind, new: &Value, old: &Value) -> Vec<FieldError> {
         let mut errors = Errors(self.validate(kind, new));
         if let (Ok(new), Ok(old)) = (metadata(new), metadata(old)) {
-            crate::meta::validate_update(&new, &old, &mut errors);
+            crate::validation::meta::validate_update(&new, &old, &mut errors);
         }
         errors.0
     }

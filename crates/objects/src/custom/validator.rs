@@ -339,7 +339,9 @@ fn is_format(format: &str, text: &str) -> bool {
             let parts: Vec<&str> = text.split('-').collect();
             parts.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12]) && parts.iter().all(|p| hex(p))
         }
-        "hostname" => crate::names::dns1123_subdomain(&text.to_ascii_lowercase()).is_ok(),
+        "hostname" => {
+            crate::validation::names::dns1123_subdomain(&text.to_ascii_lowercase()).is_ok()
+        }
         "email" => text.split_once('@').is_some_and(|(a, b)| !a.is_empty() && b.contains('.')),
         "byte" => text.bytes().all(|b| b.is_ascii_alphanumeric() || b"+/=".contains(&b)),
         _ => true,

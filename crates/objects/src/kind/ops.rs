@@ -92,7 +92,7 @@ fn validate_json<T: Typed>(value: &Value) -> Vec<FieldError> {
 
 fn validation_errors<T: Typed>(object: &T) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    crate::meta::validate(T::kind(), object.metadata(), &mut errors);
+    crate::validation::meta::validate(T::kind(), object.metadata(), &mut errors);
     object.validate(&mut errors);
     object.validate_limits(None, &mut errors);
     errors.0
@@ -102,8 +102,8 @@ fn validate_update_json<T: Typed>(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     match (typed::<T>(new), typed::<T>(old)) {
         (Ok(new), Ok(old)) => {
-            crate::meta::validate(T::kind(), new.metadata(), &mut errors);
-            crate::meta::validate_update(new.metadata(), old.metadata(), &mut errors);
+            crate::validation::meta::validate(T::kind(), new.metadata(), &mut errors);
+            crate::validation::meta::validate_update(new.metadata(), old.metadata(), &mut errors);
             new.validate(&mut errors);
             new.validate_limits(Some(&old), &mut errors);
             new.validate_update(&old, &mut errors);

@@ -5,7 +5,7 @@ use k8s_openapi::api::rbac::v1::ClusterRole;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::rbac;
+use crate::validation::rbac;
 
 /// ClusterRole.
 pub static KIND: Kind = Kind {

@@ -5,7 +5,8 @@ use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, time};
+use crate::validation::names;
+use crate::values::time;
 
 /// ConfigMap.
 pub static KIND: Kind = Kind {

@@ -3,9 +3,10 @@
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ControllerRevision;
 
+use crate::domain::pod;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{pod, time};
+use crate::values::time;
 
 /// ControllerRevision.
 pub static KIND: Kind = Kind {

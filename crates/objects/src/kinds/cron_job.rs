@@ -3,10 +3,12 @@
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::CronJob;
 
+use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::schedule::Schedule;
-use crate::{Selector, template, time};
+use crate::validation::pod_spec;
+use crate::values::schedule::Schedule;
+use crate::values::time;
 
 /// Jobs are named after it with a suffix of 11 characters, and their names become labels.
 const NAME_MAX: usize = 52;
@@ -45,7 +47,7 @@ impl Typed for CronJob {
 
     fn set_defaults(&mut self) {
         let spec = &mut self.spec;
-        template::default_text(&mut spec.concurrency_policy, "Allow");
+        pod_spec::default_text(&mut spec.concurrency_policy, "Allow");
         spec.suspend.get_or_insert(false);
         spec.successful_jobs_history_limit.get_or_insert(3);
         spec.failed_jobs_history_limit.get_or_insert(1);
@@ -97,8 +99,8 @@ impl Typed for CronJob {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        let count = |object: &Self| object.spec.job_template.spec.as_ref().map(crate::job::concurrent_pods);
-        crate::replicas::validate("spec.jobTemplate.spec.parallelism", count(self), old.and_then(count), errors);
+        let count = |object: &Self| object.spec.job_template.spec.as_ref().map(crate::domain::job::concurrent_pods);
+        crate::validation::replicas::validate("spec.jobTemplate.spec.parallelism", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -106,7 +108,7 @@ impl Typed for CronJob {
         let status = self.status.clone().unwrap_or_default();
         let none = || "<none>".to_owned();
         let job = spec.job_template.spec.clone().unwrap_or_default();
-        let (containers, images) = template::shown_containers(job.template.spec.as_ref());
+        let (containers, images) = pod_spec::shown_containers(job.template.spec.as_ref());
         let last = status.last_schedule_time.as_ref();
         let selector = job.selector.as_ref();
         let selector = selector.and_then(|one| Selector::from_label_selector(one).ok());

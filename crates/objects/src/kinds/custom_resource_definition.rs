@@ -11,7 +11,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 use crate::error::{Errors, FieldError, FieldErrorKind};
 use crate::jsonpath::JsonPath;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, rbac};
+use crate::validation::{names, rbac};
 
 /// Keeps a definition until its objects are gone.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
@@ -46,9 +46,9 @@ impl Typed for CustomResourceDefinition {
     fn set_defaults(&mut self) {
         let names = &mut self.spec.names;
         let lower = names.kind.to_lowercase();
-        crate::template::default_text(&mut names.singular, &lower);
+        crate::validation::pod_spec::default_text(&mut names.singular, &lower);
         let list = format!("{}List", names.kind);
-        crate::template::default_text(&mut names.list_kind, &list);
+        crate::validation::pod_spec::default_text(&mut names.list_kind, &list);
         let conversion = self.spec.conversion.get_or_insert_default();
         if conversion.strategy.is_empty() {
             conversion.strategy = "None".into();

@@ -4,9 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetUpdateStrategy};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{Selector, template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// DaemonSet.
 pub static KIND: Kind = Kind {
@@ -45,13 +47,13 @@ impl Typed for DaemonSet {
         let spec = &mut self.spec;
         spec.revision_history_limit.get_or_insert(10);
         let strategy = spec.update_strategy.get_or_insert_default();
-        template::default_text(&mut strategy.type_, "RollingUpdate");
+        pod_spec::default_text(&mut strategy.type_, "RollingUpdate");
         if strategy.type_.as_deref() == Some("RollingUpdate") {
             let rolling = strategy.rolling_update.get_or_insert_default();
             rolling.max_unavailable.get_or_insert(IntOrString::Int(1));
             rolling.max_surge.get_or_insert(IntOrString::Int(0));
         }
-        template::default_template(&mut spec.template);
+        pod_spec::default_template(&mut spec.template);
     }
 
     fn validate(&self, errors: &mut Errors) {
@@ -60,7 +62,7 @@ impl Typed for DaemonSet {
         errors
             .non_negative("spec.revisionHistoryLimit", spec.revision_history_limit.map(i64::from));
         validate_strategy(spec.update_strategy.as_ref(), errors);
-        template::validate_template(&spec.selector, &spec.template, errors);
+        pod_spec::validate_template(&spec.selector, &spec.template, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
@@ -70,7 +72,7 @@ impl Typed for DaemonSet {
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let status = self.status.clone().unwrap_or_default();
         let pod = self.spec.template.spec.as_ref();
-        let (containers, images) = template::shown_containers(pod);
+        let (containers, images) = pod_spec::shown_containers(pod);
         let nodes = pod.and_then(|pod| pod.node_selector.as_ref()).into_iter().flatten();
         let nodes: Vec<String> = nodes.map(|(key, value)| format!("{key}={value}")).collect();
         let selector = Selector::from_label_selector(&self.spec.selector).ok();
@@ -100,10 +102,10 @@ fn validate_strategy(strategy: Option<&DaemonSetUpdateStrategy>, errors: &mut Er
     };
     let path = "spec.updateStrategy.rollingUpdate";
     let surge_path = format!("{path}.maxSurge");
-    let surge = template::validate_amount(rolling.max_surge.as_ref(), &surge_path, errors);
+    let surge = pod_spec::validate_amount(rolling.max_surge.as_ref(), &surge_path, errors);
     let unavailable_path = format!("{path}.maxUnavailable");
     let unavailable =
-        template::validate_amount(rolling.max_unavailable.as_ref(), &unavailable_path, errors);
+        pod_spec::validate_amount(rolling.max_unavailable.as_ref(), &unavailable_path, errors);
     match (surge, unavailable) {
         (Some(0), Some(0)) => {
             errors.invalid(unavailable_path, 0, "cannot be 0 when `maxSurge` is 0");

@@ -4,9 +4,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStrategy};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
-use crate::{Selector, template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// Deployment.
 pub static KIND: Kind = Kind {
@@ -46,14 +48,14 @@ impl Typed for Deployment {
         spec.revision_history_limit.get_or_insert(10);
         spec.progress_deadline_seconds.get_or_insert(600);
         let strategy = spec.strategy.get_or_insert_default();
-        template::default_text(&mut strategy.type_, "RollingUpdate");
+        pod_spec::default_text(&mut strategy.type_, "RollingUpdate");
         if strategy.type_.as_deref() == Some("RollingUpdate") {
             let quarter = || IntOrString::String("25%".into());
             let rolling = strategy.rolling_update.get_or_insert_default();
             rolling.max_surge.get_or_insert_with(quarter);
             rolling.max_unavailable.get_or_insert_with(quarter);
         }
-        template::default_template(&mut spec.template);
+        pod_spec::default_template(&mut spec.template);
     }
 
     fn validate(&self, errors: &mut Errors) {
@@ -69,7 +71,7 @@ impl Typed for Deployment {
             errors.invalid("spec.progressDeadlineSeconds", deadline, text);
         }
         validate_strategy(spec.strategy.as_ref(), errors);
-        template::validate_template(&spec.selector, &spec.template, errors);
+        pod_spec::validate_template(&spec.selector, &spec.template, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
@@ -78,13 +80,13 @@ impl Typed for Deployment {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.replicas;
-        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let status = self.status.clone().unwrap_or_default();
         let desired = self.spec.replicas.unwrap_or(1);
-        let (containers, images) = template::shown_containers(self.spec.template.spec.as_ref());
+        let (containers, images) = pod_spec::shown_containers(self.spec.template.spec.as_ref());
         let selector = Selector::from_label_selector(&self.spec.selector).ok();
         vec![
             self.metadata.name.clone().unwrap_or_default(),
@@ -112,10 +114,10 @@ fn validate_strategy(strategy: Option<&DeploymentStrategy>, errors: &mut Errors)
     }
     let path = "spec.strategy.rollingUpdate";
     let surge_path = format!("{path}.maxSurge");
-    let surge = template::validate_amount(rolling.max_surge.as_ref(), &surge_path, errors);
+    let surge = pod_spec::validate_amount(rolling.max_surge.as_ref(), &surge_path, errors);
     let unavailable_path = format!("{path}.maxUnavailable");
     let unavailable =
-        template::validate_amount(rolling.max_unavailable.as_ref(), &unavailable_path, errors);
+        pod_spec::validate_amount(rolling.max_unavailable.as_ref(), &unavailable_path, errors);
     if (surge, unavailable) == (Some(0), Some(0)) {
         errors.invalid(unavailable_path, 0, "may not be 0 when `maxSurge` is 0");
     }

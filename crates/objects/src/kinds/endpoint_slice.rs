@@ -5,7 +5,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::time;
+use crate::values::time;
 
 /// EndpointSlice.
 pub static KIND: Kind = Kind {

@@ -7,7 +7,8 @@ use k8s_openapi::api::core::v1::{EndpointSubset, Endpoints};
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// Endpoints.
 pub static KIND: Kind = Kind {
@@ -33,7 +34,7 @@ impl Typed for Endpoints {
     fn set_defaults(&mut self) {
         let ports = self.subsets.iter_mut().flatten().flat_map(|subset| subset.ports.iter_mut());
         for port in ports.flatten() {
-            template::default_text(&mut port.protocol, "TCP");
+            pod_spec::default_text(&mut port.protocol, "TCP");
         }
     }
 
@@ -92,6 +93,6 @@ fn validate_subset(subset: &EndpointSubset, path: &str, errors: &mut Errors) {
         if ports.len() > 1 && port.name.as_deref().unwrap_or_default().is_empty() {
             errors.required(format!("{path}.name"), "");
         }
-        template::validate_port(port.port, format!("{path}.port"), errors);
+        pod_spec::validate_port(port.port, format!("{path}.port"), errors);
     }
 }

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Event;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::time;
+use crate::values::time;
 
 /// Event.
 pub static KIND: Kind = Kind {

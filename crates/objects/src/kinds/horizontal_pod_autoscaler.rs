@@ -8,8 +8,9 @@ use k8s_openapi::api::autoscaling::v2::{
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::quantity::Quantity;
-use crate::{template, time};
+use crate::validation::pod_spec;
+use crate::values::quantity::Quantity;
+use crate::values::time;
 
 /// What is aimed at when nothing is said: percent of the requested processor.
 const CPU_TARGET: i32 = 80;
@@ -101,7 +102,7 @@ impl Typed for HorizontalPodAutoscaler {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.min_replicas;
-        crate::replicas::validate("spec.minReplicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.minReplicas", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -122,7 +123,7 @@ impl Typed for HorizontalPodAutoscaler {
 
 fn default_rules(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
     const PERIOD: i32 = 15;
-    template::default_text(&mut rules.select_policy, "Max");
+    pod_spec::default_text(&mut rules.select_policy, "Max");
     if rules.policies.as_ref().is_none_or(Vec::is_empty) {
         let policy = |(type_, value): &(&str, i32)| HPAScalingPolicy {
             type_: (*type_).to_owned(),

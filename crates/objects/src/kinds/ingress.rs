@@ -8,7 +8,8 @@ use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend}
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, template, time};
+use crate::validation::{names, pod_spec};
+use crate::values::time;
 
 /// Ingress.
 pub static KIND: Kind = Kind {
@@ -163,7 +164,7 @@ fn validate_backend(backend: &IngressBackend, path: &str, errors: &mut Errors) {
     match (name, port.number.unwrap_or(0)) {
         ("", 0) => errors.required(format!("{path}.service.port"), "port name or number is required"),
         ("", number) => {
-            template::validate_port(number, format!("{path}.service.port.number"), errors);
+            pod_spec::validate_port(number, format!("{path}.service.port.number"), errors);
         }
         (name, 0) => {
             if let Err(message) = names::port_name(name) {

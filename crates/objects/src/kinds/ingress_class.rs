@@ -5,7 +5,8 @@ use k8s_openapi::api::networking::v1::IngressClass;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, template, time};
+use crate::validation::{names, pod_spec};
+use crate::values::time;
 
 /// IngressClass.
 pub static KIND: Kind = Kind {
@@ -35,7 +36,7 @@ impl Typed for IngressClass {
 
     fn set_defaults(&mut self) {
         if let Some(parameters) = self.spec.as_mut().and_then(|spec| spec.parameters.as_mut()) {
-            template::default_text(&mut parameters.scope, "Cluster");
+            pod_spec::default_text(&mut parameters.scope, "Cluster");
         }
     }
 

@@ -6,9 +6,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, PodFailurePolicy, SuccessPolicy};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
+use crate::Selector;
+use crate::domain::job;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{Selector, job, template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// Indexes are written down one by one in the status, so there is a limit (Kubernetes').
 const INDEXED_MAX: i32 = 100_000;
@@ -76,7 +79,7 @@ impl Typed for Job {
         validate_spec(spec, "spec", errors);
         match &spec.selector {
             None => errors.required("spec.selector", ""),
-            Some(selector) => template::validate_selector(selector, &spec.template, errors),
+            Some(selector) => pod_spec::validate_selector(selector, &spec.template, errors),
         }
         let uid = self.metadata.uid.as_deref().unwrap_or_default();
         let labels = spec.template.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
@@ -119,13 +122,13 @@ impl Typed for Job {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.as_ref().map(job::concurrent_pods);
-        crate::replicas::validate("spec.parallelism", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.parallelism", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();
-        let (containers, images) = template::shown_containers(spec.template.spec.as_ref());
+        let (containers, images) = pod_spec::shown_containers(spec.template.spec.as_ref());
         let succeeded = status.succeeded.unwrap_or(0);
         let completions = match (spec.completions, spec.parallelism) {
             (Some(completions), _) => format!("{succeeded}/{completions}"),
@@ -180,16 +183,16 @@ pub(super) fn default_spec(spec: &mut JobSpec) {
     let limit = if spec.backoff_limit_per_index.is_some() { i32::MAX } else { 6 };
     spec.backoff_limit.get_or_insert(limit);
     spec.suspend.get_or_insert(false);
-    template::default_text(&mut spec.completion_mode, "NonIndexed");
+    pod_spec::default_text(&mut spec.completion_mode, "NonIndexed");
     let replacement =
         if spec.pod_failure_policy.is_some() { "Failed" } else { "TerminatingOrFailed" };
-    template::default_text(&mut spec.pod_replacement_policy, replacement);
+    pod_spec::default_text(&mut spec.pod_replacement_policy, replacement);
     for rule in spec.pod_failure_policy.iter_mut().flat_map(|policy| &mut policy.rules) {
         for pattern in rule.on_pod_conditions.iter_mut().flatten() {
-            template::default_text(&mut pattern.status, "True");
+            pod_spec::default_text(&mut pattern.status, "True");
         }
     }
-    template::default_template(&mut spec.template);
+    pod_spec::default_template(&mut spec.template);
 }
 
 /// Checks a job's spec at `path`, but for its selector.
@@ -253,7 +256,7 @@ pub(super) fn validate_spec(spec: &JobSpec, path: &str, errors: &mut Errors) {
         validate_failure_policy(policy, spec.backoff_limit_per_index.is_some(), &path, errors);
     }
     let path = format!("{path}.template");
-    template::validate_pod_template(&spec.template, &path, &["OnFailure", "Never"], errors);
+    pod_spec::validate_pod_template(&spec.template, &path, &["OnFailure", "Never"], errors);
 }
 
 fn validate_failure_policy(

@@ -6,7 +6,8 @@ use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, time};
+use crate::validation::names;
+use crate::values::time;
 
 /// Lease.
 pub static KIND: Kind = Kind {

@@ -8,8 +8,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::quantity::Quantity;
-use crate::time;
+use crate::values::quantity::Quantity;
+use crate::values::time;
 
 /// LimitRange.
 pub static KIND: Kind = Kind {

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
 
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::time;
+use crate::values::time;
 
 /// Namespace.
 pub static KIND: Kind = Kind {

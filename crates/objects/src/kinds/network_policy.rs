@@ -5,9 +5,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{Selector, names, template, time};
+use crate::validation::{names, pod_spec};
+use crate::values::time;
 
 /// NetworkPolicy.
 pub static KIND: Kind = Kind {
@@ -42,7 +44,7 @@ impl Typed for NetworkPolicy {
         let inward = spec.ingress.iter_mut().flatten().map(|rule| &mut rule.ports);
         let outward = spec.egress.iter_mut().flatten().map(|rule| &mut rule.ports);
         for port in inward.chain(outward).flatten().flatten() {
-            template::default_text(&mut port.protocol, "TCP");
+            pod_spec::default_text(&mut port.protocol, "TCP");
         }
         if spec.policy_types.as_ref().is_none_or(Vec::is_empty) {
             let mut types = vec!["Ingress".to_owned()];
@@ -106,9 +108,9 @@ fn validate_port(port: &NetworkPolicyPort, path: &str, errors: &mut Errors) {
     errors.one_of(format!("{path}.protocol"), port.protocol.as_deref(), &["SCTP", "TCP", "UDP"]);
     match (&port.port, port.end_port) {
         (Some(IntOrString::Int(number)), end) => {
-            template::validate_port(*number, format!("{path}.port"), errors);
+            pod_spec::validate_port(*number, format!("{path}.port"), errors);
             if let Some(end) = end {
-                template::validate_port(end, format!("{path}.endPort"), errors);
+                pod_spec::validate_port(end, format!("{path}.endPort"), errors);
                 if end < *number {
                     let text = "must be greater than or equal to `port`";
                     errors.invalid(format!("{path}.endPort"), end, text);

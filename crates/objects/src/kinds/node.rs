@@ -3,9 +3,11 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
+use crate::domain::node;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, node, time};
+use crate::validation::names;
+use crate::values::time;
 
 /// Node.
 pub static KIND: Kind = Kind {

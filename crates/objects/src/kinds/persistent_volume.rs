@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::PersistentVolume;
 use super::persistent_volume_claim::{shown_modes, validate_modes, validate_size};
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// PersistentVolume.
 pub static KIND: Kind = Kind {
@@ -43,10 +44,10 @@ impl Typed for PersistentVolume {
 
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
-        template::default_text(&mut spec.volume_mode, "Filesystem");
-        template::default_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
+        pod_spec::default_text(&mut spec.volume_mode, "Filesystem");
+        pod_spec::default_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
         let status = self.status.get_or_insert_default();
-        template::default_text(&mut status.phase, "Pending");
+        pod_spec::default_text(&mut status.phase, "Pending");
     }
 
     fn validate(&self, errors: &mut Errors) {

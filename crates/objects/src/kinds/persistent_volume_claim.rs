@@ -5,8 +5,10 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::quantity::Quantity;
-use crate::{semantic, template, time};
+use crate::semantic;
+use crate::validation::pod_spec;
+use crate::values::quantity::Quantity;
+use crate::values::time;
 
 /// PersistentVolumeClaim.
 pub static KIND: Kind = Kind {
@@ -41,9 +43,9 @@ impl Typed for PersistentVolumeClaim {
 
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
-        template::default_text(&mut spec.volume_mode, "Filesystem");
+        pod_spec::default_text(&mut spec.volume_mode, "Filesystem");
         let status = self.status.get_or_insert_default();
-        template::default_text(&mut status.phase, "Pending");
+        pod_spec::default_text(&mut status.phase, "Pending");
     }
 
     fn validate(&self, errors: &mut Errors) {

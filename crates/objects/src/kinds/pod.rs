@@ -7,9 +7,12 @@ use k8s_openapi::api::core::v1::{Affinity, Container, NodeAffinity, NodeSelector
 use serde::Serialize;
 use serde_json::json;
 
+use crate::domain::pod;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{pod, semantic, template, time};
+use crate::semantic;
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// Pod.
 pub static KIND: Kind = Kind {
@@ -61,13 +64,13 @@ impl Typed for Pod {
 
     fn set_defaults(&mut self) {
         if let Some(spec) = &mut self.spec {
-            template::default_spec(spec);
-            template::request_limits(spec);
+            pod_spec::default_spec(spec);
+            pod_spec::request_limits(spec);
             // No tolerations for nodes that fail, as Kubernetes adds them: how long such pods
             // stay is the leader's setting, and much shorter than 300 s.
         }
         let status = self.status.get_or_insert_default();
-        template::default_text(&mut status.phase, "Pending");
+        pod_spec::default_text(&mut status.phase, "Pending");
         let class = || self.spec.as_ref().map_or("BestEffort", pod::qos_class).to_owned();
         status.qos_class.get_or_insert_with(class);
     }
@@ -75,7 +78,7 @@ impl Typed for Pod {
     fn validate(&self, errors: &mut Errors) {
         match &self.spec {
             None => errors.required("spec.containers", ""),
-            Some(spec) => template::validate_spec(spec, "spec", errors),
+            Some(spec) => pod_spec::validate_spec(spec, "spec", errors),
         }
     }
 

@@ -6,7 +6,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// PodDisruptionBudget.
 pub static KIND: Kind = Kind {
@@ -44,8 +45,8 @@ impl Typed for PodDisruptionBudget {
             let text = "minAvailable and maxUnavailable cannot be both set";
             errors.invalid("spec", "", text);
         }
-        template::validate_amount(spec.min_available.as_ref(), "spec.minAvailable", errors);
-        template::validate_amount(spec.max_unavailable.as_ref(), "spec.maxUnavailable", errors);
+        pod_spec::validate_amount(spec.min_available.as_ref(), "spec.minAvailable", errors);
+        pod_spec::validate_amount(spec.max_unavailable.as_ref(), "spec.maxUnavailable", errors);
         if let Some(selector) = &spec.selector {
             crate::selector::validate(selector, "spec.selector", errors);
         }

@@ -3,9 +3,10 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PodTemplate;
 
+use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{Selector, template};
+use crate::validation::pod_spec;
 
 /// PodTemplate.
 pub static KIND: Kind = Kind {
@@ -35,16 +36,16 @@ impl Typed for PodTemplate {
 
     fn set_defaults(&mut self) {
         if let Some(spec) = self.template.as_mut().and_then(|template| template.spec.as_mut()) {
-            template::default_spec(spec);
+            pod_spec::default_spec(spec);
         }
     }
 
     fn validate(&self, errors: &mut Errors) {
         let template = self.template.clone().unwrap_or_default();
         let labels = template.metadata.as_ref().and_then(|meta| meta.labels.as_ref());
-        crate::meta::validate_labels(labels, "template.metadata.labels", errors);
+        crate::validation::meta::validate_labels(labels, "template.metadata.labels", errors);
         match &template.spec {
-            Some(spec) => template::validate_spec(spec, "template.spec", errors),
+            Some(spec) => pod_spec::validate_spec(spec, "template.spec", errors),
             None => errors.required("template.spec.containers", ""),
         }
     }

@@ -5,7 +5,8 @@ use k8s_openapi::api::scheduling::v1::PriorityClass;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// Higher priorities are reserved for the system classes.
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;
@@ -39,7 +40,7 @@ impl Typed for PriorityClass {
     }
 
     fn set_defaults(&mut self) {
-        template::default_text(&mut self.preemption_policy, "PreemptLowerPriority");
+        pod_spec::default_text(&mut self.preemption_policy, "PreemptLowerPriority");
     }
 
     fn validate(&self, errors: &mut Errors) {

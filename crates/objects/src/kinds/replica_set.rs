@@ -3,9 +3,11 @@
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
+use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
-use crate::{Selector, template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// ReplicaSet.
 pub static KIND: Kind = Kind {
@@ -43,7 +45,7 @@ impl Typed for ReplicaSet {
         let spec = &mut self.spec;
         spec.replicas.get_or_insert(1);
         if let Some(template) = &mut spec.template {
-            template::default_template(template);
+            pod_spec::default_template(template);
         }
     }
 
@@ -52,7 +54,7 @@ impl Typed for ReplicaSet {
         errors.non_negative("spec.replicas", spec.replicas.map(i64::from));
         errors.non_negative("spec.minReadySeconds", spec.min_ready_seconds.map(i64::from));
         match &spec.template {
-            Some(template) => template::validate_template(&spec.selector, template, errors),
+            Some(template) => pod_spec::validate_template(&spec.selector, template, errors),
             None => errors.required("spec.template", ""),
         }
     }
@@ -63,7 +65,7 @@ impl Typed for ReplicaSet {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.replicas;
-        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -71,7 +73,7 @@ impl Typed for ReplicaSet {
         let desired = self.spec.replicas.unwrap_or(1);
         let template = self.spec.template.as_ref();
         let pod = template.and_then(|template| template.spec.as_ref());
-        let (containers, images) = template::shown_containers(pod);
+        let (containers, images) = pod_spec::shown_containers(pod);
         let selector = Selector::from_label_selector(&self.spec.selector).ok();
         vec![
             self.metadata.name.clone().unwrap_or_default(),

@@ -7,9 +7,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
+use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{Selector, template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// ReplicationController.
 pub static KIND: Kind = Kind {
@@ -54,7 +56,7 @@ impl Typed for ReplicationController {
             spec.selector = labels;
         }
         if let Some(pod) = &mut template.spec {
-            template::default_spec(pod);
+            pod_spec::default_spec(pod);
         }
     }
 
@@ -64,14 +66,14 @@ impl Typed for ReplicationController {
         errors.non_negative("spec.minReadySeconds", spec.min_ready_seconds.map(i64::from));
         let selector = LabelSelector { match_labels: spec.selector, ..LabelSelector::default() };
         match &spec.template {
-            Some(template) => template::validate_template(&selector, template, errors),
+            Some(template) => pod_spec::validate_template(&selector, template, errors),
             None => errors.required("spec.template", ""),
         }
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.as_ref()?.replicas;
-        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

@@ -5,8 +5,8 @@ use k8s_openapi::api::core::v1::ResourceQuota;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::quantity::Quantity;
-use crate::time;
+use crate::values::quantity::Quantity;
+use crate::values::time;
 
 /// ResourceQuota.
 pub static KIND: Kind = Kind {

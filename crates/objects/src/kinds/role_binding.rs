@@ -5,7 +5,7 @@ use k8s_openapi::api::rbac::v1::RoleBinding;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::rbac;
+use crate::validation::rbac;
 
 /// RoleBinding.
 pub static KIND: Kind = Kind {

@@ -6,7 +6,8 @@ use k8s_openapi::api::core::v1::Secret;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, time};
+use crate::validation::names;
+use crate::values::time;
 
 /// Secret.
 pub static KIND: Kind = Kind {
@@ -35,7 +36,7 @@ impl Typed for Secret {
     }
 
     fn set_defaults(&mut self) {
-        crate::template::default_text(&mut self.type_, "Opaque");
+        crate::validation::pod_spec::default_text(&mut self.type_, "Opaque");
         // Kubernetes' convenience for writing: it is never stored.
         if let Some(plain) = self.string_data.take() {
             let data = self.data.get_or_insert_default();

@@ -9,7 +9,8 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, template, time};
+use crate::validation::{names, pod_spec};
+use crate::values::time;
 
 /// Service.
 pub static KIND: Kind = Kind {
@@ -42,11 +43,11 @@ impl Typed for Service {
 
     fn set_defaults(&mut self) {
         let Some(spec) = &mut self.spec else { return };
-        template::default_text(&mut spec.type_, "ClusterIP");
-        template::default_text(&mut spec.session_affinity, "None");
+        pod_spec::default_text(&mut spec.type_, "ClusterIP");
+        pod_spec::default_text(&mut spec.session_affinity, "None");
         let external = spec.type_.as_deref() == Some("ExternalName");
         for port in spec.ports.iter_mut().flatten() {
-            template::default_text(&mut port.protocol, "TCP");
+            pod_spec::default_text(&mut port.protocol, "TCP");
             // Clients that send protobuf cannot leave it out.
             let unset = [IntOrString::Int(0), IntOrString::String(String::new())];
             if port.target_port.as_ref().is_none_or(|target| unset.contains(target)) {
@@ -56,11 +57,11 @@ impl Typed for Service {
         if external {
             return;
         }
-        template::default_text(&mut spec.internal_traffic_policy, "Cluster");
+        pod_spec::default_text(&mut spec.internal_traffic_policy, "Cluster");
         spec.ip_families.get_or_insert_with(|| vec!["IPv4".into()]);
-        template::default_text(&mut spec.ip_family_policy, "SingleStack");
+        pod_spec::default_text(&mut spec.ip_family_policy, "SingleStack");
         if matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer")) {
-            template::default_text(&mut spec.external_traffic_policy, "Cluster");
+            pod_spec::default_text(&mut spec.external_traffic_policy, "Cluster");
         }
     }
 
@@ -79,7 +80,7 @@ impl Typed for Service {
             spec.session_affinity.as_deref(),
             &["ClientIP", "None"],
         );
-        crate::meta::validate_labels(spec.selector.as_ref(), "spec.selector", errors);
+        crate::validation::meta::validate_labels(spec.selector.as_ref(), "spec.selector", errors);
         let external = spec.type_.as_deref() == Some("ExternalName");
         let headless = spec.cluster_ip.as_deref() == Some("None");
         if external && spec.external_name.as_deref().unwrap_or_default().is_empty() {
@@ -155,7 +156,7 @@ fn validate_ports(ports: &[ServicePort], service_type: &str, errors: &mut Errors
                 errors.push(FieldError::duplicate(format!("{path}.name"), name));
             }
         }
-        template::validate_port(port.port, format!("{path}.port"), errors);
+        pod_spec::validate_port(port.port, format!("{path}.port"), errors);
         errors.one_of(
             format!("{path}.protocol"),
             port.protocol.as_deref(),
@@ -166,7 +167,7 @@ fn validate_ports(ports: &[ServicePort], service_type: &str, errors: &mut Errors
         }
         match &port.target_port {
             Some(IntOrString::Int(number)) => {
-                template::validate_port(*number, format!("{path}.targetPort"), errors);
+                pod_spec::validate_port(*number, format!("{path}.targetPort"), errors);
             }
             Some(IntOrString::String(name)) => {
                 if let Err(message) = names::port_name(name) {

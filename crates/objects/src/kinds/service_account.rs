@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServiceAccount;
 
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::time;
+use crate::values::time;
 
 /// ServiceAccount.
 pub static KIND: Kind = Kind {

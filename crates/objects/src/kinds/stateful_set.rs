@@ -5,7 +5,9 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetUpdateStrategy};
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
-use crate::{semantic, template, time};
+use crate::semantic;
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// StatefulSet.
 pub static KIND: Kind = Kind {
@@ -40,16 +42,16 @@ impl Typed for StatefulSet {
         let spec = &mut self.spec;
         spec.replicas.get_or_insert(1);
         spec.revision_history_limit.get_or_insert(10);
-        template::default_text(&mut spec.pod_management_policy, "OrderedReady");
+        pod_spec::default_text(&mut spec.pod_management_policy, "OrderedReady");
         let strategy = spec.update_strategy.get_or_insert_default();
-        template::default_text(&mut strategy.type_, "RollingUpdate");
+        pod_spec::default_text(&mut strategy.type_, "RollingUpdate");
         if strategy.type_.as_deref() == Some("RollingUpdate") {
             strategy.rolling_update.get_or_insert_default().partition.get_or_insert(0);
         }
         let retention = spec.persistent_volume_claim_retention_policy.get_or_insert_default();
-        template::default_text(&mut retention.when_deleted, "Retain");
-        template::default_text(&mut retention.when_scaled, "Retain");
-        template::default_template(&mut spec.template);
+        pod_spec::default_text(&mut retention.when_deleted, "Retain");
+        pod_spec::default_text(&mut retention.when_scaled, "Retain");
+        pod_spec::default_template(&mut spec.template);
         for claim in spec.volume_claim_templates.iter_mut().flatten() {
             claim.set_defaults();
         }
@@ -81,14 +83,14 @@ impl Typed for StatefulSet {
         for (index, claim) in claims.iter().enumerate() {
             let path = format!("spec.volumeClaimTemplates[{index}]");
             let name = claim.metadata.name.as_deref().unwrap_or_default();
-            template::label_name(name, &format!("{path}.metadata.name"), errors);
+            pod_spec::label_name(name, &format!("{path}.metadata.name"), errors);
             if !name.is_empty() && !names.insert(name.to_owned()) {
                 errors.push(FieldError::duplicate(format!("{path}.metadata.name"), name));
             }
             super::persistent_volume_claim::validate_spec(claim, &format!("{path}.spec"), errors);
         }
         // Their volumes come with the pod, so the template's containers may mount them.
-        template::validate_template_with(&spec.selector, &spec.template, &names, errors);
+        pod_spec::validate_template_with(&spec.selector, &spec.template, &names, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
@@ -114,12 +116,12 @@ impl Typed for StatefulSet {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.replicas;
-        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let ready = self.status.as_ref().and_then(|status| status.ready_replicas).unwrap_or(0);
-        let (containers, images) = template::shown_containers(self.spec.template.spec.as_ref());
+        let (containers, images) = pod_spec::shown_containers(self.spec.template.spec.as_ref());
         vec![
             self.metadata.name.clone().unwrap_or_default(),
             format!("{ready}/{}", self.spec.replicas.unwrap_or(1)),
@@ -142,7 +144,7 @@ fn validate_strategy(strategy: Option<&StatefulSetUpdateStrategy>, errors: &mut 
     }
     errors.non_negative(format!("{path}.partition"), rolling.partition.map(i64::from));
     let path = format!("{path}.maxUnavailable");
-    if template::validate_amount(rolling.max_unavailable.as_ref(), &path, errors) == Some(0) {
+    if pod_spec::validate_amount(rolling.max_unavailable.as_ref(), &path, errors) == Some(0) {
         errors.invalid(path, 0, "cannot be 0");
     }
 }

@@ -3,9 +3,11 @@
 use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::StorageClass;
 
+use crate::domain::storage;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{storage, template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// StorageClass.
 pub static KIND: Kind = Kind {
@@ -36,8 +38,8 @@ impl Typed for StorageClass {
     }
 
     fn set_defaults(&mut self) {
-        template::default_text(&mut self.reclaim_policy, "Delete");
-        template::default_text(&mut self.volume_binding_mode, "Immediate");
+        pod_spec::default_text(&mut self.reclaim_policy, "Delete");
+        pod_spec::default_text(&mut self.volume_binding_mode, "Immediate");
     }
 
     fn validate(&self, errors: &mut Errors) {

@@ -1,0 +1,9 @@
+//! Domain logic: pure functions on pods, nodes, Jobs, volumes and join tokens that the API server,
+//! the scheduler, controllers and agents share.
+
+pub mod affinity;
+pub mod bootstrap_token;
+pub mod job;
+pub mod node;
+pub mod pod;
+pub mod storage;

@@ -1,0 +1,405 @@
+//! Watch cache: an in-memory copy of every object that this master has applied, with a ring buffer
+//! of recent changes per kind.
+
+pub(crate) mod indexer;
+pub(crate) mod pending_writes;
+mod prefetch;
+pub(crate) mod reflector;
+pub(crate) mod watcher;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::RwLock;
+use quorate_objects::{Kind, kinds};
+use tokio::sync::watch;
+
+use self::indexer::View;
+use crate::error::RegistryError;
+use crate::object::{Object, ObjectKey};
+
+/// What happened to an object.
+#[derive(Clone, Debug)]
+pub(crate) struct Change {
+    /// Counts changes of all kinds; cursors of watchers point at it.
+    pub seq: u64,
+    /// The revision of the change.
+    pub revision: u64,
+    /// Before; `None` when it was created.
+    pub old: Option<Arc<Object>>,
+    /// After; `None` when it was deleted.
+    pub new: Option<Arc<Object>>,
+}
+
+/// A change that happened before the initial list.
+pub(crate) struct HistoricChange {
+    pub kind: &'static Kind,
+    pub revision: u64,
+    pub old: Option<Arc<Object>>,
+    pub new: Option<Arc<Object>>,
+}
+
+/// The last changes of one kind.
+#[derive(Default)]
+struct Ring {
+    changes: VecDeque<Change>,
+    /// Changes up to this revision may be missing.
+    floor: u64,
+    /// The number of the last change that is missing.
+    floor_seq: u64,
+}
+
+#[derive(Default)]
+struct State {
+    view: View,
+    rings: HashMap<&'static Kind, Ring>,
+    seq: u64,
+    synced: bool,
+}
+
+/// Every object, as of the revision that this master has applied (a moment ago).
+///
+/// Reads lock for as long as they run and never wait for the network.
+pub struct Cache {
+    state: RwLock<State>,
+    revision: watch::Sender<u64>,
+    /// How many wait for a revision: it may have changed no object, so only who asks is told of it.
+    waiting: watch::Sender<usize>,
+    capacity: usize,
+}
+
+/// Counts one task as waiting for a revision, until dropped.
+struct WaiterGuard<'c>(&'c watch::Sender<usize>);
+
+impl<'c> WaiterGuard<'c> {
+    fn count(waiting: &'c watch::Sender<usize>) -> Self {
+        waiting.send_if_modified(|waiting| {
+            *waiting += 1;
+            *waiting == 1
+        });
+        Self(waiting)
+    }
+}
+
+impl Drop for WaiterGuard<'_> {
+    fn drop(&mut self) {
+        self.0.send_if_modified(|waiting| {
+            *waiting -= 1;
+            false
+        });
+    }
+}
+
+impl Cache {
+    pub(crate) fn new(capacity: usize) -> Self {
+        let (revision, waiting) = (watch::Sender::new(0), watch::Sender::new(0));
+        Self { state: RwLock::default(), revision, waiting, capacity }
+    }
+
+    /// How many changes of a kind are kept.
+    pub(crate) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
+    /// One object; `namespace` is ignored for kinds without.
+    #[must_use]
+    pub fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Object>> {
+        self.state.read().view.get(kind, namespace, name).cloned()
+    }
+
+    /// All objects of a kind (in one namespace), in order of namespace and name.
+    #[must_use]
+    pub fn list(&self, kind: &'static Kind, namespace: Option<&str>) -> Vec<Arc<Object>> {
+        self.state.read().view.iter(kind, namespace).cloned().collect()
+    }
+
+    /// The objects with an owner reference to `uid`.
+    #[must_use]
+    pub fn by_owner(&self, uid: &str) -> Vec<Arc<Object>> {
+        self.state.read().view.by_owner(uid).cloned().collect()
+    }
+
+    /// The pods bound to a node.
+    #[must_use]
+    pub fn pods_on(&self, node: &str) -> Vec<Arc<Object>> {
+        self.state.read().view.pods_on(node).cloned().collect()
+    }
+
+    /// The pods of a namespace that no controller owns.
+    #[must_use]
+    pub fn orphan_pods(&self, namespace: &str) -> Vec<Arc<Object>> {
+        self.state.read().view.orphan_pods(namespace).cloned().collect()
+    }
+
+    /// The names of the nodes that do not answer ([`quorate_objects::node::is_lost`]).
+    #[must_use]
+    pub fn lost_nodes(&self) -> BTreeSet<String> {
+        self.state.read().view.lost_nodes.clone()
+    }
+
+    /// Several reads at one revision. Keep it short: writers wait meanwhile.
+    pub fn read<T>(&self, reader: impl FnOnce(&View) -> T) -> T {
+        reader(&self.state.read().view)
+    }
+
+    /// Everything up to this revision is here.
+    #[must_use]
+    pub fn revision(&self) -> u64 {
+        self.state.read().view.revision
+    }
+
+    /// Has the first list been read?
+    #[must_use]
+    pub fn synced(&self) -> bool {
+        self.state.read().synced
+    }
+
+    /// How many wait for a revision that is not here yet.
+    pub(crate) fn waiting(&self) -> watch::Receiver<usize> {
+        self.waiting.subscribe()
+    }
+
+    /// The revision, as it grows.
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<u64> {
+        self.revision.subscribe()
+    }
+
+    /// Waits until everything up to `revision` is here.
+    ///
+    /// # Errors
+    /// [`RegistryError::Timeout`]
+    pub async fn wait(&self, revision: u64, timeout: Duration) -> Result<(), RegistryError> {
+        let mut receiver = self.revision.subscribe();
+        let reached = |seen: &u64| *seen >= revision.max(1);
+        if reached(&receiver.borrow()) {
+            return Ok(());
+        }
+        let _waits = WaiterGuard::count(&self.waiting);
+        let wait = receiver.wait_for(reached);
+        match tokio::time::timeout(timeout, wait).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(RegistryError::Unavailable {
+                reason: "the master is shutting down".into(),
+                leader: None,
+            }),
+            Err(_) => Err(RegistryError::Timeout(format!(
+                "this master's cache has not reached revision {revision} (it is at {})",
+                self.revision()
+            ))),
+        }
+    }
+
+    /// Takes the first list, as of `revision`, and the changes that led to it: all after `floor`.
+    pub(crate) fn begin(
+        &self,
+        revision: u64,
+        list: BTreeMap<ObjectKey, Arc<Object>>,
+        floor: u64,
+        history: Vec<HistoricChange>,
+    ) {
+        let mut state = self.state.write();
+        for kind in kinds() {
+            state.rings.entry(kind).or_default().floor = floor;
+        }
+        for (key, object) in list {
+            state.view.replace(&key, Some(object));
+        }
+        for HistoricChange { kind, revision, old, new } in history {
+            state.record(kind, revision, (old, new), self.capacity);
+        }
+        state.synced = true;
+        state.view.revision = revision;
+        drop(state);
+        self.revision.send_replace(revision);
+    }
+
+    /// Applies changes of whole revisions, up to `revision`.
+    pub(crate) fn apply(
+        &self,
+        revision: u64,
+        changes: impl IntoIterator<Item = (ObjectKey, u64, Option<Arc<Object>>)>,
+    ) {
+        let mut state = self.state.write();
+        for (key, at, new) in changes {
+            state.apply_one(&key, at, new, self.capacity);
+            if *key.kind == kinds::CUSTOM_RESOURCE_DEFINITION {
+                state.view.refresh_custom_resources(&key.name);
+            }
+        }
+        state.view.revision = state.view.revision.max(revision);
+        let revision = state.view.revision;
+        drop(state);
+        self.revision.send_replace(revision);
+    }
+
+    /// Replaces everything by the list at `revision`; watchers see the differences. What was
+    /// deleted and made anew under its name is another object, and they see both.
+    pub(crate) fn reset(&self, revision: u64, list: BTreeMap<ObjectKey, Arc<Object>>) {
+        let mut state = self.state.write();
+        let gone: Vec<_> =
+            state.view.keys().into_iter().filter(|key| !list.contains_key(key)).collect();
+        for key in gone {
+            state.apply_one(&key, revision, None, self.capacity);
+        }
+        for (key, object) in list {
+            match state.view.get(key.kind, &key.namespace, &key.name) {
+                Some(old) if *old == object => continue,
+                Some(old) if old.uid() != object.uid() => {
+                    state.apply_one(&key, revision, None, self.capacity);
+                }
+                _ => {}
+            }
+            state.apply_one(&key, revision, Some(object), self.capacity);
+        }
+        state.view.revision = revision;
+        drop(state);
+        self.revision.send_replace(revision);
+    }
+
+    /// All objects of a kind (in one namespace) in order of namespace and name, as they are, or
+    /// as they were at a revision: the newest state with the later changes taken back.
+    pub(crate) fn objects_at(
+        &self,
+        kind: &'static Kind,
+        namespace: Option<&str>,
+        revision: Option<u64>,
+    ) -> Result<(Vec<Arc<Object>>, u64), RegistryError> {
+        let state = self.state.read();
+        let newest = state.view.revision;
+        let revision = revision.unwrap_or(newest);
+        let mut before = BTreeMap::new();
+        if let Some(ring) = state.rings.get(kind) {
+            if revision < ring.floor {
+                return Err(RegistryError::Gone { requested: revision, oldest: ring.floor });
+            }
+            let start = ring.changes.partition_point(|change| change.revision <= revision);
+            for Change { old, new, .. } in ring.changes.range(start..) {
+                // The first change after the revision knows what was there.
+                if let Some(object) = old.as_ref().or(new.as_ref()) {
+                    before.entry((object.namespace(), object.name())).or_insert(old.as_ref());
+                }
+            }
+        }
+        let then = |object| match before.get(&place(object)) {
+            None => Some(Arc::clone(object)),
+            Some(old) => old.cloned(),
+        };
+        let mut list: Vec<_> = state.view.iter(kind, namespace).filter_map(then).collect();
+        let here = namespace.filter(|ns| kind.namespaced && !ns.is_empty());
+        let deleted = before.values().flatten().filter(|old| {
+            here.is_none_or(|ns| ns == old.namespace())
+                && state.view.get(kind, old.namespace(), old.name()).is_none()
+        });
+        let length = list.len();
+        list.extend(deleted.map(|old| Arc::clone(old)));
+        if list.len() > length {
+            list.sort_unstable_by(|a, b| place(a).cmp(&place(b)));
+        }
+        Ok((list, revision))
+    }
+
+    /// All objects that match, with the cursor from which changes follow without a gap.
+    pub(crate) fn list_and_cursor(
+        &self,
+        kind: Option<&'static Kind>,
+        namespace: Option<&str>,
+    ) -> (Vec<Arc<Object>>, u64, u64) {
+        let state = self.state.read();
+        let wanted = kinds().into_iter().filter(|k| kind.is_none_or(|kind| kind == *k));
+        let list = wanted.flat_map(|k| state.view.iter(k, namespace)).cloned().collect();
+        (list, state.view.revision, state.seq)
+    }
+
+    /// Are there changes after this number?
+    pub(crate) fn list_is_behind(&self, seq: u64) -> bool {
+        self.state.read().seq > seq
+    }
+
+    /// Up to `limit` changes after the cursor, in order, with the revision up to which nothing
+    /// is missing then.
+    pub(crate) fn changes(
+        &self,
+        kind: Option<&'static Kind>,
+        cursor: Cursor,
+        limit: usize,
+    ) -> Result<(Vec<Change>, u64, u64), RegistryError> {
+        let state = self.state.read();
+        let mut found = Vec::new();
+        for (ring_kind, ring) in &state.rings {
+            if kind.is_some_and(|kind| kind != *ring_kind) {
+                continue;
+            }
+            let behind = match cursor {
+                Cursor::After(revision) => revision < ring.floor,
+                Cursor::Seq(seq, _) => seq < ring.floor_seq,
+            };
+            if behind {
+                let requested = match cursor {
+                    Cursor::After(revision) | Cursor::Seq(_, revision) => revision,
+                };
+                return Err(RegistryError::Gone { requested, oldest: ring.floor });
+            }
+            let start = ring.changes.partition_point(|change| match cursor {
+                Cursor::After(revision) => change.revision <= revision,
+                Cursor::Seq(seq, _) => change.seq <= seq,
+            });
+            found.extend(ring.changes.range(start..).take(limit).cloned());
+        }
+        found.sort_unstable_by_key(|change| change.seq);
+        if found.len() > limit {
+            found.truncate(limit);
+        }
+        let (seq, revision) = match found.last() {
+            // There may be more behind a full answer.
+            Some(last) if found.len() == limit => (last.seq, last.revision.saturating_sub(1)),
+            _ => (state.seq, state.view.revision),
+        };
+        Ok((found, seq, revision))
+    }
+}
+
+fn place(object: &Arc<Object>) -> (&str, &str) {
+    (object.namespace(), object.name())
+}
+
+/// How far a watcher has come.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Cursor {
+    /// Wants what comes after this revision.
+    After(u64),
+    /// Has seen the changes up to this number, and everything up to this revision.
+    Seq(u64, u64),
+}
+
+impl State {
+    fn apply_one(&mut self, key: &ObjectKey, revision: u64, new: Option<Arc<Object>>, cap: usize) {
+        let old = self.view.replace(key, new.clone());
+        if old.is_some() || new.is_some() {
+            self.record(key.kind, revision, (old, new), cap);
+        }
+    }
+
+    fn record(
+        &mut self,
+        kind: &'static Kind,
+        revision: u64,
+        (old, new): (Option<Arc<Object>>, Option<Arc<Object>>),
+        cap: usize,
+    ) {
+        self.seq += 1;
+        let ring = self.rings.entry(kind).or_default();
+        if ring.changes.len() >= cap.max(1)
+            && let Some(lost) = ring.changes.pop_front()
+        {
+            ring.floor = ring.floor.max(lost.revision);
+            ring.floor_seq = lost.seq;
+        }
+        ring.changes.push_back(Change { seq: self.seq, revision, old, new });
+    }
+}
+
+#[cfg(test)]
+#[path = "cache_test.rs"]
+mod tests;

@@ -1,0 +1,68 @@
+//! Pending writes: keeps the parsed metadata of in-flight writes, so that the cache need not parse
+//! it again when the store reports the change.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+
+use crate::object::partial_decode::ScannedObject;
+
+/// Limit on pending entries; when it is reached, all are dropped.
+const MAX_ENTRIES: usize = 16 * 1024;
+
+/// The JSON being written, its parsed metadata, and the decoded pod if available.
+type PendingWrite = (Bytes, Arc<ScannedObject>, Option<Arc<Pod>>);
+
+/// Parsed metadata of in-flight writes, by store key.
+#[derive(Default)]
+pub(crate) struct PendingWrites(Mutex<HashMap<Bytes, PendingWrite>>);
+
+impl PendingWrites {
+    /// Before it is proposed.
+    pub fn note(&self, key: Bytes, text: Bytes, seen: Arc<ScannedObject>, pod: Option<Arc<Pod>>) {
+        let mut entries = self.0.lock();
+        if entries.len() >= MAX_ENTRIES {
+            // Of changes that were read in a list, not followed.
+            entries.clear();
+        }
+        entries.insert(key, (text, seen, pod));
+    }
+
+    /// When it has come, or never will.
+    pub fn take(&self, key: &[u8], text: &[u8]) -> Option<(ScannedObject, Option<Arc<Pod>>)> {
+        let mut entries = self.0.lock();
+        if entries.get(key).is_none_or(|(noted, ..)| *noted != text) {
+            return None;
+        }
+        let (_, seen, pod) = entries.remove(key)?;
+        drop(entries);
+        Some((Arc::try_unwrap(seen).unwrap_or_else(|shared| ScannedObject::clone(&shared)), pod))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_objects::kinds;
+
+    use super::*;
+    use crate::object::scan_metadata;
+
+    #[test]
+    fn only_the_very_text_is_taken_and_only_once() {
+        let pending_writes = PendingWrites::default();
+        let text = Bytes::from_static(br#"{"metadata":{"name":"a"}}"#);
+        let seen = Arc::new(scan_metadata(&kinds::CONFIG_MAP, &text).unwrap());
+        pending_writes.note(Bytes::from_static(b"k"), text.clone(), seen, None);
+        assert!(pending_writes.take(b"other", &text).is_none());
+        assert!(
+            pending_writes.take(b"k", br#"{"metadata":{"name":"b"}}"#).is_none(),
+            "another's write"
+        );
+        let (taken, _) = pending_writes.take(b"k", &text).unwrap();
+        assert_eq!(taken.meta.name.as_deref(), Some("a"));
+        assert!(pending_writes.take(b"k", &text).is_none());
+    }
+}

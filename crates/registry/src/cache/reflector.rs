@@ -1,0 +1,263 @@
+//! Reflector: the task that keeps the cache in sync by listing and then watching the store.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use quorate_objects::{custom, kinds};
+use quorate_store::{
+    Consistency, Event, EventType, KeyRange, KeyValue, RangeRequest, SharedStore, StoreError,
+    WatchRequest,
+};
+use tokio_util::sync::CancellationToken;
+
+use crate::cache::pending_writes::PendingWrites;
+use crate::cache::prefetch::Prefetcher;
+use crate::cache::{Cache, HistoricChange};
+use crate::object::partial_decode::ScannedObject;
+use crate::object::{Object, ObjectKey, PREFIX};
+
+/// Minimum number of keys per page of a list.
+const MIN_PAGE_SIZE: u64 = 1000;
+/// Limit on the pages after the first, because the store counts all remaining keys for each page.
+const MAX_PAGES: u64 = 8;
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs until cancelled. Failures are logged and retried: reads of the cache then time out.
+pub(crate) async fn run(
+    store: SharedStore,
+    cache: Arc<Cache>,
+    pending_writes: Arc<PendingWrites>,
+    cancel: CancellationToken,
+) {
+    let prefetcher = Prefetcher::start(cancel.clone());
+    let mut listed = false;
+    loop {
+        let step = async {
+            if !listed {
+                relist(&store, &cache, &prefetcher).await?;
+                listed = true;
+            }
+            follow(&store, &cache, &pending_writes, &prefetcher).await
+        };
+        let result = tokio::select! {
+            () = cancel.cancelled() => return,
+            result = step => result,
+        };
+        if let Err(error) = result {
+            if matches!(error, StoreError::Compacted(_)) {
+                listed = false;
+            }
+            tracing::warn!(%error, "failed to sync the watch cache from the store; retrying");
+        }
+        tokio::select! {
+            () = cancel.cancelled() => return,
+            () = tokio::time::sleep(RETRY_INTERVAL) => {}
+        }
+    }
+}
+
+async fn relist(
+    store: &SharedStore,
+    cache: &Cache,
+    prefetcher: &Prefetcher,
+) -> Result<(), StoreError> {
+    load_crds(store).await?;
+    let everything = KeyRange::prefix(PREFIX);
+    let mut request = RangeRequest { limit: MIN_PAGE_SIZE, ..RangeRequest::new(everything) };
+    let mut list = BTreeMap::new();
+    loop {
+        // The first page fixes the revision of the others.
+        let page = store.range(request.clone(), Consistency::Serializable).await?;
+        if request.revision == 0 {
+            request.revision = page.revision;
+            request.limit = MIN_PAGE_SIZE.max(page.count / MAX_PAGES);
+        }
+        for kv in &page.kvs {
+            if let Some((key, object)) = decode(&kv.key, &kv.value, kv.mod_revision) {
+                prefetcher.note(&object);
+                list.insert(key, object);
+            }
+        }
+        let Some(last) = page.kvs.last().filter(|_| page.more) else { break };
+        let next = [last.key.as_ref(), &[0]].concat();
+        request.range.key = Bytes::from(next);
+    }
+    if !cache.synced() {
+        let (floor, history) = history(store, &list, request.revision, cache.capacity()).await?;
+        cache.begin(request.revision, list, floor, history);
+        return Ok(());
+    }
+    for old in cache.list(&kinds::CUSTOM_RESOURCE_DEFINITION, None) {
+        if !list.contains_key(&old.key()) {
+            custom::unregister(old.name());
+        }
+    }
+    cache.reset(request.revision, list);
+    Ok(())
+}
+
+/// The changes that led to the first list, and the revision after which they begin: as many as the
+/// cache keeps, as far as the store still has them. So whoever has watched another master, or this
+/// one before it was started again, goes on where it was.
+async fn history(
+    store: &SharedStore,
+    list: &BTreeMap<ObjectKey, Arc<Object>>,
+    revision: u64,
+    capacity: usize,
+) -> Result<(u64, Vec<HistoricChange>), StoreError> {
+    let oldest = revision.saturating_sub(u64::try_from(capacity).unwrap_or(u64::MAX));
+    let floor = oldest.max(store.status().compact_revision).min(revision);
+    let mut watcher = store.watch(WatchRequest {
+        range: KeyRange::prefix(PREFIX),
+        start_revision: floor + 1,
+        prev_kv: true,
+        ..WatchRequest::default()
+    })?;
+    let (mut history, mut reached) = (Vec::new(), floor);
+    // What is there twice is decoded once.
+    let mut newest: HashMap<ObjectKey, Arc<Object>> = HashMap::new();
+    while reached < revision {
+        let batch = watcher.next().await?;
+        reached = batch.revision;
+        for event in batch.events.iter().filter(|event| event.kv.mod_revision <= revision) {
+            // Of a kind that is gone.
+            let Some(key) = ObjectKey::parse(&event.kv.key) else { continue };
+            let at = |kv: &KeyValue| {
+                let known = [newest.get(&key), list.get(&key)].into_iter().flatten();
+                let known = known.into_iter().find(|object| object.revision == kv.mod_revision);
+                let decode = || Object::decode(key.kind, &kv.value, kv.mod_revision).ok();
+                known.cloned().or_else(|| decode().map(Arc::new))
+            };
+            let old = event.prev_kv.as_ref().and_then(at);
+            let new = Some(&event.kv).filter(|_| event.kind == EventType::Put).and_then(at);
+            match &new {
+                Some(object) => newest.insert(key.clone(), Arc::clone(object)),
+                None => newest.remove(&key),
+            };
+            if old.is_some() || new.is_some() {
+                let revision = event.kv.mod_revision;
+                history.push(HistoricChange { kind: key.kind, revision, old, new });
+            }
+        }
+    }
+    Ok((floor, history))
+}
+
+/// Registers all CRDs, without which the keys of custom resources cannot be parsed. A CRD created
+/// between this call and the list has no objects until its names are accepted, and that arrives as
+/// a later change.
+async fn load_crds(store: &SharedStore) -> Result<(), StoreError> {
+    let resource = kinds::CUSTOM_RESOURCE_DEFINITION.resource();
+    let range = KeyRange::prefix(format!("{PREFIX}{resource}/"));
+    let found = store.range(RangeRequest::new(range), Consistency::Serializable).await?;
+    for kv in &found.kvs {
+        if let Some((key, definition)) = decode(&kv.key, &kv.value, kv.mod_revision) {
+            sync_crd(&key, Some(&definition));
+        }
+    }
+    Ok(())
+}
+
+/// Updates the table of custom kinds for a CRD that was written or deleted.
+fn sync_crd(key: &ObjectKey, definition: Option<&Object>) {
+    if *key.kind != kinds::CUSTOM_RESOURCE_DEFINITION {
+        return;
+    }
+    match definition.map(Object::typed::<CustomResourceDefinition>) {
+        None => custom::unregister(&key.name),
+        Some(Ok(definition)) => custom::register(&definition),
+        Some(Err(error)) => tracing::error!(name = key.name, %error, "failed to decode CRD"),
+    }
+}
+
+async fn follow(
+    store: &SharedStore,
+    cache: &Cache,
+    pending_writes: &PendingWrites,
+    prefetcher: &Prefetcher,
+) -> Result<(), StoreError> {
+    let mut watcher = store.watch(WatchRequest {
+        range: KeyRange::prefix(PREFIX),
+        start_revision: cache.revision() + 1,
+        ..WatchRequest::default()
+    })?;
+    let (mut waiting, mut applied) = (cache.waiting(), store.applied());
+    loop {
+        let seen = cache.revision();
+        let asked = async {
+            // Both senders live as long as this task.
+            let _ = waiting.wait_for(|waiting| *waiting > 0).await;
+            let _ = applied.wait_for(|applied| *applied > seen).await;
+        };
+        let batch = tokio::select! {
+            batch = watcher.next() => batch?,
+            () = asked => watcher.next().await?,
+        };
+        let changes = batch.events.iter().filter_map(|event| change(event, pending_writes));
+        let noted = changes.inspect(|(_, _, new)| new.iter().for_each(|new| prefetcher.note(new)));
+        cache.apply(batch.revision, noted.collect::<Vec<_>>());
+    }
+}
+
+fn change(
+    event: &Event,
+    pending_writes: &PendingWrites,
+) -> Option<(ObjectKey, u64, Option<Arc<Object>>)> {
+    let revision = event.kv.mod_revision;
+    match event.kind {
+        EventType::Put => {
+            let (key, object) = match pending_writes.take(&event.kv.key, &event.kv.value) {
+                Some((seen, pod)) => {
+                    let (key, object) = of_seen(&event.kv.key, seen, &event.kv.value, revision)?;
+                    if let Some(pod) = pod {
+                        object.keep_typed(pod);
+                    }
+                    (key, object)
+                }
+                None => decode(&event.kv.key, &event.kv.value, revision)?,
+            };
+            // Before the objects of its kind, which come later.
+            sync_crd(&key, Some(&object));
+            Some((key, revision, Some(object)))
+        }
+        EventType::Delete => {
+            let key = ObjectKey::parse(&event.kv.key)?;
+            sync_crd(&key, None);
+            Some((key, revision, None))
+        }
+    }
+}
+
+/// What this master has written itself.
+fn of_seen(
+    key: &[u8],
+    seen: ScannedObject,
+    value: &[u8],
+    revision: u64,
+) -> Option<(ObjectKey, Arc<Object>)> {
+    let key = ObjectKey::parse(key)?;
+    let object = Object::of_stored(key.kind, seen, value, revision).ok()?;
+    Some((key, Arc::new(object)))
+}
+
+/// What cannot be decoded (a kind of a newer master, a write past the registry) is left out.
+fn decode(key: &[u8], value: &[u8], revision: u64) -> Option<(ObjectKey, Arc<Object>)> {
+    let Some(parsed) = ObjectKey::parse(key) else {
+        tracing::warn!(key = %String::from_utf8_lossy(key), "skipped store key of an unknown kind");
+        return None;
+    };
+    match Object::decode(parsed.kind, value, revision) {
+        Ok(object) => Some((parsed, Arc::new(object))),
+        Err(error) => {
+            tracing::error!(key = %String::from_utf8_lossy(key), %error, "failed to decode stored object; omitted from the watch cache");
+            None
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "reflector_test.rs"]
+mod tests;

@@ -1,0 +1,143 @@
+//! Transaction builder: compare-and-swap transactions on object keys, their outcomes, and the
+//! object size limit.
+
+pub(crate) mod proposer;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_store::{
+    Compare, Consistency, DeleteRangeRequest, KeyRange, KeyValue, MAX_COMMAND_BYTES, Op, OpResult,
+    PutRequest, RangeRequest, SharedStore, Term, TxnRequest,
+};
+use serde_json::Value;
+
+use self::proposer::{Conditions, Proposer};
+use crate::error::RegistryError;
+use crate::object::{Object, ObjectKey, without_revision};
+
+/// Space reserved in a command for everything but the object.
+const COMMAND_OVERHEAD_BYTES: usize = 16 * 1024;
+
+/// Builder of a compare-and-swap transaction.
+#[derive(Debug, Default)]
+pub(crate) struct TxnBuilder {
+    compare: Vec<Compare>,
+    success: Vec<Op>,
+    failure: Vec<Op>,
+    /// Is it accepted at the storage quota?
+    pub essential: bool,
+}
+
+impl TxnBuilder {
+    /// The key must be at this revision (0: must not exist). When it is not, what is there is
+    /// returned: see [`Outcome::Failed`].
+    pub fn expect(&mut self, key: Bytes, revision: u64) {
+        self.compare.push(Compare::mod_revision(key.clone(), revision));
+        self.failure.push(Op::Range(RangeRequest::key(key)));
+    }
+
+    pub fn put(&mut self, key: Bytes, value: Bytes) {
+        self.success.push(Op::Put(PutRequest { key, value, ..PutRequest::default() }));
+    }
+
+    pub fn delete(&mut self, key: Bytes) {
+        let range = KeyRange::single(key);
+        self.success.push(Op::DeleteRange(DeleteRangeRequest { range, prev_kv: false }));
+    }
+
+    /// Commits the transaction. It takes effect at most once, even across leader changes.
+    pub async fn commit(
+        self,
+        proposer: &Proposer,
+        fence: Option<Term>,
+    ) -> Result<Outcome, RegistryError> {
+        let request = TxnRequest {
+            compare: self.compare,
+            success: self.success.into_iter().map(Into::into).collect(),
+            failure: self.failure.into_iter().map(Into::into).collect(),
+        };
+        let conditions = Conditions { fence, essential: self.essential };
+        let response = proposer.propose(request, conditions).await?;
+        if response.succeeded {
+            return Ok(Outcome::Done(response.revision));
+        }
+        let found = response.responses.into_iter().map(|response| match response.result {
+            Some(OpResult::Range(range)) => range.kvs.into_iter().next(),
+            _ => None,
+        });
+        Ok(Outcome::Failed(found.collect()))
+    }
+}
+
+/// What came of a [`TxnBuilder`].
+pub(crate) enum Outcome {
+    /// Done, at this revision.
+    Done(u64),
+    /// Something was not as expected: what is there, in the order of the expectations.
+    Failed(Vec<Option<KeyValue>>),
+}
+
+/// Reads an object from the store with a linearizable read, bypassing the cache.
+pub(crate) async fn read_object(
+    store: &SharedStore,
+    key: &ObjectKey,
+) -> Result<Arc<Object>, RegistryError> {
+    let request = RangeRequest::key(key.store_key());
+    let answer = store.range(request, Consistency::Linearizable).await?;
+    decode_kv(key, answer.kvs.first())?.ok_or_else(|| key.not_found())
+}
+
+/// An object that a decision will be based on.
+pub(crate) struct Loaded {
+    pub object: Arc<Object>,
+    /// Was it read from the store in this request? The cache may lag.
+    pub verified: bool,
+}
+
+pub(crate) fn decode_kv(
+    key: &ObjectKey,
+    kv: Option<&KeyValue>,
+) -> Result<Option<Arc<Object>>, RegistryError> {
+    kv.map(|kv| Object::decode(key.kind, &kv.value, kv.mod_revision).map(Arc::new)).transpose()
+}
+
+/// The bytes to store: without the resourceVersion, which is the key's revision.
+pub(crate) fn encode(value: &mut Value) -> Result<Bytes, RegistryError> {
+    let stored = without_revision(value);
+    check_length(value["kind"].as_str().unwrap_or("the object"), &stored)?;
+    Ok(stored)
+}
+
+/// Refuses text that is too large to be stored.
+pub(crate) fn check_length(kind: &str, stored: &[u8]) -> Result<(), RegistryError> {
+    let limit = MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES;
+    if stored.len() > limit {
+        let what = format!("{kind} as JSON");
+        return Err(RegistryError::TooLarge { what, size: stored.len(), limit });
+    }
+    Ok(())
+}
+
+/// Refuses what is too large before anything is done with it. What is slightly too large may
+/// pass: [`encode`] is exact.
+pub(crate) fn check_size(value: &mut Value) -> Result<(), RegistryError> {
+    if at_least(value) > MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES {
+        encode(value).map(|_| ())
+    } else {
+        Ok(())
+    }
+}
+
+/// A lower bound of the length of the JSON text.
+fn at_least(value: &Value) -> usize {
+    match value {
+        Value::Null | Value::Bool(_) => 4,
+        Value::Number(_) => 1,
+        Value::String(text) => text.len() + 2,
+        Value::Array(items) => items.iter().map(|item| at_least(item) + 1).sum::<usize>() + 1,
+        Value::Object(map) => {
+            map.iter().map(|(key, value)| key.len() + 4 + at_least(value)).sum::<usize>() + 1
+        }
+    }
+}

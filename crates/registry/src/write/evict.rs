@@ -1,0 +1,216 @@
+//! Eviction API: deletes a pod only if its PodDisruptionBudget allows it.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use quorate_objects::pod::DISRUPTION_TARGET;
+use quorate_objects::{Selector, Typed, kinds, pod, time};
+use quorate_store::Consistency;
+
+use crate::error::RegistryError;
+use crate::object::{Object, ObjectKey};
+use crate::options::{DeleteOptions, WriteOptions};
+use crate::registry::Registry;
+use crate::write::delete::{Deleted, check_preconditions};
+
+/// Attempts of one eviction when the budget or the pod changes concurrently.
+const MAX_ATTEMPTS: usize = 32;
+
+/// Reason and message of an evicted pod's `DisruptionTarget` condition.
+const EVICTION_CONDITION: (&str, &str) = ("EvictionByEvictionAPI", "Eviction API: evicting");
+
+/// What a budget says to an eviction.
+enum Verdict {
+    /// It is none of its business: the pod is not one of those it keeps.
+    Exempt,
+    /// It allows one, and is so written.
+    Counted(Box<PodDisruptionBudget>),
+}
+
+impl Registry {
+    /// Deletes a pod when its disruption budget allows it now.
+    ///
+    /// Invariant: an eviction is first counted in the budget, in a write that compares the
+    /// budget's revision, so that two evictions never use the same allowance.
+    ///
+    /// # Errors
+    /// [`RegistryError::TooManyRequests`] when the budget forbids it: try again later. Else
+    /// those of [`Self::delete`].
+    pub async fn evict(
+        &self,
+        namespace: &str,
+        name: &str,
+        options: &DeleteOptions,
+    ) -> Result<Deleted, RegistryError> {
+        let key = ObjectKey::new(&kinds::POD, namespace, name);
+        for _ in 0..MAX_ATTEMPTS {
+            // What another master wrote a moment ago counts: that the pod is ready, or a budget.
+            self.sync_cache(Consistency::Linearizable).await?;
+            let object = self.load(&key).await?.object;
+            check_preconditions(&key, &object, options)?;
+            let typed = object.typed::<Pod>()?;
+            let granted = needs_budget(&typed) && self.charge_budget(&typed, options).await?;
+            let mut exact = DeleteOptions { uid: Some(object.uid().to_owned()), ..options.clone() };
+            if !granted {
+                exact.revision = Some(object.revision);
+            }
+            match self.delete_evicted(&key, &typed, granted, exact).await {
+                // It is not as it was, and may need leave by now.
+                Err(error) if error.is_conflict() && !granted => {}
+                done => return done,
+            }
+        }
+        Err(RegistryError::contended())
+    }
+
+    /// Deletes the pod that the options name; `granted`: whatever has become of it meanwhile.
+    async fn delete_evicted(
+        &self,
+        key: &ObjectKey,
+        object: &Pod,
+        granted: bool,
+        mut options: DeleteOptions,
+    ) -> Result<Deleted, RegistryError> {
+        if needs_budget(object) && !options.dry_run {
+            let DeleteOptions { fence, revision, .. } = options;
+            let write = WriteOptions { fence, revision, ..WriteOptions::default() };
+            let marked = self.mark_disrupted(object, EVICTION_CONDITION, &write).await?;
+            // The mark is a change, too.
+            options.revision = (!granted).then_some(marked.revision);
+        }
+        self.delete(key.kind, &key.namespace, &key.name, &options).await
+    }
+
+    /// Charges the eviction to the pod's PodDisruptionBudget. Returns whether the permission holds
+    /// regardless of later changes to the pod: a pod that is exempt because it is unready may be
+    /// evicted only while it stays unready.
+    async fn charge_budget(
+        &self,
+        object: &Pod,
+        options: &DeleteOptions,
+    ) -> Result<bool, RegistryError> {
+        let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
+        let budgets = self.inner.cache.list(&kinds::POD_DISRUPTION_BUDGET, Some(namespace));
+        let ours: Vec<Arc<Object>> =
+            budgets.into_iter().filter(|budget| selects(budget, object)).collect();
+        let [budget] = ours.as_slice() else {
+            if ours.is_empty() {
+                return Ok(true);
+            }
+            return Err(RegistryError::Internal(
+                "This pod has more than one PodDisruptionBudget, which the eviction subresource \
+                 does not support."
+                    .into(),
+            ));
+        };
+        let key = budget.key();
+        let node = pod::node_name(object).unwrap_or_default();
+        let ready = pod::is_ready(object) && !self.inner.cache.lost_nodes().contains(node);
+        let mut budget = Arc::clone(budget);
+        for _ in 0..MAX_ATTEMPTS {
+            let typed = budget.typed::<PodDisruptionBudget>()?;
+            let Verdict::Counted(counted) = check_budget(&typed, object, ready)? else {
+                return Ok(false);
+            };
+            let value =
+                counted.to_value().map_err(|error| RegistryError::Internal(error.to_string()))?;
+            let write = WriteOptions {
+                fence: options.fence,
+                dry_run: options.dry_run,
+                ..WriteOptions::default()
+            };
+            match self.update_status(value, &write).await {
+                Ok(_) => return Ok(true),
+                // Gone meanwhile: nobody forbids it.
+                Err(error) if error.is_not_found() => return Ok(true),
+                Err(error) if error.is_conflict() => budget = self.reload(&key).await?.object,
+                Err(error) => return Err(error),
+            }
+        }
+        Err(RegistryError::contended())
+    }
+
+    /// Says on a pod why it is about to be deleted: rules of Jobs tell disruptions from failures by
+    /// that. The reason is one of Kubernetes', and the first one stays.
+    ///
+    /// # Errors
+    /// As [`Self::modify_status`].
+    pub async fn mark_disrupted(
+        &self,
+        object: &Pod,
+        (reason, message): (&str, &str),
+        options: &WriteOptions,
+    ) -> Result<Arc<Object>, RegistryError> {
+        let meta = &object.metadata;
+        let namespace = meta.namespace.as_deref().unwrap_or_default();
+        let name = meta.name.as_deref().unwrap_or_default();
+        self.modify_status::<Pod>(&kinds::POD, namespace, name, options, |pod| {
+            let marked =
+                pod::condition(pod, DISRUPTION_TARGET).is_some_and(|mark| mark.status == "True");
+            pod.metadata.uid == meta.uid
+                && !marked
+                && pod::set_condition(pod, DISRUPTION_TARGET, "True", Some(reason), Some(message))
+        })
+        .await
+    }
+}
+
+/// Whether evicting the pod is subject to a budget. Pending, finished and terminating pods are
+/// exempt.
+fn needs_budget(object: &Pod) -> bool {
+    pod::is_active(object) && pod::phase(object) != "Pending"
+}
+
+fn selects(budget: &Object, object: &Pod) -> bool {
+    let Ok(budget) = budget.typed::<PodDisruptionBudget>() else { return false };
+    let selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    selector.is_some_and(|selector: &LabelSelector| {
+        Selector::from_label_selector(selector)
+            .is_ok_and(|selector| selector.matches_labels(object.metadata.labels.as_ref()))
+    })
+}
+
+/// `ready`: the pod says so, and its node answers.
+fn check_budget(
+    budget: &PodDisruptionBudget,
+    object: &Pod,
+    ready: bool,
+) -> Result<Verdict, RegistryError> {
+    let status = budget.status.clone().unwrap_or_default();
+    let name = budget.metadata.name.as_deref().unwrap_or_default();
+    let (healthy, desired) =
+        (status.current_healthy.unwrap_or_default(), status.desired_healthy.unwrap_or_default());
+    let spec = budget.spec.as_ref();
+    let always =
+        spec.and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref()) == Some("AlwaysAllow");
+    // A pod that is not ready is no loss, as long as the others are enough.
+    if !ready && (always || (healthy >= desired && desired > 0)) {
+        return Ok(Verdict::Exempt);
+    }
+    if status.observed_generation < budget.metadata.generation {
+        return Err(RegistryError::TooManyRequests {
+            message: "Cannot evict pod as it would violate the pod's disruption budget.".into(),
+            cause: format!("The disruption budget {name} is still being processed by the server."),
+            retry_after_seconds: 10,
+        });
+    }
+    let allowed = status.disruptions_allowed.unwrap_or_default();
+    if allowed <= 0 {
+        return Err(RegistryError::TooManyRequests {
+            message: "Cannot evict pod as it would violate the pod's disruption budget.".into(),
+            cause: format!(
+                "The disruption budget {name} needs {desired} healthy pods and has {healthy} \
+                 currently"
+            ),
+            retry_after_seconds: 0,
+        });
+    }
+    let mut counted = budget.clone();
+    let status = counted.status.get_or_insert_default();
+    status.disruptions_allowed = Some(allowed - 1);
+    let pod = object.metadata.name.clone().unwrap_or_default();
+    status.disrupted_pods.get_or_insert_default().insert(pod, time::now());
+    Ok(Verdict::Counted(Box::new(counted)))
+}
