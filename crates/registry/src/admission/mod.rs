@@ -18,6 +18,7 @@ use serde_json::{Value, json};
 
 use crate::cache::Cache;
 use crate::error::RegistryError;
+use crate::object::Object;
 
 type Quantities = BTreeMap<String, ApiQuantity>;
 
@@ -130,7 +131,7 @@ impl Admitter<'_> {
     /// the pods of all others preempted.
     fn priority(&self, value: &mut Value) -> Result<(), RegistryError> {
         let classes = || self.cache.list(&kinds::PRIORITY_CLASS, None);
-        let typed = |object: &crate::Object| object.typed::<PriorityClass>().ok();
+        let typed = |object: &Object| object.typed::<PriorityClass>().ok();
         let name = value["spec"]["priorityClassName"].as_str().filter(|name| !name.is_empty());
         let system = SYSTEM_CLASSES.iter().find(|(class, _)| name == Some(class));
         let class = match (system, name) {
