@@ -13,8 +13,9 @@ use quorate_store::{
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::forward::{LocalProposer, ProposeError};
 use crate::reads::ReadIndex;
+use crate::write::forward::LocalProposer;
+use crate::write::outcome::ProposeError;
 
 /// Answers for leases, if this master leads.
 #[derive(Clone)]

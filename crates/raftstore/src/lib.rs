@@ -2,64 +2,34 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
-#[cfg(test)]
-mod accidents_test;
-mod admission;
-mod ask;
-#[cfg(test)]
-mod ask_test;
-mod cluster;
-#[cfg(test)]
-mod cluster_test;
-mod codec;
-mod corrupt;
-#[cfg(test)]
-mod crash_test;
-mod duties;
-mod epoch;
+mod disk;
 mod error;
 mod failpoint;
 mod fatal;
-#[cfg(test)]
-mod faults_test;
-mod forward;
-mod groups;
-mod identity;
-mod leadership;
 mod leases;
 mod log;
-mod members;
-#[cfg(test)]
-mod members_test;
+mod maintenance;
+mod membership;
 mod metrics;
 mod options;
 mod peer;
+mod raft;
 mod reads;
-mod rebuild;
-mod recover;
-mod restore;
-mod rocks;
+mod recovery;
 #[cfg(test)]
 mod simulation;
-mod space;
-mod start;
 mod state;
-mod storage;
 mod store;
-mod sweep;
-mod timers;
-mod torn;
-mod trim;
-mod types;
-mod waiters;
 #[cfg(test)]
-mod writes_test;
+mod tests;
+mod waiters;
+mod write;
 
 pub use error::RaftStoreError;
 pub use failpoint::Defect;
+pub use maintenance::quota::wait_for_disk_space;
 pub use options::{AutoCompaction, InitialMember, Options, PeerListen};
-pub use rebuild::rebuild;
-pub use recover::{Survivor, recover};
-pub use restore::{SnapshotInfo, restore, verify};
-pub use space::wait_for_disk_space;
+pub use recovery::quorum_loss::{Survivor, recover};
+pub use recovery::rebuild::rebuild;
+pub use recovery::restore::{SnapshotInfo, restore, verify};
 pub use store::RaftStore;

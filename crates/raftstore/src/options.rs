@@ -1,13 +1,16 @@
 //! Configuration of a [`crate::RaftStore`], with its defaults and validation.
 
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_pki::Tls;
+use quorate_store::MemberId;
 
 use crate::error::RaftStoreError;
-use crate::timers::{DEFAULT_HEARTBEAT, Timers};
+use crate::raft::timers::{DEFAULT_HEARTBEAT, Timers};
+use crate::raft::types::{MemberInfo, MemberNode};
 
 /// Where the other masters reach this one.
 #[derive(Debug)]
@@ -222,7 +225,7 @@ impl Options {
             max_append_entries: Some(4096),
             replication_lag_threshold: self.snapshot_every + self.log_keep,
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(self.snapshot_every),
-            // `trim.rs` purges the log: it knows what lagging members still need.
+            // `maintenance/log_purge.rs` purges the log: it knows what lagging members still need.
             max_in_snapshot_log_to_keep: u64::MAX,
             api_channel_size: Some(16_384),
             notification_channel_size: Some(16_384),
@@ -232,13 +235,29 @@ impl Options {
             // The state is not flushed when it is applied: a restarted leader must be elected.
             enable_leader_restore: Some(false),
             // A follower that comes back with an older copy of its directory gets the rest again.
-            // One that has lost all of it is refused before it gets here: see `admission.rs`.
+            // One that has lost all of it is refused earlier: see `membership/bootstrap.rs`.
             allow_log_reversion: Some(true),
             ..openraft::Config::default()
         }
         .validate()
         .map_err(|error| RaftStoreError::Options(error.to_string()))
     }
+}
+
+/// Ids are positions in the list, from 1.
+pub(crate) fn position(members: &[InitialMember], name: &str) -> MemberId {
+    let position = members.iter().position(|member| member.name == name).unwrap_or(0);
+    MemberId::try_from(position).unwrap_or(0) + 1
+}
+
+pub(crate) fn initial_nodes(members: &[InitialMember]) -> BTreeMap<MemberId, MemberNode> {
+    let infos = members.iter().map(|member| MemberInfo {
+        name: member.name.clone(),
+        peer_url: member.peer_url.clone(),
+        client_url: member.client_url.clone(),
+        promote: false,
+    });
+    (1..).zip(infos.map(MemberNode::new)).collect()
 }
 
 #[cfg(test)]

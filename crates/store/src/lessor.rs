@@ -11,8 +11,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::command::{CommandKind, LeaseGrantRequest};
-use crate::contract::{LeaseGranted, Store};
 use crate::error::StoreError;
+use crate::store::{LeaseGranted, Store};
 use crate::types::{LeaseId, Term};
 
 /// Revocations that are proposed at the same time. They share appends and syncs, so a storm of

@@ -3,36 +3,36 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 pub mod backend;
+mod batcher;
 mod command;
-mod contract;
 mod error;
-mod gather;
-mod image;
-mod interests;
 mod lessor;
 pub mod machine;
 mod memory;
 pub mod metrics;
+mod snapshot_file;
+mod store;
 mod types;
 mod version;
 mod watch;
+mod watcher_index;
 
 pub use backend::{Backend, BackendError, Batch, Direction, Keyspace, View, Visit, Write};
+pub use batcher::{BATCH_STALL_TIMEOUT, Batcher, Fit, Linger, Next};
 pub use command::*;
-pub use contract::*;
 pub use error::StoreError;
-pub use gather::{BATCH_STALL_TIMEOUT, Batcher, Fit, Linger, Next};
-pub use image::read_snapshot_file;
-pub use interests::Notifier;
 pub use lessor::{LeaseChange, Lessor, NotLeading, Revocation, grant_lease};
 pub use machine::{
     Compaction, Entry, Restart, SKIPPED_REVISIONS, StateMachine, Sweep, check_command, check_known,
     drop_reads, needs_space, reads_only, single_operations, verify_snapshot_file,
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
+pub use snapshot_file::read_snapshot_file;
+pub use store::*;
 pub use types::*;
 pub use version::{ClusterInfo, ClusterVersion, Feature, NEWEST_VERSION, OLDEST_VERSION, too_new};
 pub use watch::{EncodedEvent, History, WatchBatch, WatchHub, Watcher};
+pub use watcher_index::Notifier;
 
 /// How many request ids (see [`Command::request_id`]) the state machine remembers at least.
 pub const REQUEST_IDS_KEPT: usize = 4096;

@@ -14,14 +14,14 @@ use crate::backend::{Backend, BackendError, Batch, Direction, Keyspace, View, Vi
 use crate::command::{
     Alarm, Command, CommandKind, CommandResult, CompactRequest, LeaseRevokeRequest,
 };
-use crate::contract::{
-    Consistency, Leadership, LeaseGranted, LeaseInfo, Member, MemberStatus, NewMember, Role,
-    Snapshot, Store, StoreStatus, WatchRequest,
-};
 use crate::error::StoreError;
 use crate::lessor::{NotLeading, Revocation, grant_lease};
 use crate::machine::{Entry, StateMachine, Sweep, check_command};
 use crate::metrics;
+use crate::store::{
+    Consistency, Leadership, LeaseGranted, LeaseInfo, Member, MemberStatus, NewMember, Role,
+    Snapshot, Store, StoreStatus, WatchRequest,
+};
 use crate::types::{HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term};
 use crate::watch::Watcher;
 

@@ -14,10 +14,10 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::backend::BackendError;
-use crate::contract::WatchRequest;
 use crate::error::StoreError;
-use crate::interests::{Notifier, Registration, WatcherIndex};
+use crate::store::WatchRequest;
 use crate::types::{Event, EventType, KeyRange, Revision};
+use crate::watcher_index::{Notifier, Registration, WatcherIndex};
 
 /// A watcher's batch ends with the revision that brings it to this many events.
 const BATCH_EVENTS: usize = 512;

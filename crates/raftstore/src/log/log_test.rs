@@ -7,8 +7,8 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::type_config::TypeConfigExt as _;
 
 use super::*;
+use crate::raft::types::{Payload, Proposal, log_id};
 use crate::state::{ReplicatedState, State};
-use crate::types::{Payload, Proposal, log_id};
 
 fn cache() -> Cache {
     Cache::new_lru_cache(1 << 20)

@@ -24,12 +24,12 @@ use quorate_store::Term;
 use rocksdb::{Cache, DB, Direction, IteratorMode};
 use tokio::sync::mpsc;
 
-use crate::codec;
+use crate::disk::rocks::{self, Sizes};
 use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::metrics::Metrics;
-use crate::rocks::{self, Sizes};
-use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::raft::codec;
+use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 use tail::Tail;
 use writer::{Change, Job};
 

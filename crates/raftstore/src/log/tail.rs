@@ -6,7 +6,7 @@ use std::io;
 use std::ops::Range;
 
 use super::sizes::Sizes;
-use crate::types::{Entry, LogId, Vote};
+use crate::raft::types::{Entry, LogId, Vote};
 
 struct Cached {
     entry: Entry,

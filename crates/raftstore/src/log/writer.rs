@@ -11,10 +11,10 @@ use rocksdb::{WriteBatch, WriteOptions};
 use tokio::sync::mpsc;
 
 use super::{Shared, keys};
-use crate::codec;
 use crate::failpoint::{self, Defect};
 use crate::fatal::Fatal;
-use crate::types::TypeConfig;
+use crate::raft::codec;
+use crate::raft::types::TypeConfig;
 
 /// Bytes after which a batch is closed.
 const BATCH_BYTES: usize = 4 << 20;

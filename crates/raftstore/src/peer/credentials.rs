@@ -10,8 +10,8 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-use crate::epoch::{self, NO_MEMBER};
 use crate::error::RaftStoreError;
+use crate::membership::epoch::{self, NO_MEMBER};
 
 const CLUSTER_HEADER: &str = "quorate-cluster";
 pub(crate) const MEMBER_HEADER: &str = "quorate-member";

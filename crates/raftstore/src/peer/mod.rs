@@ -5,10 +5,11 @@
 //! snapshot transfer opens a third. Heartbeats and votes therefore never queue behind bulk data.
 
 mod credentials;
-mod detect;
-mod forwards;
-mod network;
-mod server;
+pub(crate) mod failure_detector;
+mod forward_stream;
+pub(crate) mod network;
+pub(crate) mod query;
+pub(crate) mod server;
 mod snapshot;
 
 use std::collections::HashMap;
@@ -29,15 +30,12 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
 use crate::error::RaftStoreError;
-use crate::timers::Timers;
-use crate::types::{MemberInfo, MemberNode};
+use crate::raft::timers::Timers;
+use crate::raft::types::{MemberInfo, MemberNode};
 use credentials::Credentials;
 pub(crate) use credentials::MEMBER_HEADER;
-pub(crate) use detect::{FailureDetector, silence};
-pub(crate) use forwards::ForwardError;
-use forwards::ForwardStream;
-pub(crate) use network::NetworkFactory;
-pub(crate) use server::{Handlers, PeerServer};
+pub(crate) use forward_stream::ForwardError;
+use forward_stream::ForwardStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connection that is silent for this long is probed...

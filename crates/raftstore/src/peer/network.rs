@@ -26,9 +26,9 @@ use tonic::{Status, Streaming};
 
 use super::snapshot::{self, Snapshot};
 use super::{Client, Peer, Peers};
-use crate::codec::{self, Malformed};
+use crate::raft::codec::{self, Malformed};
+use crate::raft::types::{MemberNode, TypeConfig, Vote};
 use crate::state::SnapshotData;
-use crate::types::{MemberNode, TypeConfig, Vote};
 
 type RpcError = RPCError<TypeConfig>;
 type Request = AppendEntriesRequest<TypeConfig>;

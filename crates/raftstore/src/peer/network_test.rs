@@ -6,7 +6,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::types::MemberInfo;
+use crate::raft::types::MemberInfo;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 

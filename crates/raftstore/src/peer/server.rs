@@ -17,17 +17,18 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::detect::silence;
-use super::{forwards, snapshot};
-use crate::ask::QueryHandler;
-use crate::codec;
-use crate::forward::LocalProposer;
+use super::failure_detector::silence;
+use super::{forward_stream, snapshot};
 use crate::leases::Leases;
-use crate::members::{self, Members};
+use crate::maintenance::quota::SpacePressure;
+use crate::membership::{self, Members};
+use crate::peer::query::QueryHandler;
+use crate::raft::Raft;
+use crate::raft::codec;
+use crate::raft::types::TypeConfig;
 use crate::reads::{ReadIndex, quorum};
-use crate::space::SpacePressure;
 use crate::state::State;
-use crate::types::{Raft, TypeConfig};
+use crate::write::forward::LocalProposer;
 
 /// How long a call waits for the end of a lease that is just being revoked.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -46,7 +47,7 @@ pub(crate) struct Handlers {
     pub answers: QueryHandler,
     /// See `AliveReply`.
     pub process: u64,
-    /// Does this master take part yet? See [`crate::admission`].
+    /// Does this master take part yet? See [`crate::membership::bootstrap`].
     pub admitted: watch::Receiver<bool>,
     /// Has this master been told to end?
     pub ends: watch::Receiver<bool>,
@@ -222,7 +223,7 @@ impl Peer for Handlers {
     ) -> Result<Response<Self::ForwardsStream>, Status> {
         let requests = request.into_inner().take_until(self.cancel.clone().cancelled_owned());
         let proposer = Arc::clone(&self.proposer);
-        Ok(Response::new(Box::pin(forwards::serve(requests, move |request| {
+        Ok(Response::new(Box::pin(forward_stream::serve(requests, move |request| {
             let proposer = Arc::clone(&proposer);
             async move { proposer.handle(request).await }
         }))))
@@ -286,7 +287,7 @@ impl Peer for Handlers {
     ) -> Result<Response<pb::AdminReply>, Status> {
         let change = request.into_inner().change;
         let change = change.ok_or_else(|| Status::invalid_argument("unknown membership change"))?;
-        Ok(Response::new(members::encode(self.members.change(change).await)))
+        Ok(Response::new(membership::encode(self.members.change(change).await)))
     }
 
     async fn state(

@@ -17,9 +17,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::{Peer, Peers};
-use crate::codec;
+use crate::raft::codec;
+use crate::raft::types::{TypeConfig, Vote};
 use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_meta};
-use crate::types::{TypeConfig, Vote};
 
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 

@@ -4,9 +4,9 @@
 //! Reads that arrive during a ReadIndex round share the next one and wait for its index together,
 //! so the cost does not grow with the number of readers.
 
-mod questions;
 pub(crate) mod quorum;
 mod rounds;
+mod stream;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -17,12 +17,12 @@ use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use tokio_util::sync::CancellationToken;
 
-use crate::leadership::replaced;
 use crate::peer::{Client, Peer, Peers};
+use crate::raft::Raft;
+use crate::raft::leadership::replaced;
 use crate::state::State;
-use crate::types::Raft;
-use questions::RequestStream;
 use rounds::Rounds;
+use stream::RequestStream;
 
 /// A round with this many readers does not linger for more.
 const FULL_BATCH_READERS: usize = 128;

@@ -15,7 +15,7 @@ use openraft::{Raft, RaftTypeConfig, ServerState};
 use quorate_proto::peer::Confirmation;
 use quorate_store::MemberId;
 
-use crate::types::{MemberNode, Membership, Vote};
+use crate::raft::types::{MemberNode, Membership, Vote};
 
 /// The masters' Raft, and that of the simulation.
 pub(crate) trait Config:
@@ -29,7 +29,7 @@ pub(crate) trait Config:
 {
 }
 
-impl Config for crate::types::TypeConfig {}
+impl Config for crate::raft::types::TypeConfig {}
 
 /// This member's term. Raft itself is asked: its metrics may be older than a vote that it has sent.
 pub(crate) async fn confirmation<C: Config>(

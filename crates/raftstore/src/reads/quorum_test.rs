@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_store::{Store as _, StoreError};
 
 use super::*;
-use crate::cluster_test::Cluster;
+use crate::tests::cluster_test::Cluster;
 
 #[test]
 fn two_are_a_quorum_of_three_voters_at_most() {

@@ -18,10 +18,10 @@ use rocksdb::{
     MultiThreaded, ReadOptions, SnapshotWithThreadMode, WriteBatch, WriteOptions,
 };
 
-use super::tables::SstLoader;
+use super::sst_loader::SstLoader;
+use crate::disk::files;
+use crate::disk::rocks::{self, Sizes};
 use crate::error::RaftStoreError;
-use crate::identity;
-use crate::rocks::{self, Sizes};
 
 pub(super) type Db = DBWithThreadMode<MultiThreaded>;
 pub(super) type Family<'a> = Arc<BoundColumnFamily<'a>>;
@@ -138,7 +138,7 @@ impl RocksBackend {
     fn recover(&self) -> Result<(), BackendError> {
         let live = live_generation(&self.db)?.unwrap_or(Generation::A);
         *self.live.write() = live;
-        identity::remove(&installing(self.db.path())).map_err(BackendError::new)?;
+        files::remove(&installing(self.db.path())).map_err(BackendError::new)?;
         self.ready_generation(live)?;
         self.drop_generation(live.other())
     }

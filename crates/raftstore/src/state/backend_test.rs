@@ -7,7 +7,7 @@ use quorate_store::{
 use rocksdb::perf::{PerfContext, PerfMetric, PerfStatsLevel, set_perf_stats};
 
 use super::*;
-use crate::cluster_test::until;
+use crate::tests::cluster_test::until;
 
 fn open(dir: &Path) -> RocksBackend {
     RocksBackend::open(dir, &Cache::new_lru_cache(1 << 20)).unwrap()

@@ -9,8 +9,8 @@ use prost::Message as _;
 use quorate_proto::peer as pb;
 use quorate_store::{Keyspace, View};
 
-use crate::codec;
-use crate::types::{LogId, SnapshotMeta, StoredMembership};
+use crate::raft::codec;
+use crate::raft::types::{LogId, SnapshotMeta, StoredMembership};
 
 pub(crate) const APPLIED: &[u8] = b"raft/applied";
 const MEMBERSHIP: &[u8] = b"raft/membership";

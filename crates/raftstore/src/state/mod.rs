@@ -1,11 +1,11 @@
 //! Raft state machine: openraft's `RaftStateMachine` over `quorate_store`'s MVCC store on RocksDB.
 
 mod applier;
+mod apply_batch;
 mod backend;
-mod group;
 mod meta;
 mod snapshot;
-mod tables;
+mod sst_loader;
 
 use std::io;
 use std::path::Path;
@@ -25,10 +25,10 @@ use crate::error::RaftStoreError;
 use crate::failpoint::{self, Defect};
 use crate::fatal::Fatal;
 use crate::metrics::Metrics;
-use crate::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use applier::Applier;
+use apply_batch::{ApplyBatch, payload_bytes};
 pub(crate) use backend::{RocksBackend, Sink};
-use group::{ApplyBatch, payload_bytes};
 pub(crate) use meta::{APPLIED, StateMeta};
 pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
 

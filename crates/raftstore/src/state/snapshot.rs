@@ -16,11 +16,11 @@ use quorate_store::Keyspace;
 
 use super::backend::{Checkpoint, RocksBackend, Sink, space_from_number, space_number};
 use super::meta::StateMeta;
-use crate::codec;
+use crate::disk::files::{self, PRIVATE_FILE, private_directory};
 use crate::error::RaftStoreError;
 use crate::failpoint;
-use crate::identity::{self, PRIVATE_FILE, private_directory};
-use crate::types::{LogId, SnapshotMeta};
+use crate::raft::codec;
+use crate::raft::types::{LogId, SnapshotMeta};
 
 /// Bytes of one chunk on the wire.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
@@ -66,7 +66,7 @@ impl Drop for ReceivedFile {
 
 /// Best effort: what stays is removed at the next start.
 fn remove(path: &Path) {
-    if let Err(error) = identity::remove(path) {
+    if let Err(error) = files::remove(path) {
         tracing::warn!(path = %path.display(), %error, "failed to remove an old snapshot");
     }
 }

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::ApplyError;
+use super::apply_error::ApplyError;
 use super::codec::corrupt;
 use super::overlay::{Overlay, try_scan};
 use crate::backend::{BackendError, Direction, Keyspace, View};

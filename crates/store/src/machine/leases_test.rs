@@ -4,7 +4,7 @@
 use super::semantics_test::Rig;
 use crate::backend::Keyspace;
 use crate::command::*;
-use crate::contract::WatchRequest;
+use crate::store::WatchRequest;
 use crate::types::*;
 
 fn grant(id: LeaseId) -> Command {

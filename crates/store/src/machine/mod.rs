@@ -3,19 +3,20 @@
 //! [`StateMachine::apply`] is a pure function of the state and the log entries: no clock, no
 //! randomness, no unordered map. The outcome does not depend on how entries are batched.
 
+mod apply_batch;
+mod apply_error;
 mod check;
 mod codec;
 mod compact;
-mod contents;
-mod group;
 mod hash;
 mod history;
 mod instances;
 mod leases;
 mod overlay;
 mod range;
-mod recent;
+mod record_cache;
 mod requests;
+mod state_hashes;
 mod txn;
 mod verify;
 
@@ -27,25 +28,24 @@ use tokio::sync::watch;
 
 use crate::MAX_TXN_READ_BYTES;
 use crate::backend::{Backend, BackendError, Batch, Keyspace, Write};
-use crate::command::{Alarm, Command, CommandKind, CommandResult, Rejection};
+use crate::command::{Alarm, Command, CommandKind, CommandResult};
 use crate::error::StoreError;
-use crate::image::write_snapshot_file;
 use crate::lessor::Lessor;
-use crate::types::{
-    HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term, TxnResponse,
-};
+use crate::snapshot_file::write_snapshot_file;
+use crate::types::{HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, TxnResponse};
 use crate::version::ClusterInfo;
 use crate::watch::WatchHub;
 
+pub use apply_batch::Entry;
+use apply_batch::{Applied, ApplyBatch};
 pub use check::{check_command, check_known, needs_space, reads_only, single_operations};
 use codec::Counters;
 use compact::Sweeper;
 pub use compact::{Compaction, Sweep};
-use contents::StateHashes;
-use group::{Applied, ApplyBatch};
 use history::{BackendHistory, Published};
 use overlay::Overlay;
-use recent::RecordCache;
+use record_cache::RecordCache;
+use state_hashes::StateHashes;
 pub use txn::drop_reads;
 pub use verify::verify_snapshot_file;
 
@@ -60,17 +60,6 @@ pub enum Restart {
     Recover,
     /// A new cluster begins from a snapshot, and gets an incarnation of its own.
     Restore,
-}
-
-/// One entry of the log, as the state machine sees it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
-    /// The term it was proposed in.
-    pub term: Term,
-    /// Its place in the log.
-    pub index: u64,
-    /// What to do; `None` for blank and membership entries.
-    pub command: Option<Command>,
 }
 
 /// The store's state, and the only code that changes it. Shared by reference; one caller applies
@@ -88,36 +77,6 @@ pub struct StateMachine<B: Backend> {
     /// As committed too, between two groups.
     recent: RecordCache,
     sweeper: Sweeper,
-}
-
-/// Why a command was not applied.
-#[derive(Debug)]
-enum ApplyError {
-    /// Every replica refuses alike.
-    Rejected(Rejection),
-    /// This replica cannot go on.
-    Storage(BackendError),
-}
-
-impl From<Rejection> for ApplyError {
-    fn from(rejection: Rejection) -> Self {
-        Self::Rejected(rejection)
-    }
-}
-
-impl From<ApplyError> for StoreError {
-    fn from(refusal: ApplyError) -> Self {
-        match refusal {
-            ApplyError::Rejected(rejection) => rejection.into(),
-            ApplyError::Storage(error) => error.into(),
-        }
-    }
-}
-
-impl From<BackendError> for ApplyError {
-    fn from(error: BackendError) -> Self {
-        Self::Storage(error)
-    }
 }
 
 impl<B: Backend> StateMachine<B> {

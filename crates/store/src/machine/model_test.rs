@@ -13,9 +13,9 @@ use proptest::sample::select;
 use super::semantics_test::compact;
 use super::{Entry, StateMachine, Sweep, check_command};
 use crate::command::*;
-use crate::contract::WatchRequest;
 use crate::error::StoreError;
 use crate::memory::MemoryBackend;
+use crate::store::WatchRequest;
 use crate::types::*;
 
 type State = BTreeMap<Bytes, KeyValue>;

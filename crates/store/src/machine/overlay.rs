@@ -6,7 +6,7 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 
-use super::recent::RecordCache;
+use super::record_cache::RecordCache;
 use crate::backend::{BackendError, Direction, Keyspace, View, Visit, Write};
 
 /// A view that sees its own changes; they become a batch in the end. Ordered, so that the batch

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 
-use super::ApplyError;
+use super::apply_error::ApplyError;
 use super::check::unknown;
 use super::codec::{
     self, Change, Header, SubRevision, decode_record, index_prefix, split_index_key, split_record,

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::ApplyError;
+use super::apply_error::ApplyError;
 use super::check::unknown;
 use super::codec::{
     Encoded, SubRevision, copy_record, decode_record, encode_record, index_key, mark, tombstone,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::codec::{COUNTERS_KEY, Counters};
 use super::hash::record_hash;
 use crate::backend::Keyspace;
-use crate::image::read_snapshot_file;
+use crate::snapshot_file::read_snapshot_file;
 use crate::types::Revision;
 
 /// Checks an image's checksum, its version and its content hash, and returns its revision. `meta`

@@ -9,7 +9,7 @@ use super::*;
 use crate::backend::View as _;
 use crate::{
     AlarmKind, AlarmRequest, KeyRange, NEWEST_VERSION, Op, OpResult, REQUEST_ID_AGE_MS,
-    REQUEST_IDS_KEPT, RegisterRequest, TxnRequest, UpgradeRequest,
+    REQUEST_IDS_KEPT, RegisterRequest, Rejection, TxnRequest, UpgradeRequest,
 };
 
 fn upgrade(version: u32) -> Command {

@@ -1,0 +1,234 @@
+//! Data directory identity and lock: `identity.json` records which cluster and member own the
+//! directory, and a lock file keeps a second process out.
+
+use std::collections::BTreeMap;
+use std::fs::{File, OpenOptions, TryLockError};
+use std::io::{Read as _, Seek as _, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+use quorate_fs_util::replace_file;
+use quorate_store::{
+    ClusterInfo, ClusterVersion, MemberId, NEWEST_VERSION, OLDEST_VERSION, too_new,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::disk::files::PRIVATE_FILE;
+use crate::error::RaftStoreError;
+use crate::options::{Options, initial_nodes};
+use crate::peer::Peers;
+use crate::raft::types::{MemberInfo, MemberNode};
+
+/// An empty file in the directory of a member that knows that it was removed. Its supervisor starts it
+/// again and again, and each time it would tell clients of the past until it has found out anew.
+pub(crate) const REMOVED: &str = "removed";
+/// An empty file while [`crate::recover`] is at work: the directory is of neither epoch.
+pub(crate) const RECOVERING: &str = "recovering";
+
+/// Contents of `identity.json`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Identity {
+    pub cluster_id: String,
+    pub member_id: MemberId,
+    pub name: String,
+    /// Chosen when the directory was new; see [`crate::membership::bootstrap`].
+    pub instance: u64,
+    /// The cluster version of the directory's content. This and the following fields are copies of
+    /// replicated state, for use before the databases are open; see
+    /// [`crate::membership::cluster_version`].
+    #[serde(default = "oldest_version")]
+    pub version: ClusterVersion,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub incarnation: Option<u64>,
+    /// The other members.
+    #[serde(default)]
+    pub peers: Vec<KnownPeer>,
+}
+
+/// Another member, as this one last knew it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KnownPeer {
+    pub id: MemberId,
+    pub name: String,
+    pub peer_url: String,
+    pub voter: bool,
+}
+
+/// What every future `identity.json` has.
+#[derive(Deserialize)]
+struct Versioned {
+    version: ClusterVersion,
+}
+
+fn oldest_version() -> ClusterVersion {
+    OLDEST_VERSION
+}
+
+/// Keeps other processes out of the directory while it lives.
+#[derive(Debug)]
+pub(crate) struct DirectoryLock {
+    _file: File,
+}
+
+impl DirectoryLock {
+    /// Locks the directory of a master that has run before, and says whose it is.
+    pub(crate) fn of_master(directory: &Path) -> Result<(Self, Identity), RaftStoreError> {
+        let empty = || {
+            let text = "is not a master's data directory: it is empty, or its disk is not mounted";
+            RaftStoreError::Options(format!("{} {text}", directory.display()))
+        };
+        Identity::read(directory)?.ok_or_else(empty)?;
+        let lock = Self::acquire(directory)?;
+        // Again: whoever held the lock may have changed it.
+        Ok((lock, Identity::read(directory)?.ok_or_else(empty)?))
+    }
+
+    /// Locks `directory`, which must exist. One of a newer version is refused untouched.
+    pub(crate) fn acquire(directory: &Path) -> Result<Self, RaftStoreError> {
+        Identity::read(directory)?;
+        let path = directory.join("lock");
+        let mut file = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path)
+            .map_err(|error| RaftStoreError::io("cannot open", &path, error))?;
+        match file.try_lock() {
+            Ok(()) => {}
+            Err(TryLockError::WouldBlock) => {
+                let mut pid = String::new();
+                // Only for the message: an unreadable file leaves "?".
+                let _ = file.read_to_string(&mut pid);
+                let pid = if pid.trim().is_empty() { "?".into() } else { pid.trim().to_owned() };
+                return Err(RaftStoreError::Locked { path: directory.to_owned(), pid });
+            }
+            Err(TryLockError::Error(error)) => {
+                return Err(RaftStoreError::io("cannot lock", &path, error));
+            }
+        }
+        let write = |file: &mut File| -> std::io::Result<()> {
+            file.set_len(0)?;
+            file.rewind()?;
+            writeln!(file, "{}", std::process::id())
+        };
+        write(&mut file).map_err(|error| RaftStoreError::io("cannot write", &path, error))?;
+        Ok(Self { _file: file })
+    }
+}
+
+impl Identity {
+    /// The identity of a new directory.
+    pub(crate) fn new(options: &Options, member_id: MemberId) -> Self {
+        Self {
+            cluster_id: options.cluster_id.clone(),
+            member_id,
+            name: options.name.clone(),
+            instance: rand::random_range(1..=u64::MAX),
+            version: OLDEST_VERSION,
+            incarnation: None,
+            peers: Vec::new(),
+        }
+    }
+
+    pub(crate) fn cluster(&self) -> ClusterInfo {
+        ClusterInfo { version: self.version, incarnation: self.incarnation }
+    }
+
+    /// Connections on which this member, which does not run, can ask the others.
+    pub(crate) fn connect(&self, options: &Options) -> Result<Arc<Peers>, RaftStoreError> {
+        let peers = Peers::new(&options.cluster_id, options.tls.clone(), options.timers())?;
+        peers.credentials.set(self.member_id, self.cluster());
+        Ok(peers)
+    }
+
+    /// The other members as last known. A directory that has not recorded them yet has only the
+    /// initial ones to go by.
+    pub(crate) fn others(&self, options: &Options) -> BTreeMap<MemberId, MemberNode> {
+        if self.peers.is_empty() {
+            let mut initial = initial_nodes(&options.initial_members);
+            initial.retain(|_, info| info.name != self.name);
+            return initial;
+        }
+        let node = |peer: &KnownPeer| {
+            let (name, peer_url) = (peer.name.clone(), peer.peer_url.clone());
+            (peer.id, MemberNode::new(MemberInfo { name, peer_url, ..MemberInfo::default() }))
+        };
+        self.peers.iter().map(node).collect()
+    }
+
+    /// The directory's identity, if it has one.
+    pub(crate) fn read(directory: &Path) -> Result<Option<Self>, RaftStoreError> {
+        let path = directory.join("identity.json");
+        match std::fs::read(&path) {
+            Ok(bytes) => {
+                if let Ok(Versioned { version }) = serde_json::from_slice(&bytes)
+                    && version > NEWEST_VERSION
+                {
+                    let path = directory.to_owned();
+                    return Err(RaftStoreError::TooNew { path, reason: too_new(version) });
+                }
+                let damaged = |error: serde_json::Error| RaftStoreError::Damaged {
+                    path,
+                    reason: error.to_string(),
+                };
+                serde_json::from_slice(&bytes).map(Some).map_err(damaged)
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(RaftStoreError::io("cannot read", &path, error)),
+        }
+    }
+
+    /// Checks the directory's identity against `self`, or writes it when the directory is new.
+    /// Returns whether it was new. The member id on disk wins: positions in the list of initial
+    /// masters count only once.
+    pub(crate) fn claim(self, directory: &Path) -> Result<(Self, bool), RaftStoreError> {
+        let path = directory.join("identity.json");
+        if let Some(found) = Self::read(directory)? {
+            found.check(&self, directory)?;
+            return Ok((found, false));
+        }
+        if directory.join("log").exists() {
+            let reason = "the file is missing, but a Raft log exists".into();
+            return Err(RaftStoreError::Damaged { path, reason });
+        }
+        self.write(&path)?;
+        Ok((self, true))
+    }
+
+    fn check(&self, expected: &Self, directory: &Path) -> Result<(), RaftStoreError> {
+        if self.cluster_id != expected.cluster_id {
+            return Err(RaftStoreError::OtherCluster {
+                path: directory.to_owned(),
+                found: self.cluster_id.clone(),
+                expected: expected.cluster_id.clone(),
+            });
+        }
+        if self.name != expected.name {
+            return Err(RaftStoreError::OtherMember {
+                path: directory.to_owned(),
+                found: self.name.clone(),
+                expected: expected.name.clone(),
+            });
+        }
+        Ok(())
+    }
+
+    /// Makes `directory` this member's.
+    pub(crate) fn write_to(&self, directory: &Path) -> Result<(), RaftStoreError> {
+        self.write(&directory.join("identity.json"))
+    }
+
+    fn write(&self, path: &Path) -> Result<(), RaftStoreError> {
+        let json = serde_json::to_vec_pretty(self).map_err(|error| RaftStoreError::Damaged {
+            path: path.to_owned(),
+            reason: error.to_string(),
+        })?;
+        replace_file(path, &json, PRIVATE_FILE)
+            .map_err(|error| RaftStoreError::io("cannot write", path, error))
+    }
+}
+
+#[cfg(test)]
+#[path = "identity_test.rs"]
+mod tests;

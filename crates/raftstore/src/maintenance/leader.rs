@@ -1,0 +1,191 @@
+//! Periodic maintenance on the leader: promotes learners that have caught up, clears stale alarms,
+//! compacts history, and compares the members' state hashes to detect corruption.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_proto::peer as pb;
+use quorate_store::{
+    Alarm, AlarmKind, Command, CommandKind, CompactRequest, MemberId, Revision, Store as _, Term,
+};
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::options::AutoCompaction;
+use crate::store::RaftStore;
+
+/// How often the leader runs its maintenance.
+const TICK_INTERVAL: Duration = Duration::from_millis(100);
+/// A compaction by age happens this often per age.
+const COMPACTIONS_PER_RETENTION: u32 = 10;
+/// How long a member gets to say what it has.
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// A member that has not answered the leader for this long is down.
+const MEMBER_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The leader's periodic maintenance task.
+pub(crate) struct LeaderMaintenance {
+    pub store: Arc<RaftStore>,
+    pub compaction: AutoCompaction,
+    pub check_every: Duration,
+}
+
+impl LeaderMaintenance {
+    /// The task "duties"; what fails is tried again at a later turn.
+    pub(crate) async fn run(self) {
+        let mut tick = interval(TICK_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut compactor = Compactor::new(self.compaction);
+        let mut check_at = Instant::now() + self.check_every;
+        let mut leads_since = Instant::now();
+        loop {
+            tick.tick().await;
+            let state = &self.store.state;
+            compactor.note(state.machine.revision(), Instant::now());
+            let Some(term) = self.store.leadership.borrow().ready else {
+                leads_since = Instant::now();
+                continue;
+            };
+            self.store.members.finish_change().await;
+            self.store.members.promote_ready().await;
+            self.clear_stale_alarms(leads_since.elapsed()).await;
+            let due = compactor.due(state.machine.revision(), state.machine.compact_revision());
+            if let Some(revision) = due {
+                self.compact(revision, term).await;
+            }
+            if Instant::now() >= check_at {
+                check_at = Instant::now() + self.check_every;
+                compare(&self.store).await;
+            }
+        }
+    }
+
+    /// Clears the alarms of removed members, and the NOSPACE alarms of members that are down: nobody
+    /// else would. If the cluster is full, the members that are left raise their own.
+    async fn clear_stale_alarms(&self, led_for: Duration) {
+        let mut alarms = self.store.alarms().borrow().clone();
+        if alarms.is_empty() {
+            return;
+        }
+        let (members, limit) =
+            (self.store.status().members, self.store.peers.timers.scale(MEMBER_DOWN_TIMEOUT));
+        alarms.retain(|alarm| {
+            members.iter().find(|status| status.member.id == alarm.member).is_none_or(|status| {
+                let silence = status.last_contact_ms.map_or(led_for, Duration::from_millis);
+                alarm.kind() == AlarmKind::NoSpace && silence > limit
+            })
+        });
+        for alarm in alarms {
+            let member = alarm.member;
+            match self.store.set_alarm(alarm, false).await {
+                Ok(()) => {
+                    tracing::info!(member, "cleared the alarm of a removed or unreachable member")
+                }
+                Err(error) => tracing::debug!(%error, member, "failed to clear an alarm"),
+            }
+        }
+    }
+
+    async fn compact(&self, revision: Revision, fence: Term) {
+        let kind = CommandKind::Compact(CompactRequest { revision });
+        match self.store.propose(Command { fence, ..kind.into() }).await {
+            Ok(_) => tracing::info!(revision, "compacted the history"),
+            Err(error) => tracing::debug!(%error, revision, "failed to compact the history"),
+        }
+    }
+}
+
+/// Decides when to compact, and up to where.
+struct Compactor {
+    policy: AutoCompaction,
+    /// Revisions with the time at which each was the newest, oldest first.
+    seen: VecDeque<(Instant, Revision)>,
+}
+
+impl Compactor {
+    fn new(policy: AutoCompaction) -> Self {
+        Self { policy, seen: VecDeque::new() }
+    }
+
+    /// Takes note of the present revision. Followers do it, too, so that a new leader knows.
+    fn note(&mut self, revision: Revision, now: Instant) {
+        let AutoCompaction::Age(age) = self.policy else { return };
+        let step = age / COMPACTIONS_PER_RETENTION;
+        if self.seen.back().is_none_or(|(last, _)| now >= *last + step) {
+            self.seen.push_back((now, revision));
+        }
+        // The first one that is old enough stays: it says up to where to compact.
+        while self.seen.get(1).is_some_and(|(at, _)| *at + age <= now) {
+            self.seen.pop_front();
+        }
+        if self.seen.len() > 2 * COMPACTIONS_PER_RETENTION as usize {
+            self.seen.pop_front();
+        }
+    }
+
+    /// Up to where to compact now, if at all.
+    fn due(&self, revision: Revision, compacted: Revision) -> Option<Revision> {
+        let target = match self.policy {
+            AutoCompaction::Off => return None,
+            // Not for every single revision.
+            AutoCompaction::Revisions(keep) => {
+                let target = revision.saturating_sub(keep);
+                (target > compacted + keep / 10).then_some(target)?
+            }
+            AutoCompaction::Age(age) => {
+                let (at, target) = *self.seen.front()?;
+                (at.elapsed() >= age).then_some(target)?
+            }
+        };
+        (target > compacted).then_some(target)
+    }
+}
+
+/// Compares the members' content at equal revisions, and raises the alarm for a member that differs
+/// from the majority.
+pub(crate) async fn compare(store: &RaftStore) {
+    let others = store.others();
+    let members = others.iter().map(|(id, info)| (*id, info));
+    let replies = store.peers.states(members, STATE_QUERY_TIMEOUT).await;
+    let equal = |(id, reply): (MemberId, pb::StateReply)| {
+        // The leader has applied what a follower has, unless it was too long ago.
+        let ours = store.state.machine.content_at(reply.revision)?;
+        Some((id, ours == reply.content))
+    };
+    let answers: Vec<(MemberId, bool)> = replies.into_iter().filter_map(equal).collect();
+    let agree = answers.iter().filter(|(_, equal)| *equal).count() + 1;
+    for id in diverged_members(&answers, store.id, agree * 2 > others.len() + 1) {
+        let alarm = Alarm { member: id, kind: AlarmKind::Corrupt.into() };
+        if store.alarms().borrow().contains(&alarm) {
+            continue;
+        }
+        tracing::error!(member = id, "member state diverged from the majority; raising CORRUPT");
+        if let Err(error) = store.set_alarm(alarm, true).await {
+            tracing::warn!(%error, "failed to raise the CORRUPT alarm");
+        }
+    }
+}
+
+/// Who is right? Those who differ from a majority are not. A leader without a majority is wrong
+/// itself when two others or more differ from it; with one against one nobody can tell.
+fn diverged_members(
+    answers: &[(MemberId, bool)],
+    leader: MemberId,
+    majority: bool,
+) -> Vec<MemberId> {
+    let differ: Vec<_> = answers.iter().filter(|(_, equal)| !equal).map(|(id, _)| *id).collect();
+    if majority {
+        return differ;
+    }
+    if differ.len() >= 2 && differ.len() == answers.len() {
+        return vec![leader];
+    }
+    if !differ.is_empty() {
+        tracing::error!("member states diverged, with no majority to identify the corrupt member");
+    }
+    Vec::new()
+}
+
+#[cfg(test)]
+#[path = "leader_test.rs"]
+mod tests;

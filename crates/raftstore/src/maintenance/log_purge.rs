@@ -1,0 +1,115 @@
+//! Raft log purging, by size as well as by entry count. openraft's own policy only counts entries,
+//! and one entry may hold hundreds of commands, so the log could grow to gigabytes between
+//! snapshots. It would also purge the entries that a member needs after the snapshot it is still
+//! receiving.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
+use tokio::time::{Instant, MissedTickBehavior, interval};
+
+use crate::log::LogReader;
+use crate::maintenance::quota::free_bytes;
+use crate::peer::Peers;
+use crate::raft::Raft;
+use crate::raft::types::LogId;
+use crate::state::State;
+
+/// How often the log size is checked.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A member that has answered a heartbeat within this time is catching up.
+const CATCH_UP_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The log is kept for such members up to this size, or that of the state if it is larger: beyond
+/// that another snapshot is cheaper.
+const MAX_RETAINED_BYTES: u64 = 1 << 30;
+
+pub(crate) struct LogPurger {
+    pub raft: Raft,
+    pub log: LogReader,
+    pub peers: Arc<Peers>,
+    pub state: Arc<State>,
+    pub data_dir: PathBuf,
+    /// Bytes of the log between two snapshots.
+    pub snapshot_bytes: u64,
+    /// Entries that stay in the log though a snapshot has them.
+    pub keep_entries: u64,
+    /// The same in bytes.
+    pub keep_bytes: u64,
+    /// With less free disk space than this, nothing is kept for members that catch up.
+    pub min_free_bytes: u64,
+}
+
+fn index(id: Option<LogId>) -> u64 {
+    id.map_or(0, |id| id.index)
+}
+
+impl LogPurger {
+    /// The task "trim" of every member; it ends with raft, and by the caller.
+    pub(crate) async fn run(self) {
+        let mut tick = interval(CHECK_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // After its installation a member needs a moment before it answers heartbeats again.
+        let mut transfer_until = Instant::now();
+        loop {
+            tick.tick().await;
+            if self.peers.transfers.load(Relaxed) > 0 {
+                transfer_until = Instant::now() + self.peers.timers.scale(CATCH_UP_CONTACT_TIMEOUT);
+            }
+            if self.check(Instant::now() < transfer_until).await.is_none() {
+                return;
+            }
+        }
+    }
+
+    /// `None`: raft has ended.
+    async fn check(&self, is_transferring: bool) -> Option<()> {
+        let (snapshot, purged) = {
+            let metrics = self.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            (index(metrics.snapshot), index(metrics.purged))
+        };
+        if self.log.bytes_after(snapshot) >= self.snapshot_bytes {
+            self.raft.trigger().snapshot().await.ok()?;
+        }
+        // Each removal leaves a tombstone that every iterator has to pass: rarely, and much.
+        let mut upto = snapshot.saturating_sub(self.keep_entries);
+        if upto < purged + self.keep_entries / 2 {
+            upto = purged;
+        }
+        let bytes = self.log.bytes_after(purged);
+        if bytes >= 2 * self.keep_bytes
+            && let Some(first) = self.log.first_of_last(self.keep_bytes)
+        {
+            upto = upto.max(snapshot.min(first.saturating_sub(1)));
+        }
+        if upto > purged && self.may_hold(bytes) {
+            upto = if is_transferring { purged } else { upto.min(self.replicated()) };
+        }
+        if upto > purged {
+            self.raft.trigger().purge_log(upto).await.ok()?;
+        }
+        Some(())
+    }
+
+    fn may_hold(&self, log_bytes: u64) -> bool {
+        log_bytes < MAX_RETAINED_BYTES.max(self.state.backend.disk_bytes())
+            && free_bytes(&self.data_dir) >= self.min_free_bytes
+    }
+
+    /// The index up to which every member that is catching up from this leader has the log.
+    fn replicated(&self) -> u64 {
+        let metrics = self.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        let answers = |id| {
+            let contact = metrics.heartbeat.as_ref().and_then(|all| *all.get(id)?);
+            contact
+                .is_some_and(|at| at.elapsed() <= self.peers.timers.scale(CATCH_UP_CONTACT_TIMEOUT))
+        };
+        let members = metrics.replication.iter().flatten().filter(|(id, _)| answers(*id));
+        members.map(|(_, matched)| index(*matched)).min().unwrap_or(u64::MAX)
+    }
+}

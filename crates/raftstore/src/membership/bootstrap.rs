@@ -1,0 +1,289 @@
+//! Cluster bootstrap and join: decides whether a master with an empty data directory is new or has
+//! lost its disk. Also detects that this member was removed.
+//!
+//! A member that lost its disk has forgotten its votes and the entries it acknowledged. If it
+//! rejoined under its old ID, a term could get two leaders and acknowledged writes could be lost.
+//! So every member registers a random instance ID, chosen when its directory was created, in the
+//! replicated state. A master with an empty directory neither votes nor accepts entries until
+//! enough peers confirm that its member ID was never registered.
+//!
+//! A cluster is bootstrapped only when *every* initial member reports that it has no data: a
+//! majority of empty disks proves nothing about the rest.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver as _;
+use quorate_proto::peer as pb;
+use quorate_store::{
+    ClusterVersion, Command, CommandKind, MemberId, NEWEST_VERSION, NewMember, RegisterRequest,
+    Store as _, StoreError,
+};
+use tokio::time::Instant;
+
+use crate::error::RaftStoreError;
+use crate::membership::cluster_version::newest_version;
+use crate::membership::epoch::{self, NO_MEMBER};
+use crate::membership::probe::query_states;
+use crate::options::InitialMember;
+use crate::peer::Peers;
+use crate::raft::codec::membership_from;
+use crate::raft::types::MemberNode;
+use crate::store::RaftStore;
+
+/// Delay between two polls of the other masters.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The same after a long wait.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the first master, when there is no cluster yet, waits for a majority that votes: a first
+/// election without voters would only cost an election timeout.
+pub(crate) const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
+/// How long a joining master looks for a member that knows it, from the first response on.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a member checks whether it was removed.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+
+/// What the peers' states imply for a master with an empty directory.
+#[derive(Debug, PartialEq, Eq)]
+enum JoinDecision {
+    /// Too few have answered to be sure.
+    Undecided,
+    /// No member has ever registered: there is no cluster yet.
+    NoCluster,
+    /// The cluster exists, and this member is new in it.
+    New,
+    /// The cluster exists, and this member has been part of it.
+    DataLost,
+    /// The cluster exists, and this master does not belong to it.
+    NotMember,
+}
+
+/// The state that one other master reported.
+struct PeerState {
+    instances: Vec<pb::Instance>,
+    /// The ids of the voters, and of all members.
+    voters: Vec<MemberId>,
+    members: Vec<MemberId>,
+    /// Does it vote?
+    admitted: bool,
+    /// Does it know that there is a cluster, though it may have applied nothing?
+    knows_cluster: bool,
+}
+
+impl PeerState {
+    fn new(reply: pb::StateReply) -> Self {
+        let membership = membership_from(reply.membership.unwrap_or_default()).unwrap_or_default();
+        Self {
+            admitted: reply.admitted,
+            // Entry 0 is the first membership; any other was written by an elected leader.
+            knows_cluster: reply.joins || reply.last.is_some_and(|last| last.index > 0),
+            instances: reply.instances,
+            voters: membership.voter_ids().collect(),
+            members: membership.nodes().map(|(id, _)| *id).collect(),
+        }
+    }
+}
+
+/// Judges by the answers; `members` is the size of the first membership, and `exists` says that
+/// there is a cluster, whether or not somebody of it answers.
+fn judge(id: MemberId, members: usize, exists: bool, answers: &[PeerState]) -> JoinDecision {
+    // Whoever registers knows a leader, so its log holds a vote at least.
+    if answers.iter().flat_map(|answer| &answer.instances).any(|known| known.member == id) {
+        return JoinDecision::DataLost;
+    }
+    // The newest membership that somebody has applied, as far as one can tell.
+    let formed: Vec<_> = answers.iter().filter(|answer| !answer.instances.is_empty()).collect();
+    if formed.is_empty() {
+        // New masters that are about to join know nothing either, except that there is one.
+        let none = !exists && answers.iter().all(|answer| !answer.knows_cluster);
+        return if none && answers.len() + 1 >= members {
+            JoinDecision::NoCluster
+        } else {
+            JoinDecision::Undecided
+        };
+    }
+    // A registration is on a quorum; enough answers see at least one member of every quorum,
+    // even if this member itself belonged to it.
+    let voters = formed.iter().map(|answer| answer.voters.len()).max().unwrap_or(members);
+    let others = formed.iter().flat_map(|a| &a.voters).any(|voter| *voter == id);
+    let quorum = voters / 2 + 1;
+    let needed = if others { voters - quorum + 1 } else { quorum };
+    if answers.len() < needed.min(voters.saturating_sub(1)).max(1) {
+        return JoinDecision::Undecided;
+    }
+    match formed.iter().any(|answer| answer.members.contains(&id)) {
+        true => JoinDecision::New,
+        false => JoinDecision::NotMember,
+    }
+}
+
+/// The id under which the members know a master that is to join them.
+///
+/// # Errors
+/// When nobody of those who answer knows it in time.
+pub(crate) async fn find_id(
+    peers: &Peers,
+    name: &str,
+    nodes: &BTreeMap<MemberId, MemberNode>,
+) -> Result<MemberId, RaftStoreError> {
+    let own = nodes.values().find(|info| info.name == name);
+    let own_url = own.map(|info| info.peer_url.clone()).unwrap_or_default();
+    let (mut deadline, mut told) = (None, false);
+    loop {
+        let replies = query_states(peers, NO_MEMBER, nodes).await;
+        let (heard, now) = (!replies.is_empty(), Instant::now());
+        if let Some(id) = own_id(name, &own_url, replies) {
+            return Ok(id);
+        }
+        // While nobody answers, nobody has said that it is no member.
+        if heard && now >= *deadline.get_or_insert(now + JOIN_TIMEOUT) {
+            return Err(RaftStoreError::NotMember { name: name.into() });
+        }
+        if !heard && !told {
+            told = true;
+            tracing::warn!("no cluster member is reachable yet; waiting to join");
+        }
+        tokio::time::sleep(SLOW_POLL_INTERVAL).await;
+    }
+}
+
+/// The id of the member with this name. One that was added without a name, as etcd's clients do it,
+/// is known by its address; one with another name is whoever had the address before, of whom a
+/// master that lags has not heard yet that it was removed.
+fn own_id(name: &str, own_url: &str, mut replies: Vec<pb::StateReply>) -> Option<MemberId> {
+    replies
+        .sort_by_key(|reply| std::cmp::Reverse((epoch::of(reply.member), reply.membership_index)));
+    let memberships = replies.into_iter().filter_map(|reply| reply.membership);
+    let members: Vec<_> = memberships.flat_map(|membership| membership.members).collect();
+    let named = members.iter().find(|member| member.name == name);
+    let unnamed = |member: &&pb::Member| member.name.is_empty() && member.peer_url == own_url;
+    named.or_else(|| members.iter().find(unnamed)).map(|member| member.id)
+}
+
+/// The task "admission" of a master with an empty directory: lets it take part once that is
+/// safe, and forms the cluster if there is none and this is its first member.
+pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, MemberNode>) {
+    let begin = Instant::now();
+    let first = nodes.first_key_value().is_some_and(|(id, _)| *id == store.id);
+    let name = nodes.get(&store.id).map(|info| info.name.clone()).unwrap_or_default();
+    let mut told = false;
+    loop {
+        let replies = query_states(&store.peers, store.id, &nodes).await;
+        let version = replies.iter().map(newest_version).fold(NEWEST_VERSION, ClusterVersion::min);
+        let answers: Vec<_> = replies.into_iter().map(PeerState::new).collect();
+        let late = begin.elapsed() >= BOOTSTRAP_WAIT;
+        match judge(store.id, nodes.len(), store.joins, &answers) {
+            JoinDecision::NoCluster if first && !late && !majority_votes(&answers, nodes.len()) => {
+            }
+            JoinDecision::NoCluster => {
+                store.founding_version.get_or_init(|| version);
+                return form(&store, first.then_some(nodes)).await;
+            }
+            JoinDecision::New => {
+                tracing::info!("joining the cluster as a new member");
+                store.admitted.send_replace(true);
+                return;
+            }
+            JoinDecision::DataLost => {
+                return store.fatal.signal(RaftStoreError::LostData { name }.to_string());
+            }
+            JoinDecision::NotMember => {
+                return store.fatal.signal(RaftStoreError::NotMember { name }.to_string());
+            }
+            JoinDecision::Undecided if late && !told => {
+                told = true;
+                tracing::warn!(
+                    answers = answers.len(),
+                    "data directory is empty; waiting for the other masters (bootstrapping a \
+                     cluster needs all of --initial-masters, joining one needs a quorum)"
+                );
+            }
+            JoinDecision::Undecided => {}
+        }
+        tokio::time::sleep(if late { SLOW_POLL_INTERVAL } else { POLL_INTERVAL }).await;
+    }
+}
+
+fn majority_votes(answers: &[PeerState], members: usize) -> bool {
+    (answers.iter().filter(|answer| answer.admitted).count() + 1) * 2 > members
+}
+
+async fn form(store: &RaftStore, nodes: Option<BTreeMap<MemberId, MemberNode>>) {
+    store.admitted.send_replace(true);
+    let Some(nodes) = nodes else { return };
+    match store.raft.initialize(nodes).await {
+        Ok(()) => tracing::info!("bootstrapped the cluster"),
+        Err(error) => tracing::warn!(%error, "failed to bootstrap the cluster"),
+    }
+}
+
+/// The task "registration": registers this member's data, once per process, which also finds
+/// out whether the directory was exchanged behind our back. `own` is how this master was told to call
+/// itself: etcd's clients add members without a name and an address for clients.
+pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) {
+    let request = RegisterRequest { member: store.id, instance: store.instance };
+    loop {
+        let mut leadership = store.leadership.subscribe();
+        // The sender lives in the store.
+        let _ = leadership.wait_for(|leadership| leadership.leader.is_some()).await;
+        match store.propose(Command::from(CommandKind::Register(request))).await {
+            Ok(_) => break,
+            Err(StoreError::Membership(_)) => {
+                let name = store.name.clone();
+                return store.fatal.signal(RaftStoreError::LostData { name }.to_string());
+            }
+            Err(error) => tracing::debug!(%error, "failed to register this member; retrying"),
+        }
+        tokio::time::sleep(SLOW_POLL_INTERVAL).await;
+    }
+    let Some(InitialMember { name, peer_url, client_url }) = own else { return };
+    let named = NewMember { name, peer_url, client_url, learner: false };
+    while store.is_named() != Some(true) {
+        if store.is_named().is_some()
+            && let Err(error) = store.member_add(named.clone()).await
+        {
+            tracing::warn!(%error, "failed to publish this member's name; retrying");
+        }
+        tokio::time::sleep(SLOW_POLL_INTERVAL).await;
+    }
+}
+
+/// The task "removal": a member to which nobody sends anything any more would never learn why, so
+/// it asks from time to time whether it was removed. A leader asks as well, and all begin at once: those
+/// that a recovery has given up may be a majority among themselves.
+pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
+    let mut missed = 0;
+    loop {
+        let nodes: BTreeMap<_, _> = {
+            let metrics = store.raft.server_metrics();
+            let metrics = metrics.borrow_watched();
+            let membership = metrics.membership_config.membership();
+            membership.nodes().map(|(id, info)| (*id, info.clone())).collect()
+        };
+        let applied = store.state.membership_index();
+        let replies = query_states(&store.peers, store.id, &nodes).await;
+        let given_up = replies.iter().any(|reply| epoch::of(reply.member) > epoch::of(store.id));
+        let newer = replies.into_iter().filter(|reply| reply.membership_index >= applied);
+        let answers: Vec<_> = newer.map(PeerState::new).collect();
+        let without =
+            |answer: &&PeerState| !answer.members.is_empty() && !answer.members.contains(&store.id);
+        // A majority, twice: one that lags may not have applied yet that this member was added.
+        let removed = answers.iter().filter(without).count();
+        let voters = answers.iter().map(|answer| answer.voters.len()).max().unwrap_or(0);
+        missed = if removed * 2 > voters && !store.raft.is_leader() { missed + 1 } else { 0 };
+        if given_up || missed == 2 {
+            if let Err(error) =
+                std::fs::write(store.data_dir.join(crate::disk::identity::REMOVED), "")
+            {
+                tracing::warn!(%error, "failed to write the member-removed marker");
+            }
+            return store.fatal.signal(RaftStoreError::Removed { name }.to_string());
+        }
+        tokio::time::sleep(REMOVAL_CHECK_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+#[path = "bootstrap_test.rs"]
+mod tests;

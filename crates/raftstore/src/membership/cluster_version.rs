@@ -1,0 +1,131 @@
+//! Cluster version and incarnation ID (a random number that tells apart clusters with the same
+//! name): sets both at bootstrap, raises the version when an upgrade is finalized, and keeps a copy
+//! in `identity.json`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver as _;
+use quorate_proto::peer as pb;
+use quorate_store::{
+    ClusterVersion, CommandKind, NEWEST_VERSION, OLDEST_VERSION, RegisterRequest, Store as _,
+    StoreError, UpgradeRequest,
+};
+
+use crate::disk::identity::{Identity, KnownPeer};
+use crate::store::RaftStore;
+
+/// Pause before a proposal that failed is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// How long a member gets to report its version.
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The newest cluster version that the sender of `state` supports.
+pub(crate) fn newest_version(state: &pb::StateReply) -> ClusterVersion {
+    state.newest_version.max(OLDEST_VERSION)
+}
+
+/// The task "incarnation": gives the cluster one, if it has none when this member leads. A cluster
+/// that was just founded gets its version first, so that it never serves at an older one.
+pub(crate) async fn establish(store: Arc<RaftStore>) {
+    let incarnation = RegisterRequest::incarnation(rand::random_range(1..=u64::MAX));
+    let mut leadership = store.leadership();
+    loop {
+        // The sender lives in the store.
+        let leads =
+            leadership.wait_for(|now| now.leader.as_ref().is_some_and(|l| l.id == store.id));
+        drop(leads.await);
+        if store.incarnation().is_some() {
+            return;
+        }
+        let proposed = async {
+            if let Some(&version) = store.founding_version.get().filter(|v| **v > OLDEST_VERSION) {
+                store.propose(CommandKind::Upgrade(UpgradeRequest { version }).into()).await?;
+            }
+            store.propose(CommandKind::Register(incarnation).into()).await
+        };
+        // It is also refused when an earlier leader's came first.
+        if let Err(error) = proposed.await {
+            tracing::debug!(%error, "failed to register the cluster's incarnation");
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    }
+}
+
+/// The task "identity": keeps `identity.json` and the peer credentials up to date.
+pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
+    let mut cluster = store.state.machine.watch_cluster();
+    let mut server = store.raft.server_metrics();
+    loop {
+        let info = *cluster.borrow_and_update();
+        let members = Arc::clone(&server.borrow_and_update().membership_config);
+        let members = members.membership();
+        // After a crash the state is older than the file until the log is replayed.
+        let mut identity = Identity {
+            version: info.version.max(stored.version),
+            incarnation: info.incarnation.or(stored.incarnation),
+            ..stored.clone()
+        };
+        if members.get_node(&store.id).is_some() {
+            let others = members.nodes().filter(|(id, _)| **id != store.id);
+            let known = others.map(|(id, info)| KnownPeer {
+                id: *id,
+                name: info.name.clone(),
+                peer_url: info.peer_url.clone(),
+                voter: members.voter_ids().any(|voter| voter == *id),
+            });
+            identity.peers = known.collect();
+        }
+        store.peers.credentials.set(store.id, identity.cluster());
+        if identity != stored {
+            let (file, directory) = (identity.clone(), store.data_dir.clone());
+            match tokio::task::spawn_blocking(move || file.write_to(&directory)).await {
+                Ok(Err(error)) => return store.fatal.signal(error.to_string()),
+                Err(error) => {
+                    return store.fatal.signal(format!("failed to write identity.json: {error}"));
+                }
+                Ok(Ok(())) => stored = identity,
+            }
+        }
+        tokio::select! {
+            // The sender lives in the store.
+            _ = cluster.changed() => {}
+            changed = server.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+/// Raises the cluster version, if every member, learners included, supports the newest.
+pub(crate) async fn finalize(
+    store: &RaftStore,
+    dry_run: bool,
+) -> Result<ClusterVersion, StoreError> {
+    // So that the version and the members are the current ones.
+    store.read_revision().await?;
+    if store.state.machine.cluster().version == NEWEST_VERSION {
+        return Ok(NEWEST_VERSION);
+    }
+    let others = store.others();
+    let states =
+        store.peers.states(others.iter().map(|(id, info)| (*id, info)), STATE_QUERY_TIMEOUT).await;
+    let obstacles: Vec<_> = others
+        .iter()
+        .filter_map(|(id, info)| match states.iter().find(|(other, _)| other == id) {
+            None => Some(format!("master {} is unreachable: start it or remove it", info.name)),
+            Some((_, state)) if newest_version(state) < NEWEST_VERSION => {
+                Some(format!("master {} runs an older release: upgrade it", info.name))
+            }
+            Some(_) => None,
+        })
+        .collect();
+    if !obstacles.is_empty() {
+        return Err(StoreError::Membership(obstacles.join("; ")));
+    }
+    if !dry_run {
+        store
+            .propose(CommandKind::Upgrade(UpgradeRequest { version: NEWEST_VERSION }).into())
+            .await?;
+        tracing::info!(version = NEWEST_VERSION, "finalized the upgrade");
+    }
+    Ok(NEWEST_VERSION)
+}

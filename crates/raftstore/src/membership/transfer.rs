@@ -1,0 +1,120 @@
+//! Leadership transfer. Once it starts, the leader accepts no writes and sends no heartbeats, so
+//! the target is health-checked first, and a transfer that times out is rolled back.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use openraft::RaftMetrics;
+use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::VoteRequest;
+use quorate_store::{Alarm, AlarmKind, MemberId};
+
+use super::{AdminError, Members};
+use crate::raft::leadership::replaced;
+use crate::raft::types::{TypeConfig, Vote};
+
+/// How long a possible successor gets to answer.
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
+/// A member that lags by more entries than this would not catch up in time.
+const MAX_LAG: u64 = 4096;
+/// How long writes wait for the successor.
+const WRITE_PAUSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// How much longer the leader waits for it.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+
+impl Members {
+    /// Hands leadership to `to`, or to the member that is furthest ahead.
+    pub(crate) async fn transfer(&self, to: Option<MemberId>) -> Result<(), AdminError> {
+        if to == Some(self.id) {
+            return Ok(());
+        }
+        let target = self.successor(to).await?;
+        let members = self.clone();
+        // The task "transfer" is not cancelled with its caller: it may have to be undone.
+        let transfer = tokio::spawn(async move { members.transfer_to(target).await });
+        transfer.await.map_err(|error| AdminError::Unknown(error.to_string()))?
+    }
+
+    async fn successor(&self, wanted: Option<MemberId>) -> Result<MemberId, AdminError> {
+        let metrics = self.metrics();
+        let mut voters: Vec<_> = metrics.membership_config.membership().voter_ids().collect();
+        if let Some(wanted) = wanted {
+            if !voters.contains(&wanted) {
+                return Err(AdminError::NotFound(wanted));
+            }
+            return self.check(&metrics, wanted).await.map(|()| wanted);
+        }
+        voters.retain(|id| *id != self.id && self.reachable(&metrics, *id));
+        let matched = |id| metrics.replication.as_ref().and_then(|all| *all.get(&id)?);
+        voters.sort_by_key(|id| Reverse((matched(*id), *id)));
+        for id in voters {
+            if self.check(&metrics, id).await.is_ok() {
+                return Ok(id);
+            }
+        }
+        Err(AdminError::Unavailable("no other voter is ready to become leader".into()))
+    }
+
+    /// Could this voter take over right now?
+    async fn check(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        id: MemberId,
+    ) -> Result<(), AdminError> {
+        let node = metrics.membership_config.membership().get_node(&id);
+        let node = node.ok_or(AdminError::NotFound(id))?;
+        let corrupt = Alarm { member: id, kind: AlarmKind::Corrupt.into() };
+        let is_corrupt = self.alarms.borrow().contains(&corrupt);
+        let last = metrics.last_log_index.unwrap_or(0);
+        let problem = match self.peers.states([(id, node)], STATE_QUERY_TIMEOUT).await.pop() {
+            _ if is_corrupt => "its data is corrupt; rebuild it first",
+            None => "it is unreachable",
+            Some((_, state)) if state.ends => "it is shutting down",
+            Some((_, state)) if !state.admitted => "it has no data",
+            Some((_, state)) if state.last.map_or(0, |id| id.index) + MAX_LAG < last => {
+                "it lags behind; wait until it has caught up"
+            }
+            Some(_) => return Ok(()),
+        };
+        Err(AdminError::Membership(format!("{} cannot become leader: {problem}", node.name)))
+    }
+
+    pub(crate) async fn transfer_to(&self, target: MemberId) -> Result<(), AdminError> {
+        let timers = self.peers.timers;
+        // Until another master leads; those who want to write meanwhile wait for that.
+        let pause = self.proposer.pause().await;
+        let vote = self.raft.server_metrics().borrow_watched().vote;
+        let trigger = self.raft.trigger().transfer_leader(target).await;
+        trigger.map_err(|error| AdminError::Unavailable(error.to_string()))?;
+        let mut changed = std::pin::pin!(replaced(&self.raft, self.id));
+        if tokio::time::timeout(timers.scale(WRITE_PAUSE_TIMEOUT), &mut changed).await.is_ok() {
+            return Ok(());
+        }
+        // It does not go as it should: writes do not wait for it any longer.
+        drop(pause);
+        if tokio::time::timeout(timers.scale(TRANSFER_TIMEOUT), changed).await.is_ok() {
+            return Ok(());
+        }
+        self.undo_transfer(vote, target).await;
+        Err(AdminError::Unavailable("leadership transfer timed out".into()))
+    }
+
+    /// openraft keeps a leader in its transfer for the rest of its term, and lets no leader stand for
+    /// election. So it casts the vote that `target` should have asked for, which ends its leadership,
+    /// and stands in the term after.
+    async fn undo_transfer(&self, vote: Vote, target: MemberId) {
+        let read =
+            self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+        let Ok((now, last_log_id)) = read.await else { return };
+        if now != vote {
+            return;
+        }
+        tracing::warn!("leadership transfer timed out; starting a new election");
+        let vote = Vote::new(vote.leader_id.term + 1, target);
+        let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
+        // Both fail only when Raft has ended.
+        if self.raft.vote(request).await.is_ok() {
+            let _ = self.raft.trigger().elect(false).await;
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Leader failure detector: starts an election early, without waiting for the election timeout.
+//!
+//! A killed process resets its connections and its port refuses new ones; a process that has
+//! already restarted is recognised by its new random process ID. A host that lost power or network
+//! just stops responding, as a busy process does. But the kernel completes TCP handshakes however
+//! busy the process is, so if handshakes time out and a quorum has had no heartbeat, the host is
+//! down.
+//!
+//! A firewall rejects or drops connections in the same way, so either signal counts only when a
+//! quorum of voters sees it. A follower then requests votes despite the leader lease. Safety never
+//! depends on leases here, so a false positive costs one election. Missing heartbeats alone are
+//! left to the election timeout.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use openraft::Instant as _;
+use openraft::async_runtime::WatchReceiver as _;
+use quorate_net_util::ProbeResult;
+use quorate_proto::peer as pb;
+use quorate_store::MemberId;
+use tokio_util::sync::CancellationToken;
+
+use super::{Peer, Peers};
+use crate::raft::Raft;
+use crate::raft::codec;
+use crate::raft::types::{Membership, StoredMembership, TypeConfig, Vote};
+use crate::reads::quorum::is_quorum;
+use crate::state::State;
+
+/// Pauses between two attempts to watch a leader that is there but does not serve: the first, which
+/// a process that is just ending needs to close its port after its connections, and the longest.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(5);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// First pause before the other followers are asked again whether they miss the leader too. They
+/// notice its death at nearly the same time.
+const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
+/// How long the other followers get to say how they are: a round trip, and as much to spare.
+const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(200);
+/// Head start of a follower with a better claim, per such follower.
+const CANDIDATE_HEAD_START: Duration = Duration::from_millis(80);
+/// After this time an election that has brought forth no leader has failed: it takes some 10 ms on
+/// a quiet machine. Two followers whose logs still grew when they asked each other may both have
+/// stood, and the election timeout would let half a second go by. Each round lasts twice as long
+/// as the one before: disks may be slow.
+const ELECTION_ROUND_TIMEOUT: Duration = Duration::from_millis(250);
+/// Early elections that a follower starts before it falls back to the election timeout.
+const MAX_ELECTION_ROUNDS: u32 = 3;
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Delay before the leader is checked again after the last round.
+const RECHECK_DELAY: Duration = Duration::from_millis(500);
+
+/// What the other followers have answered.
+type Followers = Vec<(MemberId, pb::StateReply)>;
+
+/// The task that monitors the current leader.
+pub(crate) struct FailureDetector {
+    pub raft: Raft,
+    pub peers: Arc<Peers>,
+    pub state: Arc<State>,
+    pub id: MemberId,
+    /// Silence after which the leader's machine is probed.
+    pub overdue: Duration,
+}
+
+impl FailureDetector {
+    /// Runs until `cancel`.
+    pub(crate) async fn run(self, cancel: CancellationToken) {
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            let (vote, leader) = {
+                let metrics = metrics.borrow_and_update();
+                (metrics.vote, metrics.current_leader)
+            };
+            let watching = async {
+                match leader {
+                    Some(leader) if leader != self.id => self.watch(vote, leader).await,
+                    _ => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = cancel.cancelled() => return,
+                // It is gone and we have done our part: look again if nobody leads after all.
+                () = watching => tokio::select! {
+                    () = cancel.cancelled() => return,
+                    led = new_leader_elected(&mut metrics, vote, leader) => if !led { return },
+                    () = tokio::time::sleep(RECHECK_DELAY) => {}
+                },
+                led = new_leader_elected(&mut metrics, vote, leader) => if !led { return },
+            }
+        }
+    }
+
+    fn members(&self) -> Arc<StoredMembership> {
+        Arc::clone(&self.raft.server_metrics().borrow_watched().membership_config)
+    }
+
+    fn peer(&self, id: MemberId) -> Option<Arc<Peer>> {
+        self.peers.get(id, self.members().membership().get_node(&id)?).ok()
+    }
+
+    /// Returns when the leader is gone and this master has done its part.
+    async fn watch(&self, vote: Vote, leader: MemberId) {
+        let peer = loop {
+            // A new member may hear of its first leader before it hears who the members are.
+            match self.peer(leader) {
+                Some(peer) => break peer,
+                None => tokio::time::sleep(MAX_RETRY_DELAY).await,
+            }
+        };
+        let others = tokio::select! {
+            others = self.process_gone(vote, &peer) => {
+                tracing::info!(leader, "detected that the leader's process exited");
+                others
+            }
+            Some(others) = self.machine_gone(vote, &peer) => {
+                tracing::info!(leader, "detected that the leader's host is unreachable");
+                others
+            }
+        };
+        self.campaign(vote, leader, others).await;
+    }
+
+    /// Waits until a quorum has found the leader's process gone.
+    async fn process_gone(&self, vote: Vote, leader: &Peer) -> Followers {
+        let (mut watched, mut pause) = (None, MIN_POLL_DELAY);
+        loop {
+            process_ended(&self.peers, leader, &mut watched).await;
+            self.peers.suspected_term.store(vote.leader_id.term, Relaxed);
+            let others = self.ask_followers(leader.id).await;
+            if quorum_suspects(self.members().membership(), self.id, vote, self.overdue, &others) {
+                return others;
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(MAX_RETRY_DELAY);
+        }
+    }
+
+    /// Waits until the leader's machine takes no connection and a quorum misses it; `None` when raft
+    /// has ended.
+    async fn machine_gone(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
+        // Two heartbeats at least, and a round trip takes less than one.
+        let timeout = self.overdue * 2 / 3;
+        let silent = async || self.raft.with_raft_state(silence).await.ok();
+        loop {
+            if let Some(left) = self.overdue.checked_sub(silent().await?) {
+                tokio::time::sleep(left).await;
+                continue;
+            }
+            let (port, ()) = tokio::join!(leader.probe(timeout), tokio::time::sleep(timeout));
+            if port != ProbeResult::Unreachable {
+                continue;
+            }
+            let others = self.ask_followers(leader.id).await;
+            let members = self.members();
+            if silent().await? >= self.overdue
+                && quorum_misses(members.membership(), self.id, vote, self.overdue, &others)
+            {
+                return Some(others);
+            }
+        }
+    }
+
+    /// How the other voters are that answer soon.
+    async fn ask_followers(&self, leader: MemberId) -> Followers {
+        let stored = self.members();
+        let members = stored.membership();
+        let others = members.voter_ids().filter(|id| *id != self.id && *id != leader);
+        let others: Vec<_> = others.filter_map(|id| Some((id, members.get_node(&id)?))).collect();
+        self.peers.states(others, STATE_QUERY_TIMEOUT).await
+    }
+
+    /// Stands for election, unless another follower has a better claim and uses it; and again, until
+    /// somebody leads.
+    async fn campaign(&self, before: Vote, gone: MemberId, mut others: Followers) {
+        let mut metrics = self.raft.server_metrics();
+        let mut vote = before;
+        for round in 0..MAX_ELECTION_ROUNDS {
+            if self.state.corrupt.load(Relaxed) {
+                return;
+            }
+            let Some(better) = self.better_claims(others).await else { return };
+            tokio::time::sleep(self.peers.timers.scale(CANDIDATE_HEAD_START) * better).await;
+            if metrics.borrow_watched().vote == vote {
+                self.peers.leader_gone(vote.leader_id.term);
+                if let Err(error) = self.raft.trigger().elect(false).await {
+                    tracing::warn!(%error, "failed to start an election");
+                    return;
+                }
+            }
+            let led = new_leader_elected(&mut metrics, before, Some(gone));
+            if tokio::time::timeout(
+                self.peers.timers.scale(ELECTION_ROUND_TIMEOUT) * (1 << round),
+                led,
+            )
+            .await
+            .is_ok()
+            {
+                return;
+            }
+            vote = metrics.borrow_watched().vote;
+            others = self.ask_followers(gone).await;
+        }
+    }
+
+    /// How many other voters have a longer log, or the same and a smaller id; `None` when raft has
+    /// ended.
+    async fn better_claims(&self, others: Followers) -> Option<u32> {
+        // Read after theirs: what the leader had sent before its end may only just arrive, and two
+        // followers that both compare an old end with a new one both give way.
+        let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()?;
+        let better = others
+            .into_iter()
+            .filter(|(_, state)| !state.corrupt)
+            .map(|(id, state)| (state.last.map(codec::log_id_from), id))
+            .filter(|(theirs, id)| *theirs > last || (*theirs == last && *id < self.id));
+        Some(u32::try_from(better.count()).unwrap_or(1))
+    }
+}
+
+/// Waits until somebody leads, and not as `leader` did by `vote`; false when raft has ended.
+async fn new_leader_elected(
+    metrics: &mut openraft::type_config::alias::WatchReceiverOf<
+        TypeConfig,
+        openraft::metrics::RaftServerMetrics<TypeConfig>,
+    >,
+    vote: Vote,
+    leader: Option<MemberId>,
+) -> bool {
+    loop {
+        {
+            let now = metrics.borrow_and_update();
+            if now.current_leader.is_some() && (now.vote, now.current_leader) != (vote, leader) {
+                return true;
+            }
+        }
+        if metrics.changed().await.is_err() {
+            return false;
+        }
+    }
+}
+
+/// How long ago this member has heard of the one who has its vote.
+pub(crate) fn silence(state: &openraft::RaftState<TypeConfig>) -> Duration {
+    state.vote_last_modified().map_or(Duration::ZERO, |heard| heard.elapsed())
+}
+
+/// Are `own` and those of the `others` who have not heard the leader of `vote` for `overdue` a quorum?
+/// A follower that is cut off from a leader whom the others hear must not depose it.
+fn quorum_misses(
+    members: &Membership,
+    own: MemberId,
+    vote: Vote,
+    overdue: Duration,
+    others: &[(MemberId, pb::StateReply)],
+) -> bool {
+    let missing = others.iter().filter(|(_, state)| {
+        state.vote == Some(codec::vote_to(&vote))
+            && Duration::from_millis(state.silence_ms) >= overdue
+    });
+    is_quorum(members, &missing.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
+}
+
+/// Are `own`, which has found the process of the leader of `vote` gone, and those of the `others` who
+/// have lost that leader as well a quorum?
+fn quorum_suspects(
+    members: &Membership,
+    own: MemberId,
+    vote: Vote,
+    overdue: Duration,
+    others: &[(MemberId, pb::StateReply)],
+) -> bool {
+    let term = vote.leader_id.term;
+    let lost = others.iter().filter(|(_, state)| {
+        let theirs = state.vote.unwrap_or_default();
+        // The last two are all that a master of version 1 reveals.
+        state.suspected_term == term
+            || (theirs.term > term && !theirs.committed)
+            || (theirs.term == term && Duration::from_millis(state.silence_ms) >= overdue)
+    });
+    is_quorum(members, &lost.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
+}
+
+/// Waits until the process that answers at this peer's address seems to have ended. `watched` is its
+/// number, once that is known.
+async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
+    let mut pause = MIN_RETRY_DELAY;
+    loop {
+        if let Ok(alive) = peer.urgent().alive(pb::AliveRequest {}).await {
+            let mut alive = alive.into_inner();
+            // Ends with the connection or with the leader's orderly shutdown.
+            while let Ok(Some(pb::AliveReply { process })) = alive.message().await {
+                // It was quick to come back, but it does not lead any more.
+                if *watched.get_or_insert(process) != process {
+                    return;
+                }
+                peers.suspected_term.store(0, Relaxed);
+                pause = MIN_RETRY_DELAY;
+            }
+        }
+        if peer.probe(peers.timers.scale(PROBE_TIMEOUT)).await == ProbeResult::Closed {
+            return;
+        }
+        tokio::time::sleep(pause).await;
+        pause = (pause * 2).min(MAX_RETRY_DELAY);
+    }
+}
+
+#[cfg(test)]
+#[path = "failure_detector_test.rs"]
+mod tests;

@@ -1,0 +1,153 @@
+//! Write forwarding stream: client and server side of the gRPC stream on which a follower sends
+//! writes to the leader. It stays open, which avoids the cost of one RPC per request and lets
+//! replies that are ready together be sent together.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use futures::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
+use prost::Message as _;
+use quorate_net_util::never_sent;
+use quorate_proto::peer::{ForwardReply, ForwardRequest};
+use tokio::sync::{mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Status};
+
+use super::Peer;
+
+/// Requests that wait to be sent, and those that a leader works on, of one stream.
+const MAX_PENDING_REQUESTS: usize = 256;
+/// After a larger reply a new stream is opened: both ends would keep their buffers for good.
+const LARGE_REPLY_BYTES: usize = 1 << 20;
+
+/// Why a request has no reply.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum ForwardError {
+    /// The leader has certainly not taken it.
+    NotTaken,
+    /// It may have.
+    Broken(String),
+}
+
+type Answer = Result<ForwardReply, ForwardError>;
+/// By the number of their requests; `None` when the stream has ended.
+type Callers = Arc<Mutex<Option<HashMap<u64, oneshot::Sender<Answer>>>>>;
+
+/// The follower's end of the stream, which closes when this is dropped.
+#[derive(Debug)]
+pub(super) struct ForwardStream {
+    requests: mpsc::Sender<ForwardRequest>,
+    callers: Callers,
+    sent: AtomicU64,
+}
+
+impl ForwardStream {
+    fn new(
+        requests: mpsc::Sender<ForwardRequest>,
+        replies: impl Stream<Item = Result<ForwardReply, Status>> + Send + Unpin + 'static,
+    ) -> Self {
+        let callers = Arc::new(Mutex::new(Some(HashMap::new())));
+        // The task "forward replies": ends with the stream. Without it its callers time out.
+        tokio::spawn(deliver(replies, Arc::clone(&callers)));
+        Self { requests, callers, sent: AtomicU64::new(0) }
+    }
+
+    fn is_open(&self) -> bool {
+        !self.requests.is_closed() && self.callers.lock().is_some()
+    }
+
+    async fn call(&self, request: ForwardRequest) -> Answer {
+        let place = self.requests.reserve().await.map_err(|_| ForwardError::NotTaken)?;
+        let number = self.sent.fetch_add(1, Relaxed);
+        let (done, answer) = oneshot::channel();
+        self.callers.lock().as_mut().ok_or(ForwardError::NotTaken)?.insert(number, done);
+        place.send(ForwardRequest { number, ..request });
+        answer.await.unwrap_or_else(|error| Err(ForwardError::Broken(error.to_string())))
+    }
+}
+
+async fn deliver(
+    mut replies: impl Stream<Item = Result<ForwardReply, Status>> + Unpin,
+    callers: Callers,
+) {
+    let end = loop {
+        let reply = match replies.next().await {
+            Some(Ok(reply)) if reply.last => break ForwardError::NotTaken,
+            Some(Ok(reply)) => reply,
+            Some(Err(status)) => break ForwardError::Broken(status.message().to_owned()),
+            // A stream that is reset may look like this, too.
+            None => break ForwardError::Broken("the stream was closed".into()),
+        };
+        let caller = callers.lock().as_mut().and_then(|callers| callers.remove(&reply.number));
+        if let Some(caller) = caller {
+            // It may have given up.
+            let _ = caller.send(Ok(reply));
+        }
+    };
+    let left = callers.lock().take().unwrap_or_default();
+    left.into_values().for_each(|caller| drop(caller.send(Err(end.clone()))));
+}
+
+impl Peer {
+    /// Passes writes on to this member. Has no time limit of its own, and is safe to cancel.
+    pub(crate) async fn forward(&self, request: ForwardRequest) -> Answer {
+        match self.forwards().await {
+            Ok(stream) => {
+                let reply = stream.call(request).await?;
+                // While it is locked, mostly another one is being opened.
+                if reply.encoded_len() > LARGE_REPLY_BYTES
+                    && let Ok(mut kept) = self.forwards.try_lock()
+                {
+                    *kept = None;
+                }
+                Ok(reply)
+            }
+            // An older master leads, during an upgrade.
+            Err(status) if status.code() == Code::Unimplemented => {
+                match Box::pin(self.urgent().forward(request)).await {
+                    Ok(reply) => Ok(reply.into_inner()),
+                    Err(status) if never_sent(&status).is_some() => Err(ForwardError::NotTaken),
+                    Err(status) => Err(ForwardError::Broken(status.message().to_owned())),
+                }
+            }
+            Err(status) => {
+                tracing::debug!(member = self.id, %status, "failed to open the forwarding stream");
+                Err(ForwardError::NotTaken)
+            }
+        }
+    }
+
+    /// The stream that is open, or a new one.
+    async fn forwards(&self) -> Result<Arc<ForwardStream>, Status> {
+        let mut kept = self.forwards.lock().await;
+        if let Some(open) = kept.as_ref().filter(|stream| stream.is_open()) {
+            return Ok(Arc::clone(open));
+        }
+        let (requests, outgoing) = mpsc::channel(MAX_PENDING_REQUESTS);
+        // Rare, and much larger than the rest of this future.
+        let replies = Box::pin(self.urgent().forwards(ReceiverStream::new(outgoing))).await?;
+        Ok(Arc::clone(kept.insert(Arc::new(ForwardStream::new(requests, replies.into_inner())))))
+    }
+}
+
+/// The leader's end: answers all of `requests`, and then says that it takes no more.
+pub(super) fn serve<F: Future<Output = ForwardReply>>(
+    requests: impl Stream<Item = Result<ForwardRequest, Status>>,
+    handle: impl Fn(ForwardRequest) -> F,
+) -> impl Stream<Item = Result<ForwardReply, Status>> {
+    let replies = requests.map(move |request| {
+        let taken = request.map(|request| (request.number, handle(request)));
+        async move {
+            let (number, reply) = taken?;
+            Ok(ForwardReply { number, ..reply.await })
+        }
+    });
+    let last = ForwardReply { last: true, ..ForwardReply::default() };
+    replies.buffer_unordered(MAX_PENDING_REQUESTS).chain(stream::iter([Ok(last)]))
+}
+
+#[cfg(test)]
+#[path = "forward_stream_test.rs"]
+mod tests;

@@ -1,0 +1,13 @@
+//! Integration with openraft: type configuration, protobuf conversions, timers and leadership
+//! tracking.
+
+pub(crate) mod codec;
+pub(crate) mod leadership;
+pub(crate) mod timers;
+pub(crate) mod types;
+
+use crate::state::ReplicatedState;
+use types::TypeConfig;
+
+/// The handle of this member's Raft node.
+pub(crate) type Raft = openraft::Raft<TypeConfig, ReplicatedState>;

@@ -1,0 +1,141 @@
+//! Type configuration for openraft: the log entry payload, member addresses, and type aliases.
+
+use std::fmt;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use openraft::impls::leader_id_std;
+use openraft::raft::responder::Responder;
+use prost::Message as _;
+use prost::encoding::{WireType, encode_key, encode_varint};
+use quorate_proto::peer::Commands;
+use quorate_store::{Command, CommandResult, MemberId};
+
+/// Encoded [`quorate_store::Command`]s that have become one entry; each is independent of the
+/// others. One piece (the message `Commands`), which is only copied, to disk and to the other masters,
+/// until `apply` decodes it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal(pub Bytes);
+
+impl fmt::Display for Proposal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "commands of {} bytes", self.0.len())
+    }
+}
+
+impl Proposal {
+    pub(crate) fn new(commands: Vec<Bytes>) -> Self {
+        Self(Commands { commands }.encode_to_vec().into())
+    }
+
+    /// The same with the leader's time in each command. In protobuf the last occurrence of a field
+    /// counts, so it is only appended.
+    pub(crate) fn stamped(commands: &[Bytes]) -> Self {
+        /// Of `Commands.commands`.
+        const FIELD: u32 = 1;
+        /// Its key and a length, at most.
+        const FRAME_BYTES: usize = 6;
+        let time_ms = u64::try_from(quorate_clock::since_epoch().as_millis()).unwrap_or(u64::MAX);
+        let time = Command { time_ms, ..Command::default() }.encode_to_vec();
+        let size = commands.iter().map(|command| FRAME_BYTES + command.len() + time.len());
+        let mut all = Vec::with_capacity(size.sum());
+        for command in commands {
+            encode_key(FIELD, WireType::LengthDelimited, &mut all);
+            encode_varint((command.len() + time.len()) as u64, &mut all);
+            all.extend_from_slice(command);
+            all.extend_from_slice(&time);
+        }
+        Self(all.into())
+    }
+
+    pub(crate) fn commands(&self) -> Result<Vec<Bytes>, prost::DecodeError> {
+        Ok(Commands::decode(self.0.clone())?.commands)
+    }
+}
+
+/// How a member is reached; part of the membership in the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct MemberInfo {
+    /// For people.
+    pub name: String,
+    /// Where the other masters reach it.
+    pub peer_url: String,
+    /// Where clients reach it.
+    pub client_url: String,
+    /// A learner that gets its vote as soon as it has caught up.
+    pub promote: bool,
+}
+
+/// A member as openraft keeps it: it copies them several times for each entry.
+pub(crate) type MemberNode = Arc<MemberInfo>;
+
+/// Types of this crate for openraft. (Its macro for this knows no `Responder` of ours.)
+#[derive(Debug, Clone, Copy, Default, Eq, PartialEq, Ord, PartialOrd)]
+pub struct TypeConfig;
+
+impl openraft::RaftTypeConfig for TypeConfig {
+    type D = Proposal;
+    /// One for each command.
+    type R = Vec<CommandResult>;
+    type NodeId = MemberId;
+    type Node = MemberNode;
+    type Term = u64;
+    /// At most one leader per term, so that a term identifies a leader (leader work is fenced by
+    /// it).
+    type LeaderId = leader_id_std::LeaderId<u64, MemberId>;
+    type Vote = openraft::impls::Vote<Self::LeaderId>;
+    type Payload = openraft::EntryPayload<Proposal, MemberId, MemberNode>;
+    type Entry =
+        openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
+    type Responder<T>
+        = CallbackResponder<T>
+    where
+        T: openraft::OptionalSend + 'static;
+    type Batch<T>
+        = openraft::impls::InlineBatch<T>
+    where
+        T: openraft::OptionalSend + 'static;
+    type AsyncRuntime = openraft::impls::TokioRuntime;
+    type ErrorSource = openraft::impls::BoxedErrorSource;
+}
+
+pub(crate) type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<TypeConfig>;
+pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
+pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
+pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
+pub(crate) type Payload = openraft::EntryPayload<Proposal, MemberId, MemberNode>;
+pub(crate) type Membership = openraft::Membership<MemberId, MemberNode>;
+pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
+pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
+pub(crate) type ServerMetrics = openraft::metrics::RaftServerMetrics<TypeConfig>;
+
+pub(crate) fn log_id(term: u64, index: u64) -> LogId {
+    LogId { leader_id: CommittedLeaderId::new(term), index }
+}
+
+type Then<T> = Box<dyn FnOnce(Option<T>) + Send>;
+
+/// Calls a function with the result, or with nothing when there will be none.
+pub struct CallbackResponder<T>(Option<Then<T>>);
+
+impl<T> CallbackResponder<T> {
+    pub(crate) fn new(then: impl FnOnce(Option<T>) + Send + 'static) -> Self {
+        Self(Some(Box::new(then)))
+    }
+}
+
+impl<T: Send + 'static> Responder<TypeConfig, T> for CallbackResponder<T> {
+    fn on_complete(mut self, result: T) {
+        if let Some(then) = self.0.take() {
+            then(Some(result));
+        }
+    }
+}
+
+impl<T> Drop for CallbackResponder<T> {
+    fn drop(&mut self) {
+        if let Some(then) = self.0.take() {
+            then(None);
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Disaster recovery on a stopped master: restore from a snapshot file, rebuild from a peer, and
+//! recovery from quorum loss.
+
+pub(crate) mod quorum_loss;
+pub(crate) mod rebuild;
+pub(crate) mod restore;

@@ -1,0 +1,177 @@
+//! Quorum-loss recovery (`quorate recover`): turns one surviving master into a single-member
+//! cluster, like etcd's `--force-new-cluster`. The cluster keeps its identity, so nodes keep their
+//! containers.
+//!
+//! The lost masters may have been ahead of the survivor, and agents and clients may have seen their
+//! terms and revisions. Both therefore jump past any value that those masters can have reached.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use futures::future::join_all;
+use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
+use quorate_fs_util::replace_file;
+use quorate_store::{Alarm, AlarmKind, MemberId, Restart};
+use tokio::net::TcpStream;
+use tonic::transport::Uri;
+
+use crate::disk::files::PRIVATE_FILE;
+use crate::disk::identity::{DirectoryLock, Identity, RECOVERING, REMOVED};
+use crate::error::RaftStoreError;
+use crate::failpoint;
+use crate::fatal::Fatal;
+use crate::membership::epoch;
+use crate::raft::types::{MemberInfo, MemberNode, Membership, Payload, StoredMembership, log_id};
+use crate::recovery::restore::begin_log_after;
+use crate::state::{ReplicatedState, State, StateMeta};
+use crate::store::storage::{Storage, open_storage};
+
+/// More elections than the others can have held without the survivor.
+const SKIPPED_TERMS: u64 = 1_000_000;
+/// How long another master has to show that it lives.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A master as a recovery found it. Of several, that with the highest term, and then index, has most.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Survivor {
+    /// Its name.
+    pub name: String,
+    /// The term of the last entry that it has.
+    pub term: u64,
+    /// The index of that entry.
+    pub index: u64,
+    /// The names of the other members, which are given up.
+    pub lost: Vec<String>,
+}
+
+/// Makes the master of `data_dir`, which does not run, the only member of its cluster, with all that
+/// its log has. Watches from earlier revisions then fail as compacted. With `dry_run` it only checks.
+/// Blocks while it reads the whole state.
+///
+/// # Errors
+/// When another member still listens, or the data is wrong; nothing has changed then. After a failure
+/// on the way the master does not start until this has been repeated.
+pub async fn recover(data_dir: &Path, dry_run: bool) -> Result<Survivor, RaftStoreError> {
+    let (_lock, identity) = DirectoryLock::of_master(data_dir)?;
+    if data_dir.join(REMOVED).exists() {
+        return Err(RaftStoreError::Removed { name: identity.name });
+    }
+    let mut storage = open_storage(data_dir, Fatal::new()).await?;
+    let recovered = async {
+        let (survivor, own) = examine(data_dir, &identity, &mut storage).await?;
+        if !dry_run {
+            let failed = |error| RaftStoreError::io("cannot recover", data_dir, error);
+            let mark = data_dir.join(RECOVERING);
+            replace_file(&mark, b"", PRIVATE_FILE).map_err(failed)?;
+            let member_id = epoch::start(epoch::of(identity.member_id) + 1);
+            force_single_member(&mut storage, member_id, own).await.map_err(failed)?;
+            Identity { member_id, peers: Vec::new(), ..identity }.write_to(data_dir)?;
+            failpoint::hit("recover-after-identity").map_err(failed)?;
+            std::fs::remove_file(mark).map_err(failed)?;
+            File::open(data_dir).and_then(|directory| directory.sync_all()).map_err(failed)?;
+        }
+        Ok(survivor)
+    };
+    let recovered = recovered.await;
+    drop(storage.log);
+    storage.writer.join();
+    recovered
+}
+
+/// What this master has and how it is reached, unless there is a reason not to go on from it.
+async fn examine(
+    data_dir: &Path,
+    identity: &Identity,
+    storage: &mut Storage,
+) -> Result<(Survivor, MemberNode), RaftStoreError> {
+    let unreadable = |error| RaftStoreError::io("cannot read", data_dir, error);
+    let refuse = |reason: String| Err(RaftStoreError::NoRecovery(reason));
+    let name = identity.name.clone();
+    let membership = last_membership(storage).await.map_err(unreadable)?;
+    // By name, too: a recovery that was interrupted has given it another id.
+    let (own, others): (Vec<_>, Vec<_>) =
+        membership.nodes().partition(|(id, info)| **id == identity.member_id || info.name == name);
+    let Some((_, own)) = own.first() else {
+        return refuse(format!(
+            "{name} has not received the cluster's state; recover from another master"
+        ));
+    };
+    let probes = others.iter().map(async |(_, info)| listens(info).await.then_some(*info));
+    if let Some(alive) = join_all(probes).await.into_iter().flatten().next() {
+        return refuse(format!(
+            "{} is still listening at {}. If a quorum of masters can run, start them; no recovery \
+             is needed. Otherwise stop all masters first",
+            alive.name, alive.peer_url
+        ));
+    }
+    let log = storage.log.get_log_state().await.map_err(unreadable)?;
+    let applied = *storage.state.applied().borrow();
+    let hole = log.last_purged_log_id.is_some_and(|purged| purged.index >= applied.next_index);
+    if hole || !is_consistent(&storage.state, identity.member_id).map_err(unreadable)? {
+        return refuse(format!(
+            "the data of {name} is corrupt; recover from another master, or restore a snapshot"
+        ));
+    }
+    let (term, index) = (applied.term, applied.next_index.saturating_sub(1))
+        .max(log.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)));
+    let own = MemberInfo { name: name.clone(), promote: false, ..MemberInfo::clone(own) };
+    let lost = others.iter().map(|(_, info)| info.name.clone()).collect();
+    Ok((Survivor { name, term, index, lost }, own.into()))
+}
+
+/// The newest that this master has heard of, applied or not.
+async fn last_membership(storage: &mut Storage) -> io::Result<Membership> {
+    let entries = storage.reader.entries_stream(storage.state.next_index()..).await;
+    let newest = entries.try_fold(storage.state.membership(), async |before, entry| {
+        Ok(if let Payload::Membership(newer) = entry.payload { newer } else { before })
+    });
+    newest.await
+}
+
+async fn listens(member: &MemberInfo) -> bool {
+    let url = member.peer_url.parse::<Uri>().unwrap_or_default();
+    let Some(address) = url.authority() else { return false };
+    matches!(
+        tokio::time::timeout(PROBE_TIMEOUT, TcpStream::connect(address.as_str())).await,
+        Ok(Ok(_))
+    )
+}
+
+fn is_consistent(state: &State, member: MemberId) -> io::Result<bool> {
+    let alarm = Alarm { member, kind: AlarmKind::Corrupt.into() };
+    let accused = state.machine.alarms().borrow().contains(&alarm);
+    Ok(!accused && state.machine.scrub().map_err(io::Error::other)?)
+}
+
+/// Makes `id` the only member. Can be repeated from wherever it was interrupted.
+async fn force_single_member(
+    storage: &mut Storage,
+    id: MemberId,
+    own: MemberNode,
+) -> io::Result<()> {
+    let Storage { log, reader, state, .. } = storage;
+    // All of the log: a client may have been told of an entry before this member heard that it is
+    // committed.
+    let rest = reader.entries_stream(state.next_index()..).await.map_ok(|entry| (entry, None));
+    ReplicatedState(Arc::clone(state)).apply(Box::pin(rest)).await?;
+    failpoint::hit("recover-after-apply")?;
+    let applied = *state.applied().borrow();
+    let first = log_id(log.term().max(applied.term) + SKIPPED_TERMS, applied.next_index);
+    let nodes = std::collections::BTreeMap::from([(id, own)]);
+    let alone = Membership::new(vec![[id].into()], nodes).map_err(io::Error::other)?;
+    let membership = Arc::new(StoredMembership::new(Some(first), alone));
+    let meta = StateMeta { applied: Some(first), membership };
+    state.machine.restart(Restart::Recover, meta.changes(true)).map_err(io::Error::other)?;
+    // It flushes the state, and is what new members get.
+    state.snapshots.build(&state.backend)?;
+    failpoint::hit("recover-after-state")?;
+    begin_log_after(log, id, first).await
+}
+
+#[cfg(test)]
+#[path = "quorum_loss_test.rs"]
+mod tests;

@@ -1,0 +1,145 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use quorate_store::{KeyRange, Store as _, StoreError, WatchRequest};
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::RaftStore;
+use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
+
+/// What a killed member held is released when its last thread has ended.
+async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor, RaftStoreError> {
+    until("the killed have let go", async || {
+        for dead in (0..3).filter(|i| !cluster.alive().contains(i)) {
+            let peer_url = cluster.members[dead].peer_url.clone();
+            if listens(&MemberInfo { peer_url, ..MemberInfo::default() }).await {
+                return None;
+            }
+        }
+        match recover(&cluster.data_dir(i), dry_run).await {
+            Err(RaftStoreError::Locked { .. } | RaftStoreError::Database { .. }) => None,
+            outcome => Some(outcome),
+        }
+    })
+    .await
+}
+
+/// All are dead. The follower that is returned has the last write in its log only: that it is
+/// committed would have been noted with the next one.
+async fn lose_all() -> (Cluster, usize) {
+    let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
+    let (leader, _) = cluster.leader().await;
+    cluster.kill(cluster.other_than(leader));
+    let survivor = cluster.other_than(leader);
+    cluster.put(leader, "last", "acknowledged").await.unwrap();
+    cluster.kill(survivor);
+    cluster.kill(leader);
+    (cluster, survivor)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_survivor_goes_on_with_all_of_its_log_and_takes_new_members() {
+    let (mut cluster, survivor) = lose_all().await;
+    assert_eq!(attempt(&cluster, survivor, false).await.unwrap().lost.len(), 2);
+    cluster.restart(survivor).await;
+    assert_eq!(cluster.get(survivor, "last").await.as_deref(), Some("acknowledged"));
+    let new = cluster.one_more("http");
+    cluster.on(survivor, |store| async move { store.member_add(new).await }).await.unwrap();
+    cluster.restart(3).await;
+    until("two voters", async || (cluster.store(3).raft.voter_ids().count() == 2).then_some(()))
+        .await;
+    cluster.put(3, "next", "v").await.unwrap();
+    assert_eq!(cluster.get(3, "last").await.as_deref(), Some("acknowledged"));
+    cluster.equal_hashes().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_goes_back_for_who_has_heard_more_than_the_survivor() {
+    let mut cluster = Cluster::start(|_| {}).await;
+    let (survivor, _) = cluster.leader().await;
+    cluster.put(survivor, "k", "kept").await.unwrap();
+    cluster.on(survivor, |store| async move { store.shutdown().await }).await;
+    cluster.kill(survivor);
+    let (leader, term) = cluster.leader().await;
+    let heard = cluster.put(leader, "k", "lost").await.unwrap();
+    cluster.alive().into_iter().for_each(|i| cluster.kill(i));
+    attempt(&cluster, survivor, false).await.unwrap();
+    cluster.restart(survivor).await;
+    assert!(cluster.leader().await.1 > term);
+    assert_eq!(cluster.get(survivor, "k").await.as_deref(), Some("kept"));
+    assert!(cluster.put(survivor, "k", "new").await.unwrap() > heard);
+    let range = KeyRange::single("k");
+    let resumed = WatchRequest { range, start_revision: heard + 1, ..WatchRequest::default() };
+    assert!(matches!(cluster.store(survivor).watch(resumed), Err(StoreError::Compacted(_))));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lost_majority_that_comes_back_is_told_to_end_and_changes_nothing() {
+    let (mut cluster, survivor) = lose_all().await;
+    attempt(&cluster, survivor, false).await.unwrap();
+    // The worst order: they have a leader before they can hear of it.
+    let lost: Vec<_> = (0..3).filter(|i| *i != survivor).collect();
+    for i in &lost {
+        cluster.restart(*i).await;
+    }
+    cluster.put(cluster.leader().await.0, "last", "of the lost").await.unwrap();
+    cluster.restart(survivor).await;
+    for i in lost {
+        let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
+        assert!(reason.contains("was removed"), "{reason}");
+        // Had they been heard, the answer would have told them of the term to outbid.
+        assert!(cluster.store(i).raft_metrics().current_term < SKIPPED_TERMS);
+        cluster.kill(i);
+    }
+    assert_eq!(cluster.get(survivor, "last").await.as_deref(), Some("acknowledged"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refusal_and_a_dry_run_leave_the_cluster_as_it_was() {
+    let (mut cluster, survivor) = lose_all().await;
+    attempt(&cluster, survivor, true).await.unwrap();
+    let other = (survivor + 1) % 3;
+    cluster.restart(other).await;
+    let refused = attempt(&cluster, survivor, false).await.unwrap_err().to_string();
+    assert!(refused.contains(&format!("m{} is still listening", other + 1)), "{refused}");
+    cluster.restart(survivor).await;
+    assert_eq!(cluster.get(other, "last").await.as_deref(), Some("acknowledged"));
+    assert_eq!(cluster.store(survivor).status().members.len(), 3);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_interrupted_recovery_must_and_can_be_repeated() {
+    let (mut cluster, survivor) = lose_all().await;
+    for place in ["recover-after-apply", "recover-after-state", "recover-after-identity"] {
+        failpoint::arm(Some(place));
+        let failed = attempt(&cluster, survivor, false).await.unwrap_err().to_string();
+        assert!(failed.contains(place), "{failed}");
+        let refused = until("the lock is free", async || {
+            match RaftStore::start(cluster.options(survivor), CancellationToken::new()).await {
+                Err(RaftStoreError::Locked { .. }) => None,
+                started => Some(started.unwrap_err()),
+            }
+        });
+        assert!(matches!(refused.await, RaftStoreError::Recovering { .. }), "{place}");
+    }
+    failpoint::arm(None);
+    attempt(&cluster, survivor, false).await.unwrap();
+    cluster.restart(survivor).await;
+    assert_eq!(cluster.get(survivor, "last").await.as_deref(), Some("acknowledged"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_state_that_does_not_reach_its_log_is_refused() {
+    let (cluster, survivor) = lose_all().await;
+    let found = attempt(&cluster, survivor, false).await.unwrap();
+    let mut storage = open_storage(&cluster.data_dir(survivor), Fatal::new()).await.unwrap();
+    storage.log.purge(log_id(2 * SKIPPED_TERMS, found.index + 2)).await.unwrap();
+    drop(storage);
+    let refused = attempt(&cluster, survivor, false).await.unwrap_err().to_string();
+    assert!(refused.contains("is corrupt"), "{refused}");
+}

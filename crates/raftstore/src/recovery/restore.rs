@@ -1,0 +1,171 @@
+//! Snapshot restore: verifies a snapshot file, and creates from it the data directory of a master
+//! of a new cluster.
+
+use std::fs::File;
+use std::io::{self, BufReader};
+use std::path::Path;
+use std::sync::Arc;
+
+use openraft::impls::leader_id_std::LeaderId;
+use openraft::storage::RaftLogStorage as _;
+use quorate_store::{
+    MemberId, Restart, Revision, StateMachine, read_snapshot_file, verify_snapshot_file,
+};
+use rocksdb::Cache;
+
+use crate::disk::files;
+use crate::disk::identity::{DirectoryLock, Identity};
+use crate::error::RaftStoreError;
+use crate::fatal::Fatal;
+use crate::log::LogStore;
+use crate::options::{Options, initial_nodes, position};
+use crate::raft::codec::decode_log_id;
+use crate::raft::types::{LogId, Membership, StoredMembership, Vote, log_id};
+use crate::state::{APPLIED, RocksBackend, Sink, StateMeta};
+
+/// The databases here are written once and read once.
+const CACHE_BYTES: usize = 1 << 20;
+
+/// The revision and Raft position of a snapshot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotInfo {
+    /// Its revision.
+    pub revision: Revision,
+    /// The index of the last entry in it.
+    pub index: u64,
+    /// The term of that entry.
+    pub term: u64,
+}
+
+/// Makes the directory of a master of a *new* cluster from a snapshot file. All its masters are
+/// restored from the same file, with the same list of members and a cluster id of their own;
+/// then they are started as usual. `tls` says whether they will speak TLS with each other.
+///
+/// # Errors
+/// When the file is damaged, or the directory holds anything already.
+pub async fn restore(
+    image: &Path,
+    options: &Options,
+    tls: bool,
+) -> Result<SnapshotInfo, RaftStoreError> {
+    options.validate_with(tls)?;
+    let restored = verify(image)?;
+    let applied = log_id(restored.term, restored.index);
+    let data_dir = &options.data_dir;
+    let create = |error| RaftStoreError::io("cannot create", data_dir, error);
+    std::fs::create_dir_all(data_dir).map_err(create)?;
+    let _lock = DirectoryLock::acquire(data_dir)?;
+    if Identity::read(data_dir)?.is_some() || data_dir.join("state").exists() {
+        return Err(RaftStoreError::Options(format!(
+            "{} already belongs to a master; restore into an empty directory",
+            data_dir.display()
+        )));
+    }
+    let id = position(&options.initial_members, &options.name);
+    let membership = Membership::new(
+        vec![initial_nodes(&options.initial_members).into_keys().collect()],
+        initial_nodes(&options.initial_members),
+    )
+    .map_err(|error| RaftStoreError::Options(error.to_string()))?;
+    // Under another name, so that a damaged file leaves the directory free for the next try.
+    let new = data_dir.join("state.new");
+    remove(&new)?;
+    let filled = fill(image, &new, Some(StoredMembership::new(Some(applied), membership)));
+    if filled.is_err() {
+        remove(&new)?;
+    }
+    filled?;
+    std::fs::rename(&new, data_dir.join("state")).map_err(|error| {
+        RaftStoreError::io("cannot rename the restored state in", data_dir, error)
+    })?;
+    with_log(data_dir, async |log| begin_log_after(log, id, applied).await).await?;
+    // Last: without it nothing of this counts.
+    Identity::new(options, id).write_to(data_dir)?;
+    Ok(restored)
+}
+
+/// Reads a snapshot file to its end, and writes nothing.
+///
+/// # Errors
+/// When it is damaged.
+pub fn verify(image: &Path) -> Result<SnapshotInfo, RaftStoreError> {
+    let (path, mut applied) = (image.to_owned(), None);
+    let revision = verify_snapshot_file(open(image)?, |key, value| {
+        if key == APPLIED {
+            applied = decode_log_id(&value).ok();
+        }
+    });
+    match (revision, applied) {
+        (Ok(revision), Some(id)) => {
+            Ok(SnapshotInfo { revision, index: id.index, term: id.leader_id.term })
+        }
+        (Ok(_), None) => {
+            Err(RaftStoreError::Snapshot { path, reason: "it was not created by a master".into() })
+        }
+        (Err(error), _) if error.kind() == io::ErrorKind::Unsupported => {
+            Err(RaftStoreError::TooNew { path, reason: error.to_string() })
+        }
+        (Err(error), _) => Err(RaftStoreError::Snapshot { path, reason: error.to_string() }),
+    }
+}
+
+fn open(image: &Path) -> Result<BufReader<File>, RaftStoreError> {
+    let file =
+        File::open(image).map_err(|error| RaftStoreError::io("cannot open", image, error))?;
+    Ok(BufReader::with_capacity(1 << 20, file))
+}
+
+pub(crate) fn remove(path: &Path) -> Result<(), RaftStoreError> {
+    files::remove(path).map_err(|error| RaftStoreError::io("cannot remove", path, error))
+}
+
+/// Fills a new database with an image that is verified. With a membership the state becomes that of
+/// a new cluster: what it knew of the old one's members is forgotten.
+pub(crate) fn fill(
+    image: &Path,
+    database: &Path,
+    membership: Option<StoredMembership>,
+) -> Result<(), RaftStoreError> {
+    let file = open(image)?;
+    let backend = Arc::new(RocksBackend::open(database, &Cache::new_lru_cache(CACHE_BYTES))?);
+    let write = || {
+        let source = |sink: Sink<'_>| {
+            read_snapshot_file(file, |space, key, value| sink(space, &key, &value))
+        };
+        backend.install(source, |_| Ok(())).map_err(io::Error::other)?;
+        if let Some(membership) = membership {
+            let machine = StateMachine::open(Arc::clone(&backend), 0).map_err(io::Error::other)?;
+            let meta =
+                StateMeta { applied: *membership.log_id(), membership: Arc::new(membership) };
+            machine.restart(Restart::Restore, meta.changes(true)).map_err(io::Error::other)?;
+        }
+        backend.flush().map_err(io::Error::other)
+    };
+    write().map_err(|error| RaftStoreError::io("cannot write", database, error))
+}
+
+/// A log that begins after the state, with a vote that makes newer terms begin after it, too.
+pub(crate) async fn begin_log_after(
+    log: &mut LogStore,
+    id: MemberId,
+    state: LogId,
+) -> io::Result<()> {
+    let leader_id = LeaderId { term: state.leader_id.term, voted_for: id };
+    log.save_vote(&Vote { leader_id, committed: false }).await?;
+    log.purge(state).await
+}
+
+/// Opens the log of a master that does not run, and closes it again after `work`.
+pub(crate) async fn with_log<T>(
+    data_dir: &Path,
+    work: impl AsyncFnOnce(&mut LogStore) -> io::Result<T>,
+) -> Result<T, RaftStoreError> {
+    let directory = data_dir.join("log");
+    let cache = Cache::new_lru_cache(CACHE_BYTES);
+    let (mut log, writer) = LogStore::open(&directory, &cache, Arc::default(), Fatal::new())?;
+    let done = work(&mut log).await;
+    drop(log);
+    let ended = tokio::task::spawn_blocking(move || writer.join()).await;
+    let done = ended.map_err(io::Error::other).and(done);
+    done.map_err(|error| RaftStoreError::io("cannot use the log in", &directory, error))
+}

@@ -1,0 +1,92 @@
+//! Storage initialization: opens the log and state databases of a data directory, and reconciles
+//! the log with the applied state.
+
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
+use rocksdb::Cache;
+
+use crate::error::RaftStoreError;
+use crate::fatal::Fatal;
+use crate::log::{LogReader, LogStore, WriterThread};
+use crate::metrics::Metrics;
+use crate::raft::types::log_id;
+use crate::state::State;
+
+/// Block cache of both databases together.
+const CACHE_BYTES: usize = 16 << 20;
+
+/// The databases of a data directory.
+pub(crate) struct Storage {
+    pub log: LogStore,
+    pub reader: LogReader,
+    pub writer: WriterThread,
+    pub state: Arc<State>,
+}
+
+pub(crate) async fn open_storage(
+    directory: &Path,
+    fatal: Fatal,
+) -> Result<Storage, RaftStoreError> {
+    let data_dir = directory.to_owned();
+    // Recovery may read a lot.
+    let open = move || {
+        let cache = Cache::new_lru_cache(CACHE_BYTES);
+        let metrics = Arc::new(Metrics::default());
+        let (log, writer) =
+            LogStore::open(&data_dir.join("log"), &cache, Arc::clone(&metrics), fatal.clone())?;
+        let (state, snapshots) = (data_dir.join("state"), data_dir.join("snapshots"));
+        let state = State::open(&state, &snapshots, &cache, metrics, fatal)?;
+        if state.next_index() > log.next_index() {
+            // What is committed may be applied before it is in the log here, and be lost there. The
+            // log then begins anew after the state, and a new member could not go on from a snapshot
+            // that is older.
+            let built = state.snapshots.build(&state.backend);
+            built.map_err(|error| {
+                RaftStoreError::io("cannot build a snapshot in", &snapshots, error)
+            })?;
+        }
+        sync_names(&data_dir)?;
+        Ok(Storage { reader: log.reader(), log, writer, state })
+    };
+    let opened: Result<Storage, RaftStoreError> = tokio::task::spawn_blocking(open)
+        .await
+        .map_err(|error| RaftStoreError::Raft(format!("failed to open the databases: {error}")))?;
+    let mut storage = opened?;
+    let dropped = drop_contradicted_entries(&mut storage).await;
+    dropped.map_err(|error| RaftStoreError::io("cannot repair the log in", directory, error))?;
+    Ok(storage)
+}
+
+/// A state that came from another member may be ahead of a part of the log that was never committed.
+/// If the log has another entry at the state's index, all that follows is of a deposed leader.
+async fn drop_contradicted_entries(storage: &mut Storage) -> io::Result<()> {
+    let applied = *storage.state.applied().borrow();
+    let Some(index) = applied.next_index.checked_sub(1) else { return Ok(()) };
+    let applied = log_id(applied.term, index);
+    let own = storage.reader.try_get_log_entries(index..=index).await?;
+    if own.first().is_none_or(|entry| entry.log_id == applied) {
+        return Ok(());
+    }
+    tracing::warn!(index, "dropping log entries that conflict with the applied state");
+    let state = Arc::clone(&storage.state);
+    let build = move || state.snapshots.build(&state.backend);
+    tokio::task::spawn_blocking(build).await.map_err(io::Error::other)??;
+    storage.log.truncate_after(Some(applied)).await?;
+    storage.log.purge(applied).await
+}
+
+/// The databases sync what is inside their directories. The names of those, and of the data
+/// directory, may be new as well: without them a power cut would leave a member without its log.
+fn sync_names(data_dir: &Path) -> Result<(), RaftStoreError> {
+    let parent = data_dir.parent().filter(|parent| !parent.as_os_str().is_empty());
+    for directory in [Some(data_dir), parent].into_iter().flatten() {
+        File::open(directory)
+            .and_then(|directory| directory.sync_all())
+            .map_err(|error| RaftStoreError::io("cannot sync", directory, error))?;
+    }
+    Ok(())
+}

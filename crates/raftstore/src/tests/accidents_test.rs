@@ -1,0 +1,251 @@
+//! Tests that one faulty master does no more harm than a dead one, and that a cluster is
+//! bootstrapped only once.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use openraft::storage::{RaftLogStorage as _, RaftLogStorageExt as _};
+use quorate_store::{Alarm, AlarmKind, NEWEST_VERSION, Store, StoreError};
+
+use crate::disk::identity::Identity;
+use crate::raft::types::{Entry, Payload, log_id};
+use crate::recovery::restore::with_log;
+use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
+use crate::{RaftStore, RaftStoreError};
+
+/// Stops a member gracefully, so that its directory can be changed.
+async fn stop(cluster: &mut Cluster, i: usize) {
+    cluster.on(i, |store| async move { store.shutdown().await }).await;
+    cluster.kill(i);
+    let log = cluster.data_dir(i);
+    until("its log is closed", async || with_log(&log, async |_| Ok(())).await.ok()).await;
+}
+
+fn copy(from: &Path, to: &Path) {
+    assert!(
+        std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success()
+    );
+}
+
+async fn write(cluster: &Cluster, i: usize, key: &str) {
+    until("a write", async || cluster.put(i, key, "v").await.ok()).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_has_the_newest_version_and_an_incarnation_that_all_record() {
+    let cluster = Cluster::start(|_| {}).await;
+    let leader = cluster.store(cluster.leader().await.0);
+    assert_eq!(leader.status().cluster_version, NEWEST_VERSION);
+    let incarnation = leader.incarnation().expect("known before the leader is ready");
+    for i in 0..3 {
+        until("it is recorded", async || {
+            let identity = Identity::read(&cluster.data_dir(i)).unwrap()?;
+            let found = (identity.version, identity.incarnation, identity.peers.len());
+            (found == (NEWEST_VERSION, Some(incarnation), 2)).then_some(())
+        })
+        .await;
+    }
+    drop(leader);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_empty_disks_of_three_found_no_second_cluster() {
+    let mut cluster = Cluster::start(|_| {}).await;
+    until("all have registered", async || {
+        (cluster.store(2).state.machine.instances().unwrap().len() == 3).then_some(())
+    })
+    .await;
+    for i in [2, 1, 0] {
+        stop(&mut cluster, i).await;
+    }
+    for i in [0, 1] {
+        std::fs::remove_dir_all(cluster.data_dir(i)).unwrap();
+        cluster.restart(i).await;
+    }
+    // However long the third stays down.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert!((0..2).all(|i| !*cluster.store(i).admitted.borrow()));
+    cluster.restart(2).await;
+    for i in [0, 1] {
+        let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
+        assert!(reason.contains("its data was lost"), "{reason}");
+    }
+    (0..3).for_each(|i| cluster.kill(i));
+}
+
+#[tokio::test]
+async fn a_lone_initial_member_that_has_run_before_refuses_an_empty_directory() {
+    let cluster = Cluster::empty("http", |options| {
+        options.initial_members.truncate(1);
+        options.may_found = false;
+    });
+    let error = RaftStore::start(cluster.options(0), Default::default()).await.unwrap_err();
+    assert!(matches!(error, RaftStoreError::AlreadyBootstrapped { .. }), "{error}");
+    assert!(!cluster.data_dir(0).exists(), "it wrote where the disk should be");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_with_an_older_copy_of_its_directory_catches_up() {
+    let mut cluster = Cluster::start(|_| {}).await;
+    let (leader, _) = cluster.leader().await;
+    let follower = cluster.other_than(leader);
+    let (dir, backup) = (cluster.data_dir(follower), cluster.dir.path().join("backup"));
+    write(&cluster, follower, "before").await;
+    stop(&mut cluster, follower).await;
+    copy(&dir, &backup);
+    cluster.restart(follower).await;
+    for n in 0..20 {
+        write(&cluster, follower, &format!("k{n}")).await;
+    }
+    stop(&mut cluster, follower).await;
+    std::fs::remove_dir_all(&dir).unwrap();
+    std::fs::rename(&backup, &dir).unwrap();
+    cluster.restart(follower).await;
+    assert_eq!(cluster.get(follower, "k19").await.as_deref(), Some("v"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_to_a_dead_voter_is_refused_and_one_that_hangs_is_undone() {
+    let mut cluster = Cluster::start(|_| {}).await;
+    let (leader, term) = cluster.leader().await;
+    let dead = cluster.other_than(leader);
+    let id = cluster.store(dead).id();
+    cluster.kill(dead);
+    let refused =
+        cluster.on(leader, move |store| async move { store.transfer_leadership(Some(id)).await });
+    let refused = refused.await.unwrap_err();
+    assert!(refused.to_string().contains("is unreachable"), "{refused}");
+    cluster.put(leader, "k", "v").await.unwrap();
+    assert_eq!(cluster.leader().await, (leader, term));
+
+    // It dies just after the check, and the third master does not step in.
+    cluster.store(cluster.other_than(leader)).raft.runtime_config().elect(false);
+    cluster
+        .on(leader, move |store| async move { store.members.transfer_to(id).await })
+        .await
+        .unwrap_err();
+    write(&cluster, leader, "after").await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_corrupt_member_with_the_longest_log_passes_it_on() {
+    let mut cluster =
+        Cluster::start(|options| options.election_timeout = Duration::from_secs(1)).await;
+    let (leader, _) = cluster.leader().await;
+    let lagging = cluster.other_than(leader);
+    let corrupt = (0..3).find(|i| ![leader, lagging].contains(i)).unwrap();
+    write(&cluster, lagging, "before").await;
+    let alarm = Alarm { member: cluster.store(corrupt).id(), kind: AlarmKind::Corrupt.into() };
+    cluster
+        .on(leader, move |store| async move { store.set_alarm(alarm, true).await })
+        .await
+        .unwrap();
+    until("it knows", async || cluster.store(corrupt).state.corrupt.load(Relaxed).then_some(()))
+        .await;
+    cluster.kill(lagging);
+    write(&cluster, leader, "only-copy").await;
+    cluster.kill(leader);
+    cluster.restart(lagging).await;
+    assert_eq!(cluster.leader().await.0, lagging);
+    assert_eq!(cluster.get(lagging, "only-copy").await.as_deref(), Some("v"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rebuild_follows_the_members_and_drops_a_stale_log_tail() {
+    let mut cluster = Cluster::start(|_| {}).await;
+    let (first, term) = cluster.leader().await;
+    write(&cluster, first, "before").await;
+    cluster.kill(first);
+    // Entries that the deposed leader could not replicate, beyond all that the others will write.
+    let dir = cluster.data_dir(first);
+    let append = async |log: &mut crate::log::LogStore| {
+        let next = log.next_index();
+        let blank = |index| Entry { log_id: log_id(term, index), payload: Payload::Blank };
+        log.blocking_append((next..next + 100).map(blank)).await.map_err(std::io::Error::other)
+    };
+    until("the log is free", async || with_log(&dir, append).await.ok()).await;
+    let (second, _) = cluster.leader().await;
+    write(&cluster, second, "after").await;
+
+    let mut options = cluster.options(first);
+    options.initial_members.retain(|member| member.name == options.name);
+    let rebuilt = until("rebuilt", async || crate::rebuild(&options).await.ok()).await;
+    let mut storage =
+        crate::store::storage::open_storage(&dir, crate::fatal::Fatal::new()).await.unwrap();
+    let last = storage.log.get_log_state().await.unwrap().last_log_id;
+    assert_eq!(last, Some(log_id(rebuilt.term, rebuilt.index)));
+    assert_eq!(storage.log.next_index(), rebuilt.index + 1);
+    drop(storage);
+    cluster.restart(first).await;
+    write(&cluster, first, "again").await;
+    cluster.equal_hashes().await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_log_is_kept_while_a_snapshot_is_in_flight() {
+    let cluster =
+        Cluster::start(|options| (options.snapshot_every, options.log_keep) = (20, 4)).await;
+    let (leader, _) = cluster.leader().await;
+    cluster.store(leader).peers.transfers.fetch_add(1, Relaxed);
+    for n in 0..60 {
+        write(&cluster, leader, &format!("k{n}")).await;
+    }
+    let purged = |i| cluster.store(i).raft_metrics().purged;
+    until("a follower purges", async || purged(cluster.other_than(leader))).await;
+    // The leader has had a turn as well by then.
+    tokio::time::sleep(Duration::from_millis(1_100)).await;
+    assert_eq!(purged(leader), None);
+    cluster.store(leader).peers.transfers.fetch_sub(1, Relaxed);
+    until("the leader purges", async || purged(leader)).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_member_with_a_full_disk_steps_aside_until_the_quorum_needs_it() {
+    let mut cluster = Cluster::start(|options| {
+        // No disk has this much free.
+        options.disk_reserve = if options.name == "m3" { 1 << 60 } else { 0 };
+    })
+    .await;
+    tokio::time::timeout(TIMEOUT, cluster.store(2).should_step_aside()).await.unwrap();
+    stop(&mut cluster, 2).await;
+    write(&cluster, 0, "k").await;
+    let options = cluster.options(2);
+    let mut waiting = std::pin::pin!(crate::wait_for_disk_space(&options));
+    tokio::time::timeout(Duration::from_millis(300), &mut waiting).await.unwrap_err();
+    cluster.kill(1);
+    tokio::time::timeout(TIMEOUT, waiting).await.unwrap().unwrap();
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_member_with_a_smaller_quota_or_a_dead_ones_alarm_stops_no_write() {
+    let mut cluster = Cluster::start(|options| {
+        if options.name == "m3" {
+            options.size_budget = 1;
+        }
+    })
+    .await;
+    until("it is over its quota", async || {
+        (cluster.store(2).space.own_pressure() > 0).then_some(())
+    })
+    .await;
+    write(&cluster, 2, "k").await;
+
+    let alarm = Alarm { member: cluster.store(2).id(), kind: AlarmKind::NoSpace.into() };
+    cluster.kill(2);
+    until("writes are refused", async || {
+        cluster.on(0, move |store| async move { store.set_alarm(alarm, true).await }).await.ok()?;
+        matches!(cluster.put(0, "k", "w").await, Err(StoreError::NoSpace(_))).then_some(())
+    })
+    .await;
+    write(&cluster, 0, "k").await;
+    cluster.stop().await;
+}

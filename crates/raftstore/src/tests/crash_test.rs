@@ -1,0 +1,273 @@
+//! Crash tests: a process killed by SIGKILL at a failpoint loses no acknowledged write.
+//!
+//! Each test re-executes the test binary as a child that writes until it is killed, then opens the
+//! data directory that the child left behind.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::collections::HashSet;
+use std::net::TcpListener;
+use std::ops::ControlFlow;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use openraft::storage::{RaftLogReader as _, RaftLogStorage as _};
+use quorate_store::{
+    Backend as _, Consistency, Direction, KeyRange, Keyspace, RangeRequest, Store as _, TxnRequest,
+    View as _,
+};
+use rocksdb::Cache;
+use tokio_util::sync::CancellationToken;
+
+use crate::failpoint::DIE_AT;
+use crate::log::LogStore;
+use crate::state::{RocksBackend, Sink};
+use crate::tests::cluster_test::until;
+use crate::{InitialMember, Options, RaftStore};
+
+const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
+/// The child gives up after this time: then the place was never reached. Not after a number of
+/// writes: a snapshot, and what follows from it, may take as long as thousands of them.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Places, and at which visit the child dies there.
+const PLACES: &[(&str, u64)] = &[
+    ("vote-before-sync", 0),
+    ("vote-after-sync", 0),
+    ("append-before-sync", 0),
+    ("append-before-sync", 40),
+    ("append-after-sync", 41),
+    ("apply-before-commit", 0),
+    ("apply-before-commit", 50),
+    ("apply-after-commit", 51),
+    ("snapshot-before-meta", 1),
+    ("snapshot-before-rename", 1),
+    ("snapshot-after-rename", 1),
+    ("purge-before-sync", 1),
+    ("purge-after-sync", 1),
+];
+
+async fn open(directory: &Path) -> Arc<RaftStore> {
+    let socket = TcpListener::bind("127.0.0.1:0").unwrap();
+    let member = InitialMember {
+        name: "m1".into(),
+        peer_url: format!("http://{}", socket.local_addr().unwrap()),
+        client_url: "http://client".into(),
+    };
+    let options = Options {
+        snapshot_every: 50,
+        log_keep: 10,
+        request_timeout: Duration::from_secs(60),
+        ..Options::new(directory, "crash", "m1", socket, vec![member])
+    };
+    RaftStore::start(options, CancellationToken::new()).await.unwrap()
+}
+
+/// Runs `test` of this file in a process of its own; returns what it printed and its signal.
+fn child(test: &str, directory: &Path, place: &str, visit: u64) -> (String, Option<i32>) {
+    let child = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", &format!("tests::crash_test::{test}"), "--ignored", "--nocapture"])
+        .env(DIRECTORY, directory)
+        .env(DIE_AT, format!("{place}:{visit}"))
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
+    let output = child.wait_with_output().unwrap();
+    (String::from_utf8(output.stdout).unwrap(), output.status.signal())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_was_acknowledged_survives_a_death_at_any_place() {
+    for (place, visit) in PLACES {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().to_owned();
+        let run = tokio::task::spawn_blocking(move || child("writing_child", &path, place, *visit));
+        let (printed, signal) = run.await.unwrap();
+        let acknowledged: Vec<_> =
+            printed.lines().filter_map(|line| line.strip_prefix("ack ")).collect();
+        let rest: String = printed.lines().filter(|line| !line.starts_with("ack ")).collect();
+        assert_eq!(signal, Some(9), "{place}:{visit} was not reached: {rest}");
+        let store = open(dir.path()).await;
+        let request = RangeRequest::new(KeyRange::prefix("k"));
+        let found = store.range(request, Consistency::Linearizable).await.unwrap();
+        let there: HashSet<&[u8]> = found.kvs.iter().map(|kv| &kv.key[..]).collect();
+        let lost: Vec<_> = acknowledged.iter().filter(|k| !there.contains(k.as_bytes())).collect();
+        assert!(lost.is_empty(), "{place}:{visit}: {lost:?} of {} are lost", acknowledged.len());
+        // At most the one that was on its way.
+        assert!(found.kvs.len() <= acknowledged.len() + 1, "{place}:{visit}");
+        assert_eq!(found.revision, found.kvs.len() as u64 + 1, "{place}:{visit}: a write twice");
+        assert!(store.scrub().await.unwrap(), "{place}:{visit}");
+        store.txn(TxnRequest::put("after", "v")).await.unwrap();
+        store.shutdown().await;
+    }
+}
+
+/// No test: what the one above starts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a child process of another test"]
+async fn writing_child() {
+    let Ok(directory) = std::env::var(DIRECTORY) else { return };
+    let store = open(Path::new(&directory)).await;
+    let begin = Instant::now();
+    for key in (0..).map(|n| format!("k{n:05}")).take_while(|_| begin.elapsed() < TIMEOUT) {
+        store.txn(TxnRequest::put(key.clone(), "v")).await.unwrap();
+        println!("\nack {key}");
+    }
+}
+
+/// Old and new content of a state into which a snapshot is installed.
+fn content(generation: &'static [u8]) -> impl Fn(Sink<'_>) -> std::io::Result<()> {
+    move |sink| {
+        for n in 0..1000_u32 {
+            sink(Keyspace::Latest, &n.to_be_bytes(), generation)?;
+        }
+        sink(Keyspace::Meta, b"m", generation)
+    }
+}
+
+#[test]
+fn an_installation_that_dies_leaves_the_old_state_or_the_new_one() {
+    for (place, expected) in [
+        ("install-after-fill", b"old"),
+        ("state-install-before-flip", b"old"),
+        ("state-install-after-flip", b"new"),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        // The first installation is the one of the old content.
+        let (printed, signal) = child("installing_child", dir.path(), place, 1);
+        assert_eq!(signal, Some(9), "{place} was not reached: {printed}");
+        let backend = RocksBackend::open(dir.path(), &Cache::new_lru_cache(1 << 20)).unwrap();
+        let view = backend.view();
+        for n in 0..1000_u32 {
+            let value = view.get(Keyspace::Latest, &n.to_be_bytes()).unwrap().unwrap();
+            assert_eq!(value, &expected[..], "{place}: {n}");
+        }
+        assert_eq!(view.get(Keyspace::Meta, b"m").unwrap().unwrap(), &expected[..], "{place}");
+    }
+}
+
+/// No test: what the one above starts.
+#[test]
+#[ignore = "a child process of another test"]
+fn installing_child() {
+    let Ok(directory) = std::env::var(DIRECTORY) else { return };
+    let backend =
+        RocksBackend::open(Path::new(&directory), &Cache::new_lru_cache(1 << 20)).unwrap();
+    backend.install(content(b"old"), |_| Ok(())).unwrap();
+    backend.install(content(b"new"), |_| Ok(())).unwrap();
+    std::thread::sleep(Duration::from_secs(5));
+}
+
+/// What is committed is applied before it is in this member's log when the others are faster; a new
+/// member that gets its entries from here begins with a snapshot, and needs those that follow it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_was_lost_behind_the_state_leaves_no_gap_after_the_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).await;
+    store.txn(TxnRequest::put("k", "v")).await.unwrap();
+    let state = Arc::clone(&store.state);
+    let build = move || state.snapshots.build(&state.backend).map(drop);
+    tokio::task::spawn_blocking(build).await.unwrap().unwrap();
+    for _ in 0..20 {
+        store.txn(TxnRequest::put("k", "v")).await.unwrap();
+    }
+    let last = store.state.next_index() - 1;
+    let kept = || store.state.snapshots.current().and_then(|(meta, _)| meta.last_log_id);
+    assert!(kept().is_some_and(|id| id.index + 5 < last), "{:?} of {last}", kept());
+    store.shutdown().await;
+    drop(store);
+    let cache = Cache::new_lru_cache(1 << 20);
+    let log = dir.path().join("log");
+    let (mut log, writer) =
+        LogStore::open(&log, &cache, Arc::default(), crate::fatal::Fatal::new()).unwrap();
+    let end = log.reader().try_get_log_entries(last - 5..=last - 5).await.unwrap();
+    log.truncate_after(end.first().map(|entry| entry.log_id)).await.unwrap();
+    drop(log);
+    tokio::task::spawn_blocking(move || writer.join()).await.unwrap();
+
+    let store = open(dir.path()).await;
+    let kept = store.state.snapshots.current().and_then(|(meta, _)| meta.last_log_id);
+    assert!(kept.is_some_and(|id| id.index >= last), "{kept:?} of {last}");
+    store.shutdown().await;
+}
+
+/// etcd #18055: two snapshots in quick succession made it panic.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn snapshots_in_quick_succession_are_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(dir.path()).await;
+    store.txn(TxnRequest::put("k", "v")).await.unwrap();
+    let builds = (0..4).map(|_| {
+        let state = Arc::clone(&store.state);
+        tokio::task::spawn_blocking(move || state.snapshots.build(&state.backend).unwrap().0)
+    });
+    for built in futures::future::join_all(builds).await {
+        assert!(
+            built.unwrap().last_log_id <= store.state.snapshots.current().unwrap().0.last_log_id
+        );
+    }
+    store.shutdown().await;
+    let kept = std::fs::read_dir(dir.path().join("snapshots")).unwrap().count();
+    drop(store);
+    assert_eq!(kept, 1);
+}
+
+/// Keys that `compacting_child` writes at each revision, which is their value.
+const KEYS: u64 = 100;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sweep_that_dies_takes_nothing_that_can_be_read_and_is_finished_later() {
+    // The later ones come after snapshots, which bring a part of a sweep to the disk.
+    for visit in [0, 7, 30, 45] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().to_owned();
+        let run = move || child("compacting_child", &path, "sweep-after-step", visit);
+        let (printed, signal) = tokio::task::spawn_blocking(run).await.unwrap();
+        assert_eq!(signal, Some(9), "step {visit} was not reached: {printed}");
+        let last = printed.lines().rev().find_map(|line| line.strip_prefix("compacted "));
+        let store = open(dir.path()).await;
+        let newest = store.read_revision().await.unwrap();
+        let compaction = store.state.machine.compaction();
+        until("all is swept", async || compaction.borrow().is_swept().then_some(())).await;
+        let compacted = compaction.borrow().revision;
+        assert!(compacted >= last.map_or(1, |last| last.parse().unwrap()), "step {visit}");
+        for revision in compacted..=newest {
+            let all = RangeRequest { revision, ..RangeRequest::new(KeyRange::all()) };
+            let found = store.range(all, Consistency::Serializable).await.unwrap();
+            let right = found.kvs.iter().filter(|kv| kv.value == revision.to_string());
+            assert_eq!(right.count() as u64, KEYS, "step {visit}, revision {revision}");
+        }
+        for space in [Keyspace::History, Keyspace::Index] {
+            let mut left = 0;
+            let mut count = |_: &[u8], _: &[u8]| {
+                left += 1;
+                ControlFlow::Continue(())
+            };
+            let view = store.state.backend.view();
+            view.scan(space, &[], None, Direction::Forward, &mut count).unwrap();
+            assert_eq!(left, KEYS * (newest - compacted + 1), "step {visit}, {space:?}");
+        }
+        store.shutdown().await;
+    }
+}
+
+/// No test: what the one above starts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a child process of another test"]
+async fn compacting_child() {
+    let Ok(directory) = std::env::var(DIRECTORY) else { return };
+    let store = open(Path::new(&directory)).await;
+    let begin = Instant::now();
+    for revision in (2..).take_while(|_| begin.elapsed() < TIMEOUT) {
+        let put = |key| TxnRequest::put(format!("k{key}"), format!("{revision}")).success;
+        let txn = TxnRequest { success: (0..KEYS).flat_map(put).collect(), ..Default::default() };
+        assert_eq!(store.txn(txn).await.unwrap().revision, revision);
+        if revision % 10 == 0 {
+            store.compact(revision - 2, false).await.unwrap();
+            println!("compacted {}", revision - 2);
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Group commit: concurrent commands are proposed as one Raft log entry, so that they share the
+//! per-entry cost of consensus, the log record and replication.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::join_all;
+use openraft::errors::ClientWriteError;
+use openraft::raft::ClientWriteResult;
+use parking_lot::Mutex;
+use quorate_store::{BATCH_STALL_TIMEOUT, Batcher, CommandResult, Fit, Next};
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use crate::raft::Raft;
+use crate::raft::types::{CallbackResponder, Proposal, TypeConfig};
+use crate::waiters::{Waiter, answer_all};
+use crate::write::outcome::{Applied, ProposeError};
+
+/// Most log entries in flight at once.
+const MAX_ENTRIES_IN_FLIGHT: usize = 2;
+/// Commands of one entry, at most.
+const MAX_ENTRY_COMMANDS: usize = 256;
+/// Bytes of one entry, if not one command alone has more.
+const MAX_ENTRY_BYTES: usize = 256 << 10;
+
+/// The results of commands that were applied together, and the index of their entry.
+type Outcome = Result<(Vec<CommandResult>, u64), ProposeError>;
+
+/// The commands of one caller; never more than fit into one entry.
+struct PendingProposal {
+    number: u64,
+    commands: Vec<Bytes>,
+    done: Waiter<Outcome>,
+}
+
+/// Batches commands into log entries and proposes them. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct GroupCommit {
+    raft: Raft,
+    waiting: Arc<Mutex<Batcher<PendingProposal>>>,
+    proposals: Arc<AtomicU64>,
+    /// Raft's runtime.
+    runtime: Handle,
+}
+
+impl GroupCommit {
+    /// On the runtime of `raft`.
+    pub fn new(raft: Raft) -> Self {
+        let waiting =
+            Arc::new(Mutex::new(Batcher::with_linger(MAX_ENTRIES_IN_FLIGHT, MAX_ENTRY_COMMANDS)));
+        Self { raft, waiting, proposals: Arc::default(), runtime: Handle::current() }
+    }
+
+    /// Proposes encoded commands, and waits until they are applied. The outcomes are in their
+    /// order; each is independent of the others.
+    pub async fn propose(
+        &self,
+        commands: Vec<Bytes>,
+        deadline: Instant,
+    ) -> Vec<Result<Applied, ProposeError>> {
+        let proposals = split(commands).into_iter().map(|commands| async move {
+            let count = commands.len();
+            match self.submit(commands, deadline).await {
+                // As many results as commands, or `zip` would leave some without an outcome.
+                Ok((results, index)) if results.len() == count => {
+                    results.into_iter().map(|result| Ok((result, index))).collect()
+                }
+                Ok(_) => vec![Err(too_few()); count],
+                Err(refusal) => vec![Err(refusal); count],
+            }
+        });
+        join_all(proposals).await.into_iter().flatten().collect()
+    }
+
+    /// The same for one command.
+    pub async fn propose_one(
+        &self,
+        command: Bytes,
+        deadline: Instant,
+    ) -> Result<Applied, ProposeError> {
+        let (mut results, index) = self.submit(vec![command], deadline).await?;
+        Ok((results.pop().ok_or_else(too_few)?, index))
+    }
+
+    async fn submit(&self, commands: Vec<Bytes>, deadline: Instant) -> Outcome {
+        let number = self.proposals.fetch_add(1, Relaxed);
+        let (done, mut answer) = Waiter::new();
+        let size = commands.len();
+        let mut start = self.waiting.lock().push(PendingProposal { number, commands, done }, size);
+        loop {
+            if start {
+                self.send_next();
+            }
+            let look_again = deadline.min(Instant::now() + BATCH_STALL_TIMEOUT);
+            match tokio::time::timeout_at(look_again, &mut answer).await {
+                Ok(Ok(outcome)) => return outcome,
+                Ok(Err(_)) => return Err(ProposeError::Unknown("raft has stopped".into())),
+                Err(_) if Instant::now() < deadline => start = self.waiting.lock().start_another(),
+                Err(_) => break,
+            }
+        }
+        // What is still here was never proposed.
+        let here = self.waiting.lock().withdraw(|pending| pending.number == number).is_some();
+        let late =
+            || ProposeError::Unknown("timed out waiting for a quorum to commit the write".into());
+        Err(if here { ProposeError::NotLeader } else { late() })
+    }
+
+    fn take(&self) -> Option<Vec<PendingProposal>> {
+        let (mut commands, mut bytes) = (0, 0);
+        self.waiting.lock().take(
+            |pending| !pending.done.is_gone(),
+            |_, next| {
+                commands += next.commands.len();
+                bytes += size(&next.commands);
+                let fits = commands <= MAX_ENTRY_COMMANDS && bytes <= MAX_ENTRY_BYTES;
+                if fits { Fit::Yes } else { Fit::Full }
+            },
+        )
+    }
+
+    async fn send(&self, group: Vec<PendingProposal>) {
+        let mut commands = Vec::with_capacity(group.len());
+        let mut waiting = Vec::with_capacity(group.len());
+        for pending in group {
+            waiting.push((pending.commands.len(), pending.done));
+            commands.extend(pending.commands);
+        }
+        let groups = self.clone();
+        let done = CallbackResponder::new(move |result| groups.done(waiting, result));
+        // When raft has ended it drops `done`, and that is the answer.
+        let _ = self.raft.client_write_ff(Proposal::stamped(&commands), Some(done)).await;
+    }
+
+    /// Sends what has gathered.
+    fn send_next(&self) {
+        let Some(next) = self.take() else { return };
+        let groups = self.clone();
+        let mut send = Box::pin(async move { groups.send(next).await });
+        if (&mut send).now_or_never().is_none() {
+            // The task "proposal": raft's queue is full. It ends when there is room, or with raft.
+            self.runtime.spawn(send);
+        }
+    }
+
+    /// An entry is applied, or comes to nothing; `None`: raft has ended.
+    fn done(&self, waiting: Vec<Waiting>, result: Option<ClientWriteResult<TypeConfig>>) {
+        let answered = waiting.iter().map(|(count, _)| count).sum();
+        let next = self.waiting.lock().next(answered);
+        match next {
+            Next::Take => self.send_next(),
+            Next::Nothing => {}
+            Next::Linger(pause) => {
+                let groups = self.clone();
+                // The task "pause": ends with the pause.
+                self.runtime.spawn(async move {
+                    tokio::time::sleep(pause.time).await;
+                    if groups.waiting.lock().resume(pause) {
+                        groups.send_next();
+                    }
+                });
+            }
+        }
+        match result {
+            Some(Ok(response)) => {
+                let index = response.log_id.index;
+                let mut results = response.data.into_iter();
+                let mut take = |count| results.by_ref().take(count).collect();
+                answer_all(
+                    waiting.into_iter().map(|(count, done)| (done, Ok((take(count), index)))),
+                );
+            }
+            Some(Err(error)) => {
+                let refusal = match error {
+                    ClientWriteError::ForwardToLeader(_) => ProposeError::NotLeader,
+                    error => ProposeError::Unknown(error.to_string()),
+                };
+                answer_all(waiting.into_iter().map(|(_, done)| (done, Err(refusal.clone()))));
+            }
+            None => {}
+        }
+    }
+}
+
+/// How many results somebody waits for.
+type Waiting = (usize, Waiter<Outcome>);
+
+fn too_few() -> ProposeError {
+    ProposeError::Unknown("raft returned fewer results than commands".into())
+}
+
+fn size(commands: &[Bytes]) -> usize {
+    commands.iter().map(Bytes::len).sum()
+}
+
+/// Into parts that an entry may hold.
+fn split(commands: Vec<Bytes>) -> Vec<Vec<Bytes>> {
+    let mut parts: Vec<Vec<Bytes>> = Vec::new();
+    let mut bytes = 0;
+    for command in commands {
+        bytes += command.len();
+        match parts.last_mut() {
+            Some(part) if part.len() < MAX_ENTRY_COMMANDS && bytes <= MAX_ENTRY_BYTES => {
+                part.push(command)
+            }
+            _ => {
+                bytes = command.len();
+                parts.push(vec![command]);
+            }
+        }
+    }
+    parts
+}
+
+#[cfg(test)]
+#[path = "group_commit_test.rs"]
+mod tests;
