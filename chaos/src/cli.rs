@@ -11,10 +11,10 @@ use quorate_testkit::Options;
 use crate::disk::NameDurability;
 use crate::evidence::Evidence;
 use crate::failover::{self, FailureMode};
+use crate::invariants;
 use crate::plan::{Capabilities, Capability, Plan, SCENARIOS, SHORTEST_STEP};
 use crate::report::verdict_lines;
 use crate::run::{Cluster, Config, run};
-use crate::verdicts;
 
 /// Injects faults into a Quorate cluster and checks what its clients observed.
 #[derive(Debug, Parser)]
@@ -339,9 +339,9 @@ fn judge(path: &PathBuf) -> Result<ExitCode> {
     let text = std::fs::read(path).with_context(|| format!("failed to read {}", path.display()))?;
     let evidence: Evidence = serde_json::from_slice(&text)
         .with_context(|| format!("{} is not a valid evidence.json file", path.display()))?;
-    let verdicts = verdicts::check(&evidence);
+    let verdicts = invariants::check(&evidence);
     println!("{}", verdict_lines(&verdicts).join("\n"));
-    Ok(exit_code(!verdicts::any_violation(&verdicts)))
+    Ok(exit_code(!invariants::any_violation(&verdicts)))
 }
 
 fn exit_code(good: bool) -> ExitCode {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::history::{Nanos, Operation};
-use crate::linear::{
+use crate::linearizability::{
     ListInput, ListOutput, RegisterInput, RegisterOutput, SetInput, SetOutput, TransactionInput,
     TransactionOutput,
 };

@@ -1,7 +1,7 @@
 //! Failover benchmark: the time from the loss of the leader until clients are served again. Quorate
 //! and etcd are measured in one run, with the same client on the same machine.
 
-mod bound;
+mod pod_probe;
 mod probe;
 mod system;
 

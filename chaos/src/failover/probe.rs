@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::bound;
+use super::pod_probe;
 use super::system::System;
 use crate::etcd::{CallOutcome, Etcd, put_of, text};
 use crate::history::{Clock, Nanos};
@@ -87,7 +87,7 @@ impl Probe {
         }
         let pods = system.pods();
         if let Some(target) = pods {
-            bound::start(target, clock, &samples, &cancel, &mut tasks)?;
+            pod_probe::start(target, clock, &samples, &cancel, &mut tasks)?;
         }
         Ok(Self { clock, samples, pods: pods.is_some(), cancel, tasks })
     }

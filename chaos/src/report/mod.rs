@@ -12,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use crate::evidence::{Evidence, MasterObservation};
 use crate::faults::InjectedFault;
 use crate::history::Nanos;
+use crate::invariants::{Outcome, Verdict, any_violation};
 use crate::meter::{Bucket, coarser};
 use crate::plan::Plan;
 use crate::target::Target;
-use crate::verdicts::{Outcome, Verdict, any_violation};
 
 /// Maximum number of time buckets in a report.
 const MAX_BUCKETS: usize = 4_000;

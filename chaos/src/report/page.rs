@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use super::Report;
 use crate::history::Nanos;
+use crate::invariants::{Outcome, any_violation};
 use crate::meter::Bucket;
-use crate::verdicts::{Outcome, any_violation};
 
 /// Width of the drawing, in its own units.
 const WIDTH: f64 = 1_000.0;

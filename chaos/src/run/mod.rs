@@ -1,9 +1,12 @@
 //! Test runner: starts a cluster and clients, injects the plan's faults and checks the invariants.
 //! A long run is checked in windows of a few steps, which bounds its memory and disk use.
 
+mod converge;
 mod cron;
+pub mod logs;
+pub mod observer;
 mod pods;
-mod settle;
+pub mod progress;
 mod stalls;
 mod window;
 
@@ -20,14 +23,12 @@ use crate::disk::NameDurability;
 use crate::evidence::Evidence;
 use crate::history::Clock;
 use crate::interrupt;
-use crate::logs;
+use crate::invariants;
 use crate::meter::Meter;
 use crate::plan::{Capabilities, Plan, Step};
-use crate::progress::Progress;
 use crate::report::{self, Report};
 use crate::target::Target;
-use crate::verdicts;
-pub(crate) use pods::STATEFUL;
+use progress::Progress;
 use window::Window;
 
 /// Which cluster.
@@ -184,8 +185,8 @@ impl Run {
         }
         self.progress.line("checking invariants");
         // It may take seconds, and everything else of this process waits on its own threads.
-        let verdicts = tokio::task::block_in_place(|| verdicts::check(&evidence));
-        let failed = ended.is_err() || verdicts::any_violation(&verdicts);
+        let verdicts = tokio::task::block_in_place(|| invariants::check(&evidence));
+        let failed = ended.is_err() || invariants::any_violation(&verdicts);
         self.seen.masters = report::remember(&evidence.masters);
         let report = &mut self.report;
         if self.config.duration.is_some() {

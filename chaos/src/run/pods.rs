@@ -14,10 +14,10 @@ use quorate_testkit::load::Load;
 use rand::Rng as _;
 use rand::rngs::StdRng;
 
+use super::observer;
 use crate::evidence::{Container, JobCount, Resources};
-use crate::observer;
 use crate::target::Target;
-use crate::workload::{WITH_CONTAINERS, deployment, job, service, stateful_set};
+use crate::workload::{STATEFUL, WITH_CONTAINERS, deployment, job, service, stateful_set};
 
 /// Pods that nobody changes while the run goes on.
 const STEADY: (&str, u32) = ("steady", 2);
@@ -33,8 +33,6 @@ const LARGE_POD_CPU_PERCENT: u64 = 40;
 const MAX_LARGE_PODS: u64 = 8;
 /// CPU request of every other pod, in millicores.
 const SMALL_POD_MILLICPU: u64 = 10;
-/// Pods with names of their own, which are deleted now and then.
-pub(crate) const STATEFUL: &str = "stateful";
 /// Label selector of all Jobs and their pods.
 const JOB_SELECTOR: &str = "chaos=job";
 

@@ -10,17 +10,16 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::cron::Cron;
+use super::observer::Observer;
 use super::stalls::StallDetector;
 use super::{Run, pods};
 use crate::evidence::{
     Container, CronRuns, DiskSwap, Evidence, QuietStep, SteadyWindow, StepExits, TrafficWindow,
 };
-use crate::faults::{self, Heal, InjectedFault};
-use crate::observer::Observer;
-use crate::operators;
+use crate::faults::{self, Heal, InjectedFault, operators};
+use crate::invariants::STALL_MS;
 use crate::plan::{Capability, Fault, Step};
 use crate::target::Target;
-use crate::verdicts::STALL_MS;
 use crate::workload::{self, History, RunningClients};
 
 /// Work without faults before the first one.

@@ -5,7 +5,7 @@ use quorate_client::WriteOptions;
 use rand::Rng;
 
 use super::{NAMESPACE, Reply, Worker, config_map, config_map_kind};
-use crate::linear::{ListInput, ListOutput};
+use crate::linearizability::{ListInput, ListOutput};
 
 pub(super) async fn step(worker: &mut Worker) {
     let list = worker.history.key("list");

@@ -3,7 +3,7 @@
 
 mod lists;
 mod locks;
-mod past;
+mod mvcc;
 mod pods;
 mod registers;
 mod sets;
@@ -32,7 +32,7 @@ use crate::evidence::{
     Writes,
 };
 use crate::history::{Clock, Nanos, Operation, OperationLog};
-use crate::linear::{
+use crate::linearizability::{
     ListInput, ListOutput, RegisterInput, RegisterOutput, SetInput, SetOutput, TransactionInput,
     TransactionOutput,
 };
@@ -50,6 +50,8 @@ const NAME_PREFIX: &str = "quorate-chaos-";
 /// Keys of transactions, by etcd's API, begin with this. Every key of ours is below
 /// `quorate.dev/chaos/`, for the same reason.
 pub(crate) const TRANSACTIONS: &str = "quorate.dev/chaos/transaction/";
+/// Name of the StatefulSet, whose pods are deleted now and then.
+pub(crate) const STATEFUL: &str = "stateful";
 /// Where the objects are.
 pub(crate) const NAMESPACE: &str = "default";
 /// Turns of all clients per object before they move on to fresh ones: histories of one key stay
@@ -440,7 +442,7 @@ impl RunningClients {
         if let Some(etcd) = etcd(0)?.filter(|_| load.compact) {
             let (history, cancel) = (Arc::clone(history), clients.cancel.clone());
             // Task "reader of the past": the same.
-            clients.tasks.spawn(past::run(etcd, StdRng::seed_from_u64(seed), history, cancel));
+            clients.tasks.spawn(mvcc::run(etcd, StdRng::seed_from_u64(seed), history, cancel));
         }
         for number in 0..load.clients {
             let worker = Worker {

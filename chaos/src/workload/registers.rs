@@ -4,7 +4,7 @@ use quorate_client::{DeleteOptions, WriteOptions};
 use rand::Rng;
 
 use super::{NAMESPACE, Reply, Worker, config_map, config_map_kind, value_of};
-use crate::linear::{RegisterInput, RegisterOutput, Versioned};
+use crate::linearizability::{RegisterInput, RegisterOutput, Versioned};
 
 pub(super) async fn step(worker: &mut Worker) {
     let key = worker.history.key("register");

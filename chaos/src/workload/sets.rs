@@ -8,7 +8,7 @@ use rand::Rng;
 use rand::seq::IteratorRandom as _;
 
 use super::{LABEL, NAMESPACE, Reply, Worker, config_map, config_map_kind, value_of};
-use crate::linear::{SetInput, SetOutput};
+use crate::linearizability::{SetInput, SetOutput};
 
 pub(super) async fn step(worker: &mut Worker) {
     let set = worker.history.key("set");

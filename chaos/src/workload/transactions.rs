@@ -6,7 +6,7 @@ use rand::Rng;
 
 use super::{Reply, TRANSACTIONS, Worker};
 use crate::etcd::{CallOutcome, Etcd, end_of, text};
-use crate::linear::{TransactionInput, TransactionOutput};
+use crate::linearizability::{TransactionInput, TransactionOutput};
 use crate::meter::CallKind;
 
 /// Keys of a group.

@@ -2,33 +2,21 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
-mod breaking;
-#[cfg(test)]
-mod closed;
 pub mod cluster;
 pub mod docker;
-pub mod etcd;
-pub mod etcdctl;
-pub mod helm;
+mod external;
 pub mod host;
-pub mod http;
 pub mod image;
-pub mod installed;
-pub mod kube_apiserver;
-pub mod kubectl;
-pub mod links;
 pub mod load;
-pub mod membership;
-mod nodes;
-pub mod ports;
+mod net;
 pub mod process;
-mod sockets;
-mod state;
 pub mod wait;
 pub mod writer;
 
-pub use cluster::{Options, TestCluster};
-pub use helm::Helm;
-pub use kube_apiserver::KubeApiserver;
-pub use kubectl::Kubectl;
+pub use cluster::{Options, TestCluster, installed, membership};
+pub use external::helm::Helm;
+pub use external::kube_apiserver::KubeApiserver;
+pub use external::kubectl::Kubectl;
+pub use external::{etcd, etcdctl, helm, kube_apiserver, kubectl};
+pub use net::{http, links, ports};
 pub use wait::wait_for;

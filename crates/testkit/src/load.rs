@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::http::{self, HttpError};
+use crate::net::http::{self, HttpError};
 
 /// Timeout for connecting, and again for the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);

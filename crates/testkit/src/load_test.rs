@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::Load;
-use crate::closed::closed_address;
+use crate::net::closed::closed_address;
 use crate::wait_for;
 
 /// Answers each connection with `body`.

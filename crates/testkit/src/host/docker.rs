@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Host, remains};
+use super::{Host, cleanup};
 use crate::docker::{Daemon, docker};
 use crate::process;
 use crate::wait::wait_for;
@@ -35,7 +35,7 @@ pub(super) struct Engine {
 
 impl Engine {
     pub(super) fn new(name: &str, live_restore: bool) -> Result<Self> {
-        let dir = remains::dir(name);
+        let dir = cleanup::dir(name);
         fs::create_dir_all(&dir).with_context(|| format!("failed to create {}", dir.display()))?;
         Ok(Self { name: name.to_owned(), dir, live_restore, pids: Mutex::default() })
     }

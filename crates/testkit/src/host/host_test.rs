@@ -25,15 +25,15 @@ fn clusters_have_networks_of_their_own() {
 #[test]
 fn containers_of_a_host_are_known_by_their_group() {
     let groups = "9:name=systemd:/qrh21000-n1/0123\n8:pids:/qrh21000-n1/0123\n";
-    assert!(remains::is_in_group(groups, "qrh21000-n1"));
-    assert!(!remains::is_in_group(groups, "qrh21000-n11"));
-    assert!(!remains::is_in_group("8:pids:/docker/0123\n", "qrh21000-n1"));
+    assert!(cleanup::is_in_group(groups, "qrh21000-n1"));
+    assert!(!cleanup::is_in_group(groups, "qrh21000-n11"));
+    assert!(!cleanup::is_in_group("8:pids:/docker/0123\n", "qrh21000-n1"));
 }
 
 #[test]
 fn mounts_of_a_host_are_found_and_no_others() {
     let table = "/dev/vda / ext4 rw 0 0\nnsfs /t/qrh1-n1/run/netns/a nsfs rw 0 0\n\
                  fuse /t/qrh1-n11/x fuse rw 0 0\n";
-    let found = remains::mounts_under(table, Path::new("/t/qrh1-n1"));
+    let found = cleanup::mounts_under(table, Path::new("/t/qrh1-n1"));
     assert_eq!(found, [PathBuf::from("/t/qrh1-n1/run/netns/a")]);
 }

@@ -11,9 +11,9 @@
 //! cluster exists. A resource named after an unlocked range was left by a killed process, and the
 //! next run removes it.
 
+mod cleanup;
 mod docker;
 mod network;
-mod remains;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -56,7 +56,7 @@ impl Hosts {
     pub async fn start(base: u16, nodes: &[String], ports: &[u16]) -> Result<Self> {
         check_programs()?;
         let bridge = network::bridge(base);
-        let stale = tokio::task::spawn_blocking(move || remains::remove_stale(base)).await??;
+        let stale = tokio::task::spawn_blocking(move || cleanup::remove_stale(base)).await??;
         for name in stale {
             eprintln!("removed the host {name}, which an earlier run left behind");
         }
@@ -128,7 +128,7 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        if let Err(error) = remains::remove(&self.bridge) {
+        if let Err(error) = cleanup::remove(&self.bridge) {
             eprintln!("failed to remove the hosts of {}: {error:#}", self.bridge);
         }
     }
@@ -176,7 +176,7 @@ impl Host {
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         // Not `ip netns exec`, which hides the mounts of control groups.
-        command.arg(format!("--net={}", remains::namespace(&self.name).display())).arg(program);
+        command.arg(format!("--net={}", cleanup::namespace(&self.name).display())).arg(program);
         command
     }
 
@@ -232,7 +232,7 @@ impl Host {
     /// When a process does not end.
     pub async fn cut_power(&self) -> Result<()> {
         let name = self.name.clone();
-        tokio::task::spawn_blocking(move || remains::kill_all(&name)).await??;
+        tokio::task::spawn_blocking(move || cleanup::kill_all(&name)).await??;
         self.engine.clear_runtime_state()
     }
 

@@ -112,7 +112,7 @@ async fn iptables(host: &Host, rule: &str) -> Result<()> {
 
 /// Runs a tool on a host.
 pub(super) async fn inside(host: &Host, args: &[&str]) -> Result<()> {
-    let enter = format!("--net={}", super::remains::namespace(&host.name).display());
+    let enter = format!("--net={}", super::cleanup::namespace(&host.name).display());
     tool(&[&["nsenter", &enter], args].concat()).await
 }
 

@@ -2,12 +2,12 @@
 //! masters. They run in turn on the same disk, with the same client, over the etcd v3 API. Prints
 //! the medians of all rounds and their ratios, and writes them as JSON and as a chart.
 
-mod call;
 mod chart;
 mod client;
 mod compaction;
 mod large;
 mod leases;
+mod raw_client;
 mod report;
 mod servers;
 mod versus;

@@ -9,8 +9,8 @@ use quorate_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::call::RawClient;
 use crate::client::{self, KEY_SPACE, Kv};
+use crate::raw_client::RawClient;
 use crate::workload::{Latencies, RESPONSE_TIMEOUT};
 
 /// Puts that watchers wait for.

@@ -2,7 +2,7 @@
 //! the leader, then a node, and prints a table of the impact.
 
 mod report;
-mod story;
+mod steps;
 
 use std::process::ExitCode;
 
@@ -19,9 +19,9 @@ async fn interruption() -> std::io::Result<&'static str> {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    // Whichever way the story ends, dropping it stops the cluster and removes its containers.
+    // Whichever way the demo ends, dropping it stops the cluster and removes its containers.
     let result = tokio::select! {
-        result = story::run() => result,
+        result = steps::run() => result,
         signal = interruption() => Err(match signal {
             Ok(name) => anyhow::anyhow!("interrupted by {name}; everything was cleaned up"),
             Err(error) => anyhow::anyhow!("failed to listen for signals: {error}"),

@@ -1,0 +1,39 @@
+//! Monotonicity checker: a master's term and applied revision never decrease.
+
+use std::collections::BTreeMap;
+
+use crate::evidence::{Evidence, MasterObservation};
+use crate::invariants::{Findings, Invariant};
+
+pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
+    name: "nothing goes back",
+    description: "a master's term never decreases, even across restarts, and its applied revision \
+                  never decreases while it runs",
+    check,
+};
+
+fn check(evidence: &Evidence) -> Findings {
+    let mut findings = Findings::default();
+    let mut last: BTreeMap<&str, &MasterObservation> = BTreeMap::new();
+    for now in &evidence.masters {
+        let Some(before) = last.insert(&now.master, now) else { continue };
+        let same_life = now.pid == before.pid;
+        let swapped = evidence.disk_swaps.iter().any(|swap| {
+            swap.master == now.master && swap.from <= now.at && before.at <= swap.until
+        });
+        findings.expect(now.term >= before.term || (swapped && !same_life), || {
+            format!("{}: term decreased from {} to {}", now.master, before.term, now.term)
+        });
+        findings.expect(!same_life || now.revision >= before.revision, || {
+            format!(
+                "{}: revision decreased from {} to {}",
+                now.master, before.revision, now.revision
+            )
+        });
+    }
+    findings
+}
+
+#[cfg(test)]
+#[path = "monotonic_test.rs"]
+mod tests;

@@ -1,0 +1,43 @@
+//! Checkers for operator faults. The checks run while each fault is active; this module reports
+//! their recorded results.
+
+use crate::evidence::{CheckKind, Evidence};
+use crate::invariants::{Findings, Invariant};
+
+pub(in crate::invariants) const WRITES: Invariant = Invariant {
+    name: "one bad master stops no writes",
+    description: "while one master is behind a firewall, short of disk space, misconfigured or on \
+                  an empty disk, the others acknowledge writes",
+    check: |evidence| check(evidence, CheckKind::Writes),
+};
+
+pub(in crate::invariants) const NAMES: Invariant = Invariant {
+    name: "one machine per name",
+    description: "a second join under a node's name is refused, and a node's clone starts no \
+                  container",
+    check: |evidence| check(evidence, CheckKind::Names),
+};
+
+pub(in crate::invariants) const SETTINGS: Invariant = Invariant {
+    name: "settings are the cluster's",
+    description: "a master that was started with another service CIDR allocates from the cluster's",
+    check: |evidence| check(evidence, CheckKind::Settings),
+};
+
+pub(in crate::invariants) const BACKUP: Invariant = Invariant {
+    name: "no stale backup",
+    description: "`snapshot save` fails, or holds every write that was acknowledged before it",
+    check: |evidence| check(evidence, CheckKind::Backup),
+};
+
+fn check(evidence: &Evidence, kind: CheckKind) -> Findings {
+    let mut findings = Findings::default();
+    for check in evidence.checks.iter().filter(|check| check.kind == kind) {
+        findings.expect(check.failure.is_none(), || check.failure.clone().unwrap_or_default());
+    }
+    findings
+}
+
+#[cfg(test)]
+#[path = "operators_test.rs"]
+mod tests;

@@ -1,0 +1,238 @@
+//! Invariant checkers, one file per topic. Each reads the [`Evidence`] of a run and reports whether
+//! its invariant held, and each has a test with a history that violates it.
+
+mod cluster;
+mod pods;
+mod storage;
+mod watch;
+
+use serde::{Deserialize, Serialize};
+
+use crate::evidence::Evidence;
+use crate::linearizability::Budget;
+
+/// Maximum number of violations that are listed per invariant.
+const MAX_LISTED_VIOLATIONS: usize = 20;
+
+/// A machine that wakes a sleeper this late, in milliseconds, may do the same to masters and agents,
+/// whose time-outs are not much longer: what comes of it is no fault of theirs.
+pub(crate) const STALL_MS: u64 = 300;
+
+/// What became of an invariant.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub enum Outcome {
+    /// Everything that was looked at agrees.
+    #[serde(rename = "kept")]
+    Held,
+    /// Broken, and how.
+    Violated(Vec<String>),
+    /// The search ran out of time or memory.
+    NotDecided(Vec<String>),
+    /// The run has no evidence for or against it.
+    NotChecked,
+}
+
+/// An invariant with what became of it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verdict {
+    /// Short name.
+    pub name: String,
+    /// The invariant, in one sentence.
+    pub promise: String,
+    /// What became of it.
+    pub outcome: Outcome,
+    /// How many things were looked at.
+    pub checked: usize,
+    /// In which steps; `None` when it is not judged step by step.
+    #[serde(default)]
+    pub steps: Option<Steps>,
+}
+
+/// How many steps were judged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Steps {
+    /// Judged.
+    pub judged: usize,
+    /// Left out, because the machine stood still.
+    pub stalled: usize,
+}
+
+impl Verdict {
+    /// What was looked at, in words.
+    #[must_use]
+    pub fn extent(&self) -> String {
+        let checked = self.checked;
+        match self.steps {
+            None => format!("{checked} checked"),
+            Some(Steps { judged, stalled: 0 }) => format!("{checked} checked in {judged} steps"),
+            Some(Steps { judged, stalled }) => format!(
+                "{checked} checked in {judged} steps; {stalled} skipped: the machine stalled"
+            ),
+        }
+    }
+
+    /// Adds the verdict on the same invariant in a later window: the worst outcome stays.
+    pub fn add(&mut self, later: Self, window: usize) {
+        use Outcome::{Held, NotChecked, NotDecided, Violated};
+        let named = |texts: Vec<String>| -> Vec<String> {
+            texts.into_iter().map(|text| format!("window {window}: {text}")).collect()
+        };
+        self.checked += later.checked;
+        if let Some(later) = later.steps {
+            let steps = self.steps.get_or_insert_default();
+            steps.judged += later.judged;
+            steps.stalled += later.stalled;
+        }
+        let sum = match (std::mem::replace(&mut self.outcome, NotChecked), later.outcome) {
+            (Violated(texts), Violated(more)) => Violated([texts, named(more)].concat()),
+            (Violated(texts), _) => Violated(texts),
+            (_, Violated(more)) => Violated(named(more)),
+            (NotDecided(texts), NotDecided(more)) => NotDecided([texts, named(more)].concat()),
+            (NotDecided(texts), _) => NotDecided(texts),
+            (_, NotDecided(more)) => NotDecided(named(more)),
+            (NotChecked, NotChecked) => NotChecked,
+            _ => Held,
+        };
+        self.outcome = sum;
+    }
+}
+
+/// What one file of this module returns.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    checked: usize,
+    violations: Vec<String>,
+    not_decided: Vec<String>,
+    steps: Option<Steps>,
+}
+
+impl Findings {
+    fn count_check(&mut self) {
+        self.checked += 1;
+    }
+
+    /// Counts a step as checked or as stalled. Returns whether it is to be checked.
+    fn counts_step(&mut self, late_ms: u64) -> bool {
+        let steps = self.steps.get_or_insert_default();
+        let on_time = late_ms < STALL_MS;
+        let count = if on_time { &mut steps.judged } else { &mut steps.stalled };
+        *count += 1;
+        on_time
+    }
+
+    fn violation(&mut self, text: String) {
+        self.violations.push(text);
+    }
+
+    /// Looks at one thing, which is a violation unless `kept`.
+    fn expect(&mut self, kept: bool, text: impl FnOnce() -> String) {
+        self.count_check();
+        if !kept {
+            self.violation(text());
+        }
+    }
+}
+
+/// An invariant and its checker.
+struct Invariant {
+    name: &'static str,
+    description: &'static str,
+    check: fn(&Evidence) -> Findings,
+}
+
+const INVARIANTS: &[Invariant] = &[
+    storage::linearizable::REGISTERS,
+    storage::linearizable::TRANSACTIONS,
+    storage::linearizable::SETS,
+    storage::linearizable::LISTS,
+    storage::acknowledged::INVARIANT,
+    storage::rejected::INVARIANT,
+    watch::ordered::INVARIANT,
+    watch::unique::INVARIANT,
+    watch::reliable::INVARIANT,
+    watch::atomic::INVARIANT,
+    watch::resumable::INVARIANT,
+    watch::bookmarks::INVARIANT,
+    watch::previous::INVARIANT,
+    storage::mvcc::STABLE_READS,
+    storage::mvcc::COMPACTION,
+    storage::replicas::INVARIANT,
+    cluster::one_cluster::INVARIANT,
+    cluster::status::INVARIANT,
+    cluster::operators::WRITES,
+    cluster::operators::NAMES,
+    cluster::operators::SETTINGS,
+    cluster::operators::BACKUP,
+    cluster::one_leader::INVARIANT,
+    cluster::elections::INVARIANT,
+    cluster::monotonic::INVARIANT,
+    cluster::fencing::INVARIANT,
+    storage::locks::FENCED,
+    storage::locks::LEASES,
+    pods::one_node::INVARIANT,
+    pods::overcommit::INVARIANT,
+    pods::identity::INVARIANT,
+    pods::jobs::INVARIANT,
+    pods::cron::INVARIANT,
+    pods::restarts::INVARIANT,
+    pods::traffic::INVARIANT,
+    pods::orphans::INVARIANT,
+    cluster::exits::INVARIANT,
+    cluster::panics::INVARIANT,
+    cluster::convergence::INVARIANT,
+];
+
+/// Checks every invariant.
+#[must_use]
+pub fn check(evidence: &Evidence) -> Vec<Verdict> {
+    INVARIANTS.iter().map(|invariant| verdict(invariant, (invariant.check)(evidence))).collect()
+}
+
+/// Was any invariant broken?
+#[must_use]
+pub fn any_violation(verdicts: &[Verdict]) -> bool {
+    verdicts.iter().any(|verdict| matches!(verdict.outcome, Outcome::Violated(_)))
+}
+
+fn verdict(invariant: &Invariant, findings: Findings) -> Verdict {
+    let outcome = if !findings.violations.is_empty() {
+        Outcome::Violated(shortened(findings.violations))
+    } else if !findings.not_decided.is_empty() {
+        Outcome::NotDecided(shortened(findings.not_decided))
+    } else if findings.checked == 0 {
+        Outcome::NotChecked
+    } else {
+        Outcome::Held
+    };
+    Verdict {
+        name: invariant.name.to_owned(),
+        promise: invariant.description.to_owned(),
+        outcome,
+        checked: findings.checked,
+        steps: findings.steps,
+    }
+}
+
+fn shortened(mut texts: Vec<String>) -> Vec<String> {
+    let total = texts.len();
+    if total > MAX_LISTED_VIOLATIONS {
+        texts.truncate(MAX_LISTED_VIOLATIONS);
+        texts.push(format!("… and {} more", total - MAX_LISTED_VIOLATIONS));
+    }
+    texts
+}
+
+fn budget() -> Budget {
+    Budget::default()
+}
+
+#[cfg(test)]
+fn violations(invariant: &Invariant, evidence: &Evidence) -> Vec<String> {
+    (invariant.check)(evidence).violations
+}
+
+#[cfg(test)]
+#[path = "invariants_test.rs"]
+mod tests;

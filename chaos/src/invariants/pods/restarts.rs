@@ -1,0 +1,49 @@
+//! Container stability checker: no container is stopped, restarted or replaced because a master
+//! failed, an agent restarted or Docker hung.
+
+use std::collections::BTreeMap;
+
+use crate::evidence::Evidence;
+use crate::invariants::{Findings, Invariant};
+
+pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
+    name: "no container notices a master's death",
+    description: "containers of unchanged pods keep their ids and start times during master \
+                  faults, and during agent and Docker faults that leave containers running",
+    check,
+};
+
+fn check(evidence: &Evidence) -> Findings {
+    let mut findings = Findings::default();
+    for window in &evidence.steady {
+        if !findings.counts_step(window.late_ms) {
+            continue;
+        }
+        let after: BTreeMap<&str, _> =
+            window.after.iter().map(|container| (container.id.as_str(), container)).collect();
+        // One that has ended is waiting to be removed.
+        for before in window.before.iter().filter(|container| container.running) {
+            let problem = match after.get(before.id.as_str()) {
+                None => Some("is gone"),
+                Some(now) if !now.running => Some("has stopped"),
+                Some(now) if now.started_at != before.started_at => Some("was restarted"),
+                Some(_) => None,
+            };
+            findings.expect(problem.is_none(), || {
+                format!(
+                    "{}/{} on {} {} during: {}",
+                    before.pod,
+                    before.name,
+                    before.node,
+                    problem.unwrap_or_default(),
+                    window.faults
+                )
+            });
+        }
+    }
+    findings
+}
+
+#[cfg(test)]
+#[path = "restarts_test.rs"]
+mod tests;

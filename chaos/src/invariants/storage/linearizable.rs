@@ -1,0 +1,43 @@
+//! Linearizability checkers for the register, transaction, set and list histories. Requests with an
+//! unknown outcome may or may not have taken effect.
+
+use crate::evidence::Evidence;
+use crate::history::Operation;
+use crate::invariants::{Findings, Invariant, budget};
+use crate::linearizability::{Lists, Model, Registers, Sets, Transactions, check};
+
+pub(in crate::invariants) const REGISTERS: Invariant = Invariant {
+    name: "linearizable registers",
+    description: "reads, writes and compare-and-set on a key take effect in one order, each \
+                  between its request and its response",
+    check: |evidence: &Evidence| check_history::<Registers>(&evidence.registers),
+};
+
+pub(in crate::invariants) const TRANSACTIONS: Invariant = Invariant {
+    name: "linearizable transactions",
+    description: "multi-key transactions are atomic and take effect in one order",
+    check: |evidence: &Evidence| check_history::<Transactions>(&evidence.transactions),
+};
+
+pub(in crate::invariants) const SETS: Invariant = Invariant {
+    name: "linearizable lists of objects",
+    description: "a list includes every object whose creation was acknowledged before it, and \
+                  none whose deletion was",
+    check: |evidence: &Evidence| check_history::<Sets>(&evidence.sets),
+};
+
+pub(in crate::invariants) const LISTS: Invariant = Invariant {
+    name: "linearizable appends",
+    description: "every append appears once, and all readers see the same order",
+    check: |evidence: &Evidence| check_history::<Lists>(&evidence.lists),
+};
+
+fn check_history<M: Model>(history: &[Operation<M::Input, M::Output>]) -> Findings {
+    let found = check::<M>(history, budget());
+    Findings {
+        checked: found.checked,
+        violations: found.violations,
+        not_decided: found.not_decided,
+        steps: None,
+    }
+}

@@ -1,0 +1,7 @@
+//! Wrappers for third-party programs that tests run against Quorate or compare it with.
+
+pub mod etcd;
+pub mod etcdctl;
+pub mod helm;
+pub mod kube_apiserver;
+pub mod kubectl;
