@@ -51,6 +51,8 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
          - {faults: [{cut: {who: leader, from: clients}}], hold-ms: 3000}\n",
     ),
     (
+        // Deleting a pod over a slow network keeps a controller's write in flight during the
+        // transfer. Without one, the fencing invariant has nothing to check.
         "transfers",
         "repeated leadership transfers, half of them while a pod is recreated over a slow network",
         "- {faults: [transfer], hold-ms: 200, rest-ms: 200}\n\
