@@ -111,7 +111,7 @@ async fn watch_sees_changes(cluster: Arc<TestCluster>) -> Result<()> {
     let options = WatchOptions { revision: list.revision, ..WatchOptions::default() };
     let mut watch = client.watch(&CONFIG_MAP, options);
     cluster.apply(&map("five", "e")).await?;
-    let event = tokio::time::timeout(quorate_testkit::cluster::PATIENCE, async {
+    let event = tokio::time::timeout(quorate_testkit::cluster::WAIT_TIMEOUT, async {
         loop {
             let event = watch.next().await?;
             if format!("{event:?}").contains("\"five\"") {

@@ -86,7 +86,7 @@ async fn no_acknowledged_write_is_lost_when_the_leader_is_killed(
     // The first leader of a new cluster is no exception.
     let noticed = |name: &str| {
         let log = std::fs::read_to_string(cluster.dir().join(name).join("log")).unwrap_or_default();
-        log.contains("the leader's process is gone")
+        log.contains("the leader's process exited")
     };
     ensure!(["m1", "m2", "m3"].into_iter().any(noticed), "only the election timeout has noticed");
     cluster.wait_leader(&leader).await?;
@@ -137,7 +137,7 @@ async fn a_planned_end_of_the_leader_fails_no_write(cluster: Arc<TestCluster>) -
         more_writes(&writers, 100).await?;
         let leader = cluster.leader().await?;
         cluster.signal(&leader, Signal::SIGTERM)?;
-        cluster.wait_ended(&leader).await?;
+        cluster.wait_exited(&leader).await?;
         more_writes(&writers, 100).await?;
         cluster.heal().await?;
     }
@@ -251,7 +251,7 @@ async fn the_majority_is_lost_for_good(cluster: Arc<TestCluster>) -> Result<()> 
     let recover = ["recover", "--data-dir", &data_dir];
     cluster.quorate(&recover).await?.fails_with(&["is in use by process"])?;
     cluster.kill(&survivor.name).await?;
-    cluster.quorate(&recover).await?.fails_with(&[&second.name, "still listens"])?;
+    cluster.quorate(&recover).await?.fails_with(&[&second.name, "is still listening"])?;
     cluster.kill(&second.name).await?;
     cluster.quorate(&recover).await?.ok()?;
     cluster.start_again(&survivor.name)?;

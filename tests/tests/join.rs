@@ -158,7 +158,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     b.run_all(&printed)?;
     a.wait_seen(&["a"], &["a", "b"]).await?;
     let again = a.become_part(&["init"], "a", None).await?;
-    again.fails_with(&["belongs to a cluster already"])?;
+    again.fails_with(&["already belongs to a cluster"])?;
 
     let for_masters = a.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
     let copy = folder.path().join("copy");
@@ -169,7 +169,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     // Neither kind of token gets the name of a node, and no member is added.
     for token in [&for_nodes, &for_masters] {
         let taken = c.become_part(&["join", token], "b", None).await?;
-        taken.fails_with(&["there is a node \"b\" already", "quorate delete node b"])?;
+        taken.fails_with(&["node \"b\" already exists", "quorate delete node b"])?;
     }
 
     // The same machine as a master, too: here with other files, beside its agent.

@@ -151,7 +151,7 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     let (client, peer) = (place.client_url(), place.peer_url());
     let urls = ["--client-url", client.as_str(), "--peer-url", peer.as_str()];
     let replace = [&["members", "replace", dead, dead], urls.as_slice()].concat();
-    cluster.quorate(&replace).await?.fails_with(&["name of its own"])?;
+    cluster.quorate(&replace).await?.fails_with(&["must have a different name"])?;
     let replace = [&["members", "replace", dead, "m4"], urls.as_slice()].concat();
     let said = cluster.quorate(&replace).await?.ok()?;
     ensure!(said.contains(&format!("{dead} removed")) && said.contains("m4 added"), "{said}");
@@ -307,7 +307,7 @@ async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<(
     let mut p1 = Master::start(&cluster, ("p1", &place), id, &data, &["--tls-dir", &own])?;
     ensure!(!tokio::time::timeout(WAIT_TIMEOUT, p1.child.wait()).await??.success());
     let said = std::fs::read_to_string(&p1.log)?;
-    ensure!(said.contains("will not found a second one") && !data.exists(), "{said}");
+    ensure!(said.contains("refusing to bootstrap a second one") && !data.exists(), "{said}");
     Ok(())
 }
 
@@ -405,7 +405,7 @@ async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()>
     let saved = cluster.quorate(&["snapshot", "save", path]).await?.ok()?;
     ensure!(saved.starts_with("saved revision "), "{saved}");
     put(&cluster, "kept/00", "after").await?;
-    cluster.quorate(&["snapshot", "save", path]).await?.fails_with(&["exists already"])?;
+    cluster.quorate(&["snapshot", "save", path]).await?.fails_with(&["already exists"])?;
     let verified = cluster.quorate(&["snapshot", "verify", path]).await?.ok()?;
     ensure!(verified.starts_with("intact: revision "), "{verified}");
 
@@ -425,7 +425,7 @@ async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()>
     let restore = |file| [&["snapshot", "restore", file], to.as_slice(), of.as_slice()].concat();
     cluster.quorate(&restore(damaged)).await?.fails_with(&[])?;
     cluster.quorate(&restore(path)).await?.ok()?;
-    cluster.quorate(&restore(path)).await?.fails_with(&["belongs to a master already"])?;
+    cluster.quorate(&restore(path)).await?.fails_with(&["already belongs to a master"])?;
     let new = ("from-snapshot", masters.as_str());
     let mut n1 = Master::start(&cluster, ("n1", &place), new, &data, &[])?;
     ensure!(n1.get("kept/00").await? == "before", "what was written after the snapshot");

@@ -134,7 +134,7 @@ async fn an_agent_that_is_told_to_end_and_started_again_loses_no_pod(
         .await?;
     let (pods, before) = (cluster.pods("app=planned").await?, cluster.containers().await?);
     cluster.signal("n1", Signal::SIGTERM)?;
-    cluster.wait_ended("n1").await?;
+    cluster.wait_exited("n1").await?;
     cluster.start_again("n1")?;
     agent_works(&cluster, "n1").await?;
     let after = cluster.containers().await?;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod};
 use quorate_client::ListOptions;
 use quorate_objects::node;
-use quorate_testkit::cluster::PATIENCE;
+use quorate_testkit::cluster::WAIT_TIMEOUT;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{Options, TestCluster, http};
 use quorate_tests::{cases, suite};
@@ -119,7 +119,7 @@ async fn a_port_is_forwarded_to_what_listens_on_loopback_only(
         .kill_on_drop(true)
         .spawn()?;
     let mut lines = BufReader::new(forward.stdout.take().context("no output")?).lines();
-    let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.context("no port")??;
+    let line = tokio::time::timeout(WAIT_TIMEOUT, lines.next_line()).await.context("no port")??;
     let line = line.context("port-forward has ended")?;
     let local = line.split_whitespace().find(|word| word.starts_with("127.0.0.1:"));
     let local = local.with_context(|| line.clone())?.parse()?;

@@ -65,7 +65,7 @@ async fn why_a_pod_runs_where_it_runs(cluster: Arc<TestCluster>) -> Result<()> {
     ensure!(told["node"] == told["decision"]["node"], "{told:#}");
     ensure!(told["decision"]["scores"][0]["total"].as_i64() > Some(0), "{told:#}");
     let text = cluster.quorate(&["why", "pod/here"]).await?.ok()?;
-    ensure!(text.contains("1 in the cluster, 1 looked at, 1 would do"), "{text}");
+    ensure!(text.contains("1 in the cluster, 1 evaluated, 1 feasible"), "{text}");
     Ok(())
 }
 

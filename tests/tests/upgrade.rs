@@ -59,7 +59,7 @@ impl Upgrade {
 
     async fn stop(&self, name: &str) -> Result<()> {
         self.cluster.signal(name, Signal::SIGTERM)?;
-        self.cluster.wait_ended(name).await
+        self.cluster.wait_exited(name).await
     }
 
     /// Restarts processes one by one with the same command and another binary.
@@ -91,7 +91,7 @@ impl Upgrade {
     /// The old binary must exit on a finalized directory, and leave it usable.
     async fn check_no_way_back(&self, master: &str) -> Result<()> {
         // A linearizable read through it: it has applied the new cluster version then.
-        let client = self.cluster.client_of(master, quorate_testkit::cluster::PATIENCE)?;
+        let client = self.cluster.client_of(master, quorate_testkit::cluster::WAIT_TIMEOUT)?;
         client.get_as::<k8s_openapi::api::core::v1::Namespace>("", "default").await?;
         self.stop(master).await?;
         let refusal = self.cluster.run_to_exit(master, &self.old).await?.fails_with(&["format"])?;

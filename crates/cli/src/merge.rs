@@ -3,7 +3,7 @@
 //! dropped since the last apply, and leaves everything else (defaults, status, fields set by
 //! others) alone.
 
-use quorate_objects::lists::{self, ListRule};
+use quorate_objects::merge_keys::{self, ListRule};
 use serde_json::{Map, Value, json};
 
 /// The annotation that holds what the user wrote last time.
@@ -115,7 +115,7 @@ fn change(
             (!inner.is_empty()).then_some(Value::Object(inner))
         }
         (Value::Array(wanted), Value::Array(existing)) => {
-            let merged = match lists::rule(parent, field) {
+            let merged = match merge_keys::rule(parent, field) {
                 Some(rule) => merge_lists(field, rule, original, wanted, existing),
                 None => wanted.clone(),
             };

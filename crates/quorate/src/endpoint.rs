@@ -52,7 +52,7 @@ pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
     }
     let store = move |urls: &[String]| {
         let Some(data_dir) = &args.data_dir else { return };
-        if let Err(error) = quorate_agent::keep_masters(data_dir, urls) {
+        if let Err(error) = quorate_agent::save_masters(data_dir, urls) {
             tracing::warn!(%error, "failed to store the list of masters");
         }
     };

@@ -8,7 +8,7 @@ use quorate_proto::v1;
 use quorate_registry::RegistryError;
 use quorate_scheduler::preempt::Preemption;
 use quorate_scheduler::score::NodeScore;
-use quorate_scheduler::trace::{ExplainError, Explanation, Happening};
+use quorate_scheduler::trace::{ExplainError, Explanation, TraceEvent};
 use quorate_scheduler::{Decision, Explainer, Outcome};
 
 /// How the API asks the scheduler of this master.
@@ -31,7 +31,7 @@ pub fn explain(explainer: Explainer) -> Explain {
 }
 
 fn message(explanation: Explanation) -> v1::ExplainResponse {
-    let happening = |h: Happening| v1::SchedulingHappening {
+    let happening = |h: TraceEvent| v1::SchedulingHappening {
         first_ms: h.first.as_millisecond(),
         last_ms: h.last.as_millisecond(),
         count: h.count,

@@ -20,7 +20,7 @@ mod systemd;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use quorate_cli::{Globals, Host, Purged};
+use quorate_cli::{Globals, Hooks, Purged};
 
 /// A fifth of a loaded master's time was glibc's malloc; with many small messages of many sizes
 /// on several threads this one takes a quarter of that.
@@ -80,7 +80,7 @@ fn main() -> ExitCode {
                     ExitCode::FAILURE
                 }
             },
-            Command::User(command) => quorate_cli::run::<Cli>(*command, cli.globals, host()).await,
+            Command::User(command) => quorate_cli::run::<Cli>(*command, cli.globals, hooks()).await,
         }
     });
     if is_agent {
@@ -120,8 +120,8 @@ async fn daemon(log: logging::LogArgs, run: impl Future<Output = anyhow::Result<
     }
 }
 
-fn host() -> Host {
-    Host {
+fn hooks() -> Hooks {
+    Hooks {
         verify_snapshot: Box::new(|file| Box::pin(snapshot::verify(file))),
         restore_snapshot: Box::new(|request| Box::pin(snapshot::restore(request))),
         version: env!("CARGO_PKG_VERSION"),

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use quorate_api::{ApiOptions, Joining, Server};
+use quorate_api::{ApiOptions, JoinOptions, Server};
 use quorate_controllers::{ApiAccess, LeaderOptions, RebalanceOptions, lead};
 use quorate_objects::net::Ipv4Net;
-use quorate_pki::{Authority, Tls};
+use quorate_pki::{CertificateAuthority, Tls};
 use quorate_raftstore::{AutoCompaction, InitialMember, Options, RaftStore};
 use quorate_registry::{Registry, RegistryOptions};
 use quorate_scheduler::score::Weights;
@@ -258,8 +258,8 @@ async fn settle(store: SharedStore, registry: Registry, founding: Founding, pod_
 
 /// The first step of a planned end, which costs clients nothing: they are still served.
 async fn hand_over(store: &RaftStore) {
-    store.announce_end();
-    if let Err(error) = store.hand_over().await {
+    store.announce_shutdown();
+    if let Err(error) = store.transfer_if_leader().await {
         tracing::warn!(%error, "failed to transfer leadership before shutdown");
     }
 }
@@ -363,7 +363,7 @@ fn api_access(tls: Option<&Tls>, store: SharedStore, registry: Registry) -> ApiA
     };
     let authority = tls.map(|tls| tls.ca.clone()).unwrap_or_default();
     let token = Arc::new(quorate_api::secret_token(registry));
-    ApiAccess { authority, urls: Arc::new(urls), token }
+    ApiAccess { ca_certificate: authority, urls: Arc::new(urls), token }
 }
 
 fn leader_options(
@@ -387,8 +387,8 @@ fn leader_options(
 }
 
 /// How machines join by way of this master; not at all when the authority's key is elsewhere.
-fn joining(args: &MasterArgs) -> Option<Arc<Joining>> {
-    let authority = match Authority::load(args.tls_dir.as_deref()?) {
+fn joining(args: &MasterArgs) -> Option<Arc<JoinOptions>> {
+    let authority = match CertificateAuthority::load(args.tls_dir.as_deref()?) {
         Ok(authority) => authority?,
         Err(error) => {
             tracing::warn!(%error, "failed to load the CA; machines cannot join through this master");
@@ -396,7 +396,7 @@ fn joining(args: &MasterArgs) -> Option<Arc<Joining>> {
         }
     };
     let service = args.service_cidr.nth(1).map(IpAddr::from);
-    Some(Arc::new(Joining { authority, service }))
+    Some(Arc::new(JoinOptions { authority, service }))
 }
 
 /// The flags that should be equal on all masters. A master that joins receives them.

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use quorate_cli::RestoreRequest;
-use quorate_raftstore::{InitialMember, Options, Restored};
+use quorate_raftstore::{InitialMember, Options, SnapshotInfo};
 
 use crate::members::{self, InitialMaster};
 
@@ -43,7 +43,7 @@ pub async fn restore(request: RestoreRequest) -> Result<String, String> {
     Ok(format!("{} restored: {}", data_dir.display(), describe(restored)))
 }
 
-fn describe(restored: Restored) -> String {
-    let Restored { revision, index, term } = restored;
+fn describe(restored: SnapshotInfo) -> String {
+    let SnapshotInfo { revision, index, term } = restored;
     format!("revision {revision}, log index {index}, term {term}")
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue};
-use quorate_pki::{Authority, Profile};
+use quorate_pki::{CertificateAuthority, Profile};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_server::Objects as _;
 use quorate_registry::{Consistency, DeleteOptions, Registry, RegistryOptions, WriteOptions};
@@ -452,7 +452,7 @@ async fn tokens_for_joining() {
 fn certificate(name: &str, group: &str) -> CertificateDer<'static> {
     let (common_name, organisation) = (name.to_owned(), group.to_owned());
     let profile = Profile { common_name, organisation, hosts: Vec::new() };
-    let tls = Authority::new().unwrap().issue(&profile).unwrap();
+    let tls = CertificateAuthority::new().unwrap().issue(&profile).unwrap();
     CertificateDer::from_pem_slice(tls.cert.as_bytes()).unwrap()
 }
 

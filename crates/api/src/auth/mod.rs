@@ -214,7 +214,7 @@ impl Auth {
     /// Waits until the cache has all that there was when this was called, also while nobody can say
     /// what that is.
     pub(crate) async fn catch_up(&self) {
-        while let Err(error) = self.registry.freshen(Consistency::Linearizable).await {
+        while let Err(error) = self.registry.sync_cache(Consistency::Linearizable).await {
             tracing::debug!(%error, "failed to sync RBAC and service account cache; retrying");
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -287,7 +287,7 @@ impl Auth {
             return Ok(None);
         }
         // Another master may have written a binding's role a moment ago.
-        self.registry.freshen(Consistency::Linearizable).await?;
+        self.registry.sync_cache(Consistency::Linearizable).await?;
         let (auth, user) = (Arc::clone(self), Arc::clone(user));
         Ok(Some(Admission::new(move |new| escalation::check(&auth, &user, new))))
     }

@@ -280,7 +280,7 @@ impl Tokens {
                 && known.authenticates
                 && !secret.is_empty()
                 && same_secret(&known.secret, secret)
-                && !known.is_over(quorate_objects::time::timestamp())
+                && !known.is_expired(quorate_objects::time::timestamp())
         };
         let known = BootstrapToken::of(&stored).filter(counts).ok_or_else(unknown)?;
         let groups = [bootstrap_token::GROUP.to_owned()].into_iter().chain(known.groups);

@@ -15,7 +15,7 @@ use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcd::etcdserverpb::watch_server::Watch;
 use quorate_store::{
-    Bell, EncodedEvent, KeyRange, Revision, StoreError, WatchBatch, WatchRequest, Watcher,
+    EncodedEvent, KeyRange, Notifier, Revision, StoreError, WatchBatch, WatchRequest, Watcher,
 };
 use tokio::sync::watch::Receiver;
 use tokio::time::Interval;
@@ -82,7 +82,7 @@ impl Etcd {
             out_bytes: 0,
             last: None,
             watches: BTreeMap::new(),
-            bell: Arc::default(),
+            notifier: Arc::default(),
             due: BTreeSet::new(),
             pumped: 0,
             next_id: 0,
@@ -113,7 +113,7 @@ struct Session<I> {
     last: Option<StreamEnd>,
     watches: BTreeMap<i64, ActiveWatch>,
     /// Rung, with its id, for each watch that may have something.
-    bell: Arc<Bell>,
+    notifier: Arc<Notifier>,
     /// The watches to be looked at; the one that was last.
     due: BTreeSet<i64>,
     pumped: i64,
@@ -160,7 +160,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     /// Looks at everything once, and waits when there is nothing.
     async fn step(&mut self) {
         self.out_bytes = 0;
-        self.due.extend(self.bell.take().into_iter().map(u64::cast_signed));
+        self.due.extend(self.notifier.take().into_iter().map(u64::cast_signed));
         let now = *self.applied.borrow();
         self.pump(now);
         let more = !self.due.is_empty();
@@ -189,7 +189,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
                 self.round_is_over = true;
                 self.look_at_all();
             }
-            () = self.bell.rung(), if idle => {}
+            () = self.notifier.notified(), if idle => {}
             // What there is goes out first; only who has had a long turn lets others go on.
             () = tokio::task::consume_budget(), if !idle => {}
         }
@@ -306,7 +306,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         self.send(pb::WatchResponse { created: true, ..self.response(id) });
         match watcher {
             Ok(mut watcher) => {
-                watcher.rings(&self.bell, id.cast_unsigned());
+                watcher.notify_on(&self.notifier, id.cast_unsigned());
                 self.due.insert(id);
                 let watched = ActiveWatch {
                     watcher,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::{kinds, node};
-use quorate_pki::Authority;
+use quorate_pki::CertificateAuthority;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
 use quorate_registry::{Object, Registry, RegistryError};
@@ -41,7 +41,7 @@ const PAGE_BYTES: u64 = 4096;
 #[derive(Debug)]
 pub struct JoinOptions {
     /// Signs their certificates.
-    pub authority: Authority,
+    pub authority: CertificateAuthority,
     /// Address of the Service `kubernetes`, at which masters serve, too.
     pub service: Option<IpAddr>,
 }

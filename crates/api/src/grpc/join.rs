@@ -86,7 +86,7 @@ impl ClusterService {
         if require(&self.auth, caller, wanted).is_ok() {
             return Ok(());
         }
-        self.registry.freshen(Consistency::Linearizable).await.map_err(registry_status)?;
+        self.registry.sync_cache(Consistency::Linearizable).await.map_err(registry_status)?;
         // Looked up first: a binding that appears between the two checks must count as missing.
         let cache = self.registry.cache();
         let missing = |name: &&str| cache.get(&kinds::CLUSTER_ROLE_BINDING, "", name).is_none();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_objects::bootstrap_token;
-use quorate_pki::{Authority, Subject};
+use quorate_pki::{CertificateAuthority, Subject};
 use quorate_registry::{Registry, RegistryOptions, WriteOptions};
 use quorate_store::MemoryStore;
 use serde_json::json;
@@ -42,7 +42,7 @@ async fn without_roles(joining: Option<JoinOptions>) -> (ClusterService, DropGua
 }
 
 fn joining() -> JoinOptions {
-    JoinOptions { authority: Authority::new().unwrap(), service: None }
+    JoinOptions { authority: CertificateAuthority::new().unwrap(), service: None }
 }
 
 /// Whoever shows a token with these groups.

@@ -77,8 +77,8 @@ pub(super) async fn admit(
     if recorded(shared, node).is_some_and(|holder| holder.is_same_instance(claim)) {
         return Ok(None);
     }
-    let freshen = shared.registry.freshen(Consistency::Linearizable);
-    let current = matches!(tokio::time::timeout(CLAIM_READ_TIMEOUT, freshen).await, Ok(Ok(())));
+    let sync_cache = shared.registry.sync_cache(Consistency::Linearizable);
+    let current = matches!(tokio::time::timeout(CLAIM_READ_TIMEOUT, sync_cache).await, Ok(Ok(())));
     let was_refused = register.identity.as_ref().is_some_and(|identity| identity.duplicate);
     let mut liveness = Liveness::default();
     for round in 0..MAX_ROUNDS {
@@ -128,7 +128,7 @@ impl Liveness {
     /// Asks all masters for the last heartbeat recorded under `key`.
     async fn is_gone(&mut self, shared: &Shared, key: &str) -> bool {
         let (interval, registry) = (shared.heartbeat_interval, &shared.registry);
-        registry.ask_who_is_heard(vec![key.to_owned()], interval, interval / 2).await;
+        registry.query_peer_heartbeats(vec![key.to_owned()], interval, interval / 2).await;
         let last = registry.heartbeats().last(key);
         // Ages from other masters vary by a round trip.
         if let (Some(before), Some(last)) = (self.last, last) {

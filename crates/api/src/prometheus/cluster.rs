@@ -14,7 +14,7 @@ use quorate_objects::k8s_openapi::api::core::v1::Node;
 use quorate_objects::{Typed, kinds, quantity};
 use quorate_registry::metrics::Usage;
 use quorate_registry::{Cache, Metrics, Object, Registry};
-use quorate_store::metrics::{Kind, Sample, Text};
+use quorate_store::metrics::{Kind, Sample, TextEncoder};
 use serde::Deserialize;
 
 use super::FORMAT;
@@ -36,7 +36,7 @@ pub(super) async fn answer(registry: Registry) -> Response {
 }
 
 fn render(cache: &Cache, metrics: &Metrics) -> String {
-    let mut text = Text::default();
+    let mut text = TextEncoder::default();
     nodes(&mut text, cache);
     workloads(&mut text, cache);
     pods(&mut text, cache);
@@ -50,7 +50,7 @@ fn all<T: Typed>(cache: &Cache) -> Vec<(Arc<Object>, Arc<T>)> {
     objects.filter_map(|object| object.typed().ok().map(|typed| (object, typed))).collect()
 }
 
-fn nodes(text: &mut Text, cache: &Cache) {
+fn nodes(text: &mut TextEncoder, cache: &Cache) {
     let nodes = all::<Node>(cache);
     let name = |object: &Object| ("node", object.name().to_owned());
     let conditions = nodes.iter().flat_map(|(object, node)| {
@@ -80,7 +80,7 @@ fn nodes(text: &mut Text, cache: &Cache) {
     text.family("kube_node_status_allocatable", Kind::Gauge, help, allocatable);
 }
 
-fn workloads(text: &mut Text, cache: &Cache) {
+fn workloads(text: &mut TextEncoder, cache: &Cache) {
     let mut deployments = WorkloadGauges::<Deployment>::new(text, cache, "deployment");
     deployments.add("kube_deployment_spec_replicas", "Desired replicas.", |deployment| {
         deployment.spec.replicas
@@ -110,14 +110,14 @@ fn workloads(text: &mut Text, cache: &Cache) {
 
 /// Writes one gauge per object of a workload kind.
 struct WorkloadGauges<'t, T> {
-    text: &'t mut Text,
+    text: &'t mut TextEncoder,
     objects: Vec<(Arc<Object>, Arc<T>)>,
     label: &'static str,
 }
 
 impl<'t, T: Typed> WorkloadGauges<'t, T> {
     /// `label` is that of the name.
-    fn new(text: &'t mut Text, cache: &Cache, label: &'static str) -> Self {
+    fn new(text: &'t mut TextEncoder, cache: &Cache, label: &'static str) -> Self {
         Self { text, objects: all(cache), label }
     }
 
@@ -168,7 +168,7 @@ struct PartialWaitingState {
     reason: String,
 }
 
-fn pods(text: &mut Text, cache: &Cache) {
+fn pods(text: &mut TextEncoder, cache: &Cache) {
     let pods = cache.list(&kinds::POD, None);
     let of = |object: &Object| [namespace(object), ("pod", object.name().to_owned())];
     let field = |object: &Object, path| object.field(path).unwrap_or_default().to_owned();
@@ -205,7 +205,7 @@ fn pods(text: &mut Text, cache: &Cache) {
     text.family("kube_pod_container_status_waiting_reason", Kind::Gauge, help, waiting);
 }
 
-fn usage(text: &mut Text, metrics: &Metrics) {
+fn usage(text: &mut TextEncoder, metrics: &Metrics) {
     let (mut nodes, mut containers) = (Vec::new(), Vec::new());
     for (node, measured) in metrics.all() {
         for pod in &measured.pods {

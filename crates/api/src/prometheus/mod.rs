@@ -11,7 +11,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use quorate_registry::Registry;
-use quorate_store::metrics::Text;
+use quorate_store::metrics::TextEncoder;
 use quorate_store::{Role, SharedStore, StoreStatus};
 
 use crate::concurrency::Metrics;
@@ -45,8 +45,8 @@ fn route(router: Router, store: SharedStore, metrics: Arc<Metrics>) -> Router {
     router.route("/metrics", get(answer))
 }
 
-fn render(status: &StoreStatus, has_leader: bool, metrics: &Metrics) -> Text {
-    let mut text = Text::default();
+fn render(status: &StoreStatus, has_leader: bool, metrics: &Metrics) -> TextEncoder {
+    let mut text = TextEncoder::default();
     let help = "1 if this master can reach a leader that has a quorum.";
     text.gauge("etcd_server_has_leader", help, u8::from(has_leader));
     store(&mut text, status);
@@ -55,7 +55,7 @@ fn render(status: &StoreStatus, has_leader: bool, metrics: &Metrics) -> Text {
     text
 }
 
-fn store(text: &mut Text, s: &StoreStatus) {
+fn store(text: &mut TextEncoder, s: &StoreStatus) {
     let bit = u8::from;
     text.gauge("etcd_server_is_leader", "1 if this master is leader.", bit(s.role == Role::Leader));
     let learner = s.role == Role::Learner;
@@ -88,7 +88,7 @@ fn store(text: &mut Text, s: &StoreStatus) {
     }
 }
 
-fn requests(text: &mut Text, metrics: &Metrics) {
+fn requests(text: &mut TextEncoder, metrics: &Metrics) {
     let of = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
     text.counter("quorate_api_requests_total", "Requests received.", of(&metrics.requests));
     let help = "Requests refused because too many were in flight.";
@@ -105,7 +105,7 @@ fn requests(text: &mut Text, metrics: &Metrics) {
 }
 
 /// The names that Prometheus' own libraries use.
-fn process(text: &mut Text) {
+fn process(text: &mut TextEncoder) {
     let resident = crate::grpc::cluster::resident_bytes();
     text.gauge("process_resident_memory_bytes", "Resident memory.", resident);
     if let Some(seconds) = cpu_seconds() {

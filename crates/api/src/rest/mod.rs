@@ -176,7 +176,7 @@ impl Rest {
     }
 
     async fn catch_up(&self) -> Result<()> {
-        Ok(self.registry.freshen(Consistency::Linearizable).await?)
+        Ok(self.registry.sync_cache(Consistency::Linearizable).await?)
     }
 
     fn version(&self, headers: &HeaderMap) -> Result<Response> {

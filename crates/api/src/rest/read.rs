@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_objects::FieldError;
-use quorate_registry::{At, Consistency, ListOptions, Object, RegistryError};
+use quorate_registry::{Consistency, ListOptions, ListRevision, Object, RegistryError};
 
 use super::Call;
 use super::list::ListMeta;
@@ -33,7 +33,7 @@ impl Call {
     pub(super) async fn list(&self) -> Result<Response> {
         let (options, consistency) = list_options(&self.query)?;
         let namespace = Some(self.request.namespace.as_str());
-        if let At::NotOlderThan(wanted) | At::Exactly(wanted) = options.at {
+        if let ListRevision::NotOlderThan(wanted) | ListRevision::Exactly(wanted) = options.at {
             self.reach(wanted).await?;
         }
         let list = self.rest.registry.list(self.kind, namespace, &options, consistency).await;
@@ -56,7 +56,7 @@ impl Call {
             return Ok(());
         }
         // Another master may be ahead of this one, but no master is ahead of this.
-        registry.freshen(Consistency::Linearizable).await?;
+        registry.sync_cache(Consistency::Linearizable).await?;
         let current = registry.cache().revision();
         if current >= wanted {
             return Ok(());
@@ -124,9 +124,11 @@ fn list_options(query: &Query) -> Result<(ListOptions, Consistency)> {
                 "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
             );
         }
-        (Some("Exact"), Some(revision)) => At::Exactly(revision),
-        (None | Some("NotOlderThan"), Some(revision)) if revision > 0 => At::NotOlderThan(revision),
-        (None | Some("NotOlderThan"), _) => At::Newest,
+        (Some("Exact"), Some(revision)) => ListRevision::Exactly(revision),
+        (None | Some("NotOlderThan"), Some(revision)) if revision > 0 => {
+            ListRevision::NotOlderThan(revision)
+        }
+        (None | Some("NotOlderThan"), _) => ListRevision::Newest,
         (Some(other), _) => {
             let supported = ["Exact", "NotOlderThan"];
             let error = FieldError::not_supported("resourceVersionMatch", other, &supported);

@@ -121,7 +121,7 @@ impl Call {
             Some(wanted) if initial.is_some() => self.reach(wanted).await?,
             // This master gets there; until then there is nothing to say.
             Some(_) => {}
-            None => self.rest.registry.freshen(Consistency::Linearizable).await?,
+            None => self.rest.registry.sync_cache(Consistency::Linearizable).await?,
         }
         Ok(match (initial, revision) {
             (Some(true), _) => (0, InitialEvents::Announced),

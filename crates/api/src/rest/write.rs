@@ -238,7 +238,7 @@ impl Call {
         let renderer = self.renderer()?;
         let mut response = renderer.response(code, renderer.object(object)?)?;
         // Not to a controller of the user's own, which writes the status.
-        let idle = self.kind.idle().filter(|_| self.request.subresource.is_empty());
+        let idle = self.kind.no_effect_warning().filter(|_| self.request.subresource.is_empty());
         let warnings = idle.into_iter().chain(warnings.iter().map(String::as_str));
         for warning in warnings.take(MAX_WARNINGS) {
             let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");

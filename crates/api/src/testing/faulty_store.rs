@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_store::metrics::Text;
+use quorate_store::metrics::TextEncoder;
 use quorate_store::{
     Alarm, Command, CommandResult, Consistency, HashKv, Leadership, LeaseGranted, LeaseId,
     LeaseInfo, Member, MemberId, MemoryStore, NewMember, RangeRequest, RangeResponse, Revision,
@@ -131,7 +131,7 @@ impl Store for FaultyStore {
         self.store.defragment().await
     }
 
-    fn write_metrics(&self, text: &mut Text) {
+    fn write_metrics(&self, text: &mut TextEncoder) {
         self.store.write_metrics(text);
     }
 

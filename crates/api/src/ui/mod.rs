@@ -65,7 +65,7 @@ pub(crate) async fn serve(path: &str, store: &dyn Store, registry: &Registry) ->
 async fn status(store: &dyn Store, registry: &Registry) -> serde_json::Value {
     let status = store.status();
     // About no node at all: who answers lives.
-    let answers = registry.ask_who_is_heard(Vec::new(), PEER_TIMEOUT, PEER_TIMEOUT).await;
+    let answers = registry.query_peer_heartbeats(Vec::new(), PEER_TIMEOUT, PEER_TIMEOUT).await;
     let lives = |id| id == status.id || answers.iter().any(|(member, _)| *member == id);
     let members = status.members.iter().map(|one| &one.member).map(|member| {
         json!({"name": member.name, "learner": member.learner, "answers": lives(member.id)})

@@ -31,7 +31,7 @@ async fn no_master_at_all_is_said_promptly_and_by_name() {
     // The deadline of a call is 10 s.
     assert!(start.elapsed() < Duration::from_secs(8), "took {:?}", start.elapsed());
     assert_eq!(error.reason, "Unreachable");
-    assert!(error.message.contains("none of 3 masters answered"), "{error}");
+    assert!(error.message.contains("none of 3 masters responded"), "{error}");
     assert!(error.message.contains("connection refused"), "{error}");
     for url in urls {
         assert!(error.message.contains(&url), "{error}");

@@ -152,7 +152,7 @@ impl NodeLifecycle {
         // there and as lost here.
         let asking = Instant::now();
         let heard =
-            registry.ask_who_is_heard(names.clone(), self.grace, self.monitor_period()).await;
+            registry.query_peer_heartbeats(names.clone(), self.grace, self.monitor_period()).await;
         let now = Instant::now();
         let mut silent = HashMap::new();
         for name in &names {
@@ -180,7 +180,7 @@ impl NodeLifecycle {
 
     async fn transfer_leadership(&self, to: MemberId) {
         tracing::warn!(to, "transferring leadership to a master that can reach more nodes");
-        if let Err(error) = self.context.registry().hand_over(to).await {
+        if let Err(error) = self.context.registry().transfer_leadership(to).await {
             tracing::warn!(%error, "failed to transfer leadership");
         }
     }

@@ -116,7 +116,8 @@ impl PvcBinder {
         let node = claim.metadata.annotations.as_ref().and_then(|all| all.get(SELECTED_NODE));
         if waits && node.is_none_or(String::is_empty) {
             let text = "waiting for first consumer to be created before binding";
-            let wrong = class.as_ref().and_then(|class| storage::impossible(claim, class));
+            let wrong =
+                class.as_ref().and_then(|class| storage::unprovisionable_reason(claim, class));
             return Ok(Some(match wrong {
                 Some(why) => Pending::warning("ProvisioningFailed", why),
                 None => Pending::normal("WaitForFirstConsumer", text),
@@ -227,7 +228,7 @@ impl PvcBinder {
             );
             return Ok(Some(Pending::normal("ExternalProvisioning", text)));
         }
-        if let Some(why) = storage::impossible(claim, class) {
+        if let Some(why) = storage::unprovisionable_reason(claim, class) {
             return Ok(Some(Pending::warning("ProvisioningFailed", why)));
         }
         let Some(node) = node.or_else(|| self.emptiest_node()) else {

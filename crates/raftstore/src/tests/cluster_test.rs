@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_pki::{Authority, Profile, Tls};
+use quorate_pki::{CertificateAuthority, Profile, Tls};
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::{
     Command, Consistency, KeyRange, NewMember, RangeRequest, Store, StoreError, TxnRequest,
@@ -550,7 +550,7 @@ async fn no_other_user_of_the_machine_reads_what_a_master_keeps() {
 
 /// Certificates of one authority, for each of these organisations.
 fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
-    let authority = Authority::new().unwrap();
+    let authority = CertificateAuthority::new().unwrap();
     organisations.map(|organisation| {
         let (common_name, hosts) = ("somebody".to_owned(), vec!["127.0.0.1".to_owned()]);
         let organisation = organisation.to_owned();

@@ -10,8 +10,8 @@ use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_store::{
-    BatchRequest, Command, CommandKind, CommandResult, Fit, Gather, MAX_BATCH, Next, OpResult,
-    STUCK, SharedStore, StoreError, Term, TxnRequest, TxnResponse,
+    BATCH_STALL_TIMEOUT, BatchRequest, Batcher, Command, CommandKind, CommandResult, Fit,
+    MAX_BATCH, Next, OpResult, SharedStore, StoreError, Term, TxnRequest, TxnResponse,
 };
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -53,7 +53,7 @@ type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, ProposeResult> + Send
 pub(crate) struct Proposer {
     propose_fn: ProposeFn,
     timeout: Duration,
-    waiting: Arc<Mutex<Gather<PendingTxn>>>,
+    waiting: Arc<Mutex<Batcher<PendingTxn>>>,
 }
 
 impl Proposer {
@@ -69,7 +69,7 @@ impl Proposer {
         Self {
             propose_fn,
             timeout,
-            waiting: Arc::new(Mutex::new(Gather::patient(MAX_IN_FLIGHT, MAX_BATCH))),
+            waiting: Arc::new(Mutex::new(Batcher::with_linger(MAX_IN_FLIGHT, MAX_BATCH))),
         }
     }
 
@@ -86,7 +86,7 @@ impl Proposer {
                 // it has taken at the latest.
                 tokio::spawn(self.clone().run());
             }
-            let look_again = deadline.min(Instant::now() + STUCK);
+            let look_again = deadline.min(Instant::now() + BATCH_STALL_TIMEOUT);
             match tokio::time::timeout_at(look_again, &mut answer).await {
                 Ok(Ok(answer)) => return answer,
                 Ok(Err(_)) => return lost("the proposal was dropped before it completed"),
@@ -106,7 +106,7 @@ impl Proposer {
             match next {
                 Next::Take => {}
                 Next::Nothing => return,
-                Next::Pause(pause) => {
+                Next::Linger(pause) => {
                     tokio::time::sleep(pause.time).await;
                     if !self.waiting.lock().resume(pause) {
                         return;

@@ -142,7 +142,7 @@ async fn what_waits_for_a_leader_that_has_gone_holds_nobody_up() {
         proposer.propose(put("d", 0), Conditions::default()),
     );
     assert!(c.is_ok() && d.is_ok());
-    assert!(start.elapsed() < 2 * STUCK, "{:?}", start.elapsed());
+    assert!(start.elapsed() < 2 * BATCH_STALL_TIMEOUT, "{:?}", start.elapsed());
     assert_eq!(*asked.lock(), MAX_IN_FLIGHT + 1, "together");
     for hanging in hanging {
         let answer = hanging.await.unwrap();

@@ -194,7 +194,7 @@ impl VolumeIndex {
             let text = format!("storageclass.storage.k8s.io \"{name}\" not found");
             return Err(Reason::Claim(text));
         };
-        if let Some(why) = storage::impossible(claim, class) {
+        if let Some(why) = storage::unprovisionable_reason(claim, class) {
             return Err(Reason::Claim(why));
         }
         if !storage::waits_for_pod(class) {
