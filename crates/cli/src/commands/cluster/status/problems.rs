@@ -168,7 +168,13 @@ pub fn warnings(
             flags.entry(flag).or_default().push((&answer.name, value));
         }
     }
-    for (flag, values) in flags {
+    for (flag, mut values) in flags {
+        // Masters leave out some flags at their defaults. Those of release 0.1 report none at all.
+        for answer in answers.iter().filter(|answer| !answer.options.is_empty()) {
+            if values.iter().all(|(name, _)| *name != answer.name) {
+                values.push((&answer.name, "default"));
+            }
+        }
         let is_reported = warnings.iter().any(|warning| warning.contains(&format!("{flag}=")));
         if !is_reported && values.iter().any(|(_, value)| *value != values[0].1) {
             let values: Vec<_> =

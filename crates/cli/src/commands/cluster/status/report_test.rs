@@ -258,3 +258,14 @@ fn nodes_and_their_pods() {
     assert_eq!((r.nodes_ready, r.nodes_total, r.health), (1, 3, "degraded"));
     assert!(r.problems[0].contains("node n2 is NotReady (lost)"), "{:?}", r.problems);
 }
+
+#[test]
+fn a_flag_that_only_some_masters_set_is_a_warning() {
+    let with = |name, role, flags: &str| {
+        let options = flags.split(' ').map(str::to_owned).collect();
+        master(name, Ok(StatusResponse { options, ..answer(name, role, 5) }))
+    };
+    let r = report(vec![with("m1", "leader", "--a=1 --b=2"), with("m2", "follower", "--a=1")]);
+    assert_eq!(r.warnings.len(), 1, "{:?}", r.warnings);
+    assert!(r.warnings[0].contains(r#"--b differs between masters (m1: "2", m2: "default")"#));
+}
