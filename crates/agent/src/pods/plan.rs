@@ -217,6 +217,10 @@ pub fn outcome(pod: &Pod, records: &[ContainerInfo]) -> Option<bool> {
 }
 
 /// The next step for a pod that shall run.
+///
+/// The pod's outcome is checked before its sandbox, so that a finished pod does not run again when
+/// a Docker restart loses the sandbox; a pod that does get a new sandbox reruns its init
+/// containers.
 #[must_use]
 pub fn plan(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> Plan {
     let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());

@@ -1,4 +1,7 @@
 //! gRPC service `v3electionpb.Election`: leader election for etcd clients.
+//!
+//! The queue is read only in the range that the access check returns; the requested range could
+//! include the reserved keys that hold password hashes and the token secret.
 
 use std::pin::Pin;
 

@@ -1,4 +1,7 @@
 //! Request body timeout: fails a unary gRPC call whose message does not arrive in time.
+//!
+//! Without this deadline, requests whose body never arrives would hold their concurrency permits
+//! forever, and an unprivileged client could exhaust them.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -59,6 +59,9 @@ impl ResourceRequest {
     }
 
     /// Does it turn into a connection with a pod? Clients ask by GET or POST.
+    ///
+    /// A connection to a pod is authorised as `create` whatever the HTTP method; a WebSocket
+    /// upgrade is a GET, and `get` permission must not allow exec.
     pub fn connects(&self) -> bool {
         self.group.is_empty()
             && self.resource == kinds::POD.plural

@@ -158,6 +158,8 @@ fn validate_spec_with(spec: &PodSpec, path: &str, extra: &BTreeSet<String>, erro
         spec.dns_policy.as_deref(),
         &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"],
     );
+    // Overhead is added to the pod's requests, so a negative value would bypass quotas and
+    // overcommit the node.
     for (name, quantity) in spec.overhead.iter().flatten() {
         validate_quantity(quantity, format!("{path}.overhead.{name}"), errors);
     }

@@ -2,6 +2,9 @@
 //!
 //! Pod counts are `i64` because they are sums of user-supplied values, each of which may be
 //! `i32::MAX`.
+//!
+//! An old ReplicaSet is deleted only once it has no pods left; with `revisionHistoryLimit: 0`, the
+//! Recreate strategy would otherwise start new pods while old ones still run.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
