@@ -25,7 +25,7 @@ stage() {
     "$binaries/quorate" completion zsh >"$share/zsh/vendor-completions/_quorate"
     "$binaries/quorate" completion fish >"$share/fish/vendor_completions.d/quorate.fish"
     install -D -m 644 LICENSE "$share/doc/quorate/copyright"
-    cp -r README.md docs "$share/doc/quorate/"
+    cp -r README.md CHANGELOG.md docs "$share/doc/quorate/"
     cargo tree --locked --package quorate --edges normal --prefix none --format '{p}: {l}' |
         grep -v '(/' | sed 's/ (\*)$//' | sort -u >"$share/doc/quorate/third-party-licenses.txt"
 }

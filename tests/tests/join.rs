@@ -121,7 +121,7 @@ impl Machine<'_> {
     }
 }
 
-/// As docs/production.md has it under "Certificates"; there is no agent on that computer.
+/// As docs/operations.md has it under "Certificates"; there is no agent on that computer.
 fn copy_for_administrator(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.join("pki"))?;
     for file in ["pki/ca.crt", "pki/admin.crt", "pki/admin.key"] {
@@ -233,7 +233,7 @@ async fn a_deleted_token_opens_nothing(
     expired.fails_with(&["Unauthorized"]).map(drop)
 }
 
-/// As docs/production.md has it under "Most masters are lost"; that of `a` is dead already.
+/// As docs/operations.md has it under "Most masters are lost"; that of `a` is dead already.
 async fn go_on_from<'h>(
     c: &mut Machine<'h>,
     a: &mut Machine<'h>,

@@ -1,7 +1,7 @@
 //! Batch writes: runs many independent writes concurrently, including pod bindings and pod status
 //! updates.
 //!
-//! The write is rejected unless the pod is bound to the reporting node; otherwise the credentials
+//! A status update is rejected unless the pod is bound to the reporting node; otherwise the credentials
 //! of one node could fail or delete any pod in the cluster.
 
 use std::sync::Arc;
