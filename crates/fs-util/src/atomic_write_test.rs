@@ -9,7 +9,7 @@ fn a_reader_never_finds_half_a_file_however_many_write_it() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("file.json");
     replace_file(&path, &[0; 10_000], 0o600).unwrap();
-    std::thread::scope(|scope| {
+    thread::scope(|scope| {
         let writers = [1_u8, 2, 3].map(|byte| {
             let path = &path;
             scope.spawn(move || {

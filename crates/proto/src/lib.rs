@@ -4,20 +4,20 @@
 mod codec;
 
 /// The public API, `quorate.v1`.
-#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, reason = "generated")]
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 pub mod v1 {
     tonic::include_proto!("quorate.v1");
 }
 
 /// Between masters: Raft, forwarding, snapshots. Not an API.
-#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, reason = "generated")]
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 pub mod peer {
     tonic::include_proto!("quorate.peer.v1");
 }
 
 /// etcd's v3 API: the same messages on the wire, in `.proto` files of our own. One module per
 /// package, named as etcd names it.
-#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, reason = "generated")]
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 pub mod etcd {
     /// Keys, values and events.
     pub mod mvccpb {

@@ -253,7 +253,7 @@ impl Store for RaftStore {
     }
 
     async fn finalize_upgrade(&self, dry_run: bool) -> Result<ClusterVersion, StoreError> {
-        crate::membership::cluster_version::finalize(self, dry_run).await
+        membership::cluster_version::finalize(self, dry_run).await
     }
 
     fn answer_members(&self, answerer: PeerQueryHandler) {
