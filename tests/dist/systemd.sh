@@ -57,13 +57,35 @@ create() {
     cp -a "$base" "$work/m$n"
     echo "m$n" >"$work/m$n/etc/hostname"
     cp "$package" "$work/m$n/root/quorate.deb"
+    # With cgroup v1, systemd-nspawn mounts the machine's controllers read-only.
+    install -D -m 644 /dev/stdin "$work/m$n/etc/systemd/system/docker.service.d/cgroups.conf" <<'UNIT'
+[Service]
+ExecStartPre=sh -c 'findmnt -nl -t cgroup -o TARGET | xargs -rn 1 mount -o remount,bind,rw'
+UNIT
+}
+
+hierarchies() { findmnt --noheadings --list --types cgroup,cgroup2 --output TARGET; }
+
+# Each machine gets cgroups of its own, which its systemd takes for the root.
+enter_cgroups() {
+    local root group file
+    for root in $(hierarchies); do
+        group=$root/$prefix-$1
+        mkdir "$group"
+        for file in cpuset.cpus cpuset.mems; do
+            [ ! -e "$root/$file" ] || cat "$root/$file" >"$group/$file"
+        done
+        echo $BASHPID >"$group/cgroup.procs"
+    done
 }
 
 boot() {
-    SYSTEMD_NSPAWN_API_VFS_WRITABLE=network SYSTEMD_NSPAWN_USE_CGNS=0 \
-        systemd-nspawn --quiet --boot --register=no --keep-unit --console=passive --capability=all \
-        --system-call-filter='add_key keyctl bpf' --directory "$work/m$1" \
-        --network-namespace-path "/run/netns/$prefix-m$1" </dev/null &>"$work/m$1.log" &
+    (
+        enter_cgroups "m$1-$SECONDS"
+        SYSTEMD_NSPAWN_API_VFS_WRITABLE=network exec systemd-nspawn --quiet --boot --register=no --keep-unit \
+            --console=pipe --capability=all --system-call-filter='add_key keyctl bpf' \
+            --directory "$work/m$1" --network-namespace-path "/run/netns/$prefix-m$1"
+    ) </dev/null &>"$work/m$1.log" &
     nspawn[$1]=$!
 }
 
@@ -79,15 +101,18 @@ shut_down() {
 }
 
 clean_up() {
-    local code=$? n
+    local code=$? n root
     for n in "${!nspawn[@]}"; do
         if [ $code != 0 ]; then
-            cat "$work/m$n.log"
-            on "$n" journalctl --no-pager -n 25 -u quorate-master -u quorate-agent -u docker || true
+            tail -n 15 "$work/m$n.log"
+            on "$n" journalctl --no-pager -n 10 -u quorate-master -u quorate-agent || true
         fi
         shut_down "$n"
     done
     for n in "${machines[@]/#/-m}" ''; do ip netns delete "$prefix$n" 2>/dev/null || true; done
+    for root in $(hierarchies); do
+        find "$root" -depth -type d -path "$root/$prefix-*" -delete || true
+    done
     rm -rf --one-file-system "$work"
 }
 trap clean_up EXIT
