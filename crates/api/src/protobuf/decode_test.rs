@@ -149,7 +149,7 @@ fn errors_say_where() {
     let whole = pod(&spec);
     let error = decode(&whole).unwrap_err();
     let text = error.to_string();
-    assert!(text.contains("(field spec.containers[1].image): a text is not"), "{text}");
+    assert!(text.contains("(field spec.containers[1].image): a string is not"), "{text}");
     let DecodeError::Broken { offset, .. } = error else { panic!("{error:?}") };
     assert_eq!(whole[offset..], [0xff, 0xfe]);
     // A length that is too long, deep inside.
