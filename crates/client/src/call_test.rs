@@ -92,7 +92,7 @@ async fn only_the_first_write_to_a_machine_that_is_gone_is_in_doubt() {
     answered(&pool, RetryPolicy::Unsafe, Duration::ZERO).await.expect("the other one");
     assert_eq!(pool.preferred(), 1);
 
-    SockRef::from(&port).detach_filter().expect("the machine is back");
+    SockRef::from(&port).listen(128).expect("the machine is back");
     let back = async {
         while pool.is_still_unreachable(0).await {
             tokio::time::sleep(PROBE_AFTER).await

@@ -1,17 +1,18 @@
 //! Test helpers: listeners that simulate reachable and unreachable masters.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
-use socket2::{SockFilter, SockRef};
+use socket2::SockRef;
 
-/// Two masters' ports, and their URLs. That of a machine that is gone drops every packet.
+/// Two masters' ports, and their URLs. That of a machine that is gone answers no handshake.
 pub(crate) fn ports(gone: [bool; 2]) -> ([TcpListener; 2], [String; 2]) {
     let ports = gone.map(|gone| {
         let port = TcpListener::bind("127.0.0.1:0").expect("a free port");
         if gone {
-            // Classic BPF: ret #0.
-            let drop_all = [SockFilter::new(0x06, 0, 0, 0)];
-            SockRef::from(&port).attach_filter(&drop_all).expect("a filter");
+            // The kernel drops SYNs while the accept queue is full, and one connection fills a queue of
+            // length 0. A socket filter would need root.
+            SockRef::from(&port).listen(0).expect("a shorter queue");
+            TcpStream::connect(port.local_addr().expect("bound")).expect("a queued connection");
         }
         port
     });

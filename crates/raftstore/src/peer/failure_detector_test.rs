@@ -1,10 +1,10 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::HashMap;
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 
 use parking_lot::Mutex;
-use socket2::{SockFilter, SockRef};
+use socket2::SockRef;
 
 use super::*;
 use crate::options::PeerListen;
@@ -30,15 +30,19 @@ async fn with_held_ports(election_timeout: Duration) -> (Cluster, Ports) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_machine_is_gone_is_replaced_without_the_election_timeout() {
-    /// In classic BPF: `ret #0`.
-    const DROP_ALL: [SockFilter; 1] = [SockFilter::new(0x06, 0, 0, 0)];
     let (mut cluster, ports) = with_held_ports(Duration::from_secs(3)).await;
     let (leader, _) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
     (0..3).for_each(|i| cluster.store(i).raft.runtime_config().elect(false));
-    SockRef::from(&ports.lock()[&cluster.members[leader].name]).attach_filter(&DROP_ALL).unwrap();
     cluster.kill(leader);
+    // The kernel drops SYNs while the accept queue is full. A socket filter would need root.
+    let port = ports.lock()[&cluster.members[leader].name].try_clone().unwrap();
+    SockRef::from(&port).listen(0).unwrap();
+    let address = port.local_addr().unwrap();
+    let fill =
+        move || while TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok() {};
+    tokio::task::spawn_blocking(fill).await.unwrap();
     let (new, _) = cluster.leader().await;
     assert_eq!(cluster.get(new, "k").await.as_deref(), Some("v"));
     cluster.stop().await;

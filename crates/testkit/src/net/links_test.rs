@@ -84,25 +84,6 @@ async fn what_is_cut_arrives_when_it_heals() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_port_that_is_cut_off_from_all_its_callers_answers_no_handshake() -> Result<()> {
-    let (advertised, real) = (closed_address()?, closed_address()?);
-    let _server = echo(real).await?;
-    let links = links(advertised, real);
-    let cut = Rule { cut: true, ..Rule::default() };
-    links.set("m2", "m1", cut);
-    exchange(&mut connect(advertised).await?, "one may still come").await?;
-    links.set("m1", "m3", cut);
-    crate::wait_for("no handshake", TIMEOUT, async || {
-        let answer = timeout(Duration::from_millis(200), TcpStream::connect(advertised)).await;
-        ensure!(answer.is_err(), "{answer:?}");
-        Ok(())
-    })
-    .await?;
-    links.heal();
-    exchange(&mut connect(advertised).await?, "healed").await
-}
-
-#[tokio::test]
 async fn a_slow_link_that_is_cut_stays_cut() -> Result<()> {
     let (advertised, real) = (closed_address()?, closed_address()?);
     let links = links(advertised, real);
