@@ -1,5 +1,6 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
-#![cfg_attr(not(doc), doc = "See OVERVIEW.md. (Who edits it need not compile.)")]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 pub mod cli;
 pub mod disk;
@@ -9,15 +10,11 @@ pub mod failover;
 pub mod faults;
 pub mod history;
 mod interrupt;
-pub mod linear;
-pub mod logs;
+pub mod invariants;
+pub mod linearizability;
 pub mod meter;
-pub mod observer;
-pub mod operators;
 pub mod plan;
-pub mod progress;
 pub mod report;
 pub mod run;
 pub mod target;
-pub mod verdicts;
 pub mod workload;

@@ -4,8 +4,8 @@
 #![no_main]
 
 // Private modules of quorate-api that depend on nothing else in it.
-#[path = "../../crates/api/src/connections/authority.rs"]
-mod authority;
+#[path = "../../crates/api/src/connections/h2_authority.rs"]
+mod h2_authority;
 #[allow(dead_code)]
 #[path = "../../crates/api/src/rest/streams/spdy.rs"]
 mod spdy;
@@ -65,7 +65,7 @@ fn yaml(input: &[u8]) {
 }
 
 fn protobuf(input: &[u8]) {
-    if let Ok(value) = quorate_proto::kubernetes::decode(input) {
+    if let Ok(value) = quorate_api::protobuf::decode(input) {
         assert!(value["kind"].is_string() && value["apiVersion"].is_string());
     }
 }
@@ -89,8 +89,8 @@ fn spdy(input: &[u8]) {
 fn hpack(input: &[u8]) {
     fn read(connection: impl AsyncRead + Unpin) -> Vec<u8> {
         let mut output = Vec::new();
-        let mut lenient = authority::Lenient::new(connection, Arc::default());
-        lenient.read_to_end(&mut output).now_or_never().expect("never blocks").expect("no error");
+        let mut rewrite = h2_authority::AuthorityRewrite::new(connection, Arc::default());
+        rewrite.read_to_end(&mut output).now_or_never().expect("never blocks").expect("no error");
         output
     }
     let whole = read(input);

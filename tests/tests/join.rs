@@ -1,5 +1,5 @@
-//! Machines that form a cluster by `quorate init` and `quorate join`: each has a network and a Docker
-//! daemon of its own.
+//! End-to-end tests of `quorate init` and `quorate join`; each machine has its own network namespace and
+//! Docker daemon.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -14,7 +14,7 @@ use quorate_testkit::wait_for;
 use serde_json::Value;
 use tokio::process::Child;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// One machine, with what runs there by what it was told to start.
 struct Machine<'h> {
@@ -99,7 +99,7 @@ impl Machine<'_> {
 
     async fn wait_seen(&self, masters: &[&str], nodes: &[&str]) -> Result<()> {
         let what = format!("{} sees the masters {masters:?} and the nodes {nodes:?}", self.name);
-        let seen = wait_for(&what, PATIENCE, async || {
+        let seen = wait_for(&what, WAIT_TIMEOUT, async || {
             let seen = self.seen().await?;
             ensure!(seen.0 == masters && seen.1 == nodes, "{seen:?}");
             Ok(())
@@ -121,7 +121,7 @@ impl Machine<'_> {
     }
 }
 
-/// As docs/production.md has it under "Certificates"; there is no agent on that computer.
+/// As docs/operations.md has it under "Certificates"; there is no agent on that computer.
 fn copy_for_administrator(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.join("pki"))?;
     for file in ["pki/ca.crt", "pki/admin.crt", "pki/admin.key"] {
@@ -158,7 +158,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     b.run_all(&printed)?;
     a.wait_seen(&["a"], &["a", "b"]).await?;
     let again = a.become_part(&["init"], "a", None).await?;
-    again.fails_with(&["belongs to a cluster already"])?;
+    again.fails_with(&["already belongs to a cluster"])?;
 
     let for_masters = a.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
     let copy = folder.path().join("copy");
@@ -169,7 +169,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     // Neither kind of token gets the name of a node, and no member is added.
     for token in [&for_nodes, &for_masters] {
         let taken = c.become_part(&["join", token], "b", None).await?;
-        taken.fails_with(&["there is a node \"b\" already", "quorate delete node b"])?;
+        taken.fails_with(&["node \"b\" already exists", "quorate delete node b"])?;
     }
 
     // The same machine as a master, too: here with other files, beside its agent.
@@ -188,7 +188,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     // The first machine's agent was told of one master only, and that one is dead. What it has heard
     // since leads it, and whoever works on that machine, to the others.
     for early in ["a", "b"] {
-        wait_for("an early agent has heard of all masters", PATIENCE, async || {
+        wait_for("an early agent has heard of all masters", WAIT_TIMEOUT, async || {
             let known =
                 std::fs::read_to_string(folder.path().join(early).join("data/agent/masters"))?;
             ensure!(known.lines().count() == 3, "{early}: {known}");
@@ -210,7 +210,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     a.quorate(&[&join[..], &["--config-dir", &elsewhere]].concat(), None).await?.ok()?;
     a.run("agent")?;
     a.wait_seen(&["a", "b", "c"], &["a", "b", "c"]).await?;
-    wait_for("a status with the masters' own addresses", PATIENCE, async || {
+    wait_for("a status with the masters' own addresses", WAIT_TIMEOUT, async || {
         let status = a.quorate(&["status", "-o", "json"], None).await?.ok()?;
         ensure!(status.contains("degraded") && !status.contains(":7000"), "{status}");
         Ok(())
@@ -233,7 +233,7 @@ async fn a_deleted_token_opens_nothing(
     expired.fails_with(&["Unauthorized"]).map(drop)
 }
 
-/// As docs/production.md has it under "Most masters are lost"; that of `a` is dead already.
+/// As docs/operations.md has it under "Most masters are lost"; that of `a` is dead already.
 async fn go_on_from<'h>(
     c: &mut Machine<'h>,
     a: &mut Machine<'h>,

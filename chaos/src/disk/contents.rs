@@ -1,4 +1,5 @@
-//! The bytes of one file, and what of them a crash would leave.
+//! File contents on the simulated disk. Tracks which bytes have been synced, so that a simulated
+//! power loss can drop or tear the rest.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -120,7 +121,7 @@ impl Contents {
     }
 
     /// Flips one bit on the disk.
-    pub(super) fn rot(&mut self, random: &mut impl Rng) -> io::Result<u64> {
+    pub(super) fn flip_bit(&mut self, random: &mut impl Rng) -> io::Result<u64> {
         let offset = random.random_range(0..self.size.max(1));
         let mut byte = [0];
         self.file.read_exact_at(&mut byte, offset)?;

@@ -1,16 +1,17 @@
-//! Which disks of ours are mounted, also those that a harness left behind that was killed.
+//! Mount table helpers for simulated disks, including cleanup of the mounts that a killed run left
+//! behind.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use nix::mount::{MntFlags, umount2};
 
-/// Every disk of ours is named so, with the process id of its harness.
-const SOURCE: &str = "quorate-chaos-disk:";
+/// Prefix of a simulated disk's mount source; the harness's process id follows.
+const SOURCE_PREFIX: &str = "quorate-chaos-disk:";
 
 /// The name of this process's disks in the table of mounts.
 pub(super) fn source() -> String {
-    format!("{SOURCE}{}", std::process::id())
+    format!("{SOURCE_PREFIX}{}", std::process::id())
 }
 
 /// Unmounts, whoever still has files open there.
@@ -24,11 +25,11 @@ pub(super) fn unmount(at: &Path) -> nix::Result<()> {
 /// When the table of mounts cannot be read, or one cannot be unmounted.
 pub fn unmount_stale() -> Result<Vec<PathBuf>> {
     let table =
-        std::fs::read_to_string("/proc/self/mounts").context("reading /proc/self/mounts")?;
+        std::fs::read_to_string("/proc/self/mounts").context("failed to read /proc/self/mounts")?;
     let alive = |pid: u32| Path::new(&format!("/proc/{pid}")).exists();
     let stale = stale(&table, alive);
     for at in &stale {
-        unmount(at).with_context(|| format!("unmounting {}", at.display()))?;
+        unmount(at).with_context(|| format!("failed to unmount {}", at.display()))?;
     }
     Ok(stale)
 }
@@ -36,8 +37,8 @@ pub fn unmount_stale() -> Result<Vec<PathBuf>> {
 fn stale(table: &str, alive: impl Fn(u32) -> bool) -> Vec<PathBuf> {
     let mounted = table.lines().filter_map(|line| {
         let mut fields = line.split(' ');
-        let pid = fields.next()?.strip_prefix(SOURCE)?.parse().ok()?;
-        // The table writes a space as \040; folders of ours have none.
+        let pid = fields.next()?.strip_prefix(SOURCE_PREFIX)?.parse().ok()?;
+        // The table writes a space as \040; directories of ours have none.
         (!alive(pid)).then(|| PathBuf::from(fields.next().unwrap_or_default()))
     });
     mounted.collect()

@@ -1,4 +1,5 @@
-//! What is to be broken, in which order: by name, by seed, or by file.
+//! Fault plans: which faults to inject, and in which order. A plan comes from a named scenario, a
+//! random seed or a YAML file.
 
 mod fault;
 mod random;
@@ -11,7 +12,7 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
-pub use fault::{Abilities, Ability, Direction, Fault, From, Torn, Who};
+pub use fault::{Capabilities, Capability, Direction, Fault, PartitionFrom, Selector, Torn};
 pub use random::SHORTEST_STEP;
 pub use scenarios::SCENARIOS;
 
@@ -21,7 +22,7 @@ pub use scenarios::SCENARIOS;
 pub struct Step {
     /// What is broken.
     pub faults: Vec<Fault>,
-    /// Milliseconds until it is mended.
+    /// Milliseconds until it is healed.
     #[serde(default = "default_hold")]
     pub hold_ms: u64,
     /// Milliseconds of quiet after that.
@@ -31,26 +32,33 @@ pub struct Step {
 
 impl Step {
     fn check(&self) -> Result<()> {
-        ensure!(!self.faults.is_empty(), "steps: one has no faults");
+        ensure!(!self.faults.is_empty(), "steps: a step has no faults");
         let replaced: Vec<_> = self.faults.iter().filter_map(Fault::replaces).collect();
-        let one = replaced.iter().all(|who| !matches!(who, Who::Majority | Who::All));
+        let one = replaced.iter().all(|who| !matches!(who, Selector::Majority | Selector::All));
         ensure!(
             replaced.len() <= 1 && one,
-            "steps: one costs more than one master its disk or its vote at a time; no cluster is \
-             made for that"
+            "steps: a step destroys the data or membership of more than one master, which a \
+             cluster is not designed to survive; split it into several steps"
         );
         let flips = self.faults.iter().any(|fault| matches!(fault, Fault::FlipBit(_)));
         ensure!(
             !flips || self.faults.len() == 1,
-            "steps: flip-bit goes alone: a flipped bit counts as the loss of a disk"
+            "steps: flip-bit must be the only fault in its step, because it counts as the loss of \
+             a disk"
         );
-        for fault in self.faults.iter().filter(|fault| fault.needs().contains(&Ability::Operators))
+        for fault in
+            self.faults.iter().filter(|fault| fault.needs().contains(&Capability::Operators))
         {
-            ensure!(self.faults.len() == 1, "steps: \"{fault}\" goes alone in its step");
-            let one = |who: &Who| who.is_master() && !matches!(who, Who::Majority | Who::All);
+            ensure!(
+                self.faults.len() == 1,
+                "steps: \"{fault}\" must be the only fault in its step"
+            );
+            let one = |who: &Selector| {
+                who.is_master() && !matches!(who, Selector::Majority | Selector::All)
+            };
             ensure!(
                 fault.operators_master().is_none_or(one),
-                "steps: \"{fault}\": name one master"
+                "steps: \"{fault}\" must target exactly one master"
             );
         }
         Ok(())
@@ -78,7 +86,7 @@ fn default_rest() -> u64 {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub struct Plan {
-    /// Feeds every choice that the plan leaves open, and the clients' dice.
+    /// Feeds every choice that the plan leaves open, and the clients' RNG.
     #[serde(default)]
     pub seed: u64,
     /// One after the other.
@@ -92,8 +100,8 @@ impl Plan {
     /// When the file cannot be read, or says something else than a plan; names the field.
     pub fn load(path: &Path) -> Result<Self> {
         let text = std::fs::read_to_string(path)
-            .with_context(|| format!("reading the plan {}", path.display()))?;
-        Self::parse(&text).with_context(|| format!("the plan {}", path.display()))
+            .with_context(|| format!("failed to read the plan {}", path.display()))?;
+        Self::parse(&text).with_context(|| format!("invalid plan {}", path.display()))
     }
 
     /// The same from text.
@@ -102,18 +110,18 @@ impl Plan {
     /// When it is not a plan.
     pub fn parse(text: &str) -> Result<Self> {
         // By way of JSON: YAML's own form of enums is a tag, which nobody expects.
-        let value: serde_json::Value = serde_yaml_ng::from_str(text).context("not YAML")?;
+        let value: serde_json::Value = serde_yaml_ng::from_str(text).context("not valid YAML")?;
         let plan: Self = serde_json::from_value(value)?;
-        ensure!(!plan.steps.is_empty(), "steps: at least one is needed");
+        ensure!(!plan.steps.is_empty(), "steps: at least one step is required");
         plan.steps.iter().try_for_each(Step::check)?;
         Ok(plan)
     }
 
     /// A random schedule of `steps` steps. The same seed and abilities make the same schedule.
     #[must_use]
-    pub fn random(seed: u64, steps: usize, abilities: &Abilities) -> Self {
+    pub fn random(seed: u64, steps: usize, capabilities: &Capabilities) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        Self { seed, steps: (0..steps).map(|_| random::step(&mut random, abilities)).collect() }
+        Self { seed, steps: (0..steps).map(|_| random::step(&mut random, capabilities)).collect() }
     }
 
     /// A schedule by name.
@@ -123,7 +131,7 @@ impl Plan {
     pub fn scenario(name: &str, seed: u64) -> Result<Self> {
         let Some((_, _, steps)) = SCENARIOS.iter().find(|(known, _, _)| *known == name) else {
             let names: Vec<_> = SCENARIOS.iter().map(|(name, _, _)| *name).collect();
-            bail!("there is no scenario {name:?}; there are: {}", names.join(", "));
+            bail!("unknown scenario {name:?}; available scenarios: {}", names.join(", "));
         };
         Ok(Self { seed, ..Self::parse(&format!("steps:\n{steps}"))? })
     }
@@ -132,30 +140,30 @@ impl Plan {
     ///
     /// # Errors
     /// When nothing is; names what the cluster lacks, and what gives it.
-    pub fn within(mut self, abilities: &Abilities) -> Result<Self> {
-        let missing = self.missing(abilities);
-        let possible = |fault: &Fault| fault.needs().iter().all(|need| abilities.contains(need));
+    pub fn within(mut self, capabilities: &Capabilities) -> Result<Self> {
+        let missing = self.missing(capabilities);
+        let possible = |fault: &Fault| fault.needs().iter().all(|need| capabilities.contains(need));
         for step in &mut self.steps {
             step.faults.retain(possible);
         }
         self.steps.retain(|step| !step.faults.is_empty());
         ensure!(
             !self.steps.is_empty(),
-            "nothing of the plan can be broken in this cluster, which lacks: {}",
+            "this cluster supports none of the plan's faults; they need: {}",
             missing.join("; ")
         );
         Ok(self)
     }
 
-    /// The kinds of fault that it has and `abilities` rule out, each with what would allow it.
+    /// The kinds of fault that it has and `capabilities` rule out, each with what would allow it.
     #[must_use]
-    pub fn missing(&self, abilities: &Abilities) -> Vec<String> {
-        self.needs().difference(abilities).map(|need| need.remedy()).collect()
+    pub fn missing(&self, capabilities: &Capabilities) -> Vec<String> {
+        self.needs().difference(capabilities).map(|need| need.remedy()).collect()
     }
 
     /// Everything that its faults need.
     #[must_use]
-    pub fn needs(&self) -> Abilities {
+    pub fn needs(&self) -> Capabilities {
         let faults = self.steps.iter().flat_map(|step| &step.faults);
         faults.flat_map(|fault| fault.needs()).copied().collect()
     }

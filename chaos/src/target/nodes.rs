@@ -1,4 +1,5 @@
-//! Nodes and pods of a cluster under test.
+//! Node and pod operations on the cluster under test: picks a node, deletes a pod, drains and
+//! uncordons.
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -8,7 +9,7 @@ use quorate_testkit::wait_for;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 
-use super::{ELECTION, Target};
+use super::{ELECTION_TIMEOUT, Target};
 
 impl Target {
     /// Any process of nodes.
@@ -26,7 +27,7 @@ impl Target {
     pub async fn any_node_object(&self, random: &mut StdRng) -> Result<String> {
         let nodes: Vec<Node> = self.observer()?.list_as(&ListOptions::default()).await?;
         let node = nodes.choose(random).context("the cluster has no nodes")?;
-        node.metadata.name.clone().context("a node without a name")
+        node.metadata.name.clone().context("a Node object has no name")
     }
 
     /// Deletes any pod; says which.
@@ -65,7 +66,7 @@ impl Target {
     pub async fn uncordon(&self, node: &str) -> Result<()> {
         let patch = serde_json::json!({"spec": {"unschedulable": null}});
         let (kind, options) = (<Node as Typed>::kind(), PatchOptions::default());
-        wait_for(&format!("{node} is uncordoned"), ELECTION, async || {
+        wait_for(&format!("{node} is uncordoned"), ELECTION_TIMEOUT, async || {
             let client = self.observer()?;
             client.patch(kind, "", node, PatchType::Merge, &patch, &options).await?;
             Ok(())

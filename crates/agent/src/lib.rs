@@ -1,25 +1,17 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
-#![cfg_attr(not(doc), doc = "See OVERVIEW.md. (Who edits it need not compile.)")]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod agent;
 mod assignments;
-mod background;
-mod connections;
-mod dns;
+mod data_dir;
 mod error;
-mod fence;
-mod identity;
 mod machine;
 mod network;
 mod node;
-mod overlay;
 mod pods;
-mod proxy;
 pub mod runtime;
 mod session;
-mod streams;
-mod tls;
-mod usage;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -33,20 +25,20 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
+pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
-pub use identity::{keep_masters, known_masters};
 pub use node::parse_taint;
-pub use pods::inside::remove as remove_tree;
+pub use pods::volumes::safe_path::remove as remove_tree;
 pub use runtime::docker::{Purged, Subnet, purge, subnets};
 
 use agent::{Agent, Machine};
-use connections::Connections;
-use identity::DataDir;
+use data_dir::DataDir;
 use machine::MachineId;
 use runtime::docker::Docker;
 use runtime::hollow::Hollow;
 use runtime::{Runtime, RuntimeInfo};
-use session::{Event, Introduction, Sessions};
+use session::connections::Connections;
+use session::{Hello, SessionEvent, Sessions};
 
 /// Where Docker listens unless said otherwise.
 pub const DEFAULT_DOCKER: &str = "unix:///var/run/docker.sock";
@@ -112,10 +104,10 @@ impl AgentOptions {
 
     fn check(&self) -> Result<(), AgentError> {
         if self.node_name.is_empty() {
-            return Err(AgentError::Options("the node needs a name".into()));
+            return Err(AgentError::Options("the node name must not be empty".into()));
         }
         if self.masters.is_empty() {
-            return Err(AgentError::Options("name at least one master's URL".into()));
+            return Err(AgentError::Options("at least one master URL is required".into()));
         }
         let loopback = |url: &String| {
             let host = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
@@ -123,8 +115,8 @@ impl AgentOptions {
         };
         match self.masters.iter().find(|url| self.tls.is_none() && !loopback(url)) {
             Some(url) => Err(AgentError::Options(format!(
-                "{url} is not on this machine: without certificates (--tls-dir) only masters on \
-                 loopback are spoken to"
+                "{url} is not on this machine: without TLS certificates (--tls-dir) the agent \
+                 connects only to masters on loopback"
             ))),
             None => Ok(()),
         }
@@ -143,7 +135,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
     let id = Arc::new(MachineId::open(&data_dir, &node::boot_id())?);
-    let introduction = Introduction {
+    let hello = Hello {
         node_name: name.clone(),
         cluster_id: OnceLock::new(),
         node_json: node_json(&options, &info),
@@ -161,7 +153,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     };
     let known = known.or_else(|| options.cluster_id.clone());
     (options.on_ready)();
-    run_node(&options, known, introduction, machine, connect, cancel).await
+    run_node(&options, known, hello, machine, connect, cancel).await
 }
 
 /// Runs `count` hollow nodes until `cancel`: `node_name` of the options is the beginning of
@@ -198,7 +190,7 @@ pub async fn run_hollow(
         options.labels.insert(HOLLOW_LABEL.to_owned(), "true".to_owned());
         let process = format!("{}-{incarnation}", options.node_name);
         options.node_name = format!("{}-{number}", options.node_name);
-        let introduction = Introduction {
+        let hello = Hello {
             node_name: options.node_name.clone(),
             cluster_id: OnceLock::new(),
             node_json: node_json(&options, &info),
@@ -214,16 +206,15 @@ pub async fn run_hollow(
         let connect = async |_| Ok(Arc::new(runtime) as Arc<dyn Runtime>);
         let (options, stop) = (options, stop.clone());
         // Task of one hollow node: when one cannot go on, the process ends.
-        nodes.spawn(async move {
-            run_node(&options, known, introduction, machine, connect, stop).await
-        });
+        nodes.spawn(async move { run_node(&options, known, hello, machine, connect, stop).await });
     }
-    info!(count, prefix = options.node_name, "hollow nodes run");
+    info!(count, prefix = options.node_name, "started hollow nodes");
     (options.on_ready)();
     let mut result = Ok(());
     while let Some(ended) = nodes.join_next().await {
         stop.cancel();
-        let ended = ended.unwrap_or_else(|e| Err(AgentError::Options(format!("a node: {e}"))));
+        let ended = ended
+            .unwrap_or_else(|e| Err(AgentError::Options(format!("hollow node task failed: {e}"))));
         if result.is_ok() {
             result = ended;
         }
@@ -239,13 +230,13 @@ fn node_json(options: &AgentOptions, info: &RuntimeInfo) -> Bytes {
 async fn run_node(
     options: &AgentOptions,
     known: Option<String>,
-    introduction: Introduction,
+    hello: Hello,
     machine: Machine,
     connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
     let id = machine.id.clone();
-    let result = Box::pin(serve_node(options, known, introduction, machine, connect, cancel)).await;
+    let result = Box::pin(serve_node(options, known, hello, machine, connect, cancel)).await;
     if matches!(result, Err(AgentError::Duplicate(_))) {
         id.record_duplicate();
     }
@@ -255,20 +246,20 @@ async fn run_node(
 async fn serve_node(
     options: &AgentOptions,
     known: Option<String>,
-    introduction: Introduction,
+    hello: Hello,
     machine: Machine,
     connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
     if let Some(cluster) = &known {
-        let _ = introduction.cluster_id.set(cluster.clone());
+        let _ = hello.cluster_id.set(cluster.clone());
     }
-    let introduction = Arc::new(introduction);
+    let hello = Arc::new(hello);
     let (sender, mut events) = mpsc::channel(256);
     // Ends the sessions and all that works for them, however this function is left.
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();
-    let mut sessions = Sessions::new(introduction.clone(), sender, stop.clone());
+    let mut sessions = Sessions::new(hello.clone(), sender, stop.clone());
     for url in &options.masters {
         sessions.add(url);
     }
@@ -277,9 +268,9 @@ async fn serve_node(
     let Some(cluster) = cancel.run_until_cancelled(admit).await.transpose()?.flatten() else {
         return Ok(());
     };
-    let _ = introduction.cluster_id.set(cluster.clone());
+    let _ = hello.cluster_id.set(cluster.clone());
     let runtime = connect(cluster.clone()).await?;
-    debug!(node = options.node_name, cluster, "the agent runs");
+    debug!(node = options.node_name, cluster, "agent started");
     let serving = cancel.child_token();
     let (agent, proxy) =
         Agent::start(options, machine, &cluster, runtime, sessions, stop.clone(), serving.clone())?;
@@ -307,8 +298,8 @@ async fn serve_node(
 async fn await_admission(
     known: Option<String>,
     machine: &Machine,
-    events: &mut mpsc::Receiver<Event>,
-    early: &mut Vec<Event>,
+    events: &mut mpsc::Receiver<SessionEvent>,
+    early: &mut Vec<SessionEvent>,
 ) -> Result<Option<String>, AgentError> {
     let stored = machine.data_dir.as_ref().is_some_and(|dir| dir.join(assignments::FILE).exists());
     if known.is_some() && (!stored || machine.id.is_admitted()) {
@@ -319,21 +310,25 @@ async fn await_admission(
     loop {
         let event = tokio::select! {
             () = &mut timeout, if limited => {
-                info!("no master has answered; starting from the stored assignments");
+                info!("no master responded; starting from the stored assignments");
                 return Ok(known);
             }
             event = events.recv() => event,
         };
         match event {
             None => return Ok(None),
-            Some(Event::Duplicate { message }) => return Err(AgentError::Duplicate(message)),
-            Some(Event::Down { .. }) if early.is_empty() => {}
+            Some(SessionEvent::Duplicate { message }) => {
+                return Err(AgentError::Duplicate(message));
+            }
+            Some(SessionEvent::Down { .. }) if early.is_empty() => {}
             Some(event) => {
                 let cluster = match &event {
-                    Event::Up { welcome, .. } if !welcome.cluster_id.is_empty() => {
+                    SessionEvent::Up { welcome, .. } if !welcome.cluster_id.is_empty() => {
                         known.clone().or_else(|| Some(welcome.cluster_id.clone()))
                     }
-                    Event::Refused { message } => return Err(AgentError::Refused(message.clone())),
+                    SessionEvent::Refused { message } => {
+                        return Err(AgentError::Refused(message.clone()));
+                    }
                     _ => None,
                 };
                 early.push(event);

@@ -1,15 +1,17 @@
-//! The machine's identity, by which masters tell it from another one under the same node name.
+//! Machine identity, which lets the control plane distinguish two machines that register under the
+//! same node name.
 
 use std::path::PathBuf;
 use std::{fs, io};
 
 use parking_lot::Mutex;
-use quorate_proto::{replace_file, v1};
+use quorate_fs_util::replace_file;
+use quorate_proto::v1;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use crate::data_dir::{DataDir, PRIVATE_FILE_MODE};
 use crate::error::AgentError;
-use crate::identity::{DataDir, PRIVATE_FILE};
 
 const FILE: &str = "machine.json";
 
@@ -47,7 +49,7 @@ impl MachineId {
                 Ok(text) => serde_json::from_slice(&text)?,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {
                     let new = Stored { id: random_id(), ..Stored::default() };
-                    replace_file(&file, &serde_json::to_vec(&new)?, PRIVATE_FILE)?;
+                    replace_file(&file, &serde_json::to_vec(&new)?, PRIVATE_FILE_MODE)?;
                     new
                 }
                 Err(error) => return Err(error),
@@ -56,7 +58,7 @@ impl MachineId {
         };
         let (stored, directory) = open().map_err(|error| AgentError::DataDir {
             path: data_dir.path().to_owned(),
-            message: format!("failed to open {FILE}: {error}; if it is damaged, remove it"),
+            message: format!("failed to open {FILE}: {error}; if it is corrupt, remove it"),
         })?;
         let instance = format!("{boot}/{directory}");
         Ok(Self { file: Some(file), directory, instance, stored: Mutex::new(stored) })
@@ -101,9 +103,9 @@ impl MachineId {
         *stored = new;
         let Some(file) = &self.file else { return };
         let text = serde_json::to_vec(&*stored).unwrap_or_default();
-        if let Err(error) = replace_file(file, &text, PRIVATE_FILE) {
+        if let Err(error) = replace_file(file, &text, PRIVATE_FILE_MODE) {
             // The next start asks the masters again.
-            warn!(%error, file = %file.display(), "failed to record the masters' decision");
+            warn!(%error, file = %file.display(), "failed to save the node's admission state");
         }
     }
 }

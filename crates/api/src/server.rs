@@ -1,4 +1,4 @@
-//! [`Server`]: one port, all services.
+//! API server: assembles all services and middleware on one port.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -7,15 +7,14 @@ use std::time::Duration;
 use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
-use futures::future::{BoxFuture, Either};
+use futures::future::Either;
 use quorate_pki::Tls;
 use quorate_proto::FILE_DESCRIPTOR_SET;
-use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::nodes_server::NodesServer;
 use quorate_proto::v1::objects_server::ObjectsServer;
 use quorate_proto::v1::scheduler_server::SchedulerServer;
-use quorate_registry::{Registry, RegistryError};
+use quorate_registry::Registry;
 use quorate_store::SharedStore;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -25,18 +24,19 @@ use tonic_health::server::HealthReporter;
 use tower::{Layer as _, Service as _};
 
 use crate::auth::Auth;
-use crate::cluster::ClusterService;
+use crate::concurrency::Metrics;
 use crate::connections;
+use crate::error::ApiError;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
-use crate::gate::{GateLayer, Metrics};
-use crate::join::Joining;
+use crate::grpc::cluster::{ClusterService, JoinOptions};
+use crate::grpc::objects::ObjectsService;
+use crate::grpc::objects_list;
+use crate::grpc::scheduler::{Explain, SchedulerService};
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
+use crate::middleware::RequestFilterLayer;
 use crate::nodes::NodesService;
-use crate::objects::ObjectsService;
-use crate::objects_list;
 use crate::prometheus;
 use crate::rest::Rest;
-use crate::scheduler::SchedulerService;
 
 /// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
 const BACKLOG: i32 = 4096;
@@ -44,13 +44,6 @@ const SYNC_POLL: Duration = Duration::from_secs(1);
 /// What health can be asked about, beside "" for the whole server.
 const SERVICES: &[&str] =
     &["", "quorate.v1.Objects", "quorate.v1.Nodes", "quorate.v1.Cluster", "quorate.v1.Scheduler"];
-
-/// Says why the pod of this namespace and name is where it is.
-pub type Explain = Arc<
-    dyn Fn(String, String) -> BoxFuture<'static, Result<v1::ExplainResponse, RegistryError>>
-        + Send
-        + Sync,
->;
 
 /// Settings of a [`Server`].
 pub struct ApiOptions {
@@ -69,7 +62,7 @@ pub struct ApiOptions {
     /// Every client of the etcd API is a cluster admin; has no effect with TLS.
     pub etcd_admin: bool,
     /// How other machines join; `None`: not by way of this master.
-    pub joining: Option<Arc<Joining>>,
+    pub joining: Option<Arc<JoinOptions>>,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
 }
@@ -90,26 +83,6 @@ impl ApiOptions {
             master_options: Vec::new(),
         }
     }
-}
-
-/// Why the server cannot run.
-#[derive(Debug, thiserror::Error)]
-pub enum ApiError {
-    /// Plain HTTP where others can listen.
-    #[error("{0} is no loopback address: plain HTTP is for loopback only, use certificates")]
-    PlainText(std::net::SocketAddr),
-    /// The listener is broken.
-    #[error("cannot listen: {0}")]
-    Listen(#[from] std::io::Error),
-    /// The certificates cannot be used.
-    #[error("cannot speak TLS: {0}")]
-    Certificates(String),
-    /// The descriptors of our own services are broken.
-    #[error("reflection: {0}")]
-    Reflection(#[from] tonic_reflection::server::Error),
-    /// The users of the etcd API cannot be read.
-    #[error("the users of the etcd API cannot be read: {0}")]
-    Etcd(String),
 }
 
 /// Everything that reaches a master over the network.
@@ -165,14 +138,14 @@ impl Server {
         let health = report_health(&reporter, &self.registry, &cancel);
         let roles = Arc::clone(&auth);
         let beside = async { tokio::join!(health, roles.catch_up()).0 };
-        let gate = GateLayer { metrics: Arc::clone(&self.metrics), auth };
-        let service = GatewayLayer.layer(gate.layer(routes));
+        let filter = RequestFilterLayer { metrics: Arc::clone(&self.metrics), auth };
+        let service = GatewayLayer.layer(filter.layer(routes));
         // Itself, not a copy: when it is dropped nobody may listen any more, or clients that come
         // then wait for a master that is going away.
         self.options.listen.set_nonblocking(true)?;
         socket2::SockRef::from(&self.options.listen).listen(BACKLOG)?;
         let listener = tokio::net::TcpListener::from_std(self.options.listen)?;
-        tracing::info!(%address, tls = tls.is_some(), "API is served");
+        tracing::info!(%address, tls = tls.is_some(), "API server started");
         let serve = connections::serve(
             listener,
             tls,

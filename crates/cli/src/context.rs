@@ -1,4 +1,5 @@
-//! What every command needs: global flags, the cluster, a client.
+//! Command context: global flags, cluster discovery, the API client, and the hooks that the binary
+//! provides.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,13 +18,14 @@ use crate::error::{CliError, Result};
 /// Flags of all commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Folder or cluster.json of the cluster [default: that of the last `up`]
+    /// Cluster directory or cluster.json file [default: the cluster last set up on this machine by
+    /// `up`, `init`, or `join` as a master]
     #[arg(long, global = true, env = "QUORATE_CLUSTER", value_name = "DIR|FILE")]
     pub cluster: Option<PathBuf>,
-    /// Namespace
+    /// Namespace for this request
     #[arg(long, short = 'n', global = true, value_name = "NAME")]
     pub namespace: Option<String>,
-    /// How long a single request may take; 0: as long as it takes
+    /// Timeout for a single request; 0 means 24 hours
     #[arg(long, global = true, default_value = "10s", value_name = "DURATION", value_parser = duration::parse)]
     pub request_timeout: Duration,
 }
@@ -42,7 +44,7 @@ pub struct Purged {
 /// Removes all containers and networks of a cluster from a Docker daemon: takes the daemon's
 /// address, the cluster's id, and whether the volumes of its claims go too. The binary provides
 /// it, as only the agent speaks to Docker.
-pub type Purge = Box<
+pub type PurgeHook = Box<
     dyn Fn(String, String, bool) -> Pin<Box<dyn Future<Output = Result<Purged, String>> + Send>>
         + Send
         + Sync,
@@ -50,7 +52,7 @@ pub type Purge = Box<
 
 /// Address ranges of a Docker daemon's networks, each with the network's name; takes the
 /// daemon's address.
-pub type Subnets = Box<
+pub type SubnetsHook = Box<
     dyn Fn(String) -> Pin<Box<dyn Future<Output = Result<Vec<(String, Ipv4Net)>, String>> + Send>>
         + Send
         + Sync,
@@ -58,15 +60,15 @@ pub type Subnets = Box<
 
 /// Removes a directory with everything in it. Containers write to those of nodes, and can make
 /// directories deeper than the standard library's way of removing them has stack and files for.
-pub type RemoveTree = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
+pub type RemoveTreeHook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
 /// Checks a snapshot file, and says what it holds; only the binary knows the store.
-pub type VerifySnapshot = Box<
+pub type VerifySnapshotHook = Box<
     dyn Fn(PathBuf) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>> + Send + Sync,
 >;
 
 /// Makes a master's data directory from a snapshot file, and says what it holds.
-pub type RestoreSnapshot = Box<
+pub type RestoreSnapshotHook = Box<
     dyn Fn(RestoreRequest) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>>
         + Send
         + Sync,
@@ -75,35 +77,35 @@ pub type RestoreSnapshot = Box<
 /// Which data directory is to be made from which file.
 #[derive(Args, Clone, Debug)]
 pub struct RestoreRequest {
-    /// The snapshot
+    /// Snapshot file to restore from
     pub file: PathBuf,
-    /// The directory; it must be empty
+    /// Data directory to create; must be empty
     #[arg(long)]
     pub data_dir: PathBuf,
-    /// Name of the master, as --initial-masters has it
+    /// Name of this master, as listed in --initial-masters
     #[arg(long)]
     pub name: String,
-    /// Identity of the new cluster; not that of the old one
+    /// ID of the new cluster; must differ from the old cluster's
     #[arg(long)]
     pub cluster_id: String,
-    /// All masters of the new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on each; quote
-    /// it: it contains `;`)
+    /// All masters of the new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on every master;
+    /// quote it, as it contains `;`)
     #[arg(long, value_delimiter = ';', required = true)]
     pub initial_masters: Vec<String>,
 }
 
-/// What the binary provides.
-pub struct Host {
-    /// See [`VerifySnapshot`].
-    pub verify_snapshot: VerifySnapshot,
-    /// See [`RestoreSnapshot`].
-    pub restore_snapshot: RestoreSnapshot,
-    /// See [`Purge`].
-    pub purge: Purge,
-    /// See [`Subnets`].
-    pub subnets: Subnets,
-    /// See [`RemoveTree`].
-    pub remove_tree: RemoveTree,
+/// Operations that the binary provides, because they need Docker or the store.
+pub struct Hooks {
+    /// See [`VerifySnapshotHook`].
+    pub verify_snapshot: VerifySnapshotHook,
+    /// See [`RestoreSnapshotHook`].
+    pub restore_snapshot: RestoreSnapshotHook,
+    /// See [`PurgeHook`].
+    pub purge: PurgeHook,
+    /// See [`SubnetsHook`].
+    pub subnets: SubnetsHook,
+    /// See [`RemoveTreeHook`].
+    pub remove_tree: RemoveTreeHook,
     /// Version of the binary.
     pub version: &'static str,
 }
@@ -111,7 +113,7 @@ pub struct Host {
 /// A running command's surroundings.
 pub struct Context {
     pub globals: Globals,
-    pub host: Host,
+    pub hooks: Hooks,
     /// The whole command line, for completion.
     pub root: clap::Command,
     /// The cluster file, once the command has read it.
@@ -120,14 +122,14 @@ pub struct Context {
     client: OnceLock<Client>,
 }
 
-/// Instead of "as long as it takes": no call may hang for ever.
-const LONGEST: Duration = Duration::from_secs(24 * 3600);
+/// Used in place of a timeout of 0, so that nothing waits forever.
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 impl Context {
-    pub fn new(mut globals: Globals, host: Host, root: clap::Command) -> Self {
+    pub fn new(mut globals: Globals, hooks: Hooks, root: clap::Command) -> Self {
         // To a master "" is all namespaces; `-n "$NS"` without an NS must not mean that.
         globals.namespace = globals.namespace.filter(|name| !name.is_empty());
-        Self { globals, host, root, file: OnceLock::new(), client: OnceLock::new() }
+        Self { globals, hooks, root, file: OnceLock::new(), client: OnceLock::new() }
     }
 
     /// Finds the cluster.
@@ -140,7 +142,7 @@ impl Context {
     /// How long a request may take.
     pub fn timeout(&self) -> Duration {
         match self.globals.request_timeout {
-            Duration::ZERO => LONGEST,
+            Duration::ZERO => MAX_TIMEOUT,
             limit => limit,
         }
     }
@@ -177,10 +179,10 @@ impl Context {
 /// A label and a field selector, as flags.
 #[derive(Args, Clone, Debug, Default)]
 pub struct Selectors {
-    /// Label selector, for instance app=web,tier!=db
+    /// Label selector, for example app=web,tier!=db
     #[arg(long, short = 'l', value_name = "LABELS")]
     pub selector: Option<String>,
-    /// Field selector, for instance status.phase=Running
+    /// Field selector, for example status.phase=Running
     #[arg(long, value_name = "FIELDS")]
     pub field_selector: Option<String>,
 }

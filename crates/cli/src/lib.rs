@@ -1,6 +1,8 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
-#![cfg_attr(not(doc), doc = "See OVERVIEW.md. (Who edits it need not compile.)")]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+mod commands;
 mod context;
 mod duration;
 mod error;
@@ -13,7 +15,6 @@ mod output;
 mod pods;
 mod resource;
 mod terminal;
-mod verbs;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -21,10 +22,12 @@ use std::process::ExitCode;
 use clap::error::ErrorKind;
 use clap::{ArgAction, CommandFactory, Parser};
 
-pub use context::{Globals, Host, Purge, Purged, RestoreRequest, RestoreSnapshot, VerifySnapshot};
+pub use commands::Command;
+pub use context::{
+    Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, VerifySnapshotHook,
+};
 pub use error::CliError;
 pub use machine::{FOUNDING_PERMIT, is_installed};
-pub use verbs::Command;
 
 use context::Context;
 
@@ -65,8 +68,8 @@ fn with_values(command: clap::Command) -> clap::Command {
 }
 
 /// Runs one command. `T` is the binary's whole command line, for shell completion.
-pub async fn run<T: CommandFactory>(command: Command, globals: Globals, host: Host) -> ExitCode {
-    let context = Context::new(globals, host, T::command());
+pub async fn run<T: CommandFactory>(command: Command, globals: Globals, hooks: Hooks) -> ExitCode {
+    let context = Context::new(globals, hooks, T::command());
     match command.run(&context).await {
         Ok(code) => {
             Box::pin(context.refresh_cluster_file()).await;

@@ -27,7 +27,8 @@ fn namespaces() {
     let kind = Kind::by_resource("pods").unwrap();
     let pod = |ns: Value| json!({"metadata": {"name": "a", "namespace": ns}});
     let ns = |value: Value, flag| {
-        placed(kind, value, flag).map(|v| v["metadata"]["namespace"].as_str().unwrap().to_owned())
+        with_namespace(kind, value, flag)
+            .map(|v| v["metadata"]["namespace"].as_str().unwrap().to_owned())
     };
     assert_eq!(ns(pod(Value::Null), None), Ok("default".into()));
     assert_eq!(ns(pod(Value::Null), Some("x")), Ok("x".into()));
@@ -40,7 +41,7 @@ fn missing_files_and_empty_folders() {
     let dir = tempfile::tempdir().unwrap();
     let message = |path: &Path| read(&[path.to_owned()], false, None).unwrap_err().to_string();
     assert!(message(&dir.path().join("none")).contains("does not exist"));
-    assert!(message(dir.path()).contains("no files with the endings"));
+    assert!(message(dir.path()).contains("no .yaml, .yml or .json files"));
     fs::write(dir.path().join("a.yaml"), "# nothing\n").unwrap();
     assert_eq!(message(dir.path()), "error: no objects passed");
 }

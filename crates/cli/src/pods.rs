@@ -1,4 +1,5 @@
-//! Pods and containers as command lines name them.
+//! Pod and container lookup: resolves arguments such as `POD` or `deploy/NAME` to pods, and picks
+//! the container.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::{json, resource};
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Names a pod's default container, when it has several.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
@@ -28,7 +29,7 @@ pub async fn one(context: &Context, client: &Client, what: &str) -> Result<Objec
     });
     let total = found.len();
     let pod = found.into_iter().next().ok_or_else(|| {
-        CliError::local(format!("no pods of {} yet", resource::reference(kind, &object.name)))
+        CliError::local(format!("{} has no pods yet", resource::reference(kind, &object.name)))
     })?;
     if total > 1 {
         eprintln!("Found {total} pods, using pod/{}", pod.name);
@@ -99,7 +100,7 @@ pub fn container(pod: &Object, wanted: Option<&str>) -> Result<String> {
 }
 
 /// Waits until a container has begun to run, whether it has ended since or not.
-pub async fn wait_begun(
+pub async fn wait_started(
     client: &Client,
     namespace: &str,
     pod: &str,
@@ -122,6 +123,6 @@ pub async fn wait_begun(
         if begun || Instant::now() >= deadline {
             return Ok(object);
         }
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,11 +1,12 @@
-//! Refresh of `cluster.json`: its list of masters follows the cluster's membership.
+//! Cluster file refresh: keeps the list of masters in `cluster.json` in sync with the cluster's
+//! membership.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use quorate_proto::replace_file;
+use quorate_fs_util::replace_file;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -14,7 +15,7 @@ use crate::v1::{Member, StatusResponse};
 use crate::{Client, ClientOptions, ClusterFile, MasterEntry};
 
 /// How long a master may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ClusterFile {
     /// Rewrites the file if the membership has changed. Costs one call of `client` if it has not.
@@ -30,14 +31,14 @@ impl ClusterFile {
         {
             return Ok(());
         }
-        let Ok(Ok(first)) = timeout(TIMEOUT, client.status()).await else { return Ok(()) };
+        let Ok(Ok(first)) = timeout(STATUS_TIMEOUT, client.status()).await else { return Ok(()) };
         let reported = Membership::new(&self.cluster_id, [&first]);
         let added: Vec<&Member> = reported.members().filter(|member| !self.lists(member)).collect();
         if added.is_empty() && reported.members().count() == self.masters.len() {
             return Ok(());
         }
         let urls = self.urls().into_iter().chain(added.iter().map(|m| m.client_url.clone()));
-        let options = ClientOptions { attempt_timeout: TIMEOUT, ..client.options.clone() };
+        let options = ClientOptions { attempt_timeout: STATUS_TIMEOUT, ..client.options.clone() };
         let everyone = Client::new(urls.collect(), options).map_err(io::Error::other)?;
         let answers = everyone.statuses().await.into_iter().filter_map(|(_, answer)| answer.ok());
         self.update(&answers.chain([first]).collect::<Vec<_>>())

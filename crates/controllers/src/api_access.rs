@@ -1,5 +1,5 @@
-//! What programs in pods need to reach the masters: the authority's certificate in every namespace,
-//! and the Service `kubernetes`, behind which the masters are.
+//! Controllers for in-cluster API access: one publishes the cluster's CA certificate in every
+//! namespace, the other maintains the `kubernetes` Service, whose endpoints are the masters.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,10 +18,10 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_objects::kinds;
 use quorate_registry::{Object, ObjectEvent, RegistryError};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The ConfigMap, as clients and Kubernetes' projected volumes know it.
 const ROOT_CA: &str = "kube-root-ca.crt";
@@ -31,8 +31,8 @@ const SERVICE: &str = "kubernetes";
 const NAMESPACE: &str = "default";
 /// Port of the Service, and its name.
 const PORT: (&str, i32) = ("https", 443);
-/// Members of the cluster change seldom, and no event tells of it.
-const LOOK: Duration = Duration::from_secs(10);
+/// How often the list of masters is polled: it rarely changes, and no watch event reports it.
+const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Makes the token that a Secret is to hold, of the service account of this name; it ends with both.
 pub type SecretToken = Arc<
@@ -42,8 +42,8 @@ pub type SecretToken = Arc<
 /// How programs in pods, and others that are given a token, reach the masters.
 #[derive(Clone)]
 pub struct ApiAccess {
-    /// The certificate of the cluster's authority as PEM; empty without TLS.
-    pub authority: String,
+    /// The cluster's CA certificate as PEM; empty without TLS.
+    pub ca_certificate: String,
     /// The masters' URLs as they are now.
     pub urls: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// For Secrets of type `kubernetes.io/service-account-token`.
@@ -59,14 +59,14 @@ impl fmt::Debug for ApiAccess {
 /// Publishes the authority's certificate in every namespace; keys are namespaces.
 pub struct RootCa {
     context: Arc<Context>,
-    authority: String,
+    ca_certificate: String,
 }
 
 impl RootCa {
     /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
-        Self { context, authority: access.authority.clone() }
+        Self { context, ca_certificate: access.ca_certificate.clone() }
     }
 }
 
@@ -76,7 +76,7 @@ impl Controller for RootCa {
         "rootca"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::NAMESPACE {
             return vec![key_of(object)];
@@ -87,7 +87,7 @@ impl Controller for RootCa {
         ours.then_some(key).into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::NAMESPACE)
     }
 
@@ -96,7 +96,7 @@ impl Controller for RootCa {
         if namespace.is_none_or(|namespace| namespace.is_deleting()) {
             return Ok(Requeue::Done);
         }
-        let data = BTreeMap::from([(ROOT_CA_FIELD.to_owned(), self.authority.clone())]);
+        let data = BTreeMap::from([(ROOT_CA_FIELD.to_owned(), self.ca_certificate.clone())]);
         match self.context.get::<ConfigMap>(&key.name, ROOT_CA) {
             None => {
                 let metadata = meta(&key.name, ROOT_CA);
@@ -173,14 +173,14 @@ impl Controller for ApiService {
         "apiservice"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         let kind = [&kinds::SERVICE, &kinds::ENDPOINTS].contains(&object.kind);
         let ours = kind && object.namespace() == NAMESPACE && object.name() == SERVICE;
-        if ours { self.all() } else { Vec::new() }
+        if ours { self.all_keys() } else { Vec::new() }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let (namespace, name) = (NAMESPACE.to_owned(), SERVICE.to_owned());
         vec![Key { kind: &kinds::SERVICE, namespace, name }]
     }
@@ -188,7 +188,7 @@ impl Controller for ApiService {
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
         self.service().await?;
         self.endpoints().await?;
-        Ok(Requeue::After(LOOK))
+        Ok(Requeue::After(MASTER_POLL_INTERVAL))
     }
 }
 
@@ -215,7 +215,9 @@ fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
         let address = url.split_once("://").map(|(_, rest)| rest.trim_end_matches('/'));
         match address.and_then(|address| address.parse::<SocketAddr>().ok()) {
             Some(address) => by_port.entry(address.port()).or_default().push(address.ip()),
-            None => tracing::debug!(url, "not behind the Service kubernetes: no address"),
+            None => {
+                tracing::debug!(url, "omitted master without IP:port from the kubernetes Service");
+            }
         }
     }
     let subset = |(port, mut addresses): (u16, Vec<IpAddr>)| {

@@ -1,11 +1,12 @@
-//! Controllers under random interleavings, with a leader that dies between any two of its writes.
+//! Deterministic simulation tests: run the controllers under random interleavings, with a leader
+//! failure between any two writes.
 //!
-//! Nothing runs by itself here: one seeded loop decides which controller looks at which key
-//! next, which node's agent takes a step, which pod is bound, when a user changes something, and
-//! after which write the leader is deposed. What every state of the store must satisfy is
-//! checked at every change; in the end all seeds of a scenario must reach the same state.
+//! There are no background tasks. One seeded loop chooses which controller reconciles which key,
+//! which node agent takes a step, which pod is bound, when a user edits an object, and after which
+//! write the leader is deposed. Invariants are checked after every change to the store, and all
+//! seeds of a scenario must converge to the same state.
 //!
-//! `QUORATE_SEED` and `QUORATE_CASES` choose the seeds; a failure prints its own.
+//! `QUORATE_SEED` and `QUORATE_CASES` choose the seeds; a failure prints its seed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,11 +20,11 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use crate::context::Context;
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
 use crate::fake::{self, Cluster};
-use crate::queue::Key;
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 const CASES: u64 = 40;
 /// Steps after the user's last change within which the end must be reached.
@@ -103,14 +104,15 @@ impl Simulation {
         self.restarts += 1;
         let mut options = fake::options();
         options.job_back_off = std::time::Duration::ZERO;
-        let all = crate::leader::controllers(&self.cluster.registry, self.cluster.term(), &options);
+        let all =
+            crate::manager::controllers(&self.cluster.registry, self.cluster.term(), &options);
         // Those that go by the clock are tested elsewhere.
         let clocked =
             ["node-lifecycle", "taint-eviction", "pod-collector", "horizontalpodautoscaler"];
         let all = all.into_iter().filter(|(c, _)| !clocked.contains(&c.name()));
         self.working = all
             .map(|(controller, context)| {
-                let keys = controller.all().into_iter().collect();
+                let keys = controller.all_keys().into_iter().collect();
                 Working { controller, context, keys }
             })
             .collect();
@@ -134,7 +136,7 @@ impl Simulation {
                 always(&self.pods);
             }
             for one in &mut self.working {
-                one.keys.extend(one.controller.wants(&event));
+                one.keys.extend(one.controller.keys_for_event(&event));
             }
         }
     }
@@ -232,7 +234,7 @@ impl Simulation {
             84..98 => self.bind().await,
             98 => {
                 for one in &mut self.working {
-                    one.keys.extend(one.controller.all());
+                    one.keys.extend(one.controller.all_keys());
                 }
             }
             _ => {

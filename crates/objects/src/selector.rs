@@ -7,7 +7,7 @@ use std::str::FromStr;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 
 use crate::error::Errors;
-use crate::names;
+use crate::validation::names;
 
 /// Requirements and values of one selector: a list compares each with every object.
 const MAX_TERMS: usize = 1000;
@@ -219,7 +219,7 @@ fn requirement(part: &str) -> Result<Requirement, String> {
     }
     if let Some(open) = part.find('(') {
         let head: Vec<&str> = part[..open].split_whitespace().collect();
-        let list = part[open + 1..].strip_suffix(')').ok_or("text after ')'")?;
+        let list = part[open + 1..].strip_suffix(')').ok_or("unexpected text after ')'")?;
         let values = list.split(',').map(|value| value.trim().to_owned()).collect();
         return match head.as_slice() {
             [key, "in"] => Requirement::checked(key, Operator::In(values)),
@@ -259,7 +259,7 @@ fn from_expression(expression: &LabelSelectorRequirement) -> Result<Requirement,
 
 /// Checks a selector of the API inside an object.
 pub(crate) fn validate(selector: &LabelSelector, path: &str, errors: &mut Errors) {
-    crate::meta::validate_labels(
+    crate::validation::meta::validate_labels(
         selector.match_labels.as_ref(),
         &format!("{path}.matchLabels"),
         errors,

@@ -1,11 +1,11 @@
-//! Certificates: who signs them ([`Authority`]), what they say ([`Profile`], [`Subject`]), and how both
-//! sides of a connection use them ([`Tls`]).
+//! Cluster PKI: the CA ([`CertificateAuthority`]), certificate contents ([`Profile`],
+//! [`Subject`]) and the mTLS configuration of clients and servers ([`Tls`]).
 //!
-//! A certificate's common name is the user, its organisations are the groups. ARCHITECTURE.md has the
-//! table of who is called how.
+//! As in Kubernetes, a certificate's common name is the user and its organisations are the groups.
+//! [`Profile`] defines the identity of each component.
 
-mod authority;
+mod ca;
 mod tls;
 
-pub use authority::{Authority, CertificateError, NODE_PREFIX, NODES, Profile, request};
+pub use ca::{CertificateAuthority, CertificateError, NODE_PREFIX, NODES, Profile, request};
 pub use tls::{MASTERS, Subject, Tls};

@@ -1,17 +1,17 @@
-//! The `quorate` binary: configuration and composition, nothing else.
+//! Entry point of the `quorate` binary: parses the command line and wires the crates together.
 
 mod agent;
 mod endpoint;
 mod explain;
 #[cfg(feature = "fault-injection")]
 mod fault_injection;
-mod files;
 mod founding;
 mod listen;
 mod logging;
 mod master;
 mod members;
 mod recover;
+mod rlimit;
 mod shutdown;
 mod snapshot;
 mod stall;
@@ -20,7 +20,7 @@ mod systemd;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use quorate_cli::{Globals, Host, Purged};
+use quorate_cli::{Globals, Hooks, Purged};
 
 /// A fifth of a loaded master's time was glibc's malloc; with many small messages of many sizes
 /// on several threads this one takes a quarter of that.
@@ -43,16 +43,16 @@ enum Command {
     Master(Box<master::MasterArgs>),
     /// Run a node's agent in the foreground
     Agent(Box<agent::AgentArgs>),
-    /// Pass connections to a master that lives, in the foreground
+    /// Run a local API load balancer in the foreground
     Endpoint(Box<endpoint::EndpointArgs>),
-    /// When most masters are lost for good: make one that is left the only one, keeping the cluster
+    /// Recover from a permanent loss of quorum by making this master the cluster's only one
     Recover(recover::RecoverArgs),
     #[command(flatten)]
     User(Box<quorate_cli::Command>),
 }
 
 fn main() -> ExitCode {
-    if let Err(lacking) = processor() {
+    if let Err(lacking) = check_cpu() {
         eprintln!("error: {lacking}");
         return ExitCode::FAILURE;
     }
@@ -63,16 +63,16 @@ fn main() -> ExitCode {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            eprintln!("cannot start the asynchronous runtime: {error}");
+            eprintln!("failed to start the async runtime: {error}");
             return ExitCode::FAILURE;
         }
     };
     let is_agent = matches!(cli.command, Command::Agent(_));
     let code = runtime.block_on(async {
         match cli.command {
-            Command::Master(args) => daemon(master::run(*args)).await,
-            Command::Agent(args) => daemon(agent::run(*args)).await,
-            Command::Endpoint(args) => daemon(endpoint::run(*args)).await,
+            Command::Master(args) => daemon(args.log, master::run(*args)).await,
+            Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
+            Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,
             Command::Recover(args) => match recover::run(args).await {
                 Ok(()) => ExitCode::SUCCESS,
                 Err(error) => {
@@ -80,7 +80,7 @@ fn main() -> ExitCode {
                     ExitCode::FAILURE
                 }
             },
-            Command::User(command) => quorate_cli::run::<Cli>(*command, cli.globals, host()).await,
+            Command::User(command) => quorate_cli::run::<Cli>(*command, cli.globals, hooks()).await,
         }
     });
     if is_agent {
@@ -91,27 +91,25 @@ fn main() -> ExitCode {
     code
 }
 
-/// Has the processor what RocksDB is compiled for (`.cargo/config.toml`)? Else it would be killed
-/// at its first checksum.
-fn processor() -> Result<(), &'static str> {
+/// Checks for the instructions that RocksDB is compiled with (`.cargo/config.toml`); without them the
+/// process would crash at its first checksum.
+fn check_cpu() -> Result<(), &'static str> {
     #[cfg(target_arch = "x86_64")]
     if !std::arch::is_x86_feature_detected!("sse4.2") {
-        return Err(
-            "this processor lacks SSE4.2 (x86-64-v2); in a virtual machine, choose a newer \
-                    processor type, or build quorate without the flag in .cargo/config.toml",
-        );
+        return Err("this CPU lacks SSE4.2 (x86-64-v2); in a virtual machine, choose a newer \
+                    CPU type, or build quorate without the flag in .cargo/config.toml");
     }
     Ok(())
 }
 
 /// Runs a daemon; the one place where its failure is reported.
-async fn daemon(run: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
-    if let Err(error) = logging::init() {
+async fn daemon(log: logging::LogArgs, run: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
+    if let Err(error) = logging::init(log) {
         eprintln!("error: {error:#}");
         return ExitCode::FAILURE;
     }
-    if let Err(error) = files::raise_limit() {
-        tracing::warn!(%error, "the limit of open files stays as it is");
+    if let Err(error) = rlimit::raise_limit() {
+        tracing::warn!(%error, "failed to raise RLIMIT_NOFILE");
     }
     match run.await {
         Ok(()) => ExitCode::SUCCESS,
@@ -122,8 +120,8 @@ async fn daemon(run: impl Future<Output = anyhow::Result<()>>) -> ExitCode {
     }
 }
 
-fn host() -> Host {
-    Host {
+fn hooks() -> Hooks {
+    Hooks {
         verify_snapshot: Box::new(|file| Box::pin(snapshot::verify(file))),
         restore_snapshot: Box::new(|request| Box::pin(snapshot::restore(request))),
         version: env!("CARGO_PKG_VERSION"),

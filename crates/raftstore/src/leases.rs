@@ -1,4 +1,5 @@
-//! Leases on the leader: their times are in its memory, their ends go through the log.
+//! Lease renewal and expiry on the leader. TTLs are tracked in its memory; revocations go through
+//! the Raft log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,8 +13,9 @@ use quorate_store::{
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::forward::{Forwarded, Refusal};
 use crate::reads::ReadIndex;
+use crate::write::forward::LocalProposer;
+use crate::write::outcome::ProposeError;
 
 /// Answers for leases, if this master leads.
 #[derive(Clone)]
@@ -25,7 +27,7 @@ pub(crate) struct Leases {
 impl Leases {
     /// Renews a lease, or says what it has left.
     pub(crate) async fn handle(&self, request: pb::LeaseRequest) -> Result<pb::LeaseReply, Status> {
-        let not_leading = |NotLeading| Status::unavailable("this master does not lead");
+        let not_leading = |NotLeading| Status::unavailable("this master is not the leader");
         if request.renew {
             self.lessor.renew(request.id).await.map_err(not_leading)?;
         }
@@ -45,21 +47,25 @@ impl Leases {
 }
 
 /// The task "leases": proposes the end of leases whose time is over, while this master leads.
-pub(crate) async fn expire(lessor: Arc<Lessor>, forwarded: Arc<Forwarded>, timeout: Duration) {
+pub(crate) async fn expire(lessor: Arc<Lessor>, proposer: Arc<LocalProposer>, timeout: Duration) {
     let revoke = |id: LeaseId, fence: Term| {
         let revoke = CommandKind::LeaseRevoke(LeaseRevokeRequest { id });
         let command = Command { fence, ..revoke.into() };
         let command: Bytes = command.encode_to_vec().into();
-        let forwarded = Arc::clone(&forwarded);
+        let proposer = Arc::clone(&proposer);
         async move {
-            match forwarded.propose(command, Instant::now() + timeout).await {
+            match proposer.propose(command, Instant::now() + timeout).await {
                 // A refusal by `apply` means that the lease is gone, or that our term is.
                 Ok(_) => Revocation::Done,
-                Err(Refusal::NotLeader) => Revocation::NotProposed,
+                Err(ProposeError::NotLeader) => Revocation::NotProposed,
                 Err(error) => {
-                    tracing::warn!(lease = id, ?error, "a lease has not ended yet");
+                    tracing::warn!(
+                        lease = id,
+                        ?error,
+                        "failed to revoke an expired lease; retrying"
+                    );
                     match error {
-                        Refusal::Unknown(_) => Revocation::Unknown,
+                        ProposeError::Unknown(_) => Revocation::Unknown,
                         _ => Revocation::NotProposed,
                     }
                 }

@@ -1,5 +1,5 @@
-//! Where a new pod goes is asked before the pod is written: so it is written once, and not once
-//! more when it is bound.
+//! Create-time scheduling: asks the scheduler for a node before a new pod is stored, which saves
+//! the second write that binding would need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,15 @@ use quorate_store::Term;
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::commit::Outcome;
 use crate::error::RegistryError;
 use crate::options::WriteOptions;
-use crate::registry::Registry;
+use crate::txn::Outcome;
 
-/// Pods that wait for an answer. More are written without a node: then they wait in the
-/// scheduler's own queue.
-const WAITING: usize = 1024;
-/// How long a pod waits for its answer before it is written without a node.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// Pods that can wait for a placement. Further pods are written without a node and go through the
+/// scheduler's regular queue.
+const QUEUE_CAPACITY: usize = 1024;
+/// How long a create waits for the scheduler before writing the pod without a node.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A pod that is about to be created, and is bound nowhere.
 pub struct NewPod {
@@ -41,8 +40,8 @@ pub struct Placement {
 }
 
 impl Placement {
-    /// Says what came of the write.
-    pub(crate) fn tell<T>(self, written: &Result<(Outcome, T), RegistryError>) {
+    /// Reports to the scheduler whether the pod was written.
+    pub(crate) fn report_outcome<T>(self, written: &Result<(Outcome, T), RegistryError>) {
         let written = match written {
             Ok((outcome, _)) => matches!(outcome, Outcome::Done(_)),
             Err(RegistryError::OutcomeUnknown(_) | RegistryError::Internal(_)) => return,
@@ -53,26 +52,22 @@ impl Placement {
     }
 }
 
-/// Who decides.
+/// The channel to the scheduler, if one runs on this master.
 #[derive(Default)]
-pub(crate) struct Placements(RwLock<Option<mpsc::Sender<NewPod>>>);
+pub(crate) struct PlacementChannel(RwLock<Option<mpsc::Sender<NewPod>>>);
 
-impl Placements {
+impl PlacementChannel {
     async fn ask(&self, pod: &Arc<Pod>) -> Option<Placement> {
         let decider = self.0.read().clone()?;
         let (answer, answered) = oneshot::channel();
         decider.try_send(NewPod { pod: Arc::clone(pod), answer }).ok()?;
-        tokio::time::timeout(PATIENCE, answered).await.ok()?.ok()
+        tokio::time::timeout(PLACEMENT_TIMEOUT, answered).await.ok()?.ok()
     }
-}
 
-impl Registry {
-    /// From now on whoever reads this is asked where the pods go that are created here, until it
-    /// is dropped, or somebody else calls this.
-    #[must_use]
-    pub fn place_new_pods(&self) -> mpsc::Receiver<NewPod> {
-        let (sender, receiver) = mpsc::channel(WAITING);
-        *self.inner.placements.0.write() = Some(sender);
+    /// Replaces the channel; the caller receives all new pods from now on.
+    pub(crate) fn subscribe(&self) -> mpsc::Receiver<NewPod> {
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        *self.0.write() = Some(sender);
         receiver
     }
 
@@ -87,7 +82,7 @@ impl Registry {
         if pod::node_name(pod).is_some() || options.dry_run {
             return None;
         }
-        let placement = self.inner.placements.ask(pod).await?;
+        let placement = self.ask(pod).await?;
         if options.fence.is_some_and(|fence| fence != placement.fence) {
             // Either its term is over or the writer's.
             let _ = placement.written.send(false);

@@ -1,25 +1,31 @@
-//! [`Registry`]: reads and watches. Writes are in the modules beside this one.
+//! [`Registry`] handle: its shared state, the read path (get, list, watch), and the load and commit
+//! steps that all writes use.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_objects::{FieldSelector, Kind, Selector};
-use quorate_store::{Consistency, MemberId, SharedStore};
-use tokio_util::sync::CancellationToken;
+use bytes::Bytes;
+use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::net::Ipv4Net;
+use quorate_objects::{FieldSelector, Kind, Selector, kinds};
+use quorate_store::{Consistency, MemberId, SharedStore, Term};
+use tokio::sync::mpsc;
 
+use crate::admission::locks::NamespaceLocks;
 use crate::cache::Cache;
+use crate::cache::pending_writes::PendingWrites;
+use crate::cache::watcher::{ObjectWatcher, WatchOptions};
+use crate::cidrs::{Cidrs, resolve};
 use crate::error::RegistryError;
 use crate::events::EventRecorder;
-use crate::fresh::Fresh;
 use crate::heartbeats::Heartbeats;
 use crate::metrics::Metrics;
-use crate::object::{Object, ObjectKey};
-use crate::options::{At, ListOptions, RegistryOptions};
-use crate::placement::Placements;
-use crate::proposer::Proposer;
-use crate::quota::Turns;
-use crate::system::cidrs::Cidrs;
-use crate::watcher::{ObjectWatcher, WatchOptions};
+use crate::object::partial_decode::ScannedObject;
+use crate::object::{Object, ObjectKey, scan_metadata};
+use crate::options::{ListOptions, ListRevision, RegistryOptions};
+use crate::placement::{NewPod, PlacementChannel};
+use crate::txn::proposer::Proposer;
+use crate::txn::{Loaded, Outcome, TxnBuilder, read_object};
 
 /// Typed objects over the store. Cheap to clone.
 #[derive(Clone)]
@@ -35,9 +41,9 @@ pub(crate) struct Inner {
     pub heartbeats: Arc<Heartbeats>,
     pub metrics: Metrics,
     pub events: EventRecorder,
-    pub quota_turns: Turns,
-    pub fresh: Arc<Fresh>,
-    pub placements: Placements,
+    pub quota_locks: NamespaceLocks,
+    pub pending_writes: Arc<PendingWrites>,
+    pub placements: PlacementChannel,
     pub cidrs: Cidrs,
 }
 
@@ -55,41 +61,6 @@ pub struct List {
 }
 
 impl Registry {
-    /// Starts the cache and the recorder of events, which run until `cancel`.
-    #[must_use]
-    pub fn start(store: SharedStore, options: RegistryOptions, cancel: CancellationToken) -> Self {
-        let cache = Arc::new(Cache::new(options.watch_ring));
-        let (events, queue) = EventRecorder::new();
-        // Task "registry cache": ends with `cancel` only; it logs and retries its failures.
-        let fresh = Arc::<Fresh>::default();
-        let known = Arc::clone(&fresh);
-        let feed = crate::feed::run(Arc::clone(&store), Arc::clone(&cache), known, cancel.clone());
-        tokio::spawn(feed);
-        let (heartbeats, metrics) = <(Arc<Heartbeats>, _)>::default();
-        heartbeats.answer_through(&*store);
-        let quota_turns = Turns::default();
-        let proposer = Proposer::new(Arc::clone(&store), options.request_timeout);
-        let registry = Self {
-            inner: Arc::new(Inner {
-                store,
-                proposer,
-                cache,
-                options,
-                heartbeats,
-                metrics,
-                events,
-                quota_turns,
-                fresh,
-                placements: Placements::default(),
-                cidrs: Cidrs::default(),
-            }),
-        };
-        // Task "event recorder": ends with `cancel` only; an event that cannot be written is
-        // logged and dropped.
-        tokio::spawn(crate::events::run(registry.clone(), queue, cancel));
-        registry
-    }
-
     /// Waits until the cache has read its first list.
     ///
     /// # Errors
@@ -110,23 +81,23 @@ impl Registry {
         Arc::clone(&self.inner.heartbeats)
     }
 
-    /// Asks the other masters for nodes that this one has not heard; what they say is in
-    /// [`Registry::heartbeats`] afterwards. Returns how many of them each master has heard within
-    /// `recent`; who does not answer within `patience` is left out.
-    pub async fn ask_who_is_heard(
+    /// Queries the other masters for the last heartbeats of `nodes`, and records the responses in
+    /// [`Registry::heartbeats`]. Returns how many of the nodes each master has seen within
+    /// `recent`; masters that do not respond within `timeout` are omitted.
+    pub async fn query_peer_heartbeats(
         &self,
         nodes: Vec<String>,
         recent: Duration,
-        patience: Duration,
+        timeout: Duration,
     ) -> Vec<(MemberId, usize)> {
-        self.inner.heartbeats.ask(&*self.inner.store, nodes, recent, patience).await
+        self.inner.heartbeats.query_peers(&*self.inner.store, nodes, recent, timeout).await
     }
 
-    /// Hands leadership to another master.
+    /// Transfers leadership to another master.
     ///
     /// # Errors
     /// [`RegistryError::Unavailable`] when it does not take over.
-    pub async fn hand_over(&self, to: MemberId) -> Result<(), RegistryError> {
+    pub async fn transfer_leadership(&self, to: MemberId) -> Result<(), RegistryError> {
         Ok(self.inner.store.transfer_leadership(Some(to)).await?)
     }
 
@@ -148,11 +119,47 @@ impl Registry {
         &self.inner.options
     }
 
-    /// Waits until the cache is as fresh as asked for.
+    /// The cluster's pod CIDR. It becomes `configured` if the cluster has none yet.
+    ///
+    /// # Errors
+    /// When the store cannot be read or written; only until one call has succeeded.
+    pub async fn pod_cidr(&self, configured: Ipv4Net) -> Result<Ipv4Net, RegistryError> {
+        let Inner { store, proposer, cidrs, .. } = &*self.inner;
+        resolve(store, proposer, &cidrs.pods, "pod-cidr", configured).await
+    }
+
+    /// The cluster's Service CIDR. It becomes that of the options if the cluster has none yet.
+    ///
+    /// # Errors
+    /// As [`Self::pod_cidr`].
+    pub async fn service_cidr(&self) -> Result<Ipv4Net, RegistryError> {
+        let Inner { store, proposer, cidrs, options, .. } = &*self.inner;
+        resolve(store, proposer, &cidrs.services, "service-cidr", options.service_cidr).await
+    }
+
+    /// The same for code that cannot wait, after [`Self::service_cidr`] has succeeded.
+    pub(crate) fn known_service_cidr(&self) -> Ipv4Net {
+        self.inner.cidrs.known_service_cidr().unwrap_or(self.inner.options.service_cidr)
+    }
+
+    /// One sentence for each CIDR flag of this master that differs from the cluster's value.
+    #[must_use]
+    pub fn ignored_options(&self) -> Vec<String> {
+        self.inner.cidrs.ignored_options()
+    }
+
+    /// Subscribes to the pods created on this master, to choose their nodes before they are
+    /// written. The subscription ends when the receiver is dropped or this is called again.
+    #[must_use]
+    pub fn place_new_pods(&self) -> mpsc::Receiver<NewPod> {
+        self.inner.placements.subscribe()
+    }
+
+    /// Waits until the cache is recent enough for a read with this consistency.
     ///
     /// # Errors
     /// [`RegistryError::Unavailable`] when a linearizable read finds no quorum.
-    pub async fn freshen(&self, consistency: Consistency) -> Result<(), RegistryError> {
+    pub async fn sync_cache(&self, consistency: Consistency) -> Result<(), RegistryError> {
         let timeout = self.inner.options.request_timeout;
         let revision = match consistency {
             Consistency::Linearizable => self.inner.store.read_revision().await?,
@@ -174,7 +181,7 @@ impl Registry {
         name: &str,
         consistency: Consistency,
     ) -> Result<Arc<Object>, RegistryError> {
-        self.freshen(consistency).await?;
+        self.sync_cache(consistency).await?;
         let found = self.inner.cache.get(kind, namespace, name);
         found.ok_or_else(|| ObjectKey::new(kind, namespace, name).not_found())
     }
@@ -194,14 +201,14 @@ impl Registry {
         let page = options.continue_token.as_deref().map(Page::parse).transpose()?;
         let exactly = match (&page, options.at) {
             (Some(page), _) => Some(page.revision),
-            (None, At::Exactly(revision)) => Some(revision),
+            (None, ListRevision::Exactly(revision)) => Some(revision),
             _ => None,
         };
         match (exactly, options.at) {
-            (Some(revision), _) | (None, At::NotOlderThan(revision)) => {
+            (Some(revision), _) | (None, ListRevision::NotOlderThan(revision)) => {
                 self.inner.cache.wait(revision, self.inner.options.request_timeout).await?;
             }
-            _ => self.freshen(consistency).await?,
+            _ => self.sync_cache(consistency).await?,
         }
         let (objects, revision) = self.inner.cache.objects_at(kind, namespace, exactly)?;
         let limit = if options.limit == 0 { usize::MAX } else { options.limit };
@@ -250,12 +257,53 @@ impl Registry {
         check_fields(options.kind, &options.fields)?;
         if !self.inner.cache.synced() {
             return Err(RegistryError::Unavailable {
-                reason: "this master is still reading its state".into(),
+                reason: "this master's watch cache is not synced yet; retry".into(),
                 leader: None,
             });
         }
         let interval = self.inner.options.bookmark_interval;
         ObjectWatcher::start(Arc::clone(&self.inner.cache), options, interval)
+    }
+
+    /// Commits a transaction that puts the object at `key`. Returns the parsed metadata and stashes
+    /// it for the watch cache, along with the decoded `pod` if there is one.
+    pub(crate) async fn commit_object(
+        &self,
+        key: &ObjectKey,
+        txn: TxnBuilder,
+        stored: &Bytes,
+        pod: Option<Arc<Pod>>,
+        fence: Option<Term>,
+    ) -> Result<(Outcome, ScannedObject), RegistryError> {
+        let seen = Arc::new(scan_metadata(key.kind, stored)?);
+        let store_key = key.store_key();
+        if key.kind == &kinds::POD {
+            self.inner.pending_writes.note(
+                store_key.clone(),
+                stored.clone(),
+                Arc::clone(&seen),
+                pod,
+            );
+        }
+        let outcome = txn.commit(&self.inner.proposer, fence).await;
+        if !matches!(outcome, Ok(Outcome::Done(_))) {
+            self.inner.pending_writes.take(&store_key, stored);
+        }
+        let seen = Arc::try_unwrap(seen).unwrap_or_else(|shared| ScannedObject::clone(&shared));
+        Ok((outcome?, seen))
+    }
+
+    /// The object as the cache has it, or else as the store has it.
+    pub(crate) async fn load(&self, key: &ObjectKey) -> Result<Loaded, RegistryError> {
+        if let Some(object) = self.inner.cache.get(key.kind, &key.namespace, &key.name) {
+            return Ok(Loaded { object, verified: false });
+        }
+        self.reload(key).await
+    }
+
+    /// The object as the store has it now.
+    pub(crate) async fn reload(&self, key: &ObjectKey) -> Result<Loaded, RegistryError> {
+        Ok(Loaded { object: read_object(&self.inner.store, key).await?, verified: true })
     }
 }
 
@@ -298,7 +346,7 @@ impl Page {
             })
         };
         parse().ok_or_else(|| {
-            RegistryError::BadRequest("continue key is not valid: it is not one of ours".into())
+            RegistryError::BadRequest("continue key is not valid: unrecognized token format".into())
         })
     }
 

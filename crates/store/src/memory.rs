@@ -1,4 +1,4 @@
-//! [`MemoryBackend`] and [`MemoryStore`]: the same state machine without Raft and disk.
+//! In-memory backend and single-member store: the same state machine without Raft or a disk.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,22 +10,22 @@ use bytes::Bytes;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::{mpsc, watch};
 
-use crate::backend::{Backend, BackendError, Batch, Direction, Space, View, Visit};
+use crate::backend::{Backend, BackendError, Batch, Direction, Keyspace, View, Visit};
 use crate::command::{
     Alarm, Command, CommandKind, CommandResult, CompactRequest, LeaseRevokeRequest,
-};
-use crate::contract::{
-    Consistency, Leadership, LeaseGranted, LeaseInfo, Member, MemberStatus, NewMember, Role,
-    Snapshot, Store, StoreStatus, WatchRequest,
 };
 use crate::error::StoreError;
 use crate::lessor::{NotLeading, Revocation, grant_lease};
 use crate::machine::{Entry, StateMachine, Sweep, check_command};
 use crate::metrics;
+use crate::store::{
+    Consistency, Leadership, LeaseGranted, LeaseInfo, Member, MemberStatus, NewMember, Role,
+    Snapshot, Store, StoreStatus, WatchRequest,
+};
 use crate::types::{HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term};
 use crate::watch::Watcher;
 
-type Spaces = [BTreeMap<Bytes, Bytes>; Space::COUNT];
+type Spaces = [BTreeMap<Bytes, Bytes>; Keyspace::COUNT];
 
 /// Key spaces in memory. A view holds writers off while it lives.
 #[derive(Default)]
@@ -36,9 +36,9 @@ pub struct MemoryBackend {
 impl MemoryBackend {
     /// Everything it holds, in order: for comparisons in tests.
     #[must_use]
-    pub fn dump(&self) -> Vec<(Space, Bytes, Bytes)> {
+    pub fn dump(&self) -> Vec<(Keyspace, Bytes, Bytes)> {
         let spaces = self.spaces.read();
-        let all = Space::ALL.iter().zip(spaces.iter());
+        let all = Keyspace::ALL.iter().zip(spaces.iter());
         all.flat_map(|(space, map)| map.iter().map(|(k, v)| (*space, k.clone(), v.clone())))
             .collect()
     }
@@ -68,13 +68,13 @@ impl Backend for MemoryBackend {
 }
 
 impl View for MemoryView<'_> {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
+    fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         Ok(self.0[space as usize].get(key).cloned())
     }
 
     fn scan(
         &self,
-        space: Space,
+        space: Keyspace,
         start: &[u8],
         end: Option<&[u8]>,
         direction: Direction,
@@ -102,7 +102,7 @@ impl View for MemoryView<'_> {
 const RING_EVENTS: usize = 4096;
 const MEMBER_ID: u64 = 1;
 /// How often the task that ends leases looks whether its store is still there.
-const EXPIRY_CHECK: Duration = Duration::from_secs(1);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A store of one master in memory, which always leads unless a test says otherwise.
 pub struct MemoryStore {
@@ -208,7 +208,7 @@ impl MemoryStore {
                 });
                 let ended = async {
                     while store.strong_count() > 0 {
-                        tokio::time::sleep(EXPIRY_CHECK).await;
+                        tokio::time::sleep(EXPIRY_CHECK_INTERVAL).await;
                     }
                 };
                 tokio::select! {
@@ -225,7 +225,7 @@ impl MemoryStore {
         let mut results = self.machine.apply(&[Entry { term, index, command }], Vec::new())?;
         *last_index = index;
         while self.machine.sweep()? != Sweep::Done {}
-        results.pop().ok_or_else(|| BackendError::new("an entry without a result"))
+        results.pop().ok_or_else(|| BackendError::new("applied entry has no result"))
     }
 }
 
@@ -359,7 +359,7 @@ impl Store for MemoryStore {
     }
 
     async fn transfer_leadership(&self, _to: Option<MemberId>) -> Result<(), StoreError> {
-        Err(StoreError::Unsupported("hand leadership over"))
+        Err(StoreError::Unsupported("transfer leadership"))
     }
 
     async fn hash_kv(&self, revision: Revision) -> Result<HashKv, StoreError> {
@@ -386,8 +386,8 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn write_metrics(&self, text: &mut metrics::Text) {
-        text.gauge(metrics::WATCHERS, "Watchers.", self.machine.hub().watchers());
+    fn write_metrics(&self, text: &mut metrics::TextEncoder) {
+        text.gauge(metrics::WATCHERS, "Number of active watchers.", self.machine.hub().watchers());
     }
 
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>> {

@@ -1,5 +1,4 @@
-//! What Docker itself says about a cluster's containers, seen through the `docker` command:
-//! independent of what Quorate believes.
+//! Docker CLI wrapper. Tests use it to inspect containers independently of what Quorate reports.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,11 +9,11 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use tokio::process::Command;
 
-/// Longest time that one call may take.
-const LIMIT: Duration = Duration::from_secs(60);
+/// Timeout of one `docker` command.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How often containers are listed anew because one of them was removed before it was inspected.
-const LOOKS: usize = 5;
+/// Attempts to list containers; one fails if a container is removed before it is inspected.
+const MAX_LIST_ATTEMPTS: usize = 5;
 
 /// One container, as `docker inspect` shows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,7 +79,7 @@ impl Daemon {
         loop {
             let ids: Vec<String> = self.run(&args).await?.lines().map(str::to_owned).collect();
             match self.inspect(&ids).await {
-                Err(error) if looks < LOOKS && is_gone(&error) => looks += 1,
+                Err(error) if looks < MAX_LIST_ATTEMPTS && is_gone(&error) => looks += 1,
                 inspected => return inspected,
             }
         }
@@ -93,7 +92,8 @@ impl Daemon {
         let mut args = vec!["inspect".to_owned(), "--type=container".to_owned()];
         args.extend_from_slice(ids);
         let text = self.run(&args).await?;
-        let inspected: Vec<Inspected> = serde_json::from_str(&text).context("docker inspect")?;
+        let inspected: Vec<Inspected> =
+            serde_json::from_str(&text).context("failed to parse the output of docker inspect")?;
         let mut containers: Vec<Container> = inspected.into_iter().map(container).collect();
         containers.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(containers)
@@ -123,10 +123,10 @@ impl Daemon {
             command.args(["--host", address]);
         }
         let child = command.args(args).stdin(Stdio::null()).kill_on_drop(true).output();
-        let output = tokio::time::timeout(LIMIT, child)
+        let output = tokio::time::timeout(COMMAND_TIMEOUT, child)
             .await
-            .with_context(|| format!("docker {} did not end", args[0]))?
-            .context("running docker")?;
+            .with_context(|| format!("docker {} timed out", args[0]))?
+            .context("failed to run docker")?;
         let stderr = String::from_utf8_lossy(&output.stderr);
         ensure!(output.status.success(), "docker {}: {}", args.join(" "), stderr.trim());
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -1,4 +1,4 @@
-//! Images for the demo and the tests, built from scratch: no registry is asked.
+//! Container images for the demo and the tests, built from busybox without a registry.
 
 use std::os::unix::fs::{PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -34,23 +34,23 @@ pub async fn build_web_image(tag: &str) -> Result<()> {
 /// # Errors
 /// As [`build_web_image`].
 pub async fn build_web_image_for(daemon: &Daemon, tag: &str) -> Result<()> {
-    let context = tempfile::tempdir().context("making a folder for the image")?;
-    write_context(context.path()).context("writing the image's files")?;
-    let folder = context.path().display().to_string();
-    let args = ["build", "--quiet", "--network=none", "-t", tag, &folder];
+    let context = tempfile::tempdir().context("failed to create the image's build directory")?;
+    write_context(context.path()).context("failed to write the image's files")?;
+    let dir = context.path().display().to_string();
+    let args = ["build", "--quiet", "--network=none", "-t", tag, &dir];
     daemon.run(&args.map(str::to_owned)).await?;
     Ok(())
 }
 
-fn write_context(folder: &Path) -> Result<()> {
-    let bin = folder.join("rootfs/bin");
-    let cgi_bin = folder.join("rootfs/www/cgi-bin");
-    for dir in [&bin, &cgi_bin, &folder.join("rootfs/etc"), &folder.join("rootfs/tmp")] {
-        std::fs::create_dir_all(dir)?;
+fn write_context(dir: &Path) -> Result<()> {
+    let bin = dir.join("rootfs/bin");
+    let cgi_bin = dir.join("rootfs/www/cgi-bin");
+    for path in [&bin, &cgi_bin, &dir.join("rootfs/etc"), &dir.join("rootfs/tmp")] {
+        std::fs::create_dir_all(path)?;
     }
-    std::fs::write(folder.join("Dockerfile"), DOCKERFILE)?;
-    std::fs::write(folder.join("rootfs/etc/passwd"), "root:x:0:0:root:/:/bin/sh\n")?;
-    std::fs::write(folder.join("rootfs/www/index.html"), "it works\n")?;
+    std::fs::write(dir.join("Dockerfile"), DOCKERFILE)?;
+    std::fs::write(dir.join("rootfs/etc/passwd"), "root:x:0:0:root:/:/bin/sh\n")?;
+    std::fs::write(dir.join("rootfs/www/index.html"), "it works\n")?;
     let script = cgi_bin.join("hello");
     std::fs::write(&script, CGI)?;
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))?;
@@ -67,5 +67,5 @@ fn busybox() -> Result<PathBuf> {
         .chain(["/bin".into(), "/usr/bin".into()])
         .map(|dir| dir.join("busybox"))
         .find(|file| file.is_file())
-        .context("no busybox: deploy/install-deps.sh installs it (package busybox-static)")
+        .context("busybox not found; run deploy/install-deps.sh (package busybox-static)")
 }

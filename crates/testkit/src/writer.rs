@@ -1,4 +1,5 @@
-//! Writers that remember what was acknowledged, so that it can be asked for later.
+//! Background writers that record which writes were acknowledged, so that a test can verify
+//! afterwards that none was lost.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 /// Label on every object that writers make.
 const LABEL: &str = "quorate.dev/written-by";
 
-/// Pause between two writes of one writer: writing must not starve what it watches.
-const PAUSE: Duration = Duration::from_millis(5);
+/// Interval between the writes of one writer, so that writers do not starve the cluster.
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A ConfigMap in namespace `default`.
 #[must_use]
@@ -76,7 +77,7 @@ impl Writers {
                     count += 1;
                     let name = format!("{label}-{number}-{count}");
                     write(&client, &label, name, &journal).await;
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(WRITE_INTERVAL).await;
                 }
             });
         }
@@ -171,9 +172,9 @@ pub async fn check(client: &Client, label: &str, journal: &Journal) -> Result<()
     }
     for name in found.keys() {
         let refused = journal.refused.get(name);
-        ensure!(refused.is_none(), "{name} is there, but was refused: {refused:?}");
+        ensure!(refused.is_none(), "{name} exists, but its creation was rejected: {refused:?}");
         let known = journal.acknowledged.contains_key(name) || journal.unknown.contains_key(name);
-        ensure!(known, "{name} is there, but nobody wrote it");
+        ensure!(known, "{name} exists, but no writer created it");
     }
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Following the leader: whose assignments and list of masters the agent accepts.
+//! Leader tracking: decides from which master (control-plane replica) the agent accepts pod
+//! assignments and the list of masters.
 
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
@@ -6,7 +7,7 @@ use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use super::Agent;
-use crate::fence::Rejection;
+use crate::assignments::fence::Rejection;
 use crate::session::LOG_INTERVAL;
 
 const REMEDY: &str = "stop that master if it was started on an empty or old disk; if its state is \
@@ -47,8 +48,8 @@ impl Agent {
         });
     }
 
-    /// So that a new leader need not send what the node has already.
-    pub(super) fn tell_holding(&mut self, session: u64, term: u64) {
+    /// Reports the cached objects, so that a new leader need not resend them.
+    pub(super) fn report_held_objects(&mut self, session: u64, term: u64) {
         let Some(session) = self.up.get_mut(&session) else { return };
         // A leader that hears nothing sends everything: so it is with too much to tell, or with a
         // full queue.
@@ -77,13 +78,13 @@ impl Agent {
             self.lose_leader();
             self.leader = Some(session);
             let url = self.up.get(&session).map_or("", |s| s.url.as_str());
-            info!(term, url, "taking assignments from the leader");
+            info!(term, url, "accepted assignments from a new leader");
             self.choose_channel();
             self.adopt_masters();
             self.machine_id.record_admitted();
         }
         self.dirty.notify_one();
-        self.spread(&change);
+        self.apply_change(&change);
         if complete {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             for pod in pods {
@@ -91,7 +92,7 @@ impl Agent {
                     self.outbox.compare(uid, pod.status.as_ref());
                 }
             }
-            self.look_for_orphans();
+            self.scan_for_orphans();
         }
     }
 
@@ -109,7 +110,7 @@ impl Agent {
         let Some(up) = self.up.get_mut(&session) else { return };
         up.in_sync = false;
         if let Rejection::OldTerm { term, newest } = rejection {
-            warn!(term, newest, "refused assignments of a leader of an older term");
+            warn!(term, newest, "rejected assignments from a leader with a stale term");
             return;
         }
         let url = up.url.clone();

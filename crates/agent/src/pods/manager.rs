@@ -1,4 +1,5 @@
-//! The set of workers: one for each pod that is assigned or of which something is left.
+//! Pod worker manager: runs one worker for each pod that is assigned to the node, or that has left
+//! containers or files behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,10 +9,11 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{Id, JoinSet};
 use tracing::{Instrument as _, error, info, info_span};
 
+use super::context::Context;
 use super::resolve::pod_ref;
-use super::worker::{Context, Desired, Worker};
-use crate::identity;
-use crate::runtime::{PodRef, Record};
+use super::worker::{Desired, Worker};
+use crate::data_dir;
+use crate::runtime::{ContainerInfo, PodRef};
 
 struct Handle {
     pod: PodRef,
@@ -44,7 +46,7 @@ impl Manager {
         }
         for (uid, handle) in &self.workers {
             if !assigned.contains(uid) && !matches!(*handle.desired.borrow(), Desired::Removed) {
-                info!(pod = %handle.pod, "no longer assigned");
+                info!(pod = %handle.pod, "pod unassigned from this node");
                 handle.desired.send_replace(Desired::Removed);
             }
         }
@@ -52,21 +54,21 @@ impl Manager {
 
     /// Removes containers and files of pods that are not assigned. Only to be called with what a ready
     /// leader said in full: what masters that are away would say is not known.
-    pub fn remove_orphans(&mut self, records: &[Record]) {
+    pub fn remove_orphans(&mut self, records: &[ContainerInfo]) {
         for record in records {
             if !self.workers.contains_key(&record.pod.uid) {
-                info!(pod = %record.pod, uid = record.pod.uid, "found containers of no pod");
+                info!(pod = %record.pod, uid = record.pod.uid, "found orphaned containers");
                 self.want(record.pod.clone(), Desired::Removed);
             }
         }
         // An agent may have ended between the containers of a pod and its files.
-        let folder = self.context.data_dir.as_ref().map(|folder| folder.join(identity::PODS));
+        let folder = self.context.data_dir.as_ref().map(|folder| folder.join(data_dir::PODS_DIR));
         let left = folder.and_then(|folder| std::fs::read_dir(folder).ok());
         let uids =
             left.into_iter().flatten().flatten().map(|entry| entry.file_name().into_string());
         for uid in uids.flatten() {
             if !self.workers.contains_key(&uid) {
-                info!(uid, "found files of no pod");
+                info!(uid, "found orphaned pod directory");
                 let pod = PodRef { namespace: String::new(), name: uid.clone(), uid };
                 self.want(pod, Desired::Removed);
             }
@@ -113,7 +115,7 @@ impl Manager {
         let (id, died) = match self.tasks.join_next_with_id().await {
             Some(Ok((id, ()))) => (id, false),
             Some(Err(failure)) => {
-                error!(error = %failure, "a pod worker died; starting it again");
+                error!(error = %failure, "pod worker crashed; restarting it");
                 (failure.id(), true)
             }
             None => return std::future::pending().await,

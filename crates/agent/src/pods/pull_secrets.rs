@@ -1,5 +1,5 @@
-//! As whom images are pulled: what the Secrets in a pod's `imagePullSecrets` say of an image's
-//! registry. Pure.
+//! Image pull credentials: selects the entries of a pod's `imagePullSecrets` that match an image's
+//! registry. No I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Pod, Secret};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::env::Lookup;
+use crate::assignments::lookup::Lookup;
 use crate::runtime::Credentials;
 use crate::runtime::docker::spec::{HUB, split_reference};
 

@@ -1,4 +1,5 @@
-//! The steps of a pod's worker: sandbox and containers, their beginnings and their ends.
+//! Sync step execution for a pod worker: creates the sandbox, pulls images, and starts, stops and
+//! removes containers, including their lifecycle hooks.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -10,37 +11,27 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use quorate_objects::pod::controller_of;
 use tracing::warn;
 
-use super::env::{Lookup as _, NodeValues};
+use super::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, StepError};
+use super::env::NodeValues;
 use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
-use super::resolve::{self, Making, Volumes};
-use super::worker::{CONFIG_ERROR, Context, NO_NETWORK, Network, WAITING};
-use super::{access, claims, probe, pull_secrets};
+use super::resolve::{self, CreateParams, VolumeInputs};
+use super::volumes::{claims, service_account};
+use super::{probe, pull_secrets};
 use crate::assignments::SharedLookup;
-use crate::dns;
+use crate::assignments::lookup::Lookup as _;
+use crate::network::bridge::NetworkState;
+use crate::network::dns;
 use crate::runtime::{
-    ContainerSpec, ImageError, PidNamespace, PullPolicy, Record, Role, RunState, RuntimeError,
+    ContainerInfo, ContainerSpec, ImageError, PidNamespace, PullPolicy, Role, RunState,
+    RuntimeError,
 };
 
-/// Why a step failed.
-pub enum StepError {
-    /// A fault of the runtime, not of the pod.
-    Runtime(RuntimeError),
-    /// The pod's status tells it.
-    Failed { reason: &'static str, message: String },
-}
+/// Minimum grace period left after a preStop hook or after stopping other containers.
+pub const MIN_GRACE: Duration = Duration::from_secs(2);
 
-impl From<RuntimeError> for StepError {
-    fn from(error: RuntimeError) -> Self {
-        Self::Runtime(error)
-    }
-}
-
-/// What is left of the grace, after a preStop hook or the stop of others, is at least this long.
-pub const LEAST_GRACE: Duration = Duration::from_secs(2);
-
-/// Why containers that a probe has condemned are stopped, by their ids.
-pub type Condemned = HashMap<String, String>;
+/// Failure messages of containers that failed a liveness or startup probe, by container id.
+pub type FailedProbes = HashMap<String, String>;
 
 /// Stops containers at once, each after its preStop hook, which has the same grace.
 ///
@@ -49,10 +40,10 @@ pub type Condemned = HashMap<String, String>;
 pub async fn stop_all(
     context: &Context,
     pod: Option<&Pod>,
-    records: &[Record],
+    records: &[ContainerInfo],
     ids: &[String],
     grace: Duration,
-    why: &Condemned,
+    why: &FailedProbes,
 ) -> Result<(), RuntimeError> {
     let stops = ids.iter().map(|id| Box::pin(stop_one(context, pod, records, id, grace, why)));
     join_all(stops).await.into_iter().collect()
@@ -61,10 +52,10 @@ pub async fn stop_all(
 async fn stop_one(
     context: &Context,
     pod: Option<&Pod>,
-    records: &[Record],
+    records: &[ContainerInfo],
     id: &str,
     mut grace: Duration,
-    why: &Condemned,
+    why: &FailedProbes,
 ) -> Result<(), RuntimeError> {
     let begun = tokio::time::Instant::now();
     let record = records.iter().find(|record| record.id == *id);
@@ -87,14 +78,14 @@ async fn stop_one(
         let failed = |text: String| {
             let part = Some((record.role, record.container.as_str()));
             events.warning(part, "FailedPreStopHook", text.clone());
-            warn!(pod = %record.pod, text, "a preStop hook failed");
+            warn!(pod = %record.pod, error = text, "preStop hook failed");
         };
         match tokio::time::timeout(grace, probe::hook(&target, &hook)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => failed(error),
-            Err(_) => failed("it took all of the grace period".to_owned()),
+            Err(_) => failed("preStop hook did not finish within the grace period".to_owned()),
         }
-        grace = grace.saturating_sub(begun.elapsed()).max(LEAST_GRACE);
+        grace = grace.saturating_sub(begun.elapsed()).max(MIN_GRACE);
     }
     context.runtime.stop(id, grace).await
 }
@@ -102,8 +93,8 @@ async fn stop_one(
 fn target(
     context: &Context,
     container: Container,
-    record: &Record,
-    records: &[Record],
+    record: &ContainerInfo,
+    records: &[ContainerInfo],
 ) -> probe::Target {
     probe::Target {
         runtime: context.runtime.clone(),
@@ -113,9 +104,9 @@ fn target(
     }
 }
 
-/// May the pod have been replaced while the node was away, where two would be one too many? A
-/// StatefulSet has one pod of each name, and what a pod of a Job does is to be done once.
-pub fn is_doubtful(context: &Context, pod: &Pod) -> bool {
+/// Whether the pod may have been replaced while the node was unreachable, and must not run twice: a
+/// StatefulSet has one pod per name, and a Job's work must be done once.
+pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
     let owner = controller_of(&pod.metadata).map(|owner| owner.kind.as_str());
     matches!(owner, Some("StatefulSet" | "Job")) && !context.objects.read().is_confirmed()
 }
@@ -124,19 +115,19 @@ pub fn is_doubtful(context: &Context, pod: &Pod) -> bool {
 ///
 /// # Errors
 /// Why it cannot be taken now.
-pub async fn take(
+pub async fn execute(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
     told: Option<&PodStatus>,
-    records: &[Record],
+    records: &[ContainerInfo],
     step: &Step,
-    condemned: &Condemned,
+    failed_probes: &FailedProbes,
 ) -> Result<(), StepError> {
     match step {
         Step::Idle | Step::Gone => Ok(()),
         Step::Stop(ids) => {
             let grace = Duration::from_secs(u64::from(resolve::grace(pod)));
-            Ok(stop_all(context, Some(pod), records, ids, grace, condemned).await?)
+            Ok(stop_all(context, Some(pod), records, ids, grace, failed_probes).await?)
         }
         Step::Remove(ids) => {
             for id in ids {
@@ -146,8 +137,9 @@ pub async fn take(
         }
         Step::StartSandbox { attempt } => start_sandbox(context, pod, told, *attempt).await,
         Step::Start { role, name, attempt, failures, sandbox } => {
-            let making = Making { role: *role, attempt: *attempt, failures: *failures, sandbox };
-            start_container(context, pod, records, name, making).await
+            let params =
+                CreateParams { role: *role, attempt: *attempt, failures: *failures, sandbox };
+            start_container(context, pod, records, name, params).await
         }
     }
 }
@@ -169,10 +161,10 @@ async fn start_sandbox(
     let failed = |message| StepError::Failed { reason: "CreatePodSandboxError", message };
     let server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let mut spec = resolve::sandbox(pod, attempt, context.node_address, server);
-    if let Network::Waiting(why) = context.network.borrow().clone()
+    if let NetworkState::NotReady(why) = context.network.borrow().clone()
         && !spec.host_network
     {
-        return Err(StepError::Failed { reason: NO_NETWORK, message: why });
+        return Err(StepError::Failed { reason: NETWORK_NOT_READY, message: why });
     }
     if !spec.host_network {
         spec.address = address(context, told);
@@ -189,13 +181,15 @@ async fn start_sandbox(
 ///
 /// # Errors
 /// When there are none yet: they, and what goes with them, come by themselves.
-async fn tokens(context: &Context, pod: &Pod) -> Result<access::Files, StepError> {
-    let Some(folder) = &context.data_dir else { return Ok(access::Files::default()) };
-    let waiting = |message| StepError::Failed { reason: WAITING, message };
+async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFiles, StepError> {
+    let Some(folder) = &context.data_dir else { return Ok(service_account::TokenFiles::default()) };
+    let waiting = |message| StepError::Failed { reason: CONTAINER_CREATING, message };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let lookup = SharedLookup(context.objects.clone());
-    if access::is_completed(pod) && lookup.config_map(namespace, access::ROOT_CA).is_none() {
-        return Err(waiting(format!("configmap \"{}\" not found", access::ROOT_CA)));
+    if service_account::is_completed(pod)
+        && lookup.config_map(namespace, service_account::ROOT_CA).is_none()
+    {
+        return Err(waiting(format!("configmap \"{}\" not found", service_account::ROOT_CA)));
     }
     let tokens = context.tokens.of_pod(folder, pod).await;
     match tokens.values().find_map(|token| token.as_ref().err()) {
@@ -254,48 +248,50 @@ pub fn node_values(context: &Context, status: Option<&PodStatus>) -> NodeValues 
 async fn start_container(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
-    records: &[Record],
+    records: &[ContainerInfo],
     name: &str,
-    making: Making<'_>,
+    params: CreateParams<'_>,
 ) -> Result<(), StepError> {
     // A node that keeps nothing has no volumes.
-    let pod = &if context.data_dir.is_some() { access::complete(pod) } else { Arc::clone(pod) };
-    let Some(container) = find_container(pod, making.role, name) else { return Ok(()) };
+    let pod =
+        &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
+    let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
     let events = Recorder::new(context, resolve::pod_ref(pod));
-    ensure_image(context, pod, &container, making.role, &events).await?;
+    ensure_image(context, pod, &container, params.role, &events).await?;
     let mut image_user = String::new();
     if resolve::leaves_user_to_image(pod, &container) {
         let image = container.image.as_deref().unwrap_or_default();
         image_user = context.runtime.image(image).await?.unwrap_or_default().user;
     }
     let first = records.iter().all(|record| record.role == Role::Sandbox);
-    let claimed = claims::places(context, pod, first).await?;
+    let claimed = claims::mount_sources(context, pod, first).await?;
     let tokens = tokens(context, pod).await?;
     let mut values = node_values(context, None);
-    let sandbox = records.iter().find(|r| r.id == making.sandbox && r.state == RunState::Running);
+    let sandbox = records.iter().find(|r| r.id == params.sandbox && r.state == RunState::Running);
     values.pod_ip = sandbox
         .and_then(|r| r.ip)
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
     let begun = container.clone();
     let target_container = ephemeral_target(pod, &container.name);
     let (shared, pod) = (context.clone(), pod.clone());
-    let (role, attempt, failures) = (making.role, making.attempt, making.failures);
-    let sandbox = making.sandbox.to_owned();
+    let (role, attempt, failures) = (params.role, params.attempt, params.failures);
+    let sandbox = params.sandbox.to_owned();
     // Volumes are written here: the disk may be slow.
     let resolved = tokio::task::spawn_blocking(move || {
         let lookup = SharedLookup(shared.objects.clone());
-        let making = Making { role, attempt, failures, sandbox: &sandbox };
-        let volumes = shared.data_dir.as_deref().map(|folder| Volumes { folder, claimed, tokens });
-        resolve::container(volumes, &pod, &container, &making, &lookup, &values, &image_user)
+        let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
+        let volumes =
+            shared.data_dir.as_deref().map(|folder| VolumeInputs { folder, claimed, tokens });
+        resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)
     });
     let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
     let mut spec = resolved
         .await
-        .map_err(|e| config_error(format!("cannot prepare the container: {e}")))?
+        .map_err(|e| config_error(format!("failed to prepare the container: {e}")))?
         .map_err(config_error)?;
     if let Some(name) = target_container.filter(|_| role == Role::Ephemeral) {
         let running = newest(records, Role::App, &name).filter(|r| r.state == RunState::Running);
-        let missing = || config_error(format!("container \"{name}\" does not run"));
+        let missing = || config_error(format!("target container \"{name}\" is not running"));
         spec.pid = PidNamespace::Of(running.ok_or_else(missing)?.id.clone());
     }
     let part = Some((role, spec.name.as_str()));

@@ -1,16 +1,17 @@
-//! Containers that only pretend to run: for tests of clusters of any size. Annotations of the
-//! pod say what its containers do (times are in seconds and may have fractions):
+//! Simulated container runtime for hollow nodes, used to test clusters of any size. No process
+//! runs; pod annotations control how containers behave (times are in seconds and may be
+//! fractional):
 //!
 //! | annotation | meaning |
 //! |---|---|
-//! | `quorate.dev/hollow-start-seconds` | from the start of a container until it runs |
-//! | `quorate.dev/hollow-ready-after` | from then until it is ready |
-//! | `quorate.dev/hollow-run-seconds` | it runs for so long; without it, until it is stopped |
-//! | `quorate.dev/hollow-exit-code` | with which it ends by itself; 0 without |
-//! | `quorate.dev/hollow-stop-seconds` | it takes so long to stop |
-//! | `quorate.dev/hollow-cpu`, `-memory` | what each container uses, as quantities |
+//! | `quorate.dev/hollow-start-seconds` | delay from container start to Running |
+//! | `quorate.dev/hollow-ready-after` | delay from Running to ready |
+//! | `quorate.dev/hollow-run-seconds` | run time before it exits; default: until stopped |
+//! | `quorate.dev/hollow-exit-code` | exit code when it exits on its own; default: 0 |
+//! | `quorate.dev/hollow-stop-seconds` | time it takes to stop |
+//! | `quorate.dev/hollow-cpu`, `-memory` | reported usage of each container, as quantities |
 //!
-//! Init containers end at once, and well.
+//! Init containers exit immediately with code 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -28,9 +29,9 @@ use quorate_objects::quantity::Quantity;
 use tokio::sync::Notify;
 
 use super::{
-    Attached, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io, LogQuery, PodRef,
-    Process, Record, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec,
-    VolumeSpec,
+    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
+    LogQuery, PodRef, Process, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample,
+    SandboxSpec, VolumeSpec,
 };
 
 const PREFIX: &str = "quorate.dev/hollow-";
@@ -93,7 +94,7 @@ impl Behaviour {
 
 /// One container, or a sandbox.
 struct Container {
-    record: Record,
+    record: ContainerInfo,
     runs_at: Timestamp,
     ready_at: Timestamp,
     ends_at: Option<Timestamp>,
@@ -101,7 +102,7 @@ struct Container {
 
 impl Container {
     /// As it is at this time.
-    fn at(&self, now: Timestamp, exit_code: i32) -> Record {
+    fn at(&self, now: Timestamp, exit_code: i32) -> ContainerInfo {
         let mut record = self.record.clone();
         if record.state == RunState::Exited {
             return record;
@@ -196,8 +197,8 @@ impl Engine {
     }
 }
 
-fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> Record {
-    Record {
+fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> ContainerInfo {
+    ContainerInfo {
         // The uid makes it unique in the cluster, and finds the pod.
         id: format!("{}/{}/{name}/{attempt}", pod.uid, role.as_str()),
         pod: pod.clone(),
@@ -222,7 +223,7 @@ fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> Record {
 }
 
 fn nothing_runs<T>() -> Result<T, RuntimeError> {
-    Err(RuntimeError::Failed("nothing really runs on a hollow node".into()))
+    Err(RuntimeError::Failed("not supported on a hollow node: its containers are simulated".into()))
 }
 
 #[async_trait]
@@ -239,10 +240,10 @@ impl Runtime for Hollow {
         Ok(())
     }
 
-    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<Record>, RuntimeError> {
+    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
         let now = quorate_objects::time::timestamp();
         let state = self.0.state.lock();
-        let of = |pod: &Pod| -> Vec<Record> {
+        let of = |pod: &Pod| -> Vec<ContainerInfo> {
             pod.containers.iter().map(|c| c.at(now, pod.behaviour.exit_code)).collect()
         };
         Ok(match pod_uid {
@@ -273,7 +274,7 @@ impl Runtime for Hollow {
         let behaviour =
             self.0.state.lock().pods.get(&spec.pod.uid).map(|pod| pod.behaviour.clone());
         let behaviour = behaviour.unwrap_or_default();
-        let record = Record {
+        let record = ContainerInfo {
             failures: spec.failures,
             sandbox: spec.sandbox.clone(),
             grace: spec.grace,
@@ -339,7 +340,7 @@ impl Runtime for Hollow {
         id: &str,
         _query: &LogQuery,
     ) -> Result<BoxStream<'static, Result<Bytes, RuntimeError>>, RuntimeError> {
-        let text = format!("hollow container {id}: nothing really runs here\n");
+        let text = format!("hollow container {id}: simulated, no process is running\n");
         Ok(futures::stream::iter([Ok(Bytes::from(text))]).boxed())
     }
 

@@ -1,4 +1,4 @@
-//! What gRPC's methods need, as far as their path tells.
+//! Authorization rules for gRPC methods, as far as the method path alone decides them.
 
 use super::Attributes;
 
@@ -20,7 +20,7 @@ fn of(verb: &str, resource: &str) -> Attributes {
 }
 
 /// What a caller of this method must be allowed to do; `None`: nothing beyond being known, or it
-/// is checked where the object is known (`objects.rs`, `nodes/`, `etcd/`).
+/// is checked where the object is known (`grpc/objects.rs`, `nodes/`, `etcd/`).
 pub(crate) fn wanted(path: &str) -> Option<Attributes> {
     let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     match (service, path) {

@@ -1,22 +1,23 @@
-//! Who a caller is, and what it may do.
+//! Authentication and authorization.
 //!
 //! ```text
 //!  certificate ─┐
-//!  bearer token ┼─ authenticate ─▶ User ─▶ authorize ─▶ yes, or 403 in Kubernetes' words
-//!  impersonation┘   (gate.rs)               ├ system:masters: everything
-//!                                           ├ node.rs: what a node's agent needs
-//!                                           └ rbac.rs: roles and bindings, from the cache
+//!  bearer token ┼─ authenticate ─▶ User ─▶ authorize ─▶ allowed, or Kubernetes' 403 message
+//!  impersonation┘                           ├ system:masters: everything
+//!                                           ├ node.rs: node authorizer
+//!                                           └ rbac.rs: roles and bindings
 //! ```
 //!
-//! Everything is answered from the registry's cache, so that no request waits for it and a master
-//! without a quorum still knows its users; only who writes roles and bindings waits until it is up to
-//! date. A master that has not caught up since its start refuses nobody for good. Without TLS
-//! (loopback only) everybody is an admin.
+//! Decisions use the watch cache, so they never block and keep working without a quorum. Only
+//! writes of roles and bindings wait for the cache to be current. Until its first sync after
+//! startup, a master returns 503 instead of a denial. Without TLS (loopback only) every caller is
+//! an administrator.
 
 mod escalation;
 mod grpc;
 mod impersonate;
 mod node;
+mod peer;
 mod rbac;
 mod review;
 mod token;
@@ -31,19 +32,18 @@ use quorate_objects::{Kind, kinds};
 use quorate_pki::Subject;
 use quorate_registry::{Admission, Consistency, Registry, RegistryError};
 
-use crate::connections::Peer;
-
 pub(crate) use grpc::GROUP;
+pub(crate) use peer::Peer;
 pub(crate) use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
 pub(crate) use review::Review;
 pub use token::secret_token;
-pub(crate) use token::{Issued, TokenError, Wanted, account_of};
+pub(crate) use token::{IssuedToken, TokenError, TokenRequest, account_of};
 
 /// Names of service accounts: `system:serviceaccount:NAMESPACE:NAME`.
 pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 const AUTHENTICATED: &str = "system:authenticated";
-/// Pause between questions for what is new, while nobody answers them.
-const RETRY: Duration = Duration::from_millis(500);
+/// Delay between attempts at the initial cache sync.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Somebody who has shown who they are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -95,18 +95,18 @@ pub(crate) struct Caller {
     /// For whom it counts.
     pub user: Arc<User>,
     /// Who acts as that user, when it is somebody else.
-    behind: Option<Arc<User>>,
+    impersonator: Option<Arc<User>>,
 }
 
 impl Caller {
     /// Who has shown who they are.
-    pub(crate) fn shown(&self) -> &User {
-        self.behind.as_ref().unwrap_or(&self.user)
+    pub(crate) fn authenticated_user(&self) -> &User {
+        self.impersonator.as_ref().unwrap_or(&self.user)
     }
 
     /// The name that they have taken on instead of their own.
     pub(crate) fn acting_as(&self) -> Option<&str> {
-        self.behind.as_ref().map(|_| self.user.name.as_str())
+        self.impersonator.as_ref().map(|_| self.user.name.as_str())
     }
 }
 
@@ -150,9 +150,9 @@ impl Attributes {
     }
 }
 
-/// The namespace in which a request for an object is judged. A namespace is in itself, as in
-/// Kubernetes: whoever has a role there may see it.
-pub(crate) fn judged_in<'a>(
+/// The namespace in which a request is authorized. As in Kubernetes, a Namespace counts as being in
+/// itself, so a role there can grant access to it.
+pub(crate) fn authorization_namespace<'a>(
     group: &str,
     resource: &str,
     namespace: &'a str,
@@ -203,10 +203,10 @@ impl Auth {
         headers: &HeaderMap,
     ) -> Result<Caller, String> {
         match impersonate::wanted(headers)? {
-            None => Ok(Caller { user, behind: None }),
+            None => Ok(Caller { user, impersonator: None }),
             Some(other) => {
                 impersonate::needs(&other).iter().try_for_each(|need| self.require(&user, need))?;
-                Ok(Caller { user: Arc::new(other.complete()), behind: Some(user) })
+                Ok(Caller { user: Arc::new(other.complete()), impersonator: Some(user) })
             }
         }
     }
@@ -214,9 +214,9 @@ impl Auth {
     /// Waits until the cache has all that there was when this was called, also while nobody can say
     /// what that is.
     pub(crate) async fn catch_up(&self) {
-        while let Err(error) = self.registry.freshen(Consistency::Linearizable).await {
-            tracing::debug!(%error, "roles and accounts may be old");
-            tokio::time::sleep(RETRY).await;
+        while let Err(error) = self.registry.sync_cache(Consistency::Linearizable).await {
+            tracing::debug!(%error, "failed to sync RBAC and service account cache; retrying");
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         self.caught_up.store(true, Ordering::Relaxed);
     }
@@ -252,7 +252,11 @@ impl Auth {
     ///
     /// # Errors
     /// When the account or the pod is not there, or is not the caller's to ask for.
-    pub(crate) async fn issue(&self, user: &User, wanted: &Wanted) -> Result<Issued, TokenError> {
+    pub(crate) async fn issue(
+        &self,
+        user: &User,
+        wanted: &TokenRequest,
+    ) -> Result<IssuedToken, TokenError> {
         self.tokens.issue(wanted, user.node().filter(|_| user.is_agent())).await
     }
 
@@ -283,7 +287,7 @@ impl Auth {
             return Ok(None);
         }
         // Another master may have written a binding's role a moment ago.
-        self.registry.freshen(Consistency::Linearizable).await?;
+        self.registry.sync_cache(Consistency::Linearizable).await?;
         let (auth, user) = (Arc::clone(self), Arc::clone(user));
         Ok(Some(Admission::new(move |new| escalation::check(&auth, &user, new))))
     }

@@ -1,16 +1,16 @@
-//! What the agent of a node may do: read what its pods need, and nothing of others' secrets. Its
-//! statuses come over its session, which is the node's own.
+//! Node authorizer: a node's agent may read what its pods need, and no other Secrets or ConfigMaps.
+//! It needs no permission to write status, which it reports over its own session.
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use quorate_objects::kinds;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, ObjectKey, Registry};
 
 use super::Attributes;
-use crate::nodes::references;
+use crate::pod_references::references;
 
-const READ: &[&str] = &["get", "list", "watch"];
-/// What every agent may read: services and their endpoints, for its proxy; nodes; classes.
-const SHARED: &[(&str, &str)] = &[
+const READ_VERBS: &[&str] = &["get", "list", "watch"];
+/// Resources that every agent may read, such as Services and EndpointSlices for its proxy.
+const READABLE_BY_ALL_NODES: &[(&str, &str)] = &[
     ("", "services"),
     ("", "nodes"),
     ("", "namespaces"),
@@ -22,8 +22,11 @@ const SHARED: &[(&str, &str)] = &[
 
 pub(crate) fn allows(registry: &Registry, node: &str, wanted: &Attributes) -> bool {
     let Attributes { verb, group, resource, subresource, name, .. } = wanted;
-    let read = READ.contains(&verb.as_str());
-    if read && subresource.is_empty() && SHARED.contains(&(group.as_str(), resource.as_str())) {
+    let read = READ_VERBS.contains(&verb.as_str());
+    if read
+        && subresource.is_empty()
+        && READABLE_BY_ALL_NODES.contains(&(group.as_str(), resource.as_str()))
+    {
         return true;
     }
     match (group.as_str(), resource.as_str(), subresource.as_str()) {

@@ -1,4 +1,5 @@
-//! Bearer tokens: of service accounts (JWTs that the cluster signs) and for joining.
+//! Bearer tokens: issues and verifies service account tokens (JWTs signed by the cluster), and
+//! verifies join tokens (Kubernetes bootstrap tokens).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -28,8 +29,8 @@ const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
 /// Seconds by which clocks of masters may differ.
 const LEEWAY: i64 = 5;
-/// Verified tokens that are remembered: so many workloads use the API at once.
-const MAX_KNOWN: usize = 4096;
+/// Size of the cache of verified tokens: the number of workloads expected to use the API at once.
+const MAX_CACHED_TOKENS: usize = 4096;
 /// Where the key is kept: the same for all masters, and replicated like everything else.
 const KEY_NAMESPACE: &str = "kube-system";
 const KEY_SECRET: &str = "service-account-key";
@@ -46,7 +47,7 @@ pub(crate) enum TokenError {
     Request { field: &'static str, value: String, message: String },
     #[error(transparent)]
     Registry(#[from] RegistryError),
-    #[error("the key of service accounts is broken: {0}")]
+    #[error("service account signing key error: {0}")]
     Key(String),
 }
 
@@ -98,9 +99,9 @@ impl Reference {
     }
 }
 
-/// A request for a token.
+/// A request for a service account token.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct TokenRequest {
     pub namespace: String,
     pub account: String,
     pub audiences: Vec<String>,
@@ -111,9 +112,9 @@ pub(crate) struct Wanted {
     pub secret: Option<(String, String)>,
 }
 
-/// A token, and when it is over.
+/// A token and its expiry.
 #[derive(Clone, Debug)]
-pub(crate) struct Issued {
+pub(crate) struct IssuedToken {
     pub token: String,
     pub expires: Timestamp,
     pub audiences: Vec<String>,
@@ -158,12 +159,12 @@ pub fn secret_token(
     move |secret, account| {
         let tokens = Arc::clone(&tokens);
         Box::pin(async move {
-            let wanted = Wanted {
+            let wanted = TokenRequest {
                 namespace: secret.namespace().to_owned(),
                 account,
                 seconds: Some(MAX_SECONDS),
                 secret: Some((secret.name().to_owned(), secret.uid().to_owned())),
-                ..Wanted::default()
+                ..TokenRequest::default()
             };
             match tokens.issue(&wanted, None).await {
                 Ok(issued) => Ok(issued.token),
@@ -206,7 +207,7 @@ impl Tokens {
         let fitting = claims.aud.iter().filter(|aud| audiences.contains(aud));
         let fitting: Vec<String> = fitting.cloned().collect();
         if fitting.is_empty() {
-            return Err(invalid("it is for somebody else"));
+            return Err(invalid("audience does not match"));
         }
         Ok((self.bound_user(&claims)?, fitting))
     }
@@ -214,7 +215,9 @@ impl Tokens {
     /// What a token with a good signature says. Whether that still holds is not looked at: the
     /// answer is kept, because the same token comes with each request of its owner.
     fn verified(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
-        let keys = self.stored_keys()?.ok_or_else(|| invalid("no token was ever given out"))?;
+        let keys = self
+            .stored_keys()?
+            .ok_or_else(|| invalid("no signing key exists, so no token has been issued"))?;
         let digest = Digest::of(token);
         if let Some(claims) = keys.known.lock().get(&digest) {
             return Ok(Arc::clone(claims));
@@ -227,7 +230,7 @@ impl Tokens {
             .map_err(|error| invalid(error.to_string()))?;
         let claims = Arc::new(data.claims);
         let mut known = keys.known.lock();
-        if known.len() >= MAX_KNOWN {
+        if known.len() >= MAX_CACHED_TOKENS {
             known.clear();
         }
         known.insert(digest, Arc::clone(&claims));
@@ -242,13 +245,13 @@ impl Tokens {
             found.is_some_and(|object| object.uid() == reference.uid)
         };
         if !same(&kinds::SERVICE_ACCOUNT, account) {
-            return Err(invalid("its service account is gone"));
+            return Err(invalid("its service account no longer exists"));
         }
         if pod.as_ref().is_some_and(|pod| !same(&kinds::POD, pod)) {
-            return Err(invalid("its pod is gone"));
+            return Err(invalid("its pod no longer exists"));
         }
         if secret.as_ref().is_some_and(|secret| !same(&kinds::SECRET, secret)) {
-            return Err(invalid("its Secret is gone"));
+            return Err(invalid("its Secret no longer exists"));
         }
         let mut user = User {
             name: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{}", account.name),
@@ -277,7 +280,7 @@ impl Tokens {
                 && known.authenticates
                 && !secret.is_empty()
                 && same_secret(&known.secret, secret)
-                && !known.is_over(quorate_objects::time::timestamp())
+                && !known.is_expired(quorate_objects::time::timestamp())
         };
         let known = BootstrapToken::of(&stored).filter(counts).ok_or_else(unknown)?;
         let groups = [bootstrap_token::GROUP.to_owned()].into_iter().chain(known.groups);
@@ -288,9 +291,9 @@ impl Tokens {
     /// Makes a token; for the agent of `node`, when that is given.
     pub(super) async fn issue(
         &self,
-        wanted: &Wanted,
+        wanted: &TokenRequest,
         node: Option<&str>,
-    ) -> Result<Issued, TokenError> {
+    ) -> Result<IssuedToken, TokenError> {
         let seconds = wanted.seconds.unwrap_or(DEFAULT_SECONDS);
         let wrong = |message: &str| TokenError::Request {
             field: "spec.expirationSeconds",
@@ -340,13 +343,13 @@ impl Tokens {
             .map_err(|error| TokenError::Key(error.to_string()))?;
         let expires = Timestamp::from_second(claims.exp)
             .map_err(|error| TokenError::Key(error.to_string()))?;
-        Ok(Issued { token, expires, audiences, seconds })
+        Ok(IssuedToken { token, expires, audiences, seconds })
     }
 
     /// The pod with which a token is to end.
     async fn pod(
         &self,
-        wanted: &Wanted,
+        wanted: &TokenRequest,
         node: Option<&str>,
     ) -> Result<Option<Reference>, TokenError> {
         let Some((name, uid)) = &wanted.pod else {
@@ -395,7 +398,7 @@ impl Tokens {
         }
         let secret = object.typed::<Secret>()?;
         let der = secret.data.as_ref().and_then(|data| data.get(KEY_FIELD));
-        let der = der.ok_or_else(|| TokenError::Key(format!("it has no {KEY_FIELD}")))?;
+        let der = der.ok_or_else(|| TokenError::Key(format!("the Secret has no {KEY_FIELD}")))?;
         let random = SystemRandom::new();
         let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &der.0, &random)
             .map_err(|error| TokenError::Key(error.to_string()))?;
@@ -416,7 +419,7 @@ impl Tokens {
         }
         let der =
             EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())
-                .map_err(|_| TokenError::Key("no key could be made".into()))?;
+                .map_err(|_| TokenError::Key("failed to generate a key".into()))?;
         let data = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, der.as_ref());
         let secret = json!({
             "apiVersion": "v1", "kind": "Secret", "type": "quorate.dev/service-account-key",
@@ -441,7 +444,7 @@ pub(crate) fn account_of(pod: &Object) -> Result<String, RegistryError> {
     Ok(account.unwrap_or_else(|| DEFAULT_SERVICE_ACCOUNT.to_owned()))
 }
 
-fn forbidden(wanted: &Wanted, text: &str) -> TokenError {
+fn forbidden(wanted: &TokenRequest, text: &str) -> TokenError {
     let text = format!("serviceaccounts {:?} is forbidden: {text}", wanted.account);
     TokenError::Registry(RegistryError::Forbidden(text))
 }

@@ -1,14 +1,11 @@
-//! etcd's v3 API on our store: one file per service, `Etcd` implements them all.
+//! etcd v3 API on Quorate's store. Each service has one file; [`Etcd`] implements them all.
 //!
-//! Handlers decode, call the store and encode. What clients match on (codes, messages, revisions
-//! in headers) is etcd's, as clientv3, etcdctl and jetcd expect it.
+//! Handlers decode the request, call the store and encode the result. Codes, messages and header
+//! revisions equal etcd's, because clientv3, etcdctl and jetcd depend on them.
 
 mod access;
-#[cfg(test)]
-pub(crate) mod ailing;
 mod auth;
 mod cluster;
-mod contact;
 mod convert;
 mod election;
 mod error;
@@ -20,6 +17,7 @@ mod maintenance;
 #[cfg(test)]
 mod model_test;
 mod queue;
+mod require_leader;
 #[cfg(test)]
 mod testing;
 mod watch;
@@ -77,10 +75,10 @@ pub(crate) fn is_kv(path: &str) -> bool {
 }
 
 use auth::{AuthCache, Hasher};
-pub(crate) use contact::has_leader;
 pub(crate) use error::{too_large, too_many_requests};
 pub(crate) use gateway::GatewayLayer;
 pub(crate) use maintenance::{ETCD_VERSION, alarm_name};
+pub(crate) use require_leader::has_leader;
 
 /// Settings of the etcd API.
 #[derive(Clone)]
@@ -148,8 +146,8 @@ impl Etcd {
             cancel,
         };
         etcd.read_users().await?;
-        tokio::spawn(etcd.clone().follow_users());
-        tokio::spawn(etcd.clone().follow_leader());
+        tokio::spawn(etcd.clone().watch_users());
+        tokio::spawn(etcd.clone().monitor_leader());
         Ok(etcd)
     }
 

@@ -1,12 +1,11 @@
-//! What a node shall run, and what it needs to know for that: first all, then what changes.
+//! Assignment stream to a node's agent: its pods and the objects they need, first in full and then
+//! as deltas.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{
-    EnvFromSource, EnvVar, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec,
-};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::{Kind, kinds, storage};
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message as ToAgent;
@@ -15,26 +14,25 @@ use quorate_store::Term;
 use tonic::Status;
 
 use super::Shared;
-use super::feeds::{Dirty, Subscription};
-use super::session::Turn;
+use super::feeds::{Dirty, Subscription, cleanup_node, is_kind};
+use super::sync_permit::SyncPermit;
 use super::table::Session;
-use crate::convert;
+use crate::grpc::convert;
+use crate::pod_references::references;
 
-/// How long the cache may take to reach what the store has applied.
-const CATCH_UP: Duration = Duration::from_secs(10);
-/// The authority's certificate, which nodes give to every pod that may want to reach the masters.
-const ROOT_CA: &str = "kube-root-ca.crt";
-const RETRY: Duration = Duration::from_millis(200);
+/// How long the cache may take to reach the store's applied revision.
+const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Waits until everything that a leader's term begins with is in the cache.
 pub(crate) async fn caught_up(shared: &Shared) {
     loop {
         let applied = *shared.store.applied().borrow();
-        match shared.registry.cache().wait(applied, CATCH_UP).await {
+        match shared.registry.cache().wait(applied, CACHE_SYNC_TIMEOUT).await {
             Ok(()) => return,
-            Err(error) => tracing::warn!(%error, "the cache is behind, assignments wait"),
+            Err(error) => tracing::warn!(%error, "watch cache is lagging; delaying assignments"),
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(RETRY_INTERVAL).await;
     }
 }
 
@@ -43,28 +41,28 @@ pub(super) async fn send(
     shared: &Shared,
     session: &Session,
     term: Term,
-    mut turn: Turn<'_>,
+    mut sync: SyncPermit<'_>,
 ) -> Status {
-    let holding = turn.wait_for(session.holding(term)).await;
+    let holding = sync.wait_for(session.holding(term)).await;
     let mut subscription = shared.feeds.subscribe(&session.node, session.without_services);
     let cache = shared.registry.cache();
     let incarnation = shared.store.incarnation();
     let mut full = holding.is_none();
-    let mut known = Known::new(session, holding.unwrap_or_default());
+    let mut known = AgentView::new(session, holding.unwrap_or_default());
     let mut dirty = Dirty::All;
     loop {
         let complete = dirty == Dirty::All;
         if complete {
-            turn.again().await;
+            sync.reacquire().await;
         }
-        let (delta, revision) = known.look(cache, &mut subscription, &dirty);
+        let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
         let tell = complete || !delta.is_empty();
         let message = tell.then(|| v1::Assignments {
             incarnation,
             ..delta.encode(term, revision, full, complete)
         });
         // It is not held while the agent is waited for.
-        turn.pass();
+        sync.release();
         if let Some(message) = message
             && session.send(ToAgent::Assignments(message)).await.is_none()
         {
@@ -73,7 +71,7 @@ pub(super) async fn send(
         dirty = subscription.feed().changes().await;
         full = dirty == Dirty::All;
         if full {
-            known = Known::new(session, v1::Holding::default());
+            known = AgentView::new(session, v1::Holding::default());
         }
     }
 }
@@ -111,8 +109,8 @@ impl Delta {
     }
 }
 
-/// What the agent has been told, or is about to be.
-struct Known {
+/// The objects that the agent has been sent, or is about to be.
+struct AgentView {
     node: String,
     without_services: bool,
     /// Revision and uid of each object.
@@ -121,7 +119,7 @@ struct Known {
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
 }
 
-impl Known {
+impl AgentView {
     fn new(session: &Session, holding: v1::Holding) -> Self {
         let sent = holding.objects.into_iter().filter_map(|held| {
             let kind = held.kind.unwrap_or_default();
@@ -137,8 +135,8 @@ impl Known {
         }
     }
 
-    /// What of `dirty` the agent must be told, at the revision returned.
-    fn look(
+    /// The delta that the agent needs for `dirty`, and the revision it was computed at.
+    fn diff(
         &mut self,
         cache: &Cache,
         subscription: &mut Subscription,
@@ -181,7 +179,7 @@ impl Known {
             self.set(object, delta);
         }
         let doomed = view.iter(&kinds::PERSISTENT_VOLUME, None);
-        for object in doomed.filter(|object| is_doomed_on(object, &node)) {
+        for object in doomed.filter(|object| needs_cleanup_on(object, &node)) {
             self.set(object, delta);
         }
         // What is referred to and is there is looked at when all that pods refer to is known.
@@ -200,13 +198,13 @@ impl Known {
 
     fn concerns(&self, object: &Object, key: &ObjectKey) -> bool {
         let kind = object.kind;
-        if is(kind, &kinds::POD) {
+        if is_kind(kind, &kinds::POD) {
             return object.field("spec.nodeName") == Some(self.node.as_str());
         }
-        if is(kind, &kinds::NODE) {
+        if is_kind(kind, &kinds::NODE) {
             return key.name == self.node;
         }
-        if is_doomed_on(object, &self.node) {
+        if needs_cleanup_on(object, &self.node) {
             return true;
         }
         if is_referred_to(kind) {
@@ -217,7 +215,7 @@ impl Known {
 
     fn set(&mut self, object: &Arc<Object>, delta: &mut Delta) {
         let key = object.key();
-        if is(object.kind, &kinds::POD) {
+        if is_kind(object.kind, &kinds::POD) {
             self.references.insert(key.clone(), references(object, self.without_services));
         }
         // What an agent holds is newer only when it was lost with a majority of the masters.
@@ -247,7 +245,7 @@ impl Known {
         }
         let doomed = |key: &ObjectKey| {
             let object = view.get(key.kind, &key.namespace, &key.name);
-            object.is_some_and(|object| is_doomed_on(object, &self.node))
+            object.is_some_and(|object| needs_cleanup_on(object, &self.node))
         };
         let unused =
             |key: &&ObjectKey| is_referred_to(key.kind) && !wanted.contains(*key) && !doomed(key);
@@ -258,10 +256,6 @@ impl Known {
     }
 }
 
-pub(super) fn is(kind: &'static Kind, other: &'static Kind) -> bool {
-    kind.kind == other.kind && kind.group == other.group
-}
-
 fn is_referred_to(kind: &'static Kind) -> bool {
     let kinds = [
         &kinds::CONFIG_MAP,
@@ -269,25 +263,16 @@ fn is_referred_to(kind: &'static Kind) -> bool {
         &kinds::PERSISTENT_VOLUME_CLAIM,
         &kinds::PERSISTENT_VOLUME,
     ];
-    kinds.into_iter().any(|one| is(kind, one))
+    kinds.into_iter().any(|one| is_kind(kind, one))
 }
 
-/// The node that is to remove the data of a volume.
-pub(super) fn doomed_on(object: &Object) -> Option<String> {
-    if !is(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
-        return None;
-    }
-    let volume = object.typed::<PersistentVolume>().ok()?;
-    storage::data_to_remove(&volume).map(|data| data.node.to_owned())
-}
-
-fn is_doomed_on(object: &Object, node: &str) -> bool {
-    doomed_on(object).is_some_and(|on| on == node)
+fn needs_cleanup_on(object: &Object, node: &str) -> bool {
+    cleanup_node(object).is_some_and(|on| on == node)
 }
 
 /// The volumes of claims among what is referred to.
 fn volumes(view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
-    let claims = wanted.iter().filter(|key| is(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM));
+    let claims = wanted.iter().filter(|key| is_kind(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM));
     let bound = |key: &ObjectKey| {
         let claim = view.get(key.kind, &key.namespace, &key.name)?;
         let claim = claim.typed::<PersistentVolumeClaim>().ok()?;
@@ -296,83 +281,3 @@ fn volumes(view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
     };
     claims.filter_map(bound).collect()
 }
-
-/// Members of which a pod has at least one when it refers to anything else than the authority's
-/// certificate, or does not want that one.
-const REFERRING: [&str; 5] =
-    ["volumes", "imagePullSecrets", "envFrom", "valueFrom", "automountServiceAccountToken"];
-
-/// The ConfigMaps, Secrets and claims that a pod needs on its node. `hollow`: on a node whose pods
-/// only pretend to run, nobody reaches the masters.
-pub(crate) fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
-    let mut found = BTreeSet::new();
-    let mut add = |kind: &'static Kind, name: Option<&String>| {
-        if let Some(name) = name {
-            found.insert(ObjectKey::new(kind, object.namespace(), name));
-        }
-    };
-    let certificate = ROOT_CA.to_owned();
-    // A new leader looks at all pods, and most are not worth decoding.
-    if !REFERRING.iter().any(|member| object.mentions(member)) {
-        if !hollow {
-            add(&kinds::CONFIG_MAP, Some(&certificate));
-        }
-        return found;
-    }
-    let pod = match object.typed::<Pod>() {
-        Ok(pod) => pod,
-        Err(error) => {
-            tracing::error!(pod = object.name(), %error, "a pod cannot be read");
-            return found;
-        }
-    };
-    let Some(spec) = &pod.spec else { return found };
-    of_volumes(spec, &mut add);
-    if !hollow && spec.automount_service_account_token != Some(false) {
-        add(&kinds::CONFIG_MAP, Some(&certificate));
-    }
-    for (_, claim) in storage::claims_of(&pod) {
-        add(&kinds::PERSISTENT_VOLUME_CLAIM, Some(&claim));
-    }
-    for secret in spec.image_pull_secrets.iter().flatten() {
-        add(&kinds::SECRET, Some(&secret.name));
-    }
-    for one in spec.init_containers.iter().flatten().chain(&spec.containers) {
-        of_environment(one.env.as_deref(), one.env_from.as_deref(), &mut add);
-    }
-    for one in spec.ephemeral_containers.iter().flatten() {
-        of_environment(one.env.as_deref(), one.env_from.as_deref(), &mut add);
-    }
-    found
-}
-
-type Add<'a> = dyn FnMut(&'static Kind, Option<&String>) + 'a;
-
-fn of_volumes(spec: &PodSpec, add: &mut Add<'_>) {
-    for volume in spec.volumes.iter().flatten() {
-        add(&kinds::CONFIG_MAP, volume.config_map.as_ref().map(|source| &source.name));
-        add(&kinds::SECRET, volume.secret.as_ref().and_then(|source| source.secret_name.as_ref()));
-        let projected = volume.projected.iter().filter_map(|p| p.sources.as_ref());
-        for source in projected.flatten() {
-            add(&kinds::CONFIG_MAP, source.config_map.as_ref().map(|source| &source.name));
-            add(&kinds::SECRET, source.secret.as_ref().map(|source| &source.name));
-        }
-    }
-}
-
-/// Of a container of any kind.
-fn of_environment(env: Option<&[EnvVar]>, from: Option<&[EnvFromSource]>, add: &mut Add<'_>) {
-    for from in from.into_iter().flatten() {
-        add(&kinds::CONFIG_MAP, from.config_map_ref.as_ref().map(|source| &source.name));
-        add(&kinds::SECRET, from.secret_ref.as_ref().map(|source| &source.name));
-    }
-    let sources = env.into_iter().flatten().filter_map(|env| env.value_from.as_ref());
-    for source in sources {
-        add(&kinds::CONFIG_MAP, source.config_map_key_ref.as_ref().map(|key| &key.name));
-        add(&kinds::SECRET, source.secret_key_ref.as_ref().map(|key| &key.name));
-    }
-}
-
-#[cfg(test)]
-#[path = "assignments_test.rs"]
-mod tests;

@@ -1,23 +1,22 @@
-//! Who is told of a change: one watch for the whole master notes, for each node that takes
-//! assignments from it, the keys of what changed. A session that wakes looks at the cache for
-//! what is there now, so that a slow one costs keys and nothing else, and many changes of one
-//! object are one message.
+//! Change fan-out to node sessions. One watch per master marks changed keys as dirty for each
+//! affected node, and the node's session then reads their current state from the cache. So a slow
+//! agent costs only a set of keys, and repeated changes to one object become one message.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::PersistentVolume;
 use parking_lot::Mutex;
-use quorate_objects::{Selector, kinds};
+use quorate_objects::{Kind, Selector, kinds, storage};
 use quorate_proto::v1;
 use quorate_registry::{EventKind, Object, ObjectKey, Registry, RegistryError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::assignments::{doomed_on, is};
 use super::routes::Routes;
 
-const RETRY: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// What a session has yet to look at.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -117,9 +116,9 @@ impl Feeds {
             let revision = registry.cache().revision();
             self.begin(registry);
             if let Err(error) = self.follow(registry, revision).await {
-                tracing::warn!(%error, "changes were missed, all nodes get everything again");
+                tracing::warn!(%error, "assignment watch failed; resyncing all nodes");
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -144,22 +143,22 @@ impl Feeds {
     fn dispatch(&self, object: &Object, gone: bool) {
         let key = object.key();
         let mut state = self.state.lock();
-        if is(key.kind, &kinds::POD) {
+        if is_kind(key.kind, &kinds::POD) {
             let node = object.field("spec.nodeName").unwrap_or_default();
             if let Some(feed) = state.nodes.get(node) {
                 feed.mark(&key);
             }
-        } else if is(key.kind, &kinds::NODE) {
+        } else if is_kind(key.kind, &kinds::NODE) {
             // All others go another way to its pods, if that has changed.
             let moved = state.routes.note(object, gone);
             let concerned = |(node, feed): &(&String, &Arc<Feed>)| {
                 *node == object.name() || (moved && !feed.without_services)
             };
             state.nodes.iter().filter(concerned).for_each(|(_, feed)| feed.mark(&key));
-        } else if is(key.kind, &kinds::SERVICE) || is(key.kind, &kinds::ENDPOINT_SLICE) {
+        } else if is_kind(key.kind, &kinds::SERVICE) || is_kind(key.kind, &kinds::ENDPOINT_SLICE) {
             state.nodes.values().filter(|f| !f.without_services).for_each(|feed| feed.mark(&key));
         } else {
-            let doomed = doomed_on(object).and_then(|node| state.nodes.get(&node));
+            let doomed = cleanup_node(object).and_then(|node| state.nodes.get(&node));
             doomed.into_iter().for_each(|feed| feed.mark(&key));
             let nodes = state.references.get(&key).into_iter().flatten();
             nodes.filter_map(|node| state.nodes.get(node)).for_each(|feed| feed.mark(&key));
@@ -184,7 +183,7 @@ impl Subscription {
             Dirty::Nothing => Vec::new(),
             Dirty::All => state.routes.nodes().filter(others).map(|n| state.routes.to(n)).collect(),
             Dirty::Keys(keys) => {
-                let nodes = keys.iter().filter(|key| is(key.kind, &kinds::NODE));
+                let nodes = keys.iter().filter(|key| is_kind(key.kind, &kinds::NODE));
                 nodes.map(|key| &key.name).filter(others).map(|n| state.routes.to(n)).collect()
             }
         }
@@ -203,6 +202,19 @@ impl Subscription {
         drop(state);
         self.references = wanted;
     }
+}
+
+pub(super) fn is_kind(kind: &'static Kind, other: &'static Kind) -> bool {
+    kind.kind == other.kind && kind.group == other.group
+}
+
+/// The node that must remove the data of a deleted PersistentVolume.
+pub(super) fn cleanup_node(object: &Object) -> Option<String> {
+    if !is_kind(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
+        return None;
+    }
+    let volume = object.typed::<PersistentVolume>().ok()?;
+    storage::data_to_remove(&volume).map(|data| data.node.to_owned())
 }
 
 fn forget<'a>(state: &mut State, node: &str, keys: impl Iterator<Item = &'a ObjectKey>) {

@@ -1,4 +1,5 @@
-//! One agent's session: what it says goes to the registry, what changes goes to it.
+//! Session with one node agent: receives its registration, heartbeats and status reports, and sends
+//! it leadership changes and pod assignments.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,31 +9,30 @@ use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as FromAgent;
 use quorate_proto::v1::master_message::Message as ToAgent;
 use quorate_store::{Leadership, SharedStore, StoreStatus};
-use tokio::sync::{Semaphore, SemaphorePermit, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 use tracing::Instrument as _;
 
 use super::registration::Registration;
 use super::status::{StatusWriter, refuse};
+use super::sync_permit::SyncPermit;
 use super::table::Session;
 use super::{Shared, admission, assignments};
 use crate::auth::{MASTERS, NODE_PREFIX, NODES, User};
-use crate::convert;
 use crate::error::{bad_request, status, unavailable};
+use crate::grpc::convert;
 
 /// An agent must introduce itself within this time.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
-/// A session on which nothing is heard for this many heartbeat intervals is over.
-const SILENT_HEARTBEATS: u32 = 20;
-/// Status batches that wait to be written; agents send one at a time.
-const STATUS_BATCHES: usize = 4;
-/// How long a session has its turn while it waits for its agent.
-const AT_ONCE: Duration = Duration::from_millis(50);
-/// Between two looks at who the masters are.
-const MASTERS_CHECK: Duration = Duration::from_millis(250);
-/// Why the sessions of a master that ends do.
-const ENDING: &str = "this master is shutting down";
+/// A session is closed after this many heartbeat intervals without a message.
+const MAX_MISSED_HEARTBEATS: u32 = 20;
+/// Status batches queued for writing; agents send one at a time.
+const STATUS_BUFFER: usize = 4;
+/// Interval at which the member list is polled.
+const MEMBER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The reason given to sessions at shutdown.
+const SHUTDOWN_MESSAGE: &str = "this master is shutting down";
 
 /// Registers the agent and starts its session.
 pub(crate) async fn open(
@@ -40,11 +40,12 @@ pub(crate) async fn open(
     caller: Option<Arc<User>>,
     mut inbound: Streaming<v1::AgentMessage>,
 ) -> Result<BoxStream<'static, Result<v1::MasterMessage, Status>>, Status> {
-    let first = tokio::time::timeout(REGISTER_TIMEOUT, inbound.message())
-        .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "no Register came"))??;
+    let first =
+        tokio::time::timeout(REGISTER_TIMEOUT, inbound.message()).await.map_err(|_| {
+            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for Register")
+        })??;
     let Some(FromAgent::Register(register)) = first.and_then(|first| first.message) else {
-        return Err(bad_request("a session begins with Register"));
+        return Err(bad_request("a session must begin with Register"));
     };
     check(&shared, &register)?;
     check_node(caller.as_deref(), &register.node_name)?;
@@ -52,10 +53,11 @@ pub(crate) async fn open(
     let mut registration = Registration::decode(&register, &shared.cluster_id)?;
     let claim = registration.claim.clone();
     let admit = shared.cancel.run_until_cancelled(admission::admit(&shared, &register, &claim));
-    registration.replaces = Box::pin(admit).await.ok_or_else(|| unavailable(ENDING))??;
+    registration.replaces =
+        Box::pin(admit).await.ok_or_else(|| unavailable(SHUTDOWN_MESSAGE))??;
     let (session, outgoing) = shared.table.enter(&register, claim, shared.cancel.child_token())?;
-    shared.table.heard(&session, &shared.registry.heartbeats());
-    let guard = Guard { shared: shared.clone(), session: Arc::clone(&session) };
+    shared.table.record_heartbeat(&session, &shared.registry.heartbeats());
+    let guard = SessionGuard { shared: shared.clone(), session: Arc::clone(&session) };
     shared.masters.mark_unchanged();
     // The queue is new and empty, so this does not wait.
     session.send(ToAgent::Welcome(welcome(&shared, protocol))).await;
@@ -70,8 +72,8 @@ fn check(shared: &Shared, register: &v1::Register) -> Result<(), Status> {
     // An agent that has never been in a cluster does not know its id yet.
     if !register.cluster_id.is_empty() && register.cluster_id != *shared.cluster_id {
         let text = format!(
-            "node {:?} belongs to cluster {:?}, this is cluster {:?}; give the agent the right \
-             masters, or another data directory",
+            "node {:?} belongs to cluster {:?}, but this is cluster {:?}; point the agent at its \
+             own cluster's masters, or use another data directory",
             register.node_name, register.cluster_id, shared.cluster_id
         );
         return Err(status(Code::FailedPrecondition, "WrongCluster", text));
@@ -98,24 +100,24 @@ pub(super) fn check_node(caller: Option<&User>, node: &str) -> Result<(), Status
 }
 
 /// Ends the session when the agent's stream is dropped.
-struct Guard {
+struct SessionGuard {
     shared: Shared,
     session: Arc<Session>,
 }
 
-impl Drop for Guard {
+impl Drop for SessionGuard {
     fn drop(&mut self) {
-        self.session.end(unavailable("the agent has gone"));
+        self.session.end(unavailable("the agent disconnected"));
         self.shared.table.leave(&self.session);
     }
 }
 
 /// What goes to the agent, until the session ends; then why.
 fn outbound(
-    guard: Guard,
+    guard: SessionGuard,
     outgoing: mpsc::Receiver<v1::MasterMessage>,
 ) -> BoxStream<'static, Result<v1::MasterMessage, Status>> {
-    let next = |state: Option<(Guard, mpsc::Receiver<v1::MasterMessage>)>| async move {
+    let next = |state: Option<(SessionGuard, mpsc::Receiver<v1::MasterMessage>)>| async move {
         let (guard, mut outgoing) = state?;
         let message = tokio::select! {
             biased;
@@ -157,7 +159,7 @@ pub(super) fn watch_masters(
     // Task "masters": ends with this master, and so do the sessions.
     tokio::spawn(cancel.run_until_cancelled_owned(async move {
         loop {
-            tokio::time::sleep(MASTERS_CHECK).await;
+            tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
             let now = master_urls(&store.status());
             known.send_if_modified(|known| std::mem::replace(known, now) != *known);
         }
@@ -166,14 +168,14 @@ pub(super) fn watch_masters(
 }
 
 /// Sends a new Welcome whenever the masters change: this one may be the only one that the agent knows.
-async fn tell_masters(shared: &Shared, session: &Session, protocol: u32) -> Status {
+async fn send_member_updates(shared: &Shared, session: &Session, protocol: u32) -> Status {
     let mut masters = shared.masters.clone();
     while masters.changed().await.is_ok() {
         if session.send(ToAgent::Welcome(welcome(shared, protocol))).await.is_none() {
             return session.reason();
         }
     }
-    unavailable(ENDING)
+    unavailable(SHUTDOWN_MESSAGE)
 }
 
 fn leadership(now: &Leadership) -> v1::Leadership {
@@ -195,13 +197,13 @@ async fn run(
     protocol: u32,
 ) {
     tracing::info!(incarnation = session.incarnation, protocol, "agent connected");
-    let (batches, queue) = mpsc::channel(STATUS_BATCHES);
+    let (batches, queue) = mpsc::channel(STATUS_BUFFER);
     let reason = tokio::select! {
         () = session.ended.cancelled() => session.reason(),
         reason = Box::pin(read(&shared, &session, inbound, batches)) => reason,
         reason = Box::pin(StatusWriter::new(&shared, &session).run(queue)) => reason,
         reason = Box::pin(follow(&shared, &session, &registration)) => reason,
-        reason = Box::pin(tell_masters(&shared, &session, protocol)) => reason,
+        reason = Box::pin(send_member_updates(&shared, &session, protocol)) => reason,
     };
     tracing::info!(reason = reason.message(), "session ended");
     session.end(reason);
@@ -219,19 +221,19 @@ async fn read(
     mut inbound: Streaming<v1::AgentMessage>,
     batches: mpsc::Sender<v1::StatusBatch>,
 ) -> Status {
-    let silence = shared.heartbeat_interval * SILENT_HEARTBEATS;
+    let silence = shared.heartbeat_interval * MAX_MISSED_HEARTBEATS;
     loop {
         let message = match tokio::time::timeout(silence, inbound.message()).await {
             Ok(Ok(Some(message))) => message.message,
-            Ok(Ok(None)) => return unavailable("the agent ended the session"),
+            Ok(Ok(None)) => return unavailable("the agent closed the session"),
             Ok(Err(status)) => {
-                return unavailable(format!("the connection broke: {}", status.message()));
+                return unavailable(format!("connection lost: {}", status.message()));
             }
             // Perhaps another session of its process was heard.
             Err(_) if session.silence() < silence => continue,
-            Err(_) => return unavailable(format!("nothing heard for {silence:?}")),
+            Err(_) => return unavailable(format!("no heartbeat received for {silence:?}")),
         };
-        shared.table.heard(session, &shared.registry.heartbeats());
+        shared.table.record_heartbeat(session, &shared.registry.heartbeats());
         match message {
             Some(FromAgent::Status(batch)) => {
                 // Never wait here: heartbeats are behind it.
@@ -247,7 +249,7 @@ async fn read(
             }
             Some(FromAgent::Holding(holding)) => drop(session.holding.send_replace(holding)),
             Some(FromAgent::Heartbeat(_)) | None => {}
-            Some(FromAgent::Register(_)) => return bad_request("Register came twice"),
+            Some(FromAgent::Register(_)) => return bad_request("duplicate Register message"),
         }
     }
 }
@@ -262,24 +264,24 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                 () = assignments::caught_up(shared) => {}
                 more = changes.changed() => match more {
                     Ok(()) => continue,
-                    Err(_) => return unavailable(ENDING),
+                    Err(_) => return unavailable(SHUTDOWN_MESSAGE),
                 }
             }
         }
         // One after the other, for there may be thousands.
-        let mut turn = Turn::take(&shared.turns).await;
+        let mut sync = SyncPermit::take(&shared.sync_permits).await;
         let news = ToAgent::Leadership(leadership(&now));
-        if turn.wait_for(session.send(news)).await.is_none() {
+        if sync.wait_for(session.send(news)).await.is_none() {
             return session.reason();
         }
         let lead = async {
             let Some(term) = now.ready else {
-                drop(turn);
+                drop(sync);
                 return std::future::pending().await;
             };
             // A new leader hears thousands of nodes at once, and nearly all are as they were.
             if !registration.is_written(&shared.registry) {
-                turn.pass();
+                sync.release();
                 let permit = shared.registrations.acquire().await;
                 if !registration.write(shared, term).await {
                     return unavailable("another agent has claimed this node; retry");
@@ -288,58 +290,15 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                 // What was written just now is to be in the first message.
                 assignments::caught_up(shared).await;
             }
-            assignments::send(shared, session, term, turn).await
+            assignments::send(shared, session, term, sync).await
         };
         tokio::select! {
             more = async { changes.wait_for(|next| *next != now).await.is_ok() } => {
                 if !more {
-                    return unavailable(ENDING);
+                    return unavailable(SHUTDOWN_MESSAGE);
                 }
             }
             reason = Box::pin(lead) => return reason,
         }
     }
 }
-
-/// One of the turns, while a session has it.
-pub(super) struct Turn<'a> {
-    turns: &'a Semaphore,
-    permit: Option<SemaphorePermit<'a>>,
-}
-
-impl<'a> Turn<'a> {
-    async fn take(turns: &'a Semaphore) -> Self {
-        let mut turn = Self { turns, permit: None };
-        turn.again().await;
-        turn
-    }
-
-    /// Lets others go on.
-    pub fn pass(&mut self) {
-        self.permit = None;
-    }
-
-    /// Waits for what its agent does; one that takes its time keeps nobody else waiting.
-    pub async fn wait_for<T>(&mut self, answer: impl Future<Output = T>) -> T {
-        tokio::pin!(answer);
-        match tokio::time::timeout(AT_ONCE, answer.as_mut()).await {
-            Ok(answer) => answer,
-            Err(_) => {
-                self.pass();
-                answer.await
-            }
-        }
-    }
-
-    /// Waits for a turn, unless it has one.
-    pub async fn again(&mut self) {
-        if self.permit.is_none() {
-            // Nobody closes it.
-            self.permit = self.turns.acquire().await.ok();
-        }
-    }
-}
-
-#[cfg(test)]
-#[path = "session_test.rs"]
-mod tests;

@@ -1,8 +1,8 @@
-//! Streams between a caller and a pod: logs, exec, attach, port-forward.
+//! Pod stream relay for logs, exec, attach and port-forward.
 //!
-//! The master asks for a stream over the node's session; the agent opens `Nodes.Stream` on the
-//! same connection, and from there on HTTP/2 does the flow control in both directions. When
-//! either side drops its end, the other side's end is over, too.
+//! The master requests a stream over the node's session, and the agent opens a `Nodes.Stream` call
+//! on the same connection. HTTP/2 then provides flow control in both directions. Closing either end
+//! closes the other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,26 +23,20 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, Streaming};
 
 use super::Shared;
-use super::table::Session;
+use super::table::{AgentEnd, Session};
 use crate::auth::User;
 use crate::error::{bad_request, registry_status, status, unavailable};
 
-/// Agents come back to a new master within this time.
-const NODE_PATIENCE: Duration = Duration::from_secs(2);
+/// How long to wait for a node's agent to connect to this master.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the pod may take to be read.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// An agent opens its end within this time.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
-/// The first message of a call, or of an agent's stream, comes within this time.
-const FIRST_MESSAGE: Duration = Duration::from_secs(10);
-/// Messages for the container that wait; then whoever sends waits.
-const INPUT: usize = 8;
-
-/// An agent's end, handed to the call that waits for it.
-pub(crate) struct Joined {
-    frames: Streaming<v1::AgentFrame>,
-    input: mpsc::Sender<v1::Input>,
-}
+/// Timeout for the first message of a client's or agent's stream.
+const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Messages buffered for the container before the sender blocks.
+const INPUT_BUFFER: usize = 8;
 
 /// A stream with a pod. Dropping it ends the agent's side.
 pub(crate) struct PodStream {
@@ -101,13 +95,13 @@ pub(crate) async fn open(
     let read = shared.registry.get(&kinds::POD, namespace, name, Consistency::Linearizable);
     let object = tokio::time::timeout(READ_TIMEOUT, read)
         .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "the pod could not be read"))?
+        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "timed out reading the pod"))?
         .map_err(registry_status)?;
     let pod = object.typed::<Pod>().map_err(registry_status)?;
     check(&pod, name, &mut kind)?;
     let node = quorate_objects::pod::node_name(&pod).filter(|node| !node.is_empty());
     let node = node.ok_or_else(|| unscheduled(&pod, name))?;
-    let session = shared.table.find(node, NODE_PATIENCE).await.ok_or_else(|| {
+    let session = shared.table.find(node, RECONNECT_TIMEOUT).await.ok_or_else(|| {
         let text = format!("node {node:?}, where pod {name:?} runs, is not connected");
         status(Code::Unavailable, "NodeNotConnected", text)
     })?;
@@ -133,7 +127,7 @@ async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<Pod
         () = session.ended.cancelled() => return Err(lost(&session.node)),
     };
     match joined {
-        Ok(Ok(Joined { frames, input })) => {
+        Ok(Ok(AgentEnd { frames, input })) => {
             Ok(PodStream { input, output: Output { session: Arc::clone(session), frames } })
         }
         _ => Err(unavailable(format!("node {:?} did not open the stream in time", session.node))),
@@ -146,18 +140,19 @@ pub(crate) async fn join(
     caller: Option<Arc<User>>,
     mut frames: Streaming<v1::AgentFrame>,
 ) -> Result<BoxStream<'static, Result<v1::Input, Status>>, Status> {
-    let first = tokio::time::timeout(FIRST_MESSAGE, frames.message())
-        .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "no StreamOpen came"))??;
+    let first =
+        tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, frames.message()).await.map_err(|_| {
+            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for StreamOpen")
+        })??;
     let Some(Frame::Open(open)) = first.and_then(|frame| frame.frame) else {
-        return Err(bad_request("a stream begins with StreamOpen"));
+        return Err(bad_request("a stream must begin with StreamOpen"));
     };
     super::session::check_node(caller.as_deref(), &open.node_name)?;
-    let gone = || status(Code::NotFound, "NotFound", "nobody waits for this stream");
+    let gone = || status(Code::NotFound, "NotFound", "no pending request for this stream");
     let session = shared.table.now(&open.node_name).ok_or_else(gone)?;
     let waiting = session.take_stream(open.id).ok_or_else(gone)?;
-    let (input, receiver) = mpsc::channel(INPUT);
-    waiting.send(Joined { frames, input }).map_err(|_| gone())?;
+    let (input, receiver) = mpsc::channel(INPUT_BUFFER);
+    waiting.send(AgentEnd { frames, input }).map_err(|_| gone())?;
     let cancel = shared.cancel.clone();
     let inputs = ReceiverStream::new(receiver).map(Ok);
     // When the caller has gone, this ends; a process that ends does not leave it open.
@@ -167,11 +162,11 @@ pub(crate) async fn join(
 /// A caller's messages after the first.
 pub(crate) trait Request: Send + 'static {
     /// What the message says.
-    fn part(self) -> Option<Part>;
+    fn part(self) -> Option<CallerMessage>;
 }
 
-/// Of a caller's message.
-pub(crate) enum Part {
+/// A message from the client of a pod stream.
+pub(crate) enum CallerMessage {
     /// The first: namespace, pod, what is asked.
     Start(String, String, Kind),
     /// All others.
@@ -179,31 +174,33 @@ pub(crate) enum Part {
 }
 
 impl Request for v1::ExecRequest {
-    fn part(self) -> Option<Part> {
+    fn part(self) -> Option<CallerMessage> {
         use v1::exec_request::Message;
         Some(match self.message? {
-            Message::Start(s) => Part::Start(s.namespace, s.pod, Kind::Exec(s.options?)),
-            Message::Input(input) => Part::Input(input),
+            Message::Start(s) => CallerMessage::Start(s.namespace, s.pod, Kind::Exec(s.options?)),
+            Message::Input(input) => CallerMessage::Input(input),
         })
     }
 }
 
 impl Request for v1::AttachRequest {
-    fn part(self) -> Option<Part> {
+    fn part(self) -> Option<CallerMessage> {
         use v1::attach_request::Message;
         Some(match self.message? {
-            Message::Start(s) => Part::Start(s.namespace, s.pod, Kind::Attach(s.options?)),
-            Message::Input(input) => Part::Input(input),
+            Message::Start(s) => CallerMessage::Start(s.namespace, s.pod, Kind::Attach(s.options?)),
+            Message::Input(input) => CallerMessage::Input(input),
         })
     }
 }
 
 impl Request for v1::PortForwardRequest {
-    fn part(self) -> Option<Part> {
+    fn part(self) -> Option<CallerMessage> {
         use v1::port_forward_request::Message;
         Some(match self.message? {
-            Message::Start(s) => Part::Start(s.namespace, s.pod, Kind::PortForward(s.options?)),
-            Message::Input(input) => Part::Input(input),
+            Message::Start(s) => {
+                CallerMessage::Start(s.namespace, s.pod, Kind::PortForward(s.options?))
+            }
+            Message::Input(input) => CallerMessage::Input(input),
         })
     }
 }
@@ -214,11 +211,12 @@ pub(crate) async fn serve<R: Request>(
     caller: Option<Arc<User>>,
     mut requests: Streaming<R>,
 ) -> Result<BoxStream<'static, Result<v1::Output, Status>>, Status> {
-    let first = tokio::time::timeout(FIRST_MESSAGE, requests.message())
-        .await
-        .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "no start came"))??;
-    let Some(Part::Start(namespace, pod, kind)) = first.and_then(Request::part) else {
-        return Err(bad_request("the first message must be a start with its options"));
+    let first =
+        tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, requests.message()).await.map_err(|_| {
+            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for the start message")
+        })??;
+    let Some(CallerMessage::Start(namespace, pod, kind)) = first.and_then(Request::part) else {
+        return Err(bad_request("the first message must be a start message with options"));
     };
     shared.require_pod(caller.as_deref(), &namespace, &pod, &kind)?;
     let PodStream { input, output } = open(shared, &namespace, &pod, kind).await?;
@@ -236,7 +234,7 @@ async fn pump<R: Request>(mut requests: Streaming<R>, input: mpsc::Sender<v1::In
     loop {
         let next = match requests.message().await {
             Ok(Some(request)) => match request.part() {
-                Some(Part::Input(input)) => input,
+                Some(CallerMessage::Input(input)) => input,
                 _ => continue,
             },
             Ok(None) => v1::Input { data: Some(Data::End(true)) },
@@ -261,7 +259,7 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
         Kind::Logs(options) => options.container = choose(pod, name, &options.container)?,
         Kind::Exec(options) => {
             if options.command.is_empty() {
-                return Err(bad_request("no command is given"));
+                return Err(bad_request("no command specified"));
             }
             options.container = default_or(pod, name, &options.container)?;
             running(pod, name)?;
@@ -272,7 +270,7 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
         }
         Kind::PortForward(options) => {
             if !(1..=65_535).contains(&options.port) {
-                return Err(bad_request(format!("{} is not a port", options.port)));
+                return Err(bad_request(format!("{} is not a valid port", options.port)));
             }
             running(pod, name)?;
         }
@@ -299,7 +297,10 @@ fn default_or(pod: &Pod, name: &str, wanted: &str) -> Result<String, Status> {
     }
     let annotated = pod.metadata.annotations.as_ref().and_then(|a| a.get(DEFAULT_CONTAINER));
     let first = || pod.spec.as_ref().and_then(|s| s.containers.first()).map(|c| c.name.clone());
-    annotated.cloned().or_else(first).ok_or_else(|| bad_request(format!("pod {name:?} is empty")))
+    annotated
+        .cloned()
+        .or_else(first)
+        .ok_or_else(|| bad_request(format!("pod {name:?} has no containers")))
 }
 
 /// The container asked for, or the only one.

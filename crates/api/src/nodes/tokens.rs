@@ -1,4 +1,4 @@
-//! Tokens of service accounts for the pods of a node.
+//! Handler of `Nodes.CreateToken`: issues a service account token bound to a pod.
 
 use quorate_objects::kinds;
 use quorate_proto::v1;
@@ -6,9 +6,9 @@ use quorate_registry::Consistency;
 use tonic::{Code, Status};
 
 use super::Shared;
-use crate::auth::{Attributes, TokenError, User, Wanted, account_of};
+use crate::auth::{Attributes, TokenError, TokenRequest, User, account_of};
 use crate::error::{bad_request, registry_status, status};
-use crate::objects::require;
+use crate::grpc::require;
 
 pub(super) async fn create(
     shared: &Shared,
@@ -35,7 +35,7 @@ pub(super) async fn create(
         };
         require(&shared.auth, caller, &wanted)?;
     }
-    let wanted = Wanted {
+    let wanted = TokenRequest {
         namespace: r.namespace,
         account,
         audiences: r.audiences,

@@ -1,6 +1,7 @@
-//! `GET /metrics/cluster`: nodes, workloads and pods, as this master's cache has them. Names and labels
-//! are those of kube-state-metrics and of the kubelet where the meaning is, so that their dashboards and
-//! alerts work. Of values that are 0 or 1 only those are told that are 1.
+//! Prometheus endpoint `GET /metrics/cluster`: node, workload and pod metrics from this master's
+//! watch cache. Names and labels match kube-state-metrics and the kubelet where the meaning does,
+//! so their dashboards and alerts work. One-hot series (conditions, phases) are exported only when
+//! 1.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use quorate_objects::k8s_openapi::api::core::v1::Node;
 use quorate_objects::{Typed, kinds, quantity};
 use quorate_registry::metrics::Usage;
 use quorate_registry::{Cache, Metrics, Object, Registry};
-use quorate_store::metrics::{Kind, Sample, Text};
+use quorate_store::metrics::{Kind, Sample, TextEncoder};
 use serde::Deserialize;
 
 use super::FORMAT;
@@ -23,7 +24,7 @@ const RESOURCES: [(&str, &str); 3] = [("cpu", "core"), ("memory", "byte"), ("pod
 
 pub(super) async fn answer(registry: Registry) -> Response {
     if !registry.cache().synced() {
-        let text = "this master is still reading the cluster's objects\n";
+        let text = "watch cache not synced yet; retry\n";
         return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
     }
     // A look at all pods takes a while.
@@ -35,7 +36,7 @@ pub(super) async fn answer(registry: Registry) -> Response {
 }
 
 fn render(cache: &Cache, metrics: &Metrics) -> String {
-    let mut text = Text::default();
+    let mut text = TextEncoder::default();
     nodes(&mut text, cache);
     workloads(&mut text, cache);
     pods(&mut text, cache);
@@ -49,7 +50,7 @@ fn all<T: Typed>(cache: &Cache) -> Vec<(Arc<Object>, Arc<T>)> {
     objects.filter_map(|object| object.typed().ok().map(|typed| (object, typed))).collect()
 }
 
-fn nodes(text: &mut Text, cache: &Cache) {
+fn nodes(text: &mut TextEncoder, cache: &Cache) {
     let nodes = all::<Node>(cache);
     let name = |object: &Object| ("node", object.name().to_owned());
     let conditions = nodes.iter().flat_map(|(object, node)| {
@@ -65,7 +66,7 @@ fn nodes(text: &mut Text, cache: &Cache) {
     let unschedulable = nodes
         .iter()
         .map(|(object, node)| Sample([name(object)], u8::from(cordoned(node).unwrap_or_default())));
-    let help = "Whether a node takes no new pods.";
+    let help = "Whether a node is unschedulable (cordoned).";
     text.family("kube_node_spec_unschedulable", Kind::Gauge, help, unschedulable);
     let allocatable = nodes.iter().flat_map(|(object, node)| {
         let resources = node.status.as_ref().and_then(|status| status.allocatable.as_ref());
@@ -75,50 +76,48 @@ fn nodes(text: &mut Text, cache: &Cache) {
             Some(Sample(labels, value))
         })
     });
-    let help = "What of a node pods may ask for.";
+    let help = "Allocatable resources of a node.";
     text.family("kube_node_status_allocatable", Kind::Gauge, help, allocatable);
 }
 
-fn workloads(text: &mut Text, cache: &Cache) {
-    let mut deployments = Numbers::<Deployment>::new(text, cache, "deployment");
-    deployments.add("kube_deployment_spec_replicas", "Replicas wanted.", |deployment| {
+fn workloads(text: &mut TextEncoder, cache: &Cache) {
+    let mut deployments = WorkloadGauges::<Deployment>::new(text, cache, "deployment");
+    deployments.add("kube_deployment_spec_replicas", "Desired replicas.", |deployment| {
         deployment.spec.replicas
     });
-    let help = "Replicas available.";
+    let help = "Available replicas.";
     deployments.add("kube_deployment_status_replicas_available", help, |deployment| {
         deployment.status.as_ref()?.available_replicas
     });
-    let mut sets = Numbers::<StatefulSet>::new(text, cache, "statefulset");
-    sets.add("kube_statefulset_replicas", "Replicas wanted.", |set| set.spec.replicas);
-    sets.add("kube_statefulset_status_replicas_ready", "Replicas ready.", |set| {
+    let mut sets = WorkloadGauges::<StatefulSet>::new(text, cache, "statefulset");
+    sets.add("kube_statefulset_replicas", "Desired replicas.", |set| set.spec.replicas);
+    sets.add("kube_statefulset_status_replicas_ready", "Ready replicas.", |set| {
         set.status.as_ref()?.ready_replicas
     });
-    let mut sets = Numbers::<DaemonSet>::new(text, cache, "daemonset");
-    let help = "Nodes that are to have a pod.";
+    let mut sets = WorkloadGauges::<DaemonSet>::new(text, cache, "daemonset");
+    let help = "Nodes that should run the daemon pod.";
     sets.add("kube_daemonset_status_desired_number_scheduled", help, |set| {
         Some(set.status.as_ref()?.desired_number_scheduled)
     });
     sets.add("kube_daemonset_status_number_ready", "Nodes whose pod is ready.", |set| {
         Some(set.status.as_ref()?.number_ready)
     });
-    let mut jobs = Numbers::<Job>::new(text, cache, "job_name");
-    jobs.add("kube_job_status_active", "Pods that work.", |job| job.status.as_ref()?.active);
-    jobs.add("kube_job_status_failed", "Pods that failed.", |job| job.status.as_ref()?.failed);
-    jobs.add("kube_job_status_succeeded", "Pods that are done.", |job| {
-        job.status.as_ref()?.succeeded
-    });
+    let mut jobs = WorkloadGauges::<Job>::new(text, cache, "job_name");
+    jobs.add("kube_job_status_active", "Active pods.", |job| job.status.as_ref()?.active);
+    jobs.add("kube_job_status_failed", "Failed pods.", |job| job.status.as_ref()?.failed);
+    jobs.add("kube_job_status_succeeded", "Succeeded pods.", |job| job.status.as_ref()?.succeeded);
 }
 
-/// Writes numbers of the objects of one type.
-struct Numbers<'t, T> {
-    text: &'t mut Text,
+/// Writes one gauge per object of a workload kind.
+struct WorkloadGauges<'t, T> {
+    text: &'t mut TextEncoder,
     objects: Vec<(Arc<Object>, Arc<T>)>,
     label: &'static str,
 }
 
-impl<'t, T: Typed> Numbers<'t, T> {
+impl<'t, T: Typed> WorkloadGauges<'t, T> {
     /// `label` is that of the name.
-    fn new(text: &'t mut Text, cache: &Cache, label: &'static str) -> Self {
+    fn new(text: &'t mut TextEncoder, cache: &Cache, label: &'static str) -> Self {
         Self { text, objects: all(cache), label }
     }
 
@@ -136,40 +135,40 @@ fn namespace(object: &Object) -> (&'static str, String) {
     ("namespace", object.namespace().to_owned())
 }
 
-/// What is looked for in a pod's text: to decode all pods would take a second for 30,000.
+/// The fields read from a pod's JSON; fully decoding 30,000 pods would take a second.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct PodText {
-    status: StatusText,
+struct PartialPod {
+    status: PartialPodStatus,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct StatusText {
-    container_statuses: Vec<ContainerText>,
+struct PartialPodStatus {
+    container_statuses: Vec<PartialContainerStatus>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-struct ContainerText {
+struct PartialContainerStatus {
     name: String,
     restart_count: u32,
-    state: StateText,
+    state: PartialContainerState,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct StateText {
-    waiting: Option<WaitingText>,
+struct PartialContainerState {
+    waiting: Option<PartialWaitingState>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct WaitingText {
+struct PartialWaitingState {
     reason: String,
 }
 
-fn pods(text: &mut Text, cache: &Cache) {
+fn pods(text: &mut TextEncoder, cache: &Cache) {
     let pods = cache.list(&kinds::POD, None);
     let of = |object: &Object| [namespace(object), ("pod", object.name().to_owned())];
     let field = |object: &Object, path| object.field(path).unwrap_or_default().to_owned();
@@ -178,7 +177,7 @@ fn pods(text: &mut Text, cache: &Cache) {
         let uid = ("uid", pod.uid().to_owned());
         Sample([namespace, name, uid, ("node", field(pod, "spec.nodeName"))], 1)
     });
-    text.family("kube_pod_info", Kind::Gauge, "Where a pod is.", places);
+    text.family("kube_pod_info", Kind::Gauge, "Pod UID and node.", places);
     let phases = pods.iter().map(|pod| {
         let [namespace, name] = of(pod);
         Sample([namespace, name, ("phase", field(pod, "status.phase"))], 1)
@@ -187,7 +186,7 @@ fn pods(text: &mut Text, cache: &Cache) {
     let mut containers = Vec::new();
     for pod in &pods {
         // The registry has checked it.
-        let seen: PodText = serde_json::from_slice(&pod.json).unwrap_or_default();
+        let seen: PartialPod = serde_json::from_slice(&pod.json).unwrap_or_default();
         containers.extend(seen.status.container_statuses.into_iter().map(|status| (pod, status)));
     }
     let restarts = containers.iter().map(|(pod, container)| {
@@ -195,18 +194,18 @@ fn pods(text: &mut Text, cache: &Cache) {
         let labels = [namespace, name, ("container", container.name.clone())];
         Sample(labels, container.restart_count)
     });
-    let help = "How often a container was started again.";
+    let help = "Number of container restarts.";
     text.family("kube_pod_container_status_restarts_total", Kind::Counter, help, restarts);
     let waiting = containers.iter().filter_map(|(pod, container)| {
         let [namespace, name] = of(pod);
         let reason = ("reason", container.state.waiting.as_ref()?.reason.clone());
         Some(Sample([namespace, name, ("container", container.name.clone()), reason], 1))
     });
-    let help = "Why a container does not run yet.";
+    let help = "Reason why a container is waiting.";
     text.family("kube_pod_container_status_waiting_reason", Kind::Gauge, help, waiting);
 }
 
-fn usage(text: &mut Text, metrics: &Metrics) {
+fn usage(text: &mut TextEncoder, metrics: &Metrics) {
     let (mut nodes, mut containers) = (Vec::new(), Vec::new());
     for (node, measured) in metrics.all() {
         for pod in &measured.pods {
@@ -226,13 +225,13 @@ fn usage(text: &mut Text, metrics: &Metrics) {
         containers.iter().map(move |(labels, usage)| Sample(labels.clone(), value(*usage)))
     };
     let bytes = |usage: Usage| usage.memory_bytes as f64;
-    let help = "Processors that a node uses.";
+    let help = "CPU usage of a node, in cores.";
     text.family("quorate_node_cpu_cores", Kind::Gauge, help, of_nodes(cores));
-    let help = "Memory that a node uses.";
+    let help = "Memory working set of a node, in bytes.";
     text.family("node_memory_working_set_bytes", Kind::Gauge, help, of_nodes(bytes));
-    let help = "Processors that a container uses.";
+    let help = "CPU usage of a container, in cores.";
     text.family("quorate_container_cpu_cores", Kind::Gauge, help, of_containers(cores));
-    let help = "Memory that a container uses.";
+    let help = "Memory working set of a container, in bytes.";
     text.family("container_memory_working_set_bytes", Kind::Gauge, help, of_containers(bytes));
 }
 

@@ -1,4 +1,5 @@
-//! `/healthz`, `/livez`, `/readyz`: checks by name; and etcd's `/health`.
+//! Health endpoints: `/healthz`, `/livez` and `/readyz` with their named checks, and etcd's
+//! `/health`.
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
@@ -8,14 +9,14 @@ use quorate_store::AlarmKind;
 use serde_json::json;
 
 use super::Rest;
-use super::failure::{Failure, Result};
 use super::query::Query;
+use super::status::{Result, StatusError};
 use crate::etcd::has_leader;
 
-/// A process that answers lives; whoever restarts it shall not do so because others are away.
-const LIVE: &[&str] = &["ping"];
-/// Can requests be served here?
-const READY: &[&str] = &["ping", "caches", "data", "leader", "shutdown"];
+/// Liveness does not depend on other masters: their absence is no reason to restart this one.
+const LIVENESS_CHECKS: &[&str] = &["ping"];
+/// Checks of whether this master can serve requests.
+const READINESS_CHECKS: &[&str] = &["ping", "caches", "data", "leader", "shutdown"];
 
 pub(super) async fn serve(rest: &Rest, path: &str, query: &Query) -> Result<Response> {
     let mut parts = path.trim_matches('/').split('/');
@@ -24,13 +25,13 @@ pub(super) async fn serve(rest: &Rest, path: &str, query: &Query) -> Result<Resp
         return Ok(as_etcd(rest).await);
     }
     let checks = match endpoint {
-        "livez" => LIVE,
-        "healthz" | "readyz" => READY,
-        _ => return Err(Failure::no_resource()),
+        "livez" => LIVENESS_CHECKS,
+        "healthz" | "readyz" => READINESS_CHECKS,
+        _ => return Err(StatusError::no_resource()),
     };
     let one = parts.next();
     if parts.next().is_some() || one.is_some_and(|one| !checks.contains(&one)) {
-        return Err(Failure::no_resource());
+        return Err(StatusError::no_resource());
     }
     let excluded: Vec<&str> = query.all("exclude").collect();
     let mut text = String::new();
@@ -64,7 +65,7 @@ pub(super) async fn serve(rest: &Rest, path: &str, query: &Query) -> Result<Resp
 
 async fn as_etcd(rest: &Rest) -> Response {
     let mut reason = None;
-    for name in READY {
+    for name in READINESS_CHECKS {
         reason = reason.or(problem(rest, name).await);
     }
     let code = reason.map_or(StatusCode::OK, |_| StatusCode::SERVICE_UNAVAILABLE);
@@ -76,12 +77,14 @@ async fn as_etcd(rest: &Rest) -> Response {
 /// Why a check fails, if it does.
 async fn problem(rest: &Rest, check: &str) -> Option<&'static str> {
     let (fails, reason) = match check {
-        "caches" => (!rest.registry.cache().synced(), "this master is still reading its state"),
+        "caches" => (!rest.registry.cache().synced(), "watch cache not synced yet"),
         "data" => (
             rest.store.status().own_alarms().any(|kind| kind == AlarmKind::Corrupt),
-            "it differs from the other masters': start this one with --rebuild",
+            "data diverged from the other masters; restart this master with --rebuild",
         ),
-        "leader" => (!has_leader(&*rest.store).await, "no leader answers: nothing can be written"),
+        "leader" => {
+            (!has_leader(&*rest.store).await, "no leader is reachable; writes are unavailable")
+        }
         "shutdown" => (rest.cancel.is_cancelled(), "this master is shutting down"),
         // A ping is answered by the answer.
         _ => (false, ""),

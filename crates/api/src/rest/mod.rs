@@ -1,14 +1,13 @@
-//! The Kubernetes API over HTTP: one set of handlers over the table of kinds.
+//! Kubernetes REST API: one set of generic handlers for all resource kinds.
 //!
-//! [`Rest::serve`] takes a request's path apart, finds the kind, and calls the handler of the
-//! verb; handlers decode, call the registry and render. What a kind is like is the kind's
-//! business: nothing here knows a kind but the subresources of pods.
+//! [`Rest::serve`] parses the path, looks up the kind and dispatches on the verb. Handlers decode
+//! the request, call the registry and render the result. Kind-specific behaviour belongs to the
+//! kind's definition; only subresources are special-cased here.
 
 mod accept;
 mod body;
 mod delete;
 mod discovery;
-mod failure;
 mod health;
 mod list;
 mod metrics;
@@ -20,6 +19,7 @@ mod read;
 mod render;
 mod review;
 mod scale;
+mod status;
 mod streams;
 mod versions;
 mod watch;
@@ -42,14 +42,14 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use accept::Accept;
-use failure::Result;
 use path::{ResourceRequest, Target};
 use query::Query;
 use render::{IncludeObject, Renderer, respond};
+use status::Result;
 use versions::Version;
 
-pub(crate) use failure::Failure;
 pub(crate) use path::{connects, is_public, is_stream};
+pub(crate) use status::StatusError;
 
 use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;
@@ -69,7 +69,7 @@ pub(crate) struct Rest {
     pub version: String,
     /// Streams with pods.
     pub nodes: nodes::Shared,
-    /// Places for sessions of exec, attach and port-forward, and for proxied requests.
+    /// Permits for sessions of exec, attach and port-forward, and for proxied requests.
     pub sessions: Arc<Semaphore>,
     /// Ends watches when the master shuts down.
     pub cancel: CancellationToken,
@@ -93,7 +93,7 @@ impl Rest {
         let kind = request.headers().get(CONTENT_TYPE);
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
             let path = request.uri().path();
-            let text = format!("there is no service or method {path}");
+            let text = format!("unknown service or method {path}");
             return crate::error::status(Code::Unimplemented, "Unimplemented", text).into_http();
         }
         match self.route(request).await {
@@ -118,7 +118,7 @@ impl Rest {
             other => other,
         };
         if !matches!(parts.method, Method::GET | Method::HEAD) {
-            return Err(Failure::method_not_allowed());
+            return Err(StatusError::method_not_allowed());
         }
         match target {
             Target::CoreVersions => discovery::core(&parts.headers),
@@ -127,7 +127,7 @@ impl Rest {
             Target::Resources(group, version) => {
                 discovery::resources(&parts.headers, &group, &version)
             }
-            Target::Resource(_) => Err(Failure::no_resource()),
+            Target::Resource(_) => Err(StatusError::no_resource()),
         }
     }
 
@@ -142,25 +142,25 @@ impl Rest {
         let path = parts.uri.path();
         let wanted = match target {
             Some(Target::Resource(request)) => request.attributes(query),
-            // The gate has judged paths that are not below `/api`.
+            // The middleware has authorized paths that are not below `/api`.
             None => return Ok(()),
             Some(_) => Attributes::path(&parts.method.as_str().to_ascii_lowercase(), path),
         };
-        let unknown = || Failure::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");
+        let unknown = || StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");
         self.auth.require(user.ok_or_else(unknown)?, &wanted).map_err(|text| {
-            Failure::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
+            StatusError::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
         })
     }
 
     /// Paths that are no resources.
     async fn plain(&self, parts: &Parts, query: &Query) -> Result<Response> {
         if !matches!(parts.method, Method::GET | Method::HEAD) {
-            return Err(Failure::no_resource());
+            return Err(StatusError::no_resource());
         }
         let path = parts.uri.path();
         if ui::is_ours(path) {
             let page = ui::serve(path, &*self.store, &self.registry).await;
-            return page.ok_or_else(Failure::no_resource);
+            return page.ok_or_else(StatusError::no_resource);
         }
         let path = path.trim_end_matches('/');
         if let Some(path) = path.strip_prefix("/openapi/v3") {
@@ -176,7 +176,7 @@ impl Rest {
     }
 
     async fn catch_up(&self) -> Result<()> {
-        Ok(self.registry.freshen(Consistency::Linearizable).await?)
+        Ok(self.registry.sync_cache(Consistency::Linearizable).await?)
     }
 
     fn version(&self, headers: &HeaderMap) -> Result<Response> {
@@ -217,9 +217,9 @@ impl Rest {
             None if measures => metrics::kind_of(resource),
             None => find(group, version, resource),
         };
-        let kind = kind.ok_or_else(Failure::no_resource)?;
+        let kind = kind.ok_or_else(StatusError::no_resource)?;
         if !kind.namespaced && !request.namespace.is_empty() {
-            return Err(Failure::no_resource());
+            return Err(StatusError::no_resource());
         }
         if let Some(version) = &other {
             query.change("fieldSelector", |text| version.field_selector(text));
@@ -251,8 +251,9 @@ impl Rest {
 /// Carries out `work` in the time that a request has.
 async fn within<T>(effect: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
     tokio::time::timeout(REQUEST_TIMEOUT, work).await.unwrap_or_else(|_| {
-        let text = format!("Timeout: not done within {REQUEST_TIMEOUT:?}; {effect}");
-        Err(Failure::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text))
+        let text =
+            format!("Timeout: request did not complete within {REQUEST_TIMEOUT:?}; {effect}");
+        Err(StatusError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text))
     })
 }
 
@@ -278,7 +279,7 @@ impl Call {
         let (verb, subresource) = (self.request.verb, self.request.subresource.as_str());
         if self.kind.namespaced && self.request.namespace.is_empty() {
             // Only reads span namespaces.
-            return Err(Failure::method_not_allowed());
+            return Err(StatusError::method_not_allowed());
         }
         let part = match subresource {
             "" => Subresource::Main,
@@ -302,7 +303,7 @@ impl Call {
             {
                 self.delete_collection(body).await
             }
-            _ => Err(Failure::method_not_allowed()),
+            _ => Err(StatusError::method_not_allowed()),
         }
     }
 
@@ -341,14 +342,14 @@ fn go_arch() -> &'static str {
     }
 }
 
-impl From<Overloaded> for Failure {
+impl From<Overloaded> for StatusError {
     fn from(error: Overloaded) -> Self {
         Self::too_many(error.to_string())
     }
 }
 
 /// What a status of the gRPC side is over HTTP.
-impl From<Status> for Failure {
+impl From<Status> for StatusError {
     fn from(status: Status) -> Self {
         let text = status.message();
         match status.code() {

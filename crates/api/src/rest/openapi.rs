@@ -1,4 +1,5 @@
-//! `/openapi/v3`: an index, and one document per group version.
+//! OpenAPI endpoints: `/openapi/v3` with one document per group version, and an empty `/openapi/v2`
+//! for old clients.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -13,8 +14,8 @@ use serde_json::{Map, Value, json};
 
 use super::accept::{Accept, MediaType};
 use super::discovery::{verbs, versions};
-use super::failure::{Failure, Result};
 use super::render::respond;
+use super::status::{Result, StatusError};
 use super::versions::Version;
 
 /// What kubectl before 1.28 asks for; it goes on when nothing is described.
@@ -32,7 +33,7 @@ pub(super) fn serve(path: &str, headers: &HeaderMap) -> Result<Response> {
         [""] => index(),
         ["api", version] => document("", version)?,
         ["apis", group, version] => document(group, version)?,
-        _ => return Err(Failure::no_resource()),
+        _ => return Err(StatusError::no_resource()),
     };
     respond(accept, StatusCode::OK, value.to_string().into_bytes())
 }
@@ -102,7 +103,7 @@ fn document(group: &str, version: &str) -> Result<Value> {
         named.push((kind, schema));
     }
     if named.is_empty() {
-        return Err(Failure::no_resource());
+        return Err(StatusError::no_resource());
     }
     let mut schemas = generator.take_definitions(true);
     for (kind, schema) in named {
@@ -186,9 +187,9 @@ fn operation(action: &str, gvk: &Value, schema: &Value, writes: bool) -> Value {
             })
         };
         operation["parameters"] = json!([
-            parameter("dryRun", "All: check everything, write nothing."),
-            parameter("fieldManager", "Who makes this change."),
-            parameter("fieldValidation", "What unknown fields cause: Ignore, Warn or Strict."),
+            parameter("dryRun", "All: validate the request without persisting it."),
+            parameter("fieldManager", "Name of the actor making this change."),
+            parameter("fieldValidation", "How to handle unknown fields: Ignore, Warn or Strict."),
         ]);
         if action != "patch" {
             operation["requestBody"] = json!({"required": true, "content": content});

@@ -1,14 +1,14 @@
-//! Reading: get and list.
+//! Handlers for `get` and `list`, including `resourceVersion` semantics.
 
 use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_objects::FieldError;
-use quorate_registry::{At, Consistency, ListOptions, Object, RegistryError};
+use quorate_registry::{Consistency, ListOptions, ListRevision, Object, RegistryError};
 
 use super::Call;
-use super::failure::{Failure, Result};
 use super::list::ListMeta;
 use super::query::Query;
+use super::status::{Result, StatusError};
 
 impl Call {
     pub(super) async fn get(&self) -> Result<Response> {
@@ -33,7 +33,7 @@ impl Call {
     pub(super) async fn list(&self) -> Result<Response> {
         let (options, consistency) = list_options(&self.query)?;
         let namespace = Some(self.request.namespace.as_str());
-        if let At::NotOlderThan(wanted) | At::Exactly(wanted) = options.at {
+        if let ListRevision::NotOlderThan(wanted) | ListRevision::Exactly(wanted) = options.at {
             self.reach(wanted).await?;
         }
         let list = self.rest.registry.list(self.kind, namespace, &options, consistency).await;
@@ -56,20 +56,20 @@ impl Call {
             return Ok(());
         }
         // Another master may be ahead of this one, but no master is ahead of this.
-        registry.freshen(Consistency::Linearizable).await?;
+        registry.sync_cache(Consistency::Linearizable).await?;
         let current = registry.cache().revision();
         if current >= wanted {
             return Ok(());
         }
         let text = format!("Too large resource version: {wanted}, current: {current}");
         let code = StatusCode::GATEWAY_TIMEOUT;
-        let failure = Failure::new(code, "Timeout", text).retry_after(1);
+        let failure = StatusError::new(code, "Timeout", text).retry_after(1);
         Err(failure.cause("ResourceVersionTooLarge", "Too large resource version", ""))
     }
 }
 
-fn expired() -> Failure {
-    Failure::new(
+fn expired() -> StatusError {
+    StatusError::new(
         StatusCode::GONE,
         "Expired",
         "The provided continue parameter is too old to display a consistent list result. You can \
@@ -82,7 +82,7 @@ pub(super) fn revision(query: &Query) -> Result<Option<u64>> {
     let parse = |text: &str| {
         text.parse().map_err(|_| {
             let error = FieldError::invalid("resourceVersion", text, "must be a number");
-            Failure::invalid("ListOptions.meta.k8s.io", "", error)
+            StatusError::invalid("ListOptions.meta.k8s.io", "", error)
         })
     };
     query.get("resourceVersion").map(parse).transpose()
@@ -96,7 +96,7 @@ fn list_options(query: &Query) -> Result<(ListOptions, Consistency)> {
     let revision = revision(query)?;
     let wrong = |path: &str, message: &str| {
         let error = FieldError::forbidden(path, message);
-        Err(Failure::invalid("ListOptions.meta.k8s.io", "", error))
+        Err(StatusError::invalid("ListOptions.meta.k8s.io", "", error))
     };
     let matching = query.get("resourceVersionMatch");
     if continue_token.is_some() {
@@ -108,7 +108,7 @@ fn list_options(query: &Query) -> Result<(ListOptions, Consistency)> {
         }
         if revision.is_some_and(|revision| revision != 0) {
             let text = "specifying resource version is not allowed when using continue";
-            return Err(Failure::bad_request(text));
+            return Err(StatusError::bad_request(text));
         }
     }
     let at = match (matching, revision) {
@@ -124,13 +124,15 @@ fn list_options(query: &Query) -> Result<(ListOptions, Consistency)> {
                 "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"",
             );
         }
-        (Some("Exact"), Some(revision)) => At::Exactly(revision),
-        (None | Some("NotOlderThan"), Some(revision)) if revision > 0 => At::NotOlderThan(revision),
-        (None | Some("NotOlderThan"), _) => At::Newest,
+        (Some("Exact"), Some(revision)) => ListRevision::Exactly(revision),
+        (None | Some("NotOlderThan"), Some(revision)) if revision > 0 => {
+            ListRevision::NotOlderThan(revision)
+        }
+        (None | Some("NotOlderThan"), _) => ListRevision::Newest,
         (Some(other), _) => {
             let supported = ["Exact", "NotOlderThan"];
             let error = FieldError::not_supported("resourceVersionMatch", other, &supported);
-            return Err(Failure::invalid("ListOptions.meta.k8s.io", "", error));
+            return Err(StatusError::invalid("ListOptions.meta.k8s.io", "", error));
         }
     };
     let stale = revision == Some(0);

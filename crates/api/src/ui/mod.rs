@@ -1,8 +1,8 @@
-//! The web page: the files of this folder, and the one question that the Kubernetes API has no answer
-//! to.
+//! Web dashboard: serves the static files in this directory, and `/ui/status` for the control plane
+//! status that the Kubernetes API does not provide.
 //!
-//! The page is for everybody, as there is nothing in it; what it shows, it asks for as whoever looks
-//! at it. Everything in it comes from here, and nothing else may frame it or run in it.
+//! The static files are public because they contain no data; the page fetches data with the
+//! viewer's credentials. Its content security policy forbids external resources and framing.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use quorate_registry::Registry;
 use quorate_store::Store;
 use serde_json::json;
 
-use crate::cluster::is_ready;
 use crate::etcd::alarm_name;
+use crate::grpc::cluster::is_ready;
 
 /// Name, media type and content.
 const FILES: [(&str, &str, &str); 5] = [
@@ -29,8 +29,8 @@ const FILES: [(&str, &str, &str); 5] = [
 const STATUS: &str = "/ui/status";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-/// A master that is silent for this long counts as dead here.
-const PATIENCE: Duration = Duration::from_millis(700);
+/// A master that does not respond within this time is shown as unreachable.
+const PEER_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// Is it a part of the page that everybody may see?
 pub(crate) fn is_public(path: &str) -> bool {
@@ -65,7 +65,7 @@ pub(crate) async fn serve(path: &str, store: &dyn Store, registry: &Registry) ->
 async fn status(store: &dyn Store, registry: &Registry) -> serde_json::Value {
     let status = store.status();
     // About no node at all: who answers lives.
-    let answers = registry.ask_who_is_heard(Vec::new(), PATIENCE, PATIENCE).await;
+    let answers = registry.query_peer_heartbeats(Vec::new(), PEER_TIMEOUT, PEER_TIMEOUT).await;
     let lives = |id| id == status.id || answers.iter().any(|(member, _)| *member == id);
     let members = status.members.iter().map(|one| &one.member).map(|member| {
         json!({"name": member.name, "learner": member.learner, "answers": lives(member.id)})

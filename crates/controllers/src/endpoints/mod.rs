@@ -1,5 +1,6 @@
-//! EndpointSlices: which pods stand behind a Service. Endpoints, their older form, are written
-//! from them; those that users write for Services without a selector become slices.
+//! EndpointSlice controller: lists the pods that back each Service, and derives the legacy
+//! Endpoints object from the slices. For a Service without a selector, it mirrors user-written
+//! Endpoints into slices.
 
 mod mirror;
 
@@ -17,10 +18,10 @@ use parking_lot::Mutex;
 use quorate_objects::{Selector, kinds, node, pod};
 use quorate_registry::{ObjectEvent, Propagation};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The label by which readers find a Service's slices.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
@@ -261,7 +262,7 @@ impl Controller for Endpoints {
         "endpoints"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::SERVICE {
             return vec![key_of(object)];
@@ -289,7 +290,7 @@ impl Controller for Endpoints {
         keys.collect::<HashSet<_>>().into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::SERVICE)
     }
 

@@ -1,5 +1,6 @@
-//! A gentle rebalance, when it is asked for: after nodes have returned or joined, pods move to
-//! them, a few at a time and as disruption budgets allow.
+//! Pod rebalancer (an opt-in descheduler): after nodes join or recover, evicts pods from busier
+//! nodes so that their replacements spread out. It evicts a few at a time and respects
+//! PodDisruptionBudgets.
 
 mod plan;
 
@@ -12,10 +13,10 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::{kinds, node, pod};
 use quorate_registry::{Code, DeleteOptions, EventType, ObjectEvent};
 
-use crate::context::Context;
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 use plan::{Move, State};
 
 /// Settings of the rebalance; the same on all masters.
@@ -77,7 +78,7 @@ impl Rebalance {
     }
 
     /// Says whether the pod goes.
-    async fn carry_out(&self, step: &Move) -> Result<bool, ControllerError> {
+    async fn apply(&self, step: &Move) -> Result<bool, ControllerError> {
         let meta = &step.pod.metadata;
         let options = DeleteOptions {
             uid: meta.uid.clone(),
@@ -88,7 +89,7 @@ impl Rebalance {
         let name = meta.name.as_deref().unwrap_or_default();
         match self.context.registry().evict(namespace, name, &options).await {
             Ok(_) => {
-                let text = format!("Evicted to even out the nodes: {} has room", step.towards);
+                let text = format!("Evicted to rebalance: node {} has fewer pods", step.towards);
                 self.context.event(&*step.pod, EventType::Normal, "Rebalanced", &text);
                 Ok(true)
             }
@@ -105,11 +106,11 @@ impl Controller for Rebalance {
     }
 
     /// It has time: it looks in intervals only.
-    fn wants(&self, _event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, _event: &ObjectEvent) -> Vec<Key> {
         Vec::new()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
     }
 
@@ -130,7 +131,7 @@ impl Controller for Rebalance {
             if room == 0 {
                 break;
             }
-            if self.carry_out(&step).await? {
+            if self.apply(&step).await? {
                 room -= 1;
             }
         }

@@ -1,4 +1,5 @@
-//! Claims get volumes.
+//! PersistentVolumeClaim controller: binds each PVC to a matching PV or provisions one, and keeps a
+//! deleted PVC until no pod uses it.
 
 use std::sync::Arc;
 
@@ -10,16 +11,16 @@ use quorate_objects::{kinds, node, pod};
 use quorate_registry::{EventType, ObjectEvent};
 
 use super::release;
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// Of nodes on which containers only pretend to run.
 const HOLLOW: &str = "quorate.dev/hollow";
 
 /// The controller of PersistentVolumeClaims: it binds, and makes volumes.
-pub struct Claims {
+pub struct PvcBinder {
     context: Arc<Context>,
 }
 
@@ -40,7 +41,7 @@ impl Pending {
     }
 }
 
-impl Claims {
+impl PvcBinder {
     /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
@@ -53,7 +54,10 @@ impl Claims {
     }
 
     /// A claim that is being deleted goes when no pod uses it any more.
-    async fn let_go(&self, claim: &PersistentVolumeClaim) -> Result<(), ControllerError> {
+    async fn remove_finalizers(
+        &self,
+        claim: &PersistentVolumeClaim,
+    ) -> Result<(), ControllerError> {
         let name = claim.metadata.name.as_deref().unwrap_or_default();
         let uses = |object: &Arc<Pod>| {
             let there = pod::node_name(object).is_some() && !pod::is_terminal(object);
@@ -93,7 +97,7 @@ impl Claims {
         if !storage::is_bound_to(&volume, claim) && !storage::suits(&volume, claim) {
             let text = format!(
                 "Cannot bind to requested volume \"{name}\": its class, access modes, mode, \
-                 labels or size are not what the claim asks for"
+                 labels or size do not match the PVC"
             );
             return Ok(Some(Pending::warning("VolumeMismatch", text)));
         }
@@ -112,7 +116,8 @@ impl Claims {
         let node = claim.metadata.annotations.as_ref().and_then(|all| all.get(SELECTED_NODE));
         if waits && node.is_none_or(String::is_empty) {
             let text = "waiting for first consumer to be created before binding";
-            let wrong = class.as_ref().and_then(|class| storage::impossible(claim, class));
+            let wrong =
+                class.as_ref().and_then(|class| storage::unprovisionable_reason(claim, class));
             return Ok(Some(match wrong {
                 Some(why) => Pending::warning("ProvisioningFailed", why),
                 None => Pending::normal("WaitForFirstConsumer", text),
@@ -173,7 +178,7 @@ impl Claims {
             annotations.remove(SELECTED_NODE);
         }
         self.context.update(&changed).await?;
-        let text = format!("node \"{node}\" is gone; another is chosen with the next pod");
+        let text = format!("node \"{node}\" no longer exists; the next pod will select another");
         Ok(Some(Pending::warning("ProvisioningFailed", text)))
     }
 
@@ -211,8 +216,8 @@ impl Claims {
         node: Option<Arc<Node>>,
     ) -> Result<Option<Pending>, ControllerError> {
         if class.provisioner == storage::NO_PROVISIONER {
-            let text = "no persistent volumes available for this claim; make one, its class has no \
-                        provisioner";
+            let text = "no persistent volumes available for this claim; its StorageClass has no \
+                        provisioner, so create a PersistentVolume manually";
             return Ok(Some(Pending::warning("FailedBinding", text)));
         }
         if class.provisioner != storage::PROVISIONER {
@@ -223,11 +228,11 @@ impl Claims {
             );
             return Ok(Some(Pending::normal("ExternalProvisioning", text)));
         }
-        if let Some(why) = storage::impossible(claim, class) {
+        if let Some(why) = storage::unprovisionable_reason(claim, class) {
             return Ok(Some(Pending::warning("ProvisioningFailed", why)));
         }
         let Some(node) = node.or_else(|| self.emptiest_node()) else {
-            let text = "no node is ready, schedulable and without taints that a volume could be on";
+            let text = "no ready, schedulable and untainted node is available for the volume";
             return Ok(Some(Pending::warning("ProvisioningFailed", text)));
         };
         let node = node.metadata.name.as_deref().unwrap_or_default();
@@ -239,7 +244,8 @@ impl Claims {
             Err(ControllerError::AlreadyExists(_)) => {
                 let known = self.context.get::<PersistentVolume>("", &name);
                 let known = known.filter(|volume| volume.metadata.deletion_timestamp.is_none());
-                known.ok_or_else(|| ControllerError::Conflict(format!("volume {name} is busy")))?
+                known
+                    .ok_or_else(|| ControllerError::Conflict(format!("PV {name} is not usable")))?
             }
             Err(error) => return Err(error),
         };
@@ -321,12 +327,12 @@ impl Claims {
 }
 
 #[async_trait]
-impl Controller for Claims {
+impl Controller for PvcBinder {
     fn name(&self) -> &'static str {
         "persistentvolumeclaim"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::PERSISTENT_VOLUME_CLAIM {
             return vec![key_of(object)];
@@ -358,7 +364,7 @@ impl Controller for Claims {
         Vec::new()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::PERSISTENT_VOLUME_CLAIM)
     }
 
@@ -366,7 +372,7 @@ impl Controller for Claims {
         let claim = self.context.get::<PersistentVolumeClaim>(&key.namespace, &key.name);
         let Some(claim) = claim else { return Ok(Requeue::Done) };
         if claim.metadata.deletion_timestamp.is_some() {
-            self.let_go(&claim).await?;
+            self.remove_finalizers(&claim).await?;
             return Ok(Requeue::Done);
         }
         let pending = match storage::volume_of(&claim) {
@@ -380,7 +386,7 @@ impl Controller for Claims {
     }
 }
 
-impl Claims {
+impl PvcBinder {
     /// Claims that are not bound.
     fn pending(&self) -> Vec<Key> {
         let claims = self.context.list::<PersistentVolumeClaim>(None);

@@ -1,4 +1,5 @@
-//! Claims that pods bring along: made for the pod, gone with it.
+//! Ephemeral volume controller: creates the PVCs for a pod's generic ephemeral volumes. The pod
+//! owns them, so they are deleted with it.
 
 use std::sync::Arc;
 
@@ -8,10 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{kinds, pod};
 use quorate_registry::{EventKind, EventType, Object, ObjectEvent};
 
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The controller of `volumes[].ephemeral` of pods; its keys are pods.
 pub struct EphemeralClaims {
@@ -35,8 +36,8 @@ impl EphemeralClaims {
             let owner = pod::controller_of(&present.metadata).map(|owner| owner.uid.as_str());
             if owner != meta.uid.as_deref() {
                 let text = format!(
-                    "PVC \"{namespace}/{name}\" was not created for the pod; delete it, or call \
-                     the volume otherwise"
+                    "PVC \"{namespace}/{name}\" was not created for the pod; delete it, or \
+                     rename the pod's volume"
                 );
                 self.context.event(object, EventType::Warning, "FailedBinding", &text);
             }
@@ -83,7 +84,7 @@ impl Controller for EphemeralClaims {
         "ephemeral-volume"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref().filter(|o| *o.kind == kinds::POD) else {
             return Vec::new();
         };
@@ -92,7 +93,7 @@ impl Controller for EphemeralClaims {
         if open && brings(object) { vec![key_of(object)] } else { Vec::new() }
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         let pods = self.context.registry().cache().list(&kinds::POD, None);
         pods.iter().filter(|object| brings(object)).map(|object| key_of(object)).collect()
     }

@@ -1,4 +1,5 @@
-//! Volumes: whose they are, and what becomes of them when their claim is gone.
+//! PersistentVolume controller: maintains each PV's phase, and applies its reclaim policy once its
+//! PVC is deleted.
 
 use std::sync::Arc;
 
@@ -9,10 +10,10 @@ use quorate_objects::storage::{self, DATA_FINALIZER, VOLUME_PROTECTION};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
 use super::release;
-use crate::context::{Context, key_of};
-use crate::controller::{Controller, Requeue};
-use crate::error::ControllerError;
-use crate::queue::Key;
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
 
 /// The controller of PersistentVolumes.
 pub struct Volumes {
@@ -56,7 +57,7 @@ impl Volumes {
                 Ok(None)
             }
             Some(policy @ ("Delete" | "Recycle")) => {
-                let text = format!("nobody here can {} its data", policy.to_lowercase());
+                let text = format!("reclaim policy {policy} is not supported for this volume");
                 self.context.event(volume, EventType::Warning, "VolumeFailedDelete", &text);
                 Ok(Some(text))
             }
@@ -83,7 +84,7 @@ impl Volumes {
 
     /// Takes away what keeps a volume that is being deleted, as far as it is ours to do: its
     /// node's agent takes away the last one when it has removed the data.
-    async fn let_go(&self, volume: &PersistentVolume) -> Result<(), ControllerError> {
+    async fn remove_finalizers(&self, volume: &PersistentVolume) -> Result<(), ControllerError> {
         if self.phase(volume) == "Bound" {
             return Ok(());
         }
@@ -92,7 +93,7 @@ impl Volumes {
         match storage::data_to_remove(&freed) {
             Some(data) if self.context.get::<Node>("", data.node).is_some() => {}
             Some(data) => {
-                let text = format!("node \"{}\" is gone, and the data with it", data.node);
+                let text = format!("node \"{}\" no longer exists; its data is lost", data.node);
                 self.context.event(volume, EventType::Warning, "VolumeDelete", &text);
                 changed |= release(&mut freed.metadata, DATA_FINALIZER);
             }
@@ -112,13 +113,13 @@ impl Controller for Volumes {
         "persistentvolume"
     }
 
-    fn wants(&self, event: &ObjectEvent) -> Vec<Key> {
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::PERSISTENT_VOLUME {
             return vec![key_of(object)];
         }
         if *object.kind == kinds::NODE && event.kind == quorate_registry::EventKind::Deleted {
-            return self.all();
+            return self.all_keys();
         }
         if *object.kind != kinds::PERSISTENT_VOLUME_CLAIM {
             return Vec::new();
@@ -132,7 +133,7 @@ impl Controller for Volumes {
         storage::volume_of(&claim).map(key).into_iter().collect()
     }
 
-    fn all(&self) -> Vec<Key> {
+    fn all_keys(&self) -> Vec<Key> {
         self.context.keys(&kinds::PERSISTENT_VOLUME)
     }
 
@@ -141,7 +142,7 @@ impl Controller for Volumes {
             return Ok(Requeue::Done);
         };
         if volume.metadata.deletion_timestamp.is_some() {
-            self.let_go(&volume).await?;
+            self.remove_finalizers(&volume).await?;
             return Ok(Requeue::Done);
         }
         let phase = self.phase(&volume);

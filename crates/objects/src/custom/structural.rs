@@ -1,7 +1,7 @@
-//! Which schemas are taken: structural ones, as apiextensions.k8s.io/v1 demands them.
+//! CRD schema validation: accepts only structural schemas, as `apiextensions.k8s.io/v1` requires.
 //!
-//! A schema is structural when every field has one type, said outside of allOf, anyOf, oneOf and
-//! not, so that pruning and defaults have one meaning.
+//! A schema is structural if every field has one type, declared outside `allOf`, `anyOf`, `oneOf`
+//! and `not`. That makes pruning and defaulting unambiguous.
 
 use std::collections::HashSet;
 
@@ -35,9 +35,9 @@ const NOT_IN_JUNCTORS: [&str; 8] = [
     "x-kubernetes-embedded-resource",
 ];
 
-/// What the versions of one CRD have used of the limits that they share.
+/// Usage of the limits that all versions of one CRD share.
 #[derive(Default)]
-pub(crate) struct Budget {
+pub(crate) struct SchemaBudget {
     patterns: HashSet<String>,
     pattern_bytes: usize,
     /// Checks the defaults.
@@ -45,7 +45,7 @@ pub(crate) struct Budget {
 }
 
 /// Checks the schema of a version; `place` is its path in the definition.
-pub(crate) fn check(root: &Value, place: &str, budget: &mut Budget, errors: &mut Errors) {
+pub(crate) fn check(root: &Value, place: &str, budget: &mut SchemaBudget, errors: &mut Errors) {
     let size = root.to_string().len();
     if size > MAX_BYTES {
         let text = format!("may not be more than {MAX_BYTES} bytes, is {size}");
@@ -65,25 +65,26 @@ pub(crate) fn check(root: &Value, place: &str, budget: &mut Budget, errors: &mut
         errors.invalid(path, "", message);
         return;
     }
-    let mut check = Check { validator: &budget.validator, count: 0, errors: Errors::default() };
+    let mut check =
+        SchemaChecker { validator: &budget.validator, count: 0, errors: Errors::default() };
     check.visit(root, place, false, 0);
     for error in check.errors.0.into_iter().take(MAX_ERRORS) {
         errors.push(error);
     }
 }
 
-struct Check<'a> {
+struct SchemaChecker<'a> {
     validator: &'a Validator,
     count: usize,
     errors: Errors,
 }
 
-impl Check<'_> {
+impl SchemaChecker<'_> {
     fn visit(&mut self, schema: &Value, place: &str, in_junctor: bool, depth: usize) {
         self.count += 1;
         if self.count > MAX_SCHEMAS {
             if self.count == MAX_SCHEMAS + 1 {
-                let text = format!("has more than {MAX_SCHEMAS} schemas inside");
+                let text = format!("has more than {MAX_SCHEMAS} nested schemas");
                 self.errors.push(FieldError::new(FieldErrorKind::TooLong, place, None, text));
             }
             return;
@@ -204,7 +205,7 @@ impl Check<'_> {
             if schema[field].is_object() {
                 self.visit(&schema[field], &format!("{place}.{field}"), in_junctor, depth + 1);
             } else if schema[field].is_array() {
-                let text = "must be one schema";
+                let text = "must be a single schema, not a list";
                 self.errors.push(FieldError::forbidden(format!("{place}.{field}"), text));
             }
         }
@@ -242,11 +243,11 @@ fn is_set(value: &Value) -> bool {
 fn check_patterns(
     schema: &Value,
     path: &str,
-    budget: &mut Budget,
+    budget: &mut SchemaBudget,
     depth: usize,
 ) -> Result<(), (String, String)> {
     if depth > MAX_DEPTH {
-        let text = format!("schemas may be nested {MAX_DEPTH} deep");
+        let text = format!("schemas may be nested at most {MAX_DEPTH} levels deep");
         return Err((path.to_owned(), text));
     }
     if let Some(pattern) = schema["pattern"].as_str()

@@ -1,11 +1,11 @@
-//! ClusterRole.
+//! ClusterRole kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::rbac;
+use crate::validation::rbac;
 
 /// ClusterRole.
 pub static KIND: Kind = Kind {

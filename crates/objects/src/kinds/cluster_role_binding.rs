@@ -1,11 +1,11 @@
-//! ClusterRoleBinding.
+//! ClusterRoleBinding kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::ClusterRoleBinding;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::rbac;
+use crate::validation::rbac;
 
 /// ClusterRoleBinding.
 pub static KIND: Kind = Kind {

@@ -1,4 +1,4 @@
-//! Endpoints.
+//! Endpoints kind: defaults, validation and table columns.
 
 use std::net::IpAddr;
 
@@ -7,7 +7,8 @@ use k8s_openapi::api::core::v1::{EndpointSubset, Endpoints};
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// Endpoints.
 pub static KIND: Kind = Kind {
@@ -33,7 +34,7 @@ impl Typed for Endpoints {
     fn set_defaults(&mut self) {
         let ports = self.subsets.iter_mut().flatten().flat_map(|subset| subset.ports.iter_mut());
         for port in ports.flatten() {
-            template::default_text(&mut port.protocol, "TCP");
+            pod_spec::default_text(&mut port.protocol, "TCP");
         }
     }
 
@@ -44,7 +45,7 @@ impl Typed for Endpoints {
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
-        const SHOWN: usize = 3;
+        const MAX_SHOWN: usize = 3;
         let mut shown = Vec::new();
         for subset in self.subsets.iter().flatten() {
             let addresses = subset.addresses.as_deref().unwrap_or_default();
@@ -58,8 +59,8 @@ impl Typed for Endpoints {
         }
         let text = match shown.len() {
             0 => "<none>".to_owned(),
-            count if count > SHOWN => {
-                format!("{} + {} more...", shown[..SHOWN].join(","), count - SHOWN)
+            count if count > MAX_SHOWN => {
+                format!("{} + {} more...", shown[..MAX_SHOWN].join(","), count - MAX_SHOWN)
             }
             _ => shown.join(","),
         };
@@ -92,6 +93,6 @@ fn validate_subset(subset: &EndpointSubset, path: &str, errors: &mut Errors) {
         if ports.len() > 1 && port.name.as_deref().unwrap_or_default().is_empty() {
             errors.required(format!("{path}.name"), "");
         }
-        template::validate_port(port.port, format!("{path}.port"), errors);
+        pod_spec::validate_port(port.port, format!("{path}.port"), errors);
     }
 }

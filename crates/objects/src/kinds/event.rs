@@ -1,11 +1,11 @@
-//! Event.
+//! Event kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::time;
+use crate::values::time;
 
 /// Event.
 pub static KIND: Kind = Kind {

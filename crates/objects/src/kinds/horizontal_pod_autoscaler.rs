@@ -1,4 +1,4 @@
-//! HorizontalPodAutoscaler.
+//! HorizontalPodAutoscaler kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
@@ -8,8 +8,9 @@ use k8s_openapi::api::autoscaling::v2::{
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::quantity::Quantity;
-use crate::{template, time};
+use crate::validation::pod_spec;
+use crate::values::quantity::Quantity;
+use crate::values::time;
 
 /// What is aimed at when nothing is said: percent of the requested processor.
 const CPU_TARGET: i32 = 80;
@@ -101,7 +102,7 @@ impl Typed for HorizontalPodAutoscaler {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.min_replicas;
-        crate::replicas::validate("spec.minReplicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.minReplicas", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -122,7 +123,7 @@ impl Typed for HorizontalPodAutoscaler {
 
 fn default_rules(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
     const PERIOD: i32 = 15;
-    template::default_text(&mut rules.select_policy, "Max");
+    pod_spec::default_text(&mut rules.select_policy, "Max");
     if rules.policies.as_ref().is_none_or(Vec::is_empty) {
         let policy = |(type_, value): &(&str, i32)| HPAScalingPolicy {
             type_: (*type_).to_owned(),
@@ -175,7 +176,7 @@ fn validate_metric(metric: &MetricSpec, path: &str, errors: &mut Errors) {
         }
         ("Utilization" | "AverageValue", ..) => errors.required(
             format!("{path}.target"),
-            "must set either averageUtilization or averageValue, as the type says",
+            "must set either averageUtilization or averageValue, matching the target type",
         ),
         (other, ..) => {
             let known = ["Utilization", "AverageValue"];
@@ -213,7 +214,7 @@ fn validate_rules(rules: &HPAScalingRules, path: &str, errors: &mut Errors) {
 
 /// `cpu: 12%/80%, memory: <unknown>/200Mi`
 fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
-    const SHOWN: usize = 2;
+    const MAX_SHOWN: usize = 2;
     let metrics = this.spec.metrics.as_ref();
     let current = this.status.as_ref().and_then(|status| status.current_metrics.clone());
     let current = current.unwrap_or_default();
@@ -235,8 +236,8 @@ fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
     let shown: Vec<String> = metrics.into_iter().flatten().enumerate().map(one).collect();
     match shown.len() {
         0 => "<none>".into(),
-        count if count > SHOWN => {
-            format!("{} + {} more...", shown[..SHOWN].join(", "), count - SHOWN)
+        count if count > MAX_SHOWN => {
+            format!("{} + {} more...", shown[..MAX_SHOWN].join(", "), count - MAX_SHOWN)
         }
         _ => shown.join(", "),
     }

@@ -1,4 +1,5 @@
-//! Ingress: kept and validated for controllers that users bring; nothing here routes by it.
+//! Ingress kind: validation and table columns. Objects are stored for third-party ingress
+//! controllers; none is built in.
 
 use std::net::IpAddr;
 
@@ -7,7 +8,8 @@ use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend}
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, template, time};
+use crate::validation::{names, pod_spec};
+use crate::values::time;
 
 /// Ingress.
 pub static KIND: Kind = Kind {
@@ -33,7 +35,7 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for Ingress {
-    const IDLE: Option<&'static str> = Some(
+    const NO_EFFECT_WARNING: Option<&'static str> = Some(
         "ingresses are stored, but no ingress controller is built in: nothing is routed, unless you \
          run one",
     );
@@ -162,7 +164,7 @@ fn validate_backend(backend: &IngressBackend, path: &str, errors: &mut Errors) {
     match (name, port.number.unwrap_or(0)) {
         ("", 0) => errors.required(format!("{path}.service.port"), "port name or number is required"),
         ("", number) => {
-            template::validate_port(number, format!("{path}.service.port.number"), errors);
+            pod_spec::validate_port(number, format!("{path}.service.port.number"), errors);
         }
         (name, 0) => {
             if let Err(message) = names::port_name(name) {

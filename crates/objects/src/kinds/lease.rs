@@ -1,11 +1,13 @@
-//! Lease (coordination): what controllers of users elect their leaders by.
+//! Lease kind (`coordination.k8s.io`), which third-party controllers use for leader election:
+//! validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{names, time};
+use crate::validation::names;
+use crate::values::time;
 
 /// Lease.
 pub static KIND: Kind = Kind {

@@ -1,10 +1,10 @@
-//! Namespace.
+//! Namespace kind: defaults and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
 
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::time;
+use crate::values::time;
 
 /// Namespace.
 pub static KIND: Kind = Kind {

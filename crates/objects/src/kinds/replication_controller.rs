@@ -1,13 +1,17 @@
-//! ReplicationController: can be kept and looked at (`kubectl get all` asks for them), but no
-//! controller acts on it. ReplicaSets took its place.
+//! ReplicationController kind: defaults, validation and table columns.
+//!
+//! Objects are stored and served, because `kubectl get all` lists them, but no controller acts on
+//! them. ReplicaSets supersede them.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
+use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::{Selector, template, time};
+use crate::validation::pod_spec;
+use crate::values::time;
 
 /// ReplicationController.
 pub static KIND: Kind = Kind {
@@ -35,8 +39,8 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for ReplicationController {
-    const IDLE: Option<&'static str> = Some(
-        "replicationcontrollers are stored, but not acted on: no pods are made; use a Deployment",
+    const NO_EFFECT_WARNING: Option<&'static str> = Some(
+        "replicationcontrollers are stored, but not acted on: no pods are created; use a Deployment",
     );
 
     fn kind() -> &'static Kind {
@@ -52,7 +56,7 @@ impl Typed for ReplicationController {
             spec.selector = labels;
         }
         if let Some(pod) = &mut template.spec {
-            template::default_spec(pod);
+            pod_spec::default_spec(pod);
         }
     }
 
@@ -62,14 +66,14 @@ impl Typed for ReplicationController {
         errors.non_negative("spec.minReadySeconds", spec.min_ready_seconds.map(i64::from));
         let selector = LabelSelector { match_labels: spec.selector, ..LabelSelector::default() };
         match &spec.template {
-            Some(template) => template::validate_template(&selector, template, errors),
+            Some(template) => pod_spec::validate_template(&selector, template, errors),
             None => errors.required("spec.template", ""),
         }
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.as_ref()?.replicas;
-        crate::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

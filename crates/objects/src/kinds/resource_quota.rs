@@ -1,12 +1,12 @@
-//! ResourceQuota.
+//! ResourceQuota kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ResourceQuota;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::quantity::Quantity;
-use crate::time;
+use crate::values::quantity::Quantity;
+use crate::values::time;
 
 /// ResourceQuota.
 pub static KIND: Kind = Kind {

@@ -1,11 +1,11 @@
-//! Role.
+//! Role kind: validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::Role;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::rbac;
+use crate::validation::rbac;
 
 /// Role.
 pub static KIND: Kind = Kind {

@@ -1,11 +1,11 @@
-//! RoleBinding.
+//! RoleBinding kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::RoleBinding;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::rbac;
+use crate::validation::rbac;
 
 /// RoleBinding.
 pub static KIND: Kind = Kind {

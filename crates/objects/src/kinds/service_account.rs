@@ -1,10 +1,10 @@
-//! ServiceAccount.
+//! ServiceAccount kind: API names and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServiceAccount;
 
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::time;
+use crate::values::time;
 
 /// ServiceAccount.
 pub static KIND: Kind = Kind {

@@ -1,7 +1,7 @@
-//! The Raft log and the vote, on disk: openraft's `RaftLogStorage` over a RocksDB of its own.
+//! Raft log storage: openraft's `RaftLogStorage` (entries and the vote) on a dedicated RocksDB.
 //!
-//! Invariant: what was reported as done survives a crash of the machine. One thread
-//! ([`writer`]) writes; each of its writes carries everything that is queued and is synced once.
+//! Invariant: a write that was reported as complete survives a machine crash. A single thread
+//! ([`writer`]) writes everything queued as one batch with one fsync.
 
 mod keys;
 mod sizes;
@@ -24,17 +24,17 @@ use quorate_store::Term;
 use rocksdb::{Cache, DB, Direction, IteratorMode};
 use tokio::sync::mpsc;
 
-use crate::codec;
+use crate::disk::rocks::{self, Sizes};
 use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::metrics::Metrics;
-use crate::rocks::{self, Sizes};
-use crate::types::{Entry, LogId, TypeConfig, Vote};
+use crate::raft::codec;
+use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 use tail::Tail;
 use writer::{Change, Job};
 
 /// Jobs that may wait for the writer.
-const QUEUE: usize = 4096;
+const QUEUE_CAPACITY: usize = 4096;
 /// Bytes of recent entries kept in memory for replication and apply.
 const TAIL_BYTES: usize = 2 << 20;
 /// Bytes after which a limited read stops.
@@ -97,14 +97,16 @@ impl LogStore {
             #[cfg(test)]
             broken: std::sync::atomic::AtomicBool::new(false),
         });
-        let (queue, jobs) = mpsc::channel(QUEUE);
+        let (queue, jobs) = mpsc::channel(QUEUE_CAPACITY);
         let thread = std::thread::Builder::new()
             .name("raft-log-writer".into())
             .spawn({
                 let shared = Arc::clone(&shared);
                 move || writer::run(&shared, jobs, &fatal)
             })
-            .map_err(|error| RaftStoreError::io("cannot start the writer of", directory, error))?;
+            .map_err(|error| {
+                RaftStoreError::io("cannot start the log writer thread for", directory, error)
+            })?;
         Ok((Self { shared, queue }, WriterThread(thread)))
     }
 
@@ -200,7 +202,7 @@ impl LogReader {
             let (key, value) = item.map_err(io::Error::other)?;
             let Some(index) = keys::index(&key).filter(|index| *index < end) else { break };
             if entries.last().is_some_and(|before| before.log_id.index + 1 != index) {
-                let reason = format!("the log has a hole before index {index}");
+                let reason = format!("the log has a gap before index {index}");
                 return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
             }
             size += value.len();

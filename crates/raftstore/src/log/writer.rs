@@ -1,5 +1,5 @@
-//! The one thread that writes the log: it takes everything that is queued, writes it as one
-//! batch, syncs once, and only then reports.
+//! Raft log writer thread: drains its queue into one write batch, fsyncs once, and only then
+//! reports the writes as durable.
 
 use std::io;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,10 +11,10 @@ use rocksdb::{WriteBatch, WriteOptions};
 use tokio::sync::mpsc;
 
 use super::{Shared, keys};
-use crate::codec;
 use crate::failpoint::{self, Defect};
 use crate::fatal::Fatal;
-use crate::types::TypeConfig;
+use crate::raft::codec;
+use crate::raft::types::TypeConfig;
 
 /// Bytes after which a batch is closed.
 const BATCH_BYTES: usize = 4 << 20;
@@ -77,7 +77,7 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
             group.push(job);
         }
         put_committed(shared, &mut batch);
-        let (before, after) = places(&group);
+        let (before, after) = failpoints(&group);
         if Defect::EarlyAcknowledgement.is_present() {
             report(shared, group.drain(..));
             std::thread::sleep(DEFECT_DELAY);
@@ -98,12 +98,12 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
     if put_committed(shared, &mut batch)
         && let Err(error) = shared.db.write_opt(batch, &synced)
     {
-        tracing::warn!(%error, "the committed index was not saved; the next start replays more");
+        tracing::warn!(%error, "failed to save the commit index; the next start replays more");
     }
 }
 
 /// Where a test lets the process die: by the first change of the group.
-fn places(group: &[Job]) -> (&'static str, &'static str) {
+fn failpoints(group: &[Job]) -> (&'static str, &'static str) {
     match group.first().map(|job| &job.change) {
         Some(Change::Vote(_)) => ("vote-before-sync", "vote-after-sync"),
         Some(Change::Purge { .. }) => ("purge-before-sync", "purge-after-sync"),
@@ -149,7 +149,7 @@ fn report(shared: &Shared, group: std::vec::Drain<'_, Job>) {
 /// A failed write or sync leaves the disk in an unknown state: a retry could report data as
 /// durable that is not. So nothing is written any more and the process must end.
 fn fail(group: Vec<Job>, jobs: mpsc::Receiver<Job>, fatal: &Fatal, error: &io::Error) {
-    let reason = format!("writing the raft log failed: {error}");
+    let reason = format!("failed to write the raft log: {error}");
     fatal.signal(reason.clone());
     for job in group {
         job.done.io_completed(Err(io::Error::other(reason.clone())));

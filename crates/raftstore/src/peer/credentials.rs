@@ -1,4 +1,5 @@
-//! The metadata that identifies a caller, and the check that the receiver makes of it.
+//! Peer request metadata: each call carries the caller's cluster ID, incarnation, member ID and
+//! protocol versions, and the receiver rejects a mismatch.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -9,8 +10,8 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
-use crate::epoch::{self, NOBODY};
 use crate::error::RaftStoreError;
+use crate::membership::epoch::{self, NO_MEMBER};
 
 const CLUSTER_HEADER: &str = "quorate-cluster";
 pub(crate) const MEMBER_HEADER: &str = "quorate-member";
@@ -25,7 +26,7 @@ const PROTOCOL_MAX_HEADER: &str = "quorate-protocol-max";
 #[derive(Clone, Debug)]
 pub(crate) struct Credentials {
     cluster_id: MetadataValue<Ascii>,
-    /// [`NOBODY`] while this master does not know its id yet.
+    /// [`NO_MEMBER`] while this master does not know its id yet.
     member: Arc<AtomicU64>,
     cluster: Arc<Mutex<ClusterInfo>>,
 }
@@ -33,7 +34,9 @@ pub(crate) struct Credentials {
 impl Credentials {
     pub(crate) fn new(cluster_id: &str) -> Result<Self, RaftStoreError> {
         let cluster_id = MetadataValue::try_from(cluster_id).map_err(|_| {
-            RaftStoreError::Options(format!("cluster id {cluster_id:?} has unusual characters"))
+            RaftStoreError::Options(format!(
+                "cluster id {cluster_id:?} contains invalid characters"
+            ))
         })?;
         Ok(Self { cluster_id, member: Arc::default(), cluster: Arc::default() })
     }
@@ -72,13 +75,13 @@ impl Credentials {
         let newest = number(PROTOCOL_MAX_HEADER).unwrap_or(oldest);
         if oldest > NEWEST_VERSION.into() || newest < ours.version.into() {
             return refuse(format!(
-                "this master speaks versions {} to {NEWEST_VERSION}, the caller {oldest} to \
-                 {newest}: upgrade the older one",
+                "this master supports protocol versions {} to {NEWEST_VERSION}, the caller \
+                 {oldest} to {newest}: upgrade the older one",
                 ours.version
             ));
         }
-        let caller = number(MEMBER_HEADER).unwrap_or(NOBODY);
-        if caller != NOBODY && epoch::of(caller) != epoch::of(own) {
+        let caller = number(MEMBER_HEADER).unwrap_or(NO_MEMBER);
+        if caller != NO_MEMBER && epoch::of(caller) != epoch::of(own) {
             return refuse(format!("the cluster was recovered without member {}", caller.min(own)));
         }
         Ok(())

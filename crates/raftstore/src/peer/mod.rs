@@ -1,14 +1,15 @@
-//! Transport between masters, on a port of its own.
+//! Peer transport: gRPC between masters, on a dedicated port.
 //!
-//! Two connections per peer: one for replication, which may carry megabytes, and one for
-//! everything small and urgent (heartbeats, votes, forwarded writes, read indexes). Snapshots
-//! open a third one while they run. So no heartbeat or vote waits behind bulk data.
+//! There are two connections per peer: one for log replication, which may carry megabytes, and one
+//! for small latency-sensitive messages (heartbeats, votes, forwarded writes, ReadIndex). A
+//! snapshot transfer opens a third. Heartbeats and votes therefore never queue behind bulk data.
 
 mod credentials;
-mod detect;
-mod forwards;
-mod network;
-mod server;
+pub(crate) mod failure_detector;
+mod forward_stream;
+pub(crate) mod network;
+pub(crate) mod query;
+pub(crate) mod server;
 mod snapshot;
 
 use std::collections::HashMap;
@@ -18,8 +19,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use quorate_net_util::ProbeResult;
 use quorate_pki::Tls;
-use quorate_proto::Port;
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::MemberId;
@@ -29,15 +30,12 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Response, Status};
 
 use crate::error::RaftStoreError;
-use crate::timers::Timers;
-use crate::types::{MemberInfo, MemberNode};
+use crate::raft::timers::Timers;
+use crate::raft::types::{MemberInfo, MemberNode};
 use credentials::Credentials;
 pub(crate) use credentials::MEMBER_HEADER;
-pub(crate) use detect::{LeaderWatch, silence};
-use forwards::Forwards;
-pub(crate) use forwards::Unanswered;
-pub(crate) use network::NetworkFactory;
-pub(crate) use server::{Handlers, PeerServer};
+pub(crate) use forward_stream::ForwardError;
+use forward_stream::ForwardStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A connection that is silent for this long is probed...
@@ -57,7 +55,7 @@ pub(crate) struct Peer {
     bulk: Channel,
     urgent: Channel,
     /// Locked while it is opened.
-    forwards: tokio::sync::Mutex<Option<Arc<Forwards>>>,
+    forwards: tokio::sync::Mutex<Option<Arc<ForwardStream>>>,
 }
 
 impl Peer {
@@ -84,8 +82,8 @@ impl Peer {
     }
 
     /// What its machine says to a handshake.
-    async fn probe(&self, patience: Duration) -> Port {
-        Port::probe(self.endpoint.uri(), patience).await
+    async fn probe(&self, timeout: Duration) -> ProbeResult {
+        ProbeResult::probe(self.endpoint.uri(), timeout).await
     }
 }
 
@@ -167,7 +165,7 @@ impl Peers {
                 let reply =
                     tokio::time::timeout(self.timers.scale(timeout), answer.ok()?).await.ok()?;
                 let known = reply.inspect_err(|status| {
-                    tracing::debug!(member = id, %status, "a question has no answer");
+                    tracing::debug!(member = id, %status, "peer request failed");
                 });
                 Some((id, known.ok()?.into_inner()))
             }

@@ -1,4 +1,5 @@
-//! openraft's outgoing calls.
+//! Raft RPC client: openraft's network traits (AppendEntries, votes, snapshots, leadership
+//! transfer) over the peer connections.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -16,7 +17,8 @@ use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use quorate_proto::{never_sent, peer as pb};
+use quorate_net_util::never_sent;
+use quorate_proto::peer as pb;
 use quorate_store::MemberId;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,15 +26,15 @@ use tonic::{Status, Streaming};
 
 use super::snapshot::{self, Snapshot};
 use super::{Client, Peer, Peers};
-use crate::codec::{self, Malformed};
+use crate::raft::codec::{self, Malformed};
+use crate::raft::types::{MemberNode, TypeConfig, Vote};
 use crate::state::SnapshotData;
-use crate::types::{MemberNode, TypeConfig, Vote};
 
 type RpcError = RPCError<TypeConfig>;
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// Appends on their way to one member.
-const PIPELINE: usize = 64;
+/// Most AppendEntries requests in flight to one member.
+const MAX_APPENDS_IN_FLIGHT: usize = 64;
 /// A stream of entries on which an answer takes longer than this is given up.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -147,7 +149,7 @@ impl Network {
             Purpose::Replication => self.peer()?.bulk(),
             Purpose::Heartbeat => self.peer()?.urgent(),
         };
-        let (requests, outgoing) = mpsc::channel(PIPELINE);
+        let (requests, outgoing) = mpsc::channel(MAX_APPENDS_IN_FLIGHT);
         if let Some(first) = first {
             // There is room: nothing else has been sent on it.
             let _ = requests.try_send(codec::append_request_to(first));
@@ -212,20 +214,20 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
                     return Some(match reply {
                         Ok(Ok(Some(reply))) => codec::append_reply_from(reply).map_err(malformed),
                         Ok(Ok(None)) => {
-                            Err(rpc_error(&Status::unavailable("the append stream has ended")))
+                            Err(rpc_error(&Status::unavailable("the append stream was closed")))
                         }
                         Ok(Err(status)) => Err(rpc_error(&status)),
                         Err(_) => Err(self.network.timeout(RPCTypes::AppendEntries, self.limit)),
                     });
                 }
-                request = self.input.next(), if !self.exhausted && self.outstanding < PIPELINE => {
+                request = self.input.next(), if !self.exhausted && self.outstanding < MAX_APPENDS_IN_FLIGHT => {
                     let Some(request) = request else {
                         self.exhausted = true;
                         continue;
                     };
                     let request = codec::append_request_to(request);
                     if stream.requests.send(request).await.is_err() {
-                        let status = Status::unavailable("the append stream has ended");
+                        let status = Status::unavailable("the append stream was closed");
                         return Some(Err(rpc_error(&status)));
                     }
                     self.outstanding += 1;
@@ -245,10 +247,9 @@ impl RaftNetworkV2<TypeConfig> for Network {
     ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
         let input = futures::stream::once(std::future::ready(request));
         let mut replies = self.stream_append(input, option).await?;
-        let reply = replies
-            .next()
-            .await
-            .unwrap_or_else(|| Err(rpc_error(&Status::unavailable("the append stream has ended"))));
+        let reply = replies.next().await.unwrap_or_else(|| {
+            Err(rpc_error(&Status::unavailable("the append stream was closed")))
+        });
         reply.map(AppendEntriesResponse::from)
     }
 
@@ -331,7 +332,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         if self.corrupt.load(Relaxed) {
-            let reason = "a corrupt member sends no snapshot";
+            let reason = "refusing to send a snapshot: this member is corrupt";
             return Err(RPCError::Unreachable(Unreachable::from_string(reason)).into());
         }
         let peer = self.peer().map_err(StreamingError::from)?;

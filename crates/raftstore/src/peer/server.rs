@@ -1,4 +1,4 @@
-//! The peer service: incoming calls of the other masters.
+//! Peer gRPC server: authenticates and handles calls from the other masters.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,17 +17,18 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::detect::silence;
-use super::{forwards, snapshot};
-use crate::ask::Answers;
-use crate::codec;
-use crate::forward::Forwarded;
+use super::failure_detector::silence;
+use super::{forward_stream, snapshot};
 use crate::leases::Leases;
-use crate::members::{self, Members};
+use crate::maintenance::quota::SpacePressure;
+use crate::membership::{self, Members};
+use crate::peer::query::QueryHandler;
+use crate::raft::Raft;
+use crate::raft::codec;
+use crate::raft::types::TypeConfig;
 use crate::reads::{ReadIndex, quorum};
-use crate::space::Room;
 use crate::state::State;
-use crate::types::{Raft, TypeConfig};
+use crate::write::forward::LocalProposer;
 
 /// How long a call waits for the end of a lease that is just being revoked.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,20 +40,20 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct Handlers {
     pub raft: Raft,
     pub state: Arc<State>,
-    pub forwarded: Arc<Forwarded>,
+    pub proposer: Arc<LocalProposer>,
     pub reads: ReadIndex,
     pub leases: Leases,
     pub members: Members,
-    pub answers: Answers,
+    pub answers: QueryHandler,
     /// See `AliveReply`.
     pub process: u64,
-    /// Does this master take part yet? See [`crate::admission`].
+    /// Does this master take part yet? See [`crate::membership::bootstrap`].
     pub admitted: watch::Receiver<bool>,
     /// Has this master been told to end?
     pub ends: watch::Receiver<bool>,
     /// Does it know that the cluster exists, even without data?
     pub joins: bool,
-    pub room: Arc<Room>,
+    pub space: Arc<SpacePressure>,
     pub cancel: CancellationToken,
 }
 
@@ -108,7 +109,7 @@ fn check_master(request: &Request<()>) -> Result<(), Status> {
     }
     let name = subject.map(|subject| subject.common_name).unwrap_or_default();
     Err(Status::permission_denied(format!(
-        "{name:?} is no master: its certificate must have the organisation {MASTERS}"
+        "{name:?} is not a master: its certificate must have the organisation {MASTERS}"
     )))
 }
 
@@ -135,12 +136,12 @@ impl Peer for Handlers {
                 Ok(request) => match codec::append_request_from(request) {
                     Ok(request) => Some(request),
                     Err(error) => {
-                        tracing::error!(%error, "refusing an append");
+                        tracing::error!(%error, "rejected a malformed AppendEntries request");
                         None
                     }
                 },
                 Err(status) => {
-                    tracing::debug!(%status, "append stream has ended");
+                    tracing::debug!(%status, "append stream closed");
                     None
                 }
             })
@@ -181,7 +182,7 @@ impl Peer for Handlers {
         let request = request.into_inner();
         // The others hear of it too: they may vote for the successor at once.
         if request.to == self.members.id && self.state.corrupt.load(Relaxed) {
-            return Err(Status::failed_precondition("this member's data is wrong"));
+            return Err(Status::failed_precondition("this member's data is corrupt"));
         }
         let from = codec::vote_from(request.from)?;
         let last = request.last.map(codec::log_id_from);
@@ -221,10 +222,10 @@ impl Peer for Handlers {
         request: Request<Streaming<pb::ForwardRequest>>,
     ) -> Result<Response<Self::ForwardsStream>, Status> {
         let requests = request.into_inner().take_until(self.cancel.clone().cancelled_owned());
-        let forwarded = Arc::clone(&self.forwarded);
-        Ok(Response::new(Box::pin(forwards::serve(requests, move |request| {
-            let forwarded = Arc::clone(&forwarded);
-            async move { forwarded.handle(request).await }
+        let proposer = Arc::clone(&self.proposer);
+        Ok(Response::new(Box::pin(forward_stream::serve(requests, move |request| {
+            let proposer = Arc::clone(&proposer);
+            async move { proposer.handle(request).await }
         }))))
     }
 
@@ -232,7 +233,7 @@ impl Peer for Handlers {
         &self,
         request: Request<pb::ForwardRequest>,
     ) -> Result<Response<pb::ForwardReply>, Status> {
-        Ok(Response::new(self.forwarded.handle(request.into_inner()).await))
+        Ok(Response::new(self.proposer.handle(request.into_inner()).await))
     }
 
     async fn read_index(
@@ -276,7 +277,7 @@ impl Peer for Handlers {
         let answer = self.leases.handle(request.into_inner());
         match tokio::time::timeout(LEASE_TIMEOUT, answer).await {
             Ok(answer) => answer.map(Response::new),
-            Err(_) => Err(Status::unavailable("the lease is just being revoked")),
+            Err(_) => Err(Status::unavailable("timed out waiting for a pending lease revocation")),
         }
     }
 
@@ -285,8 +286,8 @@ impl Peer for Handlers {
         request: Request<pb::AdminRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let change = request.into_inner().change;
-        let change = change.ok_or_else(|| Status::invalid_argument("an unknown change"))?;
-        Ok(Response::new(members::encode(self.members.change(change).await)))
+        let change = change.ok_or_else(|| Status::invalid_argument("unknown membership change"))?;
+        Ok(Response::new(membership::encode(self.members.change(change).await)))
     }
 
     async fn state(
@@ -321,8 +322,8 @@ impl Peer for Handlers {
             content,
             newest_version: NEWEST_VERSION,
             suspected_term: self.members.peers.suspected_term.load(Relaxed),
-            space_pressure: self.room.own_pressure(),
-            disk_low: self.room.is_disk_low(),
+            space_pressure: self.space.own_pressure(),
+            disk_low: self.space.is_disk_low(),
             corrupt: self.state.corrupt.load(Relaxed),
         }))
     }
@@ -332,7 +333,7 @@ impl Peer for Handlers {
         _request: Request<pb::ImageRequest>,
     ) -> Result<Response<Self::ImageStream>, Status> {
         if self.state.corrupt.load(Relaxed) {
-            return Err(Status::failed_precondition("the data of this member is wrong itself"));
+            return Err(Status::failed_precondition("this member's data is corrupt too"));
         }
         let snapshot = self
             .state
@@ -377,6 +378,8 @@ impl Handlers {
         if *self.admitted.borrow() {
             return Ok(());
         }
-        Err(Status::unavailable("this master does not know yet whether it has lost its data"))
+        Err(Status::unavailable(
+            "this master has an empty data directory and has not joined the cluster yet",
+        ))
     }
 }

@@ -1,11 +1,11 @@
-//! [`Rounds`]: readers that wait at the same time share one.
+//! ReadIndex batching: concurrent reads share one round of leadership confirmation.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_store::{Fit, Gather, Next};
+use quorate_store::{Batcher, Fit, Next};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -22,7 +22,7 @@ type Reader = Waiter<Answer>;
 
 /// Invariant: a reader is answered by a round that began after it came.
 pub(super) struct Rounds {
-    waiting: Mutex<Gather<Reader>>,
+    waiting: Mutex<Batcher<Reader>>,
     /// Makes one, for so many readers.
     round: Box<dyn Fn(usize) -> BoxFuture<'static, Answer> + Send + Sync>,
     state: Option<Arc<State>>,
@@ -40,7 +40,7 @@ impl Rounds {
         cancel: CancellationToken,
         round: impl Fn(usize) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
     ) -> Arc<Self> {
-        let (waiting, round) = (Mutex::new(Gather::patient(1, full)), Box::new(round));
+        let (waiting, round) = (Mutex::new(Batcher::with_linger(1, full)), Box::new(round));
         Arc::new(Self { waiting, round, state, runtime: Handle::current(), cancel })
     }
 
@@ -62,7 +62,9 @@ impl Rounds {
         while let Some(readers) = self.take() {
             let round = tokio::time::timeout(ROUND_TIMEOUT, (self.round)(readers.len()));
             let answer = match self.cancel.run_until_cancelled(round).await {
-                Some(answer) => answer.unwrap_or_else(|_| Err("no quorum answered in time".into())),
+                Some(answer) => {
+                    answer.unwrap_or_else(|_| Err("timed out waiting for a quorum".into()))
+                }
                 None => Err(stopping()),
             };
             // First, or those who are back at once would count twice.
@@ -78,7 +80,7 @@ impl Rounds {
             let go_on = match next {
                 Next::Take => true,
                 Next::Nothing => false,
-                Next::Pause(pause) => {
+                Next::Linger(pause) => {
                     tokio::time::sleep(pause.time).await;
                     self.waiting.lock().resume(pause)
                 }
@@ -91,7 +93,7 @@ impl Rounds {
 }
 
 fn stopping() -> String {
-    "this master is stopping".into()
+    "this master is shutting down".into()
 }
 
 async fn answer_applied(state: Arc<State>, index: u64, readers: Vec<Reader>) {

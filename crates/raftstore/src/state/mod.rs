@@ -1,11 +1,11 @@
-//! The replicated state: `quorate_store`'s state machine on RocksDB, driven by openraft.
+//! Raft state machine: openraft's `RaftStateMachine` over `quorate_store`'s MVCC store on RocksDB.
 
 mod applier;
+mod apply_batch;
 mod backend;
-mod group;
 mod meta;
 mod snapshot;
-mod tables;
+mod sst_loader;
 
 use std::io;
 use std::path::Path;
@@ -25,10 +25,10 @@ use crate::error::RaftStoreError;
 use crate::failpoint::{self, Defect};
 use crate::fatal::Fatal;
 use crate::metrics::Metrics;
-use crate::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::raft::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembership, TypeConfig};
 use applier::Applier;
+use apply_batch::{ApplyBatch, payload_bytes};
 pub(crate) use backend::{RocksBackend, Sink};
-use group::{Group, payload_bytes};
 pub(crate) use meta::{APPLIED, StateMeta};
 pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
 
@@ -37,11 +37,11 @@ const GROUP_ENTRIES: usize = 512;
 /// Most bytes of commands applied in one batch.
 const GROUP_BYTES: usize = 4 << 20;
 /// From so many bytes on, a group is not even decoded on Raft's thread.
-const LARGE_BYTES: usize = 8 << 10;
+const MIN_BYTES_TO_OFFLOAD: usize = 8 << 10;
 /// Events kept in memory for watchers.
 const RING_EVENTS: usize = 16_384;
 /// Chunks of an image that wait for their reader.
-const IMAGE_CHUNKS: usize = 4;
+const SNAPSHOT_QUEUE_CHUNKS: usize = 4;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
@@ -117,7 +117,7 @@ impl State {
 
     /// A complete image of what is applied.
     pub(crate) async fn image(self: &Arc<Self>) -> Result<quorate_store::Snapshot, StoreError> {
-        let (sender, chunks) = mpsc::channel(IMAGE_CHUNKS);
+        let (sender, chunks) = mpsc::channel(SNAPSHOT_QUEUE_CHUNKS);
         let (begin, begun) = oneshot::channel();
         let state = Arc::clone(self);
         // The task "image": whoever does not read to the end only ends it.
@@ -130,7 +130,7 @@ impl State {
                 let _ = sender.blocking_send(Err(error.into()));
             }
         });
-        let failed = |_| StoreError::Internal("the state cannot be read".into());
+        let failed = |_| StoreError::Internal("failed to read the state".into());
         let revision = begun.await.map_err(failed)?;
         Ok(quorate_store::Snapshot { revision, bytes: self.backend.live_bytes(), chunks })
     }
@@ -158,10 +158,10 @@ impl State {
         bytes: usize,
     ) -> io::Result<()> {
         let state = Arc::clone(self);
-        if bytes >= LARGE_BYTES {
-            return self.applier.run(move || state.apply_group(Group::decode(items)?)).await;
+        if bytes >= MIN_BYTES_TO_OFFLOAD {
+            return self.applier.run(move || state.apply_group(ApplyBatch::decode(items)?)).await;
         }
-        let group = Group::decode(items)?;
+        let group = ApplyBatch::decode(items)?;
         if group.may_take_long() {
             return self.applier.run(move || state.apply_group(group)).await;
         }
@@ -174,8 +174,8 @@ impl State {
         let _ = self.applier.run(|| Ok(())).await;
     }
 
-    fn apply_group(&self, group: Group) -> io::Result<()> {
-        let Group { items, mut entries, counts } = group;
+    fn apply_group(&self, group: ApplyBatch) -> io::Result<()> {
+        let ApplyBatch { items, mut entries, counts } = group;
         let Some((last, _)) = items.last() else { return Ok(()) };
         let mut meta = self.meta.lock().clone();
         meta.applied = Some(last.log_id);
@@ -265,7 +265,7 @@ fn trace_fences(
                 committed_in = entry.term,
                 index = entry.index,
                 effective,
-                "leader work"
+                "applied a fenced command"
             );
         }
     }
@@ -306,7 +306,7 @@ impl RaftStateMachine<TypeConfig> for ReplicatedState {
                 items.push(item);
             }
             let applied = self.0.apply(items, bytes).await;
-            applied.map_err(|error| self.0.fatal("applying the log failed", error))?;
+            applied.map_err(|error| self.0.fatal("failed to apply the log", error))?;
         }
         Ok(())
     }
@@ -323,7 +323,7 @@ impl RaftStateMachine<TypeConfig> for ReplicatedState {
         let (state, meta) = (Arc::clone(&self.0), meta.clone());
         blocking(move || state.install(&meta, &snapshot))
             .await
-            .map_err(|error| self.0.fatal("installing a snapshot failed", error))
+            .map_err(|error| self.0.fatal("failed to install a snapshot", error))
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -348,7 +348,7 @@ impl RaftSnapshotBuilder<TypeConfig> for ReplicatedState {
         };
         let (meta, dir) = blocking(build)
             .await
-            .map_err(|error| self.0.fatal("building a snapshot failed", error))?;
+            .map_err(|error| self.0.fatal("failed to build a snapshot", error))?;
         Ok(Snapshot { meta, snapshot: SnapshotData::Checkpoint(dir) })
     }
 }

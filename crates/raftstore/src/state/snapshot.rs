@@ -1,4 +1,5 @@
-//! Snapshots: a RocksDB checkpoint (hard links) here, a stream of records on the way.
+//! Raft snapshots: stored locally as a RocksDB checkpoint (hard links), and sent to peers as a
+//! stream of records.
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};
@@ -9,16 +10,17 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use quorate_proto::{peer as pb, replace_file};
-use quorate_store::Space;
+use quorate_fs_util::replace_file;
+use quorate_proto::peer as pb;
+use quorate_store::Keyspace;
 
 use super::backend::{Checkpoint, RocksBackend, Sink, space_from_number, space_number};
 use super::meta::StateMeta;
-use crate::codec;
+use crate::disk::files::{self, PRIVATE_FILE, private_directory};
 use crate::error::RaftStoreError;
 use crate::failpoint;
-use crate::identity::{self, PRIVATE_FILE, private_directory};
-use crate::types::{LogId, SnapshotMeta};
+use crate::raft::codec;
+use crate::raft::types::{LogId, SnapshotMeta};
 
 /// Bytes of one chunk on the wire.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
@@ -64,8 +66,8 @@ impl Drop for ReceivedFile {
 
 /// Best effort: what stays is removed at the next start.
 fn remove(path: &Path) {
-    if let Err(error) = identity::remove(path) {
-        tracing::warn!(path = %path.display(), %error, "cannot remove an old snapshot");
+    if let Err(error) = files::remove(path) {
+        tracing::warn!(path = %path.display(), %error, "failed to remove an old snapshot");
     }
 }
 
@@ -229,7 +231,7 @@ impl SnapshotData {
     /// Cuts the content into chunks and hands them to `send` until it returns false. Blocking.
     pub(crate) fn send(&self, mut send: impl FnMut(Vec<u8>) -> bool) -> io::Result<Option<Digest>> {
         let Self::Checkpoint(dir) = self else {
-            return Err(io::Error::other("only a snapshot made here can be sent"));
+            return Err(io::Error::other("only a locally built snapshot can be sent"));
         };
         let checkpoint = Checkpoint::open(&dir.path).map_err(io::Error::other)?;
         let mut digest = Digest::new();
@@ -310,7 +312,7 @@ fn encode_record(chunk: &mut Vec<u8>, space: u8, key: &[u8], value: &[u8]) {
 }
 
 /// Space, key and value.
-type Record = (Space, Vec<u8>, Vec<u8>);
+type Record = (Keyspace, Vec<u8>, Vec<u8>);
 
 struct RecordReader<R>(R);
 

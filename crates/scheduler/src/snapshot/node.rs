@@ -1,16 +1,17 @@
-//! [`NodeInfo`]: a node, and the sums of what is placed on it.
+//! Per-node scheduling state: a node's labels, taints and allocatable resources, and the total
+//! requests of its pods.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, Taint};
+use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorTerm, Taint};
 use quorate_objects::pod::{Resources, is_extended};
-use quorate_objects::{node, quantity};
+use quorate_objects::{affinity, node, quantity};
 use rustc_hash::FxHashMap;
 
 use super::{Class, PodId, PodKey};
-use crate::filter::{Filter, FilterSet};
-use crate::needs::{Group, HostPort, Needs, tagged};
+use crate::reason::{Filter, FilterSet};
+use crate::requirements::{Group, HostPort, PodRequirements, tagged};
 
 /// A pod for which others have been asked to leave the node. Its room is kept.
 #[derive(Clone, Debug)]
@@ -123,7 +124,7 @@ impl NodeInfo {
         };
     }
 
-    pub(super) fn add(&mut self, id: PodId, needs: &Needs) {
+    pub(super) fn add(&mut self, id: PodId, needs: &PodRequirements) {
         self.allocated = self.allocated.plus(needs.requests);
         for (name, amount) in &needs.extended {
             let sum = self.allocated_extended.entry(name.clone()).or_default();
@@ -137,7 +138,7 @@ impl NodeInfo {
         self.pods.push(id);
     }
 
-    pub(super) fn remove(&mut self, id: PodId, needs: &Needs) {
+    pub(super) fn remove(&mut self, id: PodId, needs: &PodRequirements) {
         self.allocated = self.allocated.minus(needs.requests);
         for (name, amount) in &needs.extended {
             if let Some(sum) = self.allocated_extended.get_mut(name) {
@@ -195,4 +196,14 @@ fn images(node: &Node) -> BTreeMap<String, i64> {
         names.into_iter().map(move |name| (tagged(&name), size))
     };
     images.flat_map(named).collect()
+}
+
+/// Does the node match one of the selector's terms?
+pub(crate) fn matches_selector(selector: &NodeSelector, node: &NodeInfo) -> bool {
+    selector.node_selector_terms.iter().any(|term| matches_term(term, node))
+}
+
+/// Does the node match the term?
+pub(crate) fn matches_term(term: &NodeSelectorTerm, node: &NodeInfo) -> bool {
+    affinity::matches_term(term, &node.name, &node.labels)
 }

@@ -1,21 +1,22 @@
-//! [`StateMachine`]: the one place where the store's state changes.
+//! MVCC state machine: the only code that modifies the store's state.
 //!
 //! [`StateMachine::apply`] is a pure function of the state and the log entries: no clock, no
-//! randomness, no unordered map. How entries are grouped makes no difference to the outcome.
+//! randomness, no unordered map. The outcome does not depend on how entries are batched.
 
+mod apply_batch;
+mod apply_error;
 mod check;
 mod codec;
 mod compact;
-mod contents;
-mod group;
 mod hash;
 mod history;
 mod instances;
 mod leases;
 mod overlay;
 mod range;
-mod recent;
+mod record_cache;
 mod requests;
+mod state_hashes;
 mod txn;
 mod verify;
 
@@ -26,28 +27,27 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::MAX_TXN_READ_BYTES;
-use crate::backend::{Backend, BackendError, Batch, Space, Write};
-use crate::command::{Alarm, Command, CommandKind, CommandResult, Rejection};
+use crate::backend::{Backend, BackendError, Batch, Keyspace, Write};
+use crate::command::{Alarm, Command, CommandKind, CommandResult};
 use crate::error::StoreError;
-use crate::image::write_image;
 use crate::lessor::Lessor;
-use crate::types::{
-    HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term, TxnResponse,
-};
+use crate::snapshot_file::write_snapshot_file;
+use crate::types::{HashKv, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, TxnResponse};
 use crate::version::ClusterInfo;
 use crate::watch::WatchHub;
 
+pub use apply_batch::Entry;
+use apply_batch::{Applied, ApplyBatch};
 pub use check::{check_command, check_known, needs_space, reads_only, single_operations};
 use codec::Counters;
 use compact::Sweeper;
 pub use compact::{Compaction, Sweep};
-use contents::Contents;
-use group::{Applied, Group};
 use history::{BackendHistory, Published};
 use overlay::Overlay;
-use recent::Recent;
+use record_cache::RecordCache;
+use state_hashes::StateHashes;
 pub use txn::drop_reads;
-pub use verify::verify_image;
+pub use verify::verify_snapshot_file;
 
 /// How far revisions jump at a [`Restart`]: beyond any that clients can have seen from members that
 /// were further ahead. etcd's guide to recovery suggests this number for `--bump-revision`.
@@ -62,17 +62,6 @@ pub enum Restart {
     Restore,
 }
 
-/// One entry of the log, as the state machine sees it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Entry {
-    /// The term it was proposed in.
-    pub term: Term,
-    /// Its place in the log.
-    pub index: u64,
-    /// What to do; `None` for blank and membership entries.
-    pub command: Option<Command>,
-}
-
 /// The store's state, and the only code that changes it. Shared by reference; one caller applies
 /// at a time, one sweeps, any number read.
 pub struct StateMachine<B: Backend> {
@@ -82,42 +71,12 @@ pub struct StateMachine<B: Backend> {
     lessor: Arc<Lessor>,
     alarms: watch::Sender<Vec<Alarm>>,
     cluster: watch::Sender<ClusterInfo>,
-    contents: Mutex<Contents>,
+    contents: Mutex<StateHashes>,
     /// The counters as committed; locked while a group is applied.
     counters: Mutex<Counters>,
     /// As committed too, between two groups.
-    recent: Recent,
+    recent: RecordCache,
     sweeper: Sweeper,
-}
-
-/// Why an operation did not happen.
-#[derive(Debug)]
-enum Refusal {
-    /// Every replica refuses alike.
-    Rejected(Rejection),
-    /// This replica cannot go on.
-    Broken(BackendError),
-}
-
-impl From<Rejection> for Refusal {
-    fn from(rejection: Rejection) -> Self {
-        Self::Rejected(rejection)
-    }
-}
-
-impl From<Refusal> for StoreError {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Rejected(rejection) => rejection.into(),
-            Refusal::Broken(error) => error.into(),
-        }
-    }
-}
-
-impl From<BackendError> for Refusal {
-    fn from(error: BackendError) -> Self {
-        Self::Broken(error)
-    }
 }
 
 impl<B: Backend> StateMachine<B> {
@@ -139,7 +98,7 @@ impl<B: Backend> StateMachine<B> {
             cluster: watch::Sender::default(),
             contents: Mutex::default(),
             counters: Mutex::default(),
-            recent: Recent::default(),
+            recent: RecordCache::default(),
             sweeper: Sweeper::default(),
         };
         machine.reload()?;
@@ -181,7 +140,7 @@ impl<B: Backend> StateMachine<B> {
         extra: Vec<Write>,
     ) -> Result<(Applied, Vec<CommandResult>), BackendError> {
         let view = self.backend.view();
-        let mut group = Group::new(Overlay::of_applied(&view, &self.recent), counters);
+        let mut group = ApplyBatch::new(Overlay::of_applied(&view, &self.recent), counters);
         let mut results = Vec::with_capacity(entries.len());
         for entry in entries {
             results.push(group.apply(entry)?);
@@ -204,7 +163,7 @@ impl<B: Backend> StateMachine<B> {
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, StoreError> {
         check::check_range(request)?;
         // To take a snapshot RocksDB locks the database, and one record is consistent by itself.
-        let get = || self.backend.get(Space::Latest, &request.range.key);
+        let get = || self.backend.get(Keyspace::Latest, &request.range.key);
         if request.range.is_single()
             && request.revision == 0
             && let (record, Some(at)) = self.published.beside(get)
@@ -222,14 +181,14 @@ impl<B: Backend> StateMachine<B> {
     pub fn read(&self, command: &Command) -> Result<TxnResponse, StoreError> {
         let Some(CommandKind::Txn(request)) = command.kind.as_ref().filter(|_| reads_only(command))
         else {
-            return Err(StoreError::Invalid("not a transaction that only reads".into()));
+            return Err(StoreError::Invalid("not a read-only transaction".into()));
         };
         let (view, at) = self.published.view(&*self.backend)?;
         let done = txn::execute(&mut Overlay::new(&view), request, at, MAX_TXN_READ_BYTES)?;
         if !done.response.is_complete() {
             return Err(StoreError::Invalid(format!(
-                "the transaction's ranges read more than {} MiB; read large ranges in requests of \
-                 their own",
+                "the transaction's ranges read more than {} MiB; read large ranges in separate \
+                 requests",
                 MAX_TXN_READ_BYTES >> 20
             )));
         }
@@ -360,7 +319,7 @@ impl<B: Backend> StateMachine<B> {
 
     /// A complete image of the state: `begin` learns its revision, then `send` gets the chunks in
     /// order until it says no. Holds a view all the time, so for a backend in memory `send` must
-    /// not wait. See [`crate::read_image`].
+    /// not wait. See [`crate::read_snapshot_file`].
     ///
     /// # Errors
     /// When the storage fails.
@@ -371,7 +330,7 @@ impl<B: Backend> StateMachine<B> {
     ) -> Result<(), BackendError> {
         let view = self.backend.view();
         begin(Counters::load(&view)?.revision);
-        write_image(&view, send)
+        write_snapshot_file(&view, send)
     }
 
     /// A hash of the present keys and the revision, equal on all replicas at equal revisions.

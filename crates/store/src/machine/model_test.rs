@@ -1,5 +1,5 @@
-//! Random logs against a model that is too simple to be wrong: it keeps a full copy of all keys
-//! for every revision.
+//! Property tests: random logs are checked against a reference model that keeps a full copy of all
+//! keys for every revision.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +13,9 @@ use proptest::sample::select;
 use super::semantics_test::compact;
 use super::{Entry, StateMachine, Sweep, check_command};
 use crate::command::*;
-use crate::contract::WatchRequest;
 use crate::error::StoreError;
 use crate::memory::MemoryBackend;
+use crate::store::WatchRequest;
 use crate::types::*;
 
 type State = BTreeMap<Bytes, KeyValue>;
@@ -580,8 +580,8 @@ fn compaction_leaves_what_the_model_would() {
         let kept = model.states[at as usize].values().filter(|kv| kv.mod_revision < at).count()
             + model.events.iter().filter(|event| event.kv.mod_revision >= at).count();
         let count = |space| machine.backend().dump().iter().filter(|e| e.0 == space).count();
-        assert_eq!(count(crate::Space::History), kept);
-        assert_eq!(count(crate::Space::Index), kept);
+        assert_eq!(count(crate::Keyspace::History), kept);
+        assert_eq!(count(crate::Keyspace::Index), kept);
         Ok(())
     };
     runner.run(&log(), check).unwrap();

@@ -1,18 +1,19 @@
-//! [`Hosts`]: machines of a cluster on this one. Each is a network namespace with an address of
-//! its own on a bridge, its own Docker daemon, and a link that can be cut.
+//! Simulated hosts: [`Hosts`] runs the machines of a cluster on the local one. Each host is a
+//! network namespace with its own address on a bridge, its own Docker daemon, and a link that can
+//! be cut.
 //!
-//! Masters are on this machine's loopback, or on hosts too (see [`crate::installed`]). A host reaches
-//! them at the addresses that they name themselves: packets to them are sent over its link to the
-//! bridge, where the proxy in front of the masters listens too and knows the host by its address
-//! (see [`crate::links`]).
+//! Masters run on the local loopback interface, or on hosts too (see [`crate::installed`]). A host
+//! dials the addresses that masters advertise. Its packets are redirected over its link to the
+//! bridge, where the fault-injection proxy also listens and identifies the host by its address (see
+//! [`crate::links`]).
 //!
-//! Everything of a host is named after the range of ports of its cluster, which is locked while
-//! the cluster lives: what carries the name of a range that nobody holds was left by a process
-//! that was killed, and is removed by the next.
+//! Every resource of a host is named after its cluster's port range, which stays locked while the
+//! cluster exists. A resource named after an unlocked range was left by a killed process, and the
+//! next run removes it.
 
+mod cleanup;
 mod docker;
 mod network;
-mod remains;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -55,7 +56,7 @@ impl Hosts {
     pub async fn start(base: u16, nodes: &[String], ports: &[u16]) -> Result<Self> {
         check_programs()?;
         let bridge = network::bridge(base);
-        let stale = tokio::task::spawn_blocking(move || remains::remove_stale(base)).await??;
+        let stale = tokio::task::spawn_blocking(move || cleanup::remove_stale(base)).await??;
         for name in stale {
             eprintln!("removed the host {name}, which an earlier run left behind");
         }
@@ -127,8 +128,8 @@ impl Hosts {
 
 impl Drop for Hosts {
     fn drop(&mut self) {
-        if let Err(error) = remains::remove(&self.bridge) {
-            eprintln!("removing the hosts of {}: {error:#}", self.bridge);
+        if let Err(error) = cleanup::remove(&self.bridge) {
+            eprintln!("failed to remove the hosts of {}: {error:#}", self.bridge);
         }
     }
 }
@@ -136,7 +137,7 @@ impl Drop for Hosts {
 /// One host.
 #[derive(Debug)]
 pub struct Host {
-    /// Of its network namespace, of its folder, and of the control group of its containers.
+    /// Of its network namespace, of its directory, and of the control group of its containers.
     name: String,
     /// This machine's end of its link.
     link: String,
@@ -175,7 +176,7 @@ impl Host {
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         // Not `ip netns exec`, which hides the mounts of control groups.
-        command.arg(format!("--net={}", remains::namespace(&self.name).display())).arg(program);
+        command.arg(format!("--net={}", cleanup::namespace(&self.name).display())).arg(program);
         command
     }
 
@@ -221,7 +222,7 @@ impl Host {
 
     /// SIGCONT. Does nothing when it runs, or not at all.
     pub fn continue_docker(&self) {
-        self.engine.go_on();
+        self.engine.resume();
     }
 
     /// Everything on it ends at once, as when the power fails: all processes and containers, and
@@ -231,8 +232,8 @@ impl Host {
     /// When a process does not end.
     pub async fn cut_power(&self) -> Result<()> {
         let name = self.name.clone();
-        tokio::task::spawn_blocking(move || remains::end_all(&name)).await??;
-        self.engine.forget_memory()
+        tokio::task::spawn_blocking(move || cleanup::kill_all(&name)).await??;
+        self.engine.clear_runtime_state()
     }
 
     /// Cuts its link, as pulling the cable would.
@@ -243,7 +244,7 @@ impl Host {
         network::set_link(&self.link, "down").await
     }
 
-    /// Mends its link.
+    /// Heals its link.
     ///
     /// # Errors
     /// When that is not possible.
@@ -255,16 +256,14 @@ impl Host {
 fn check_programs() -> Result<()> {
     ensure!(
         nix::unistd::geteuid().is_root(),
-        "hosts of their own need root: they are made of network namespaces and Docker daemons"
+        "simulated hosts need root to create network namespaces and start Docker daemons"
     );
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_there =
-        |program: &str| std::env::split_paths(&path).any(|folder| folder.join(program).is_file());
+        |program: &str| std::env::split_paths(&path).any(|dir| dir.join(program).is_file());
     let missing = PROGRAMS.iter().find(|(program, _)| !is_there(program));
     if let Some((program, package)) = missing {
-        anyhow::bail!(
-            "hosts of their own need {program}, which is not in PATH (package {package})"
-        );
+        anyhow::bail!("simulated hosts need {program}, which is not in PATH (package {package})");
     }
     Ok(())
 }

@@ -1,19 +1,9 @@
-//! What `quorate up` and `quorate down` ask of a Docker Engine, with no agent running.
+//! Docker helpers for `quorate up` and `quorate down`, which run without an agent: list the subnets
+//! in use, and remove a cluster's containers, networks and volumes.
 
-use quorate_objects::net::Ipv4Net;
-
-use super::adapter::Adapter;
+use super::adapter::{Adapter, Subnet};
 use super::spec::label;
 use crate::runtime::RuntimeError;
-
-/// A range of addresses that a network of the engine takes.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Subnet {
-    /// The network's name.
-    pub network: String,
-    /// Its addresses.
-    pub range: Ipv4Net,
-}
 
 /// The ranges of all networks of the engine.
 ///
@@ -53,7 +43,7 @@ pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged,
         adapter.remove_network(&network).await?;
         purged.networks += 1;
     }
-    crate::overlay::remove_unused().await;
+    crate::network::overlay::remove_unused().await;
     let volumes = if volumes { adapter.volumes(filter).await? } else { Vec::new() };
     for volume in volumes {
         adapter.remove_volume(&volume).await?;

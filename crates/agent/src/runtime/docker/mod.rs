@@ -1,12 +1,13 @@
-//! Containers by Docker: `adapter` calls its API, `spec` translates (purely), and the
-//! `Docker` value here joins the two to a [`Runtime`].
+//! Docker implementation of [`Runtime`]. `adapter` calls the Engine API, and `spec` converts
+//! between the agent's types and Docker's.
 
 mod adapter;
 mod engine;
 mod pause;
 pub mod spec;
 
-pub use engine::{Purged, Subnet, purge, subnets};
+pub use adapter::Subnet;
+pub use engine::{Purged, purge, subnets};
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -24,10 +25,10 @@ use tracing::{info, warn};
 use self::adapter::Adapter;
 use self::spec::{Owner, label};
 use super::{
-    Attached, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io, LogQuery, Process,
-    Record, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
+    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
+    LogQuery, Process, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
 };
-use crate::network;
+use crate::network::{iptables, netns};
 
 /// Starts under way at the same time; more would only make each slower.
 const CONCURRENT_STARTS: usize = 4;
@@ -72,10 +73,10 @@ impl Docker {
         }
         let architecture = self.adapter.architecture().await?;
         let program = pause::program(&architecture).ok_or_else(|| {
-            RuntimeError::Failed(format!("no sandbox program for the architecture {architecture}"))
+            RuntimeError::Failed(format!("no pause binary for architecture {architecture}"))
         })?;
         let context = pause_context(&program)
-            .map_err(|e| RuntimeError::Failed(format!("cannot pack an image: {e}")))?;
+            .map_err(|e| RuntimeError::Failed(format!("failed to pack the sandbox image: {e}")))?;
         self.adapter.build(spec::PAUSE_IMAGE, context).await?;
         info!(image = spec::PAUSE_IMAGE, "built the sandbox image");
         Ok(())
@@ -129,7 +130,7 @@ impl Runtime for Docker {
         if let Some(present) = self.adapter.network(&name).await? {
             let subnets = present.ipam.and_then(|i| i.config).unwrap_or_default();
             if subnets.iter().any(|c| c.subnet.as_deref() == Some(cidr)) {
-                network::allow_between_nodes().await;
+                iptables::allow_between_nodes().await;
                 return Ok(());
             }
             // The node got another range. Docker refuses while pods still use the old one.
@@ -149,21 +150,21 @@ impl Runtime for Docker {
                 String::new()
             } else {
                 format!(
-                    "; it overlaps with the Docker network {}: if nothing needs that, \"docker \
-                     network rm\" it, else start the cluster with another pod range",
+                    "; it overlaps with the Docker network {}: if that is unused, \"docker \
+                     network rm\" it, else start the cluster with another pod CIDR",
                     others.join(", ")
                 )
             };
             return Err(RuntimeError::Failed(format!(
-                "cannot make the pod network {name} with {cidr}: {error}{hint}"
+                "failed to create pod network {name} with {cidr}: {error}{hint}"
             )));
         }
-        info!(network = name, cidr, "made the pod network");
-        network::allow_between_nodes().await;
+        info!(network = name, cidr, "created pod network");
+        iptables::allow_between_nodes().await;
         Ok(())
     }
 
-    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<Record>, RuntimeError> {
+    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
         let mut records = Vec::new();
         for summary in self.adapter.list(self.owner.filters(pod_uid)).await? {
             let Some(id) = summary.id else { continue };
@@ -194,7 +195,7 @@ impl Runtime for Docker {
         if let Some(id) = id {
             // Without its network it is of no use; a later attempt makes a new one.
             if let Err(e) = self.adapter.remove(&id).await {
-                warn!(pod = %spec.pod, error = %e, "cannot remove a sandbox that did not start");
+                warn!(pod = %spec.pod, error = %e, "failed to remove a sandbox that did not start");
             }
         }
         Err(error)
@@ -246,7 +247,9 @@ impl Runtime for Docker {
         let Some(volume) = self.adapter.volume(name).await? else { return Ok(()) };
         if volume.labels.get(label::CLUSTER) != Some(&self.owner.cluster) {
             // Somebody has made a PersistentVolume of it; that is no leave to remove it.
-            let text = format!("the Docker volume {name} is not this cluster's; remove it by hand");
+            let text = format!(
+                "the Docker volume {name} does not belong to this cluster; remove it manually"
+            );
             return Err(RuntimeError::Failed(text));
         }
         self.adapter.remove_volume(name).await
@@ -266,7 +269,7 @@ impl Runtime for Docker {
         query: &LogQuery,
     ) -> Result<BoxStream<'static, Result<Bytes, RuntimeError>>, RuntimeError> {
         if self.adapter.inspect(id).await?.is_none() {
-            return Err(RuntimeError::NotFound("the container is gone".into()));
+            return Err(RuntimeError::NotFound("the container no longer exists".into()));
         }
         Ok(self.adapter.logs(id, query))
     }
@@ -286,7 +289,7 @@ impl Runtime for Docker {
         let Some(pid) = pid else { return Ok(()) };
         match nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL) {
             Ok(()) | Err(nix::errno::Errno::ESRCH) => Ok(()),
-            Err(e) => Err(RuntimeError::Failed(format!("cannot end process {pid}: {e}"))),
+            Err(e) => Err(RuntimeError::Failed(format!("failed to kill process {pid}: {e}"))),
         }
     }
 
@@ -301,10 +304,10 @@ impl Runtime for Docker {
     async fn connect(&self, sandbox: &str, port: u16) -> Result<Box<dyn Io>, RuntimeError> {
         let inspected = self.adapter.inspect(sandbox).await?;
         let pid = inspected.and_then(|i| i.state).and_then(|s| s.pid).filter(|pid| *pid > 0);
-        let gone = || RuntimeError::NotFound("the pod's network is gone".into());
-        let stream = network::connect_inside(pid.ok_or_else(gone)?, port).await;
+        let gone = || RuntimeError::NotFound("the pod sandbox is not running".into());
+        let stream = netns::connect_inside(pid.ok_or_else(gone)?, port).await;
         let stream = stream.map_err(|e| {
-            RuntimeError::Failed(format!("cannot connect to port {port} of the pod: {e}"))
+            RuntimeError::Failed(format!("failed to connect to port {port} of the pod: {e}"))
         })?;
         Ok(Box::new(stream))
     }

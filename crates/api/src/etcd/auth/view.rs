@@ -1,4 +1,4 @@
-//! [`AuthCache`]: what this master knows of users, kept up to date, and the rights that follow.
+//! Cache of etcd users and roles on this master, with each user's key permissions precomputed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,10 +34,10 @@ impl AuthView {
 
 /// The newest [`AuthView`] of this master.
 #[derive(Clone, Default)]
-pub(crate) struct AuthCache(Arc<watch::Sender<Known>>);
+pub(crate) struct AuthCache(Arc<watch::Sender<CacheState>>);
 
 #[derive(Default)]
-struct Known {
+struct CacheState {
     view: Arc<AuthView>,
     /// Has it been the newest of all masters at some moment since this one started?
     caught_up: bool,

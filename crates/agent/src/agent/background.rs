@@ -1,0 +1,180 @@
+//! Background tasks that run for the life of the agent: they forward container runtime events,
+//! delete volume data, and persist assignments and master URLs. A failure never stops a task.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use quorate_objects::storage;
+use quorate_proto::v1;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio_util::sync::CancellationToken;
+use tracing::{error, info, warn};
+
+use super::event::InternalEvent;
+use crate::assignments::SharedAssignments;
+use crate::pods::context::Context;
+use crate::runtime::{Runtime, RuntimeError};
+
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// Interval between health checks of the container runtime.
+const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// A runtime that does not respond within this time counts as hung; its events may be missing.
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Writes the masters' URLs down whenever they change, for the next start.
+pub(crate) fn save_masters(
+    mut named: watch::Receiver<Vec<String>>,
+    data_dir: PathBuf,
+    cancel: CancellationToken,
+) {
+    let work = async move {
+        while named.changed().await.is_ok() {
+            let (urls, folder) = (named.borrow_and_update().clone(), data_dir.clone());
+            let write = move || crate::data_dir::save_masters(&folder, &urls);
+            let written = tokio::task::spawn_blocking(write).await;
+            if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
+                // The next start knows those of its command line.
+                warn!(%error, "failed to save the master URLs");
+            }
+        }
+    };
+    tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+/// Passes the runtime's events on, and tells when it does not answer. The events of one that has
+/// ended end, too; one that hangs just sends none, so it is asked now and then.
+pub(crate) fn events(
+    runtime: Arc<dyn Runtime>,
+    out: mpsc::Sender<InternalEvent>,
+    cancel: CancellationToken,
+) {
+    let work = async move {
+        let mut down = false;
+        while !out.is_closed() {
+            let trouble = match with_timeout(runtime.events()).await {
+                Ok(stream) => {
+                    if std::mem::take(&mut down) {
+                        info!("container runtime recovered");
+                    }
+                    let _ = out.send(InternalEvent::Runtime(None)).await;
+                    let _ = out.send(InternalEvent::Resync).await;
+                    forward_events(stream, runtime.as_ref(), &out).await
+                }
+                Err(error) => Some(error),
+            };
+            if let Some(error) = trouble {
+                if !std::mem::replace(&mut down, true) {
+                    error!(%error, "container runtime became unavailable");
+                }
+                let _ = out.send(InternalEvent::Runtime(Some(error.to_string()))).await;
+            }
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+    };
+    tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+/// Forwards events until the stream ends or the runtime stops responding; returns the error then.
+async fn forward_events(
+    mut events: BoxStream<'static, String>,
+    runtime: &dyn Runtime,
+    out: &mpsc::Sender<InternalEvent>,
+) -> Option<RuntimeError> {
+    let silence = async {
+        loop {
+            tokio::time::sleep(PING_INTERVAL).await;
+            if let Err(error) = with_timeout(runtime.info()).await {
+                return error;
+            }
+        }
+    };
+    let mut silence = std::pin::pin!(silence);
+    loop {
+        tokio::select! {
+            uid = events.next() => {
+                let _ = out.send(InternalEvent::Pod(uid?)).await;
+            }
+            error = &mut silence => return Some(error),
+        }
+    }
+}
+
+/// Limits a runtime call to `PING_TIMEOUT`.
+async fn with_timeout<T>(
+    answer: impl Future<Output = Result<T, RuntimeError>>,
+) -> Result<T, RuntimeError> {
+    let limited = tokio::time::timeout(PING_TIMEOUT, answer).await;
+    limited.unwrap_or(Err(RuntimeError::Timeout("ping")))
+}
+
+/// Removes the data of volumes that are to go, and tells so. One that is still in use is tried
+/// again.
+pub(crate) fn remove_data(
+    context: Arc<Context>,
+    volume_deletions: Arc<Notify>,
+    cancel: CancellationToken,
+) {
+    let work = async move {
+        loop {
+            volume_deletions.notified().await;
+            while !delete_pending_volumes(&context).await {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        }
+    };
+    tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+/// Returns whether all pending deletions succeeded.
+async fn delete_pending_volumes(context: &Context) -> bool {
+    let volumes = context.objects.read().volumes();
+    let mut done = true;
+    for volume in volumes {
+        let Some(data) = storage::data_to_remove(&volume) else { continue };
+        if data.node != context.node_name {
+            continue;
+        }
+        let text = |text: &Option<String>| text.clone().unwrap_or_default();
+        match context.runtime.remove_volume(data.name).await {
+            Ok(()) => {
+                info!(volume = data.name, "deleted volume data");
+                let (name, uid) = (text(&volume.metadata.name), text(&volume.metadata.uid));
+                context.outbox.removed(v1::RemovedVolume { name, uid });
+            }
+            Err(error) => {
+                warn!(volume = data.name, %error, "failed to delete volume data; retrying");
+                done = false;
+            }
+        }
+    }
+    done
+}
+
+/// Writes the assignments down after each change; several changes may share one write.
+pub(crate) fn save(
+    shared: SharedAssignments,
+    dirty: Arc<Notify>,
+    file: PathBuf,
+    cancel: CancellationToken,
+) {
+    let work = async move {
+        loop {
+            dirty.notified().await;
+            let (copy, path) = (shared.read().clone(), file.clone());
+            let saved = tokio::task::spawn_blocking(move || copy.save(&path)).await;
+            if let Ok(Err(error)) = saved {
+                error!(%error, "failed to save assignments; retrying");
+                tokio::time::sleep(RETRY_DELAY).await;
+                dirty.notify_one();
+            }
+        }
+    };
+    tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+#[cfg(test)]
+#[path = "background_test.rs"]
+mod tests;

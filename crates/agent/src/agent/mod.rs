@@ -1,0 +1,410 @@
+//! Main event loop of the agent. It receives session events, container runtime events and timer
+//! ticks, and from them drives pod workers, Services and status reports. It never blocks on any of
+//! them.
+
+mod background;
+mod event;
+mod leader;
+mod report;
+mod usage;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::NodeCondition;
+use parking_lot::RwLock;
+use quorate_proto::v1;
+use quorate_proto::v1::agent_message::Message as ToMaster;
+use quorate_proto::v1::master_message::Message as FromMaster;
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
+use tracing::{debug, error, info};
+
+use self::event::InternalEvent;
+use self::report::InFlight;
+use crate::AgentOptions;
+use crate::assignments::{Assignments, SharedAssignments};
+use crate::error::AgentError;
+use crate::machine::MachineId;
+use crate::network::bridge::NetworkState;
+use crate::network::ipam::IpAllocator;
+use crate::network::manager::NetworkManager;
+use crate::node::NodeProblems;
+use crate::pods::context::Context;
+use crate::pods::manager::Manager;
+use crate::pods::outbox::Outbox;
+use crate::pods::volumes::service_account::TokenCache;
+use crate::runtime::Runtime;
+use crate::session::{SessionEvent, Sessions, streams};
+
+/// Interval between scans for orphaned containers and pod directories.
+const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_secs(30);
+
+struct Session {
+    url: String,
+    /// URLs of all masters, as this one names them.
+    named: Vec<String>,
+    control: mpsc::Sender<ToMaster>,
+    channel: Channel,
+    /// See [`SessionEvent::Up`].
+    reconnect: oneshot::Sender<()>,
+    /// Its master knows which objects the agent holds, so that its changes apply to them.
+    in_sync: bool,
+}
+
+/// All state of the loop.
+pub(crate) struct Agent {
+    node_name: String,
+    cluster: String,
+    runtime: Arc<dyn Runtime>,
+    shared: SharedAssignments,
+    outbox: Arc<Outbox>,
+    manager: Manager,
+    machine_id: Arc<MachineId>,
+    sessions: Sessions,
+    /// URLs of masters that the agent was started with.
+    configured: Vec<String>,
+    /// When the rejection of the master at each URL was last logged.
+    rejections: BTreeMap<String, Instant>,
+    up: BTreeMap<u64, Session>,
+    /// To some master, for questions that any of them answers.
+    channel: watch::Sender<Option<Channel>>,
+    /// The session whose master sent the newest assignments.
+    leader: Option<u64>,
+    /// A master of the own cluster has answered since this agent started.
+    welcomed: bool,
+    sequence: u64,
+    in_flight: Option<InFlight>,
+    /// The leader could not write: not again before this.
+    hold: Option<Instant>,
+    problems: NodeProblems,
+    reported_problems: Option<NodeProblems>,
+    reported_conditions: Vec<NodeCondition>,
+    net: NetworkManager,
+    /// Tells whoever writes assignments down.
+    dirty: Arc<Notify>,
+    /// URLs of all masters, for whoever writes them down.
+    masters: watch::Sender<Vec<String>>,
+    /// Tells whoever removes the data of volumes.
+    volume_deletions: Arc<Notify>,
+    internal: mpsc::Sender<InternalEvent>,
+    internal_receiver: Option<mpsc::Receiver<InternalEvent>>,
+    cancel: CancellationToken,
+}
+
+/// What the node has beside its runtime.
+pub(crate) struct Machine {
+    /// Identity, assignments, volumes; none: the node keeps nothing.
+    pub data_dir: Option<PathBuf>,
+    /// Pods get addresses, and services are served.
+    pub network: bool,
+    /// Tells it from other machines.
+    pub id: Arc<MachineId>,
+}
+
+fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
+    let kept = Assignments::load(file).map_err(|e| AgentError::DataDir {
+        path: file.to_owned(),
+        message: format!("failed to read assignments: {e}; remove the file to start without them"),
+    })?;
+    info!(pods = kept.pods().count(), term = kept.fence().term(), "loaded stored assignments");
+    Ok(kept)
+}
+
+impl Agent {
+    /// Takes up what the last run left, and starts the tasks in the background. `serving` ends the
+    /// proxy, and `cancel` everything else.
+    pub(crate) fn start(
+        options: &AgentOptions,
+        machine: Machine,
+        cluster: &str,
+        runtime: Arc<dyn Runtime>,
+        sessions: Sessions,
+        cancel: CancellationToken,
+        serving: CancellationToken,
+    ) -> Result<(Self, Option<tokio::task::JoinHandle<()>>), AgentError> {
+        let file = machine.data_dir.as_ref().map(|folder| folder.join(crate::assignments::FILE));
+        let kept = file.as_deref().map(kept).transpose()?.unwrap_or_default();
+        let shared: SharedAssignments = Arc::new(RwLock::new(kept));
+        let (net, proxy) = NetworkManager::start(
+            machine.network,
+            cluster,
+            options.node_address,
+            &runtime,
+            &cancel,
+            serving,
+        );
+        let (internal, internal_receiver) = mpsc::channel(1024);
+        let (channel, channel_receiver) = watch::channel(None);
+        let (masters, named) = watch::channel(Vec::new());
+        if let Some(folder) = &machine.data_dir {
+            background::save_masters(named, folder.clone(), cancel.clone());
+        }
+        let outbox = Arc::new(Outbox::default());
+        let dirty = Arc::new(Notify::new());
+        let context = Arc::new(Context {
+            runtime: runtime.clone(),
+            objects: shared.clone(),
+            outbox: outbox.clone(),
+            node_name: options.node_name.clone(),
+            node_address: options.node_address,
+            tokens: TokenCache::new(channel_receiver),
+            addresses: IpAllocator::default(),
+            data_dir: machine.data_dir,
+            network: net.state.clone(),
+        });
+        background::events(runtime.clone(), internal.clone(), cancel.clone());
+        usage::measure(runtime.clone(), internal.clone(), cancel.clone());
+        let volume_deletions = Arc::new(Notify::new());
+        background::remove_data(context.clone(), volume_deletions.clone(), cancel.clone());
+        if let Some(file) = file {
+            background::save(shared.clone(), dirty.clone(), file, cancel.clone());
+        }
+        let agent = Self {
+            node_name: options.node_name.clone(),
+            cluster: cluster.to_owned(),
+            runtime,
+            shared,
+            outbox,
+            manager: Manager::new(context),
+            machine_id: machine.id,
+            sessions,
+            configured: options.masters.clone(),
+            rejections: BTreeMap::new(),
+            up: BTreeMap::new(),
+            channel,
+            leader: None,
+            welcomed: false,
+            sequence: 0,
+            in_flight: None,
+            hold: None,
+            problems: NodeProblems::default(),
+            reported_problems: None,
+            reported_conditions: Vec::new(),
+            net,
+            dirty,
+            masters,
+            volume_deletions,
+            internal,
+            internal_receiver: Some(internal_receiver),
+            cancel,
+        };
+        Ok((agent, proxy))
+    }
+
+    /// Runs until cancelled. What runs on the node goes on.
+    pub(crate) async fn run(
+        mut self,
+        early: Vec<SessionEvent>,
+        mut events: mpsc::Receiver<SessionEvent>,
+    ) -> Result<(), AgentError> {
+        let Some(mut internal) = self.internal_receiver.take() else { return Ok(()) };
+        self.apply_change(&crate::assignments::Change {
+            pods: true,
+            configs: true,
+            volumes: true,
+            services: true,
+            node: true,
+            routes: true,
+            confirmed: false,
+        });
+        for event in early {
+            self.event(event)?;
+        }
+        let mut round = tokio::time::interval(ORPHAN_SCAN_INTERVAL);
+        let (cancel, outbox) = (self.cancel.clone(), self.outbox.clone());
+        let (mut network, mut problems) = (self.net.state.clone(), self.net.problems.clone());
+        let mut cut_off = self.net.cut_off.clone();
+        loop {
+            let due = self.due();
+            tokio::select! {
+                () = cancel.cancelled() => return Ok(()),
+                event = events.recv() => match event {
+                    Some(event) => self.event(event)?,
+                    None => return Ok(()),
+                },
+                message = internal.recv() => if let Some(message) = message {
+                    self.internal(message);
+                },
+                () = self.manager.finished() => {}
+                () = outbox.changed() => {}
+                Ok(()) = network.changed() => {
+                    self.problems.network = match network.borrow_and_update().clone() {
+                        NetworkState::NotReady(why) => Some(why),
+                        NetworkState::Ready => None,
+                    };
+                    self.manager.wake_all();
+                }
+                Ok(()) = problems.changed() => {
+                    self.problems.services = problems.borrow_and_update().clone();
+                }
+                Ok(()) = cut_off.changed() => {
+                    self.problems.cut_off = cut_off.borrow_and_update().clone();
+                }
+                _ = round.tick() => self.scan_for_orphans(),
+                () = tokio::time::sleep_until(due) => {}
+            }
+            self.send();
+        }
+    }
+
+    fn event(&mut self, event: SessionEvent) -> Result<(), AgentError> {
+        match event {
+            SessionEvent::Up { session, url, welcome, control, channel, reconnect } => {
+                if welcome.cluster_id != self.cluster {
+                    return self.refuse(url, welcome.cluster_id);
+                }
+                // It has been given up while this was on its way.
+                if !self.sessions.keeps(&url) {
+                    return Ok(());
+                }
+                let checked = self.shared.read().fence().check_incarnation(welcome.incarnation);
+                if let Err(rejection) = checked {
+                    self.report_rejection(&url, &rejection);
+                    return Ok(());
+                }
+                debug!(session, url, "session established");
+                self.welcomed = true;
+                let (named, in_sync) = (Vec::new(), false);
+                let up = Session { url: url.clone(), named, control, channel, reconnect, in_sync };
+                self.up.insert(session, up);
+                self.learn_masters(session, welcome.master_urls);
+                self.deduplicate_urls(&url, &welcome.master_name);
+                self.choose_channel();
+            }
+            SessionEvent::Down { session } => self.down(session),
+            SessionEvent::Duplicate { message } => return Err(AgentError::Duplicate(message)),
+            SessionEvent::Replaced { message } => {
+                error!(error = message, "a master rejected this agent: a newer one has registered");
+                return Err(AgentError::Replaced(self.node_name.clone()));
+            }
+            // Once a master has welcomed it, another master's word does not end it.
+            SessionEvent::Refused { message } if !self.welcomed => {
+                return Err(AgentError::Refused(message));
+            }
+            SessionEvent::Refused { .. } => {}
+            SessionEvent::Message { session, message } => self.message(session, message),
+        }
+        Ok(())
+    }
+
+    /// Keeps one session per master, however many URLs lead to it.
+    fn deduplicate_urls(&mut self, url: &str, master: &str) {
+        let up = &self.up;
+        let named = |url: &str| {
+            let mut all = up.values().flat_map(|session| &session.named);
+            all.any(|named| named.trim_end_matches('/') == url)
+        };
+        let is_up = |url: &str| up.values().any(|session| session.url == url);
+        let given_up = self.sessions.deduplicate_urls(url, master, named, is_up);
+        let of = |session: &Session| given_up.contains(&session.url);
+        let over: Vec<u64> =
+            self.up.iter().filter(|(_, session)| of(session)).map(|(id, _)| *id).collect();
+        for session in over {
+            self.down(session);
+        }
+    }
+
+    fn down(&mut self, session: u64) {
+        self.up.remove(&session);
+        self.choose_channel();
+        if self.leader == Some(session) {
+            self.lose_leader();
+        }
+    }
+
+    /// The leader's, if it is there.
+    fn choose_channel(&self) {
+        let leader = self.leader.and_then(|session| self.up.get(&session));
+        let session = leader.or_else(|| self.up.values().next());
+        self.channel.send_replace(session.map(|session| session.channel.clone()));
+    }
+
+    /// A master of another cluster: fatal for a node that has never heard its own.
+    fn refuse(&self, master: String, theirs: String) -> Result<(), AgentError> {
+        let wrong = AgentError::WrongCluster { master, theirs, ours: self.cluster.clone() };
+        if self.shared.read().fence().term() == 0 {
+            return Err(wrong);
+        }
+        error!(error = %wrong, "ignoring a master of another cluster");
+        Ok(())
+    }
+
+    fn lose_leader(&mut self) {
+        self.leader = None;
+        // Whoever leads next hears it all again.
+        self.in_flight = None;
+        self.reported_problems = None;
+    }
+
+    fn message(&mut self, session: u64, message: FromMaster) {
+        match message {
+            FromMaster::Assignments(assignments) => self.assignments(session, assignments),
+            FromMaster::StatusAck(ack) => self.acknowledged(session, &ack),
+            FromMaster::Leadership(leadership) if leadership.self_ready => {
+                self.report_held_objects(session, leadership.term);
+            }
+            FromMaster::Leadership(_) if self.leader == Some(session) => self.lose_leader(),
+            FromMaster::Leadership(_) => {}
+            FromMaster::StreamRequest(request) => self.stream(session, request),
+            FromMaster::Welcome(welcome) => self.welcomed_again(session, welcome),
+        }
+    }
+
+    /// Notifies the components that a change of assignments affects.
+    fn apply_change(&mut self, change: &crate::assignments::Change) {
+        if change.pods {
+            let pods: Vec<_> = self.shared.read().pods().cloned().collect();
+            self.manager.assign(&pods);
+        }
+        if change.configs || change.volumes || change.confirmed {
+            self.manager.wake_all();
+        }
+        if change.volumes {
+            self.volume_deletions.notify_one();
+        }
+        self.net.apply_change(change, &self.shared);
+    }
+
+    fn scan_for_orphans(&self) {
+        if !self.shared.read().is_confirmed() {
+            return;
+        }
+        let (runtime, internal) = (self.runtime.clone(), self.internal.clone());
+        // One look; when the runtime does not answer, the next round looks again.
+        tokio::spawn(async move {
+            match runtime.list(None).await {
+                Ok(records) => drop(internal.send(InternalEvent::Containers(records)).await),
+                Err(error) => debug!(%error, "failed to list containers for orphan cleanup"),
+            }
+        });
+    }
+
+    fn internal(&mut self, message: InternalEvent) {
+        match message {
+            InternalEvent::Pod(uid) => self.manager.wake(&uid),
+            InternalEvent::Resync => self.manager.wake_all(),
+            InternalEvent::Runtime(trouble) => self.problems.runtime = trouble,
+            InternalEvent::Containers(records) => self.manager.remove_orphans(&records),
+            InternalEvent::Usage(report) => {
+                for session in self.up.values() {
+                    // A full queue: the next measurement is as good.
+                    let _ = session.control.try_send(ToMaster::Usage(report.clone()));
+                }
+            }
+        }
+    }
+
+    fn stream(&mut self, session: u64, request: v1::StreamRequest) {
+        let Some(channel) = self.up.get(&session).map(|s| s.channel.clone()) else { return };
+        let pod = self.shared.read().pod(&request.namespace, &request.pod);
+        let (runtime, node) = (self.runtime.clone(), self.node_name.clone());
+        let serve = streams::serve(runtime, node, channel, pod, request);
+        // Serves one stream; its failure is told to whoever asked for it.
+        tokio::spawn(self.cancel.clone().run_until_cancelled_owned(serve));
+    }
+}

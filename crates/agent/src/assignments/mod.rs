@@ -1,0 +1,417 @@
+//! Assignment cache: the pods that the leader has assigned to this node and the objects they need.
+//! It is persisted, so that the node keeps working without a control plane and across agent
+//! restarts.
+
+pub mod fence;
+pub mod lookup;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
+};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use quorate_fs_util::replace_file;
+use quorate_proto::v1;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use tracing::warn;
+
+use self::fence::{Fence, Rejection};
+use self::lookup::Lookup;
+use crate::data_dir::PRIVATE_FILE_MODE;
+
+/// Size limit of the list of cached objects sent to a master, which accepts messages twice as
+/// large.
+const MAX_HOLDING_BYTES: usize = 1 << 20;
+/// Encoded size of one entry of that list apart from its names: lengths and the revision.
+const HELD_OVERHEAD_BYTES: usize = 32;
+
+/// Name of the file in the data directory.
+pub const FILE: &str = "assignments.json";
+
+/// Namespace and name.
+pub type Key = (String, String);
+
+/// The route to the pods of a node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeRoute {
+    /// The node's address.
+    pub address: String,
+    /// Where its pods have theirs.
+    pub range: String,
+}
+
+/// The routes to other nodes, by name.
+pub type NodeRoutes = BTreeMap<String, NodeRoute>;
+
+/// What a message changed.
+#[derive(Debug, Default, Clone, PartialEq, Eq)]
+pub struct Change {
+    /// Pods came, changed or went.
+    pub pods: bool,
+    /// What pods refer to changed: ConfigMaps, Secrets, claims.
+    pub configs: bool,
+    /// PersistentVolumes changed.
+    pub volumes: bool,
+    /// Services or EndpointSlices changed.
+    pub services: bool,
+    /// The node's own object changed.
+    pub node: bool,
+    /// Pods of other nodes are elsewhere.
+    pub routes: bool,
+    /// See [`Assignments::is_confirmed`]: it is so from now on.
+    pub confirmed: bool,
+}
+
+/// An object, both as received and decoded.
+#[derive(Debug, Clone)]
+struct CachedObject<T> {
+    typed: Arc<T>,
+    raw: Value,
+}
+
+/// All objects that concern the node.
+#[derive(Debug, Default, Clone)]
+pub struct Assignments {
+    fence: Fence,
+    confirmed: bool,
+    pods: BTreeMap<Key, CachedObject<Pod>>,
+    node: Option<CachedObject<Node>>,
+    services: BTreeMap<Key, CachedObject<Service>>,
+    slices: BTreeMap<Key, CachedObject<EndpointSlice>>,
+    config_maps: BTreeMap<Key, CachedObject<ConfigMap>>,
+    secrets: BTreeMap<Key, CachedObject<Secret>>,
+    claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
+    volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
+    routes: NodeRoutes,
+}
+
+/// The file.
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    #[serde(flatten)]
+    fence: Fence,
+    objects: Vec<Value>,
+    #[serde(default)]
+    routes: NodeRoutes,
+}
+
+impl Assignments {
+    /// Reads what the last run kept; empty when there is nothing.
+    ///
+    /// # Errors
+    /// When the file cannot be read or understood.
+    pub fn load(path: &Path) -> io::Result<Self> {
+        let text = match std::fs::read(path) {
+            Ok(text) => text,
+            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
+            Err(e) => return Err(e),
+        };
+        let stored: Stored = serde_json::from_slice(&text)?;
+        let mut all = Self { fence: stored.fence, routes: stored.routes, ..Self::default() };
+        for object in stored.objects {
+            all.put(object, &mut Change::default());
+        }
+        Ok(all)
+    }
+
+    /// Writes everything down. Slow: the disk.
+    ///
+    /// # Errors
+    /// When the disk refuses.
+    pub fn save(&self, path: &Path) -> io::Result<()> {
+        let stored = Stored {
+            fence: self.fence.clone(),
+            objects: self.raw().cloned().collect(),
+            routes: self.routes.clone(),
+        };
+        replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE_MODE)
+    }
+
+    /// Checks that a message is from the leader of this node's cluster; see [`Fence::check`].
+    ///
+    /// # Errors
+    /// Why it must not be applied.
+    pub fn check(&mut self, message: &v1::Assignments) -> Result<(), Rejection> {
+        let node = self.node.as_ref().and_then(|node| node.typed.metadata.uid.as_deref());
+        self.fence.check(message, node)
+    }
+
+    /// Takes a leader's message.
+    ///
+    /// # Errors
+    /// As [`Self::check`]; no object changes then.
+    pub fn apply(&mut self, message: v1::Assignments) -> Result<Change, Rejection> {
+        self.check(&message)?;
+        self.fence.advance(&message);
+        let complete = message.full || message.complete;
+        let mut change = Change { confirmed: complete && !self.confirmed, ..Change::default() };
+        self.confirmed |= complete;
+        let keep: Option<BTreeSet<(String, Key)>> = message.full.then(|| {
+            let kind = |o: &v1::Object| o.kind.as_ref().map(|k| k.kind.clone());
+            message
+                .set
+                .iter()
+                .map(|o| (kind(o).unwrap_or_default(), (o.namespace.clone(), o.name.clone())))
+                .collect()
+        });
+        if let Some(keep) = keep {
+            self.retain(&keep, &mut change);
+        }
+        change.routes = self.take_routes(message.routes, complete);
+        for key in message.removed {
+            self.remove(&key, &mut change);
+        }
+        for object in message.set {
+            match serde_json::from_slice(&object.json) {
+                Ok(value) => self.put(value, &mut change),
+                Err(error) => {
+                    warn!(%error, name = object.name, "failed to parse assigned object as JSON")
+                }
+            }
+        }
+        Ok(change)
+    }
+
+    /// What is held now, for the leader of `term`; none when that is more than a master takes in one
+    /// message. The term is not adopted: only assignments show whose leader it is.
+    #[must_use]
+    pub fn holding(&self, term: u64) -> Option<v1::Holding> {
+        let objects: Vec<v1::Held> = self.raw().map(held).collect();
+        let fits = objects.iter().map(size).sum::<usize>() <= MAX_HOLDING_BYTES;
+        fits.then_some(v1::Holding { term, objects })
+    }
+
+    /// Takes the routes to other nodes, `all` of them or some; did any change?
+    fn take_routes(&mut self, routes: Vec<v1::NodeRoute>, all: bool) -> bool {
+        let before = self.routes.clone();
+        if all {
+            self.routes.clear();
+        }
+        for v1::NodeRoute { node, address, pod_cidr: range } in routes {
+            if range.is_empty() {
+                self.routes.remove(&node);
+            } else {
+                self.routes.insert(node, NodeRoute { address, range });
+            }
+        }
+        self.routes != before
+    }
+
+    /// All objects as they came.
+    fn raw(&self) -> impl Iterator<Item = &Value> {
+        fn each<T>(map: &BTreeMap<Key, CachedObject<T>>) -> impl Iterator<Item = &Value> {
+            map.values().map(|held| &held.raw)
+        }
+        each(&self.pods)
+            .chain(self.node.iter().map(|held| &held.raw))
+            .chain(each(&self.services))
+            .chain(each(&self.slices))
+            .chain(each(&self.config_maps))
+            .chain(each(&self.secrets))
+            .chain(each(&self.claims))
+            .chain(each(&self.volumes))
+    }
+
+    fn retain(&mut self, keep: &BTreeSet<(String, Key)>, change: &mut Change) {
+        fn one<T>(
+            map: &mut BTreeMap<Key, CachedObject<T>>,
+            kind: &str,
+            keep: &BTreeSet<(String, Key)>,
+        ) -> bool {
+            let before = map.len();
+            map.retain(|key, _| keep.contains(&(kind.to_owned(), key.clone())));
+            map.len() != before
+        }
+        change.pods |= one(&mut self.pods, "Pod", keep);
+        change.services |= one(&mut self.services, "Service", keep);
+        change.services |= one(&mut self.slices, "EndpointSlice", keep);
+        change.configs |= one(&mut self.config_maps, "ConfigMap", keep);
+        change.configs |= one(&mut self.secrets, "Secret", keep);
+        change.configs |= one(&mut self.claims, "PersistentVolumeClaim", keep);
+        change.volumes |= one(&mut self.volumes, "PersistentVolume", keep);
+    }
+
+    fn remove(&mut self, removed: &v1::ObjectKey, change: &mut Change) {
+        let key = (removed.namespace.clone(), removed.name.clone());
+        let kind = removed.kind.as_ref().map(|k| k.kind.as_str()).unwrap_or_default();
+        match kind {
+            "Pod" => {
+                // A pod of the same name may have followed already.
+                let same = self.pods.get(&key).is_some_and(|held| {
+                    removed.uid.is_empty() || held.typed.metadata.uid.as_ref() == Some(&removed.uid)
+                });
+                change.pods |= same && self.pods.remove(&key).is_some();
+            }
+            "Service" => change.services |= self.services.remove(&key).is_some(),
+            "EndpointSlice" => change.services |= self.slices.remove(&key).is_some(),
+            "ConfigMap" => change.configs |= self.config_maps.remove(&key).is_some(),
+            "Secret" => change.configs |= self.secrets.remove(&key).is_some(),
+            "PersistentVolumeClaim" => change.configs |= self.claims.remove(&key).is_some(),
+            "PersistentVolume" => change.volumes |= self.volumes.remove(&key).is_some(),
+            _ => {}
+        }
+    }
+
+    fn put(&mut self, raw: Value, change: &mut Change) {
+        fn hold<T: DeserializeOwned>(raw: Value) -> Option<(Key, CachedObject<T>)> {
+            let text = |field: &str| {
+                raw["metadata"][field].as_str().map(str::to_owned).unwrap_or_default()
+            };
+            let key = (text("namespace"), text("name"));
+            match T::deserialize(&raw) {
+                Ok(typed) => Some((key, CachedObject { typed: Arc::new(typed), raw })),
+                Err(error) => {
+                    warn!(%error, name = key.1, "failed to decode assigned object");
+                    None
+                }
+            }
+        }
+        fn insert<T: DeserializeOwned>(
+            map: &mut BTreeMap<Key, CachedObject<T>>,
+            raw: Value,
+            flag: &mut bool,
+        ) {
+            let Some((key, held)) = hold(raw) else { return };
+            if map.get(&key).is_some_and(|present| present.raw == held.raw) {
+                return;
+            }
+            *flag = true;
+            map.insert(key, held);
+        }
+        match raw["kind"].as_str().unwrap_or_default() {
+            "Pod" => insert(&mut self.pods, raw, &mut change.pods),
+            "Service" => insert(&mut self.services, raw, &mut change.services),
+            "EndpointSlice" => insert(&mut self.slices, raw, &mut change.services),
+            "ConfigMap" => insert(&mut self.config_maps, raw, &mut change.configs),
+            "Secret" => insert(&mut self.secrets, raw, &mut change.configs),
+            "PersistentVolumeClaim" => insert(&mut self.claims, raw, &mut change.configs),
+            "PersistentVolume" => insert(&mut self.volumes, raw, &mut change.volumes),
+            "Node" => {
+                if let Some((_, held)) = hold(raw) {
+                    change.node = true;
+                    self.node = Some(held);
+                }
+            }
+            // A newer master may send what we do not know.
+            _ => {}
+        }
+    }
+
+    /// What a leader has to match.
+    #[must_use]
+    pub fn fence(&self) -> &Fence {
+        &self.fence
+    }
+
+    /// Has a ready leader told everything since the agent started? Until then this is what the last
+    /// run kept, and pods may have gone elsewhere meanwhile.
+    #[must_use]
+    pub fn is_confirmed(&self) -> bool {
+        self.confirmed
+    }
+
+    /// The pods.
+    pub fn pods(&self) -> impl Iterator<Item = &Arc<Pod>> {
+        self.pods.values().map(|held| &held.typed)
+    }
+
+    /// One pod.
+    #[must_use]
+    pub fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
+        let key = (namespace.to_owned(), name.to_owned());
+        self.pods.get(&key).map(|held| held.typed.clone())
+    }
+
+    /// The range from which the node's pods get addresses, once the cluster has given one.
+    #[must_use]
+    pub fn pod_cidr(&self) -> Option<String> {
+        let spec = self.node.as_ref()?.typed.spec.as_ref()?;
+        spec.pod_cidr.clone().filter(|cidr| !cidr.is_empty())
+    }
+
+    /// The routes to the pods of other nodes.
+    #[must_use]
+    pub fn routes(&self) -> NodeRoutes {
+        self.routes.clone()
+    }
+
+    /// The services.
+    #[must_use]
+    pub fn services(&self) -> Vec<Arc<Service>> {
+        self.services.values().map(|held| held.typed.clone()).collect()
+    }
+
+    /// The persistent volumes of the node's pods, and those whose data it is to remove.
+    #[must_use]
+    pub fn volumes(&self) -> Vec<Arc<PersistentVolume>> {
+        self.volumes.values().map(|held| held.typed.clone()).collect()
+    }
+
+    /// The endpoint slices.
+    #[must_use]
+    pub fn slices(&self) -> Vec<Arc<EndpointSlice>> {
+        self.slices.values().map(|held| held.typed.clone()).collect()
+    }
+}
+
+fn held(raw: &Value) -> v1::Held {
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let meta = &raw["metadata"];
+    v1::Held {
+        kind: Some(v1::KindRef { api_version: text(&raw["apiVersion"]), kind: text(&raw["kind"]) }),
+        namespace: text(&meta["namespace"]),
+        name: text(&meta["name"]),
+        uid: text(&meta["uid"]),
+        revision: text(&meta["resourceVersion"]).parse().unwrap_or_default(),
+    }
+}
+
+/// Bytes that it takes in a message, or some more.
+fn size(held: &v1::Held) -> usize {
+    let kind = held.kind.as_ref().map_or(0, |kind| kind.api_version.len() + kind.kind.len());
+    kind + held.namespace.len() + held.name.len() + held.uid.len() + HELD_OVERHEAD_BYTES
+}
+
+/// Assignments shared between tasks; the lock is held only for a lookup.
+pub type SharedAssignments = Arc<parking_lot::RwLock<Assignments>>;
+
+/// Look-ups in what all tasks share.
+pub struct SharedLookup(pub SharedAssignments);
+
+impl Lookup for SharedLookup {
+    fn config_map(&self, namespace: &str, name: &str) -> Option<ConfigMap> {
+        let key = (namespace.to_owned(), name.to_owned());
+        self.0.read().config_maps.get(&key).map(|held| held.typed.as_ref().clone())
+    }
+
+    fn secret(&self, namespace: &str, name: &str) -> Option<Secret> {
+        let key = (namespace.to_owned(), name.to_owned());
+        self.0.read().secrets.get(&key).map(|held| held.typed.as_ref().clone())
+    }
+
+    fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>> {
+        let key = (namespace.to_owned(), name.to_owned());
+        self.0.read().claims.get(&key).map(|held| held.typed.clone())
+    }
+
+    fn volume(&self, name: &str) -> Option<Arc<PersistentVolume>> {
+        let key = (String::new(), name.to_owned());
+        self.0.read().volumes.get(&key).map(|held| held.typed.clone())
+    }
+
+    fn services(&self, namespace: &str) -> Vec<Service> {
+        let all = self.0.read();
+        let own = all.services.iter().filter(|((ns, _), _)| ns == namespace);
+        own.map(|(_, held)| held.typed.as_ref().clone()).collect()
+    }
+}
+
+#[cfg(test)]
+#[path = "assignments_test.rs"]
+mod tests;

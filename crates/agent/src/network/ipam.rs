@@ -1,0 +1,60 @@
+//! Pod IP address management (IPAM). IPs are allocated round-robin to delay reuse: clients with
+//! stale endpoints still connect to a deleted pod's IP, endpoints are not updated while there is no
+//! leader, and such clients must not reach a different pod.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use parking_lot::Mutex;
+use quorate_objects::net::Ipv4Net;
+use quorate_objects::pod;
+
+/// Offset 0 is the network address and offset 1 the bridge. The last address is the broadcast.
+const FIRST_POD_OFFSET: u64 = 2;
+
+/// Allocates IPs from the node's pod CIDR round-robin, so that a released IP is reused last.
+#[derive(Default)]
+pub struct IpAllocator {
+    /// Given last.
+    last: Mutex<Option<Ipv4Addr>>,
+}
+
+impl IpAllocator {
+    /// The address to ask the engine for; none: any. A pod keeps what it `had`; a new one gets the next
+    /// that no other of the node's `pods` has.
+    pub fn choose<'a>(
+        &self,
+        range: Ipv4Net,
+        had: Option<Ipv4Addr>,
+        pods: impl Iterator<Item = &'a Arc<Pod>>,
+    ) -> Option<Ipv4Addr> {
+        let count = range.size().saturating_sub(FIRST_POD_OFFSET + 1);
+        let place = |address: Ipv4Addr| {
+            let offset = address.to_bits().checked_sub(range.network().to_bits())?;
+            u64::from(offset).checked_sub(FIRST_POD_OFFSET).filter(|place| *place < count)
+        };
+        if let Some(had) = had.filter(|had| place(*had).is_some()) {
+            return Some(had);
+        }
+        // The network of one that has ended is gone, and its address is in no service.
+        let taken: BTreeSet<Ipv4Addr> = pods
+            .filter(|pod| !pod::is_terminal(pod))
+            .filter_map(|pod| pod::pod_ip(pod)?.parse::<Ipv4Addr>().ok())
+            .filter(|address| place(*address).is_some())
+            .collect();
+        let mut last = self.last.lock();
+        // After a start of the agent the highest one is as good a guess as any.
+        let begin = last.or(taken.last().copied()).and_then(place).map_or(0, |place| place + 1);
+        let next = (0..count)
+            .filter_map(|step| range.nth(FIRST_POD_OFFSET + (begin + step) % count))
+            .find(|address| !taken.contains(address));
+        *last = next.or(*last);
+        next
+    }
+}
+
+#[cfg(test)]
+#[path = "ipam_test.rs"]
+mod tests;

@@ -1,0 +1,59 @@
+//! Shared context of a node's pod workers, and the error type and waiting reasons of their sync
+//! steps.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use tokio::sync::watch;
+
+use super::outbox::Outbox;
+use super::volumes::service_account::TokenCache;
+use crate::assignments::SharedAssignments;
+use crate::network::bridge::NetworkState;
+use crate::network::ipam::IpAllocator;
+use crate::runtime::{Runtime, RuntimeError};
+
+/// A reference of the container leads nowhere.
+pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
+/// Waiting reason for a dependency that appears on its own, such as a PVC's volume; Kubernetes
+/// shows no more specific one.
+pub const CONTAINER_CREATING: &str = "ContainerCreating";
+/// Waiting reason while the node has no pod network.
+pub const NETWORK_NOT_READY: &str = "NetworkNotReady";
+
+/// What all workers of a node share.
+pub struct Context {
+    /// The engine.
+    pub runtime: Arc<dyn Runtime>,
+    /// Objects that pods refer to.
+    pub objects: SharedAssignments,
+    /// Where statuses go.
+    pub outbox: Arc<Outbox>,
+    /// Name of the node.
+    pub node_name: String,
+    /// Its address.
+    pub node_address: IpAddr,
+    /// Tokens of the pods' service accounts.
+    pub tokens: TokenCache,
+    /// Of the node's range, for its pods.
+    pub addresses: IpAllocator,
+    /// Where volumes are; none: the node has none.
+    pub data_dir: Option<PathBuf>,
+    /// Is there a pod network?
+    pub network: watch::Receiver<NetworkState>,
+}
+
+/// Why a step failed.
+pub enum StepError {
+    /// A fault of the runtime, not of the pod.
+    Runtime(RuntimeError),
+    /// The pod's status tells it.
+    Failed { reason: &'static str, message: String },
+}
+
+impl From<RuntimeError> for StepError {
+    fn from(error: RuntimeError) -> Self {
+        Self::Runtime(error)
+    }
+}

@@ -1,0 +1,243 @@
+//! Service account volume: the token, CA certificate and namespace that in-cluster clients read
+//! from `/var/run/secrets/kubernetes.io/serviceaccount`, and the cache that renews the tokens. The
+//! API server address is passed in environment variables.
+//!
+//! Kubernetes adds this volume to every Pod at admission. Here the agent adds it, so stored Pods do
+//! not contain it.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{
+    ConfigMapProjection, DownwardAPIProjection, DownwardAPIVolumeFile, KeyToPath,
+    ObjectFieldSelector, Pod, ProjectedVolumeSource, ServiceAccountTokenProjection, Volume,
+    VolumeMount, VolumeProjection,
+};
+use parking_lot::Mutex;
+use quorate_proto::v1;
+use quorate_proto::v1::nodes_client::NodesClient;
+use tokio::sync::watch;
+use tokio::time::Instant;
+use tonic::transport::Channel;
+use tracing::warn;
+
+use super::{paths, safe_path};
+
+/// Path at which client libraries expect the volume.
+pub const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The ConfigMap with the authority's certificate, in every namespace.
+pub const ROOT_CA: &str = "kube-root-ca.crt";
+const VOLUME_NAME: &str = "kube-api-access";
+/// Kubernetes' lifetime for this volume's token, and its default for other projected tokens.
+const TOKEN_TTL_SECONDS: i64 = 3607;
+const DEFAULT_TTL_SECONDS: i64 = 3600;
+/// A token is renewed when so much of its life is over.
+const RENEW_PERCENT: u32 = 80;
+/// Timeout of one token request to a master.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The pod with what its object leaves out, unless it or its account does not want it.
+#[must_use]
+pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
+    let Some(spec) = &pod.spec else { return Arc::clone(pod) };
+    let has = |mounts: &Option<Vec<VolumeMount>>| {
+        mounts.iter().flatten().any(|mount| mount.mount_path.trim_end_matches('/') == MOUNT_PATH)
+    };
+    let taken = spec.volumes.iter().flatten().any(|volume| volume.name == VOLUME_NAME);
+    if spec.automount_service_account_token == Some(false) || taken {
+        return Arc::clone(pod);
+    }
+    let mut pod = Pod::clone(pod);
+    let spec = pod.spec.get_or_insert_default();
+    spec.volumes.get_or_insert_default().push(volume());
+    let inits = spec.init_containers.iter_mut().flatten();
+    let all = inits.chain(&mut spec.containers).map(|container| &mut container.volume_mounts);
+    let added = spec.ephemeral_containers.iter_mut().flatten();
+    for mounts in all.chain(added.map(|container| &mut container.volume_mounts)) {
+        if !has(mounts) {
+            mounts.get_or_insert_default().push(VolumeMount {
+                name: VOLUME_NAME.to_owned(),
+                mount_path: MOUNT_PATH.to_owned(),
+                read_only: Some(true),
+                ..VolumeMount::default()
+            });
+        }
+    }
+    Arc::new(pod)
+}
+
+fn volume() -> Volume {
+    let token = ServiceAccountTokenProjection {
+        expiration_seconds: Some(TOKEN_TTL_SECONDS),
+        path: "token".to_owned(),
+        ..ServiceAccountTokenProjection::default()
+    };
+    let (key, path) = ("ca.crt".to_owned(), "ca.crt".to_owned());
+    let key = KeyToPath { key, path, ..KeyToPath::default() };
+    let authority =
+        ConfigMapProjection { name: ROOT_CA.to_owned(), items: Some(vec![key]), optional: None };
+    let namespace = DownwardAPIVolumeFile {
+        path: "namespace".to_owned(),
+        field_ref: Some(ObjectFieldSelector {
+            api_version: None,
+            field_path: "metadata.namespace".to_owned(),
+        }),
+        ..DownwardAPIVolumeFile::default()
+    };
+    let sources = vec![
+        VolumeProjection { service_account_token: Some(token), ..VolumeProjection::default() },
+        VolumeProjection { config_map: Some(authority), ..VolumeProjection::default() },
+        VolumeProjection {
+            downward_api: Some(DownwardAPIProjection { items: Some(vec![namespace]) }),
+            ..VolumeProjection::default()
+        },
+    ];
+    Volume {
+        name: VOLUME_NAME.to_owned(),
+        projected: Some(ProjectedVolumeSource { sources: Some(sources), ..Default::default() }),
+        ..Volume::default()
+    }
+}
+
+/// Does it have the volume that only the node knows of?
+#[must_use]
+pub fn is_completed(pod: &Pod) -> bool {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.into_iter().any(|volume| volume.name == VOLUME_NAME)
+}
+
+/// Each token, or the error requesting it, by volume name and path within the volume.
+pub type TokenFiles = BTreeMap<(String, String), Result<String, String>>;
+
+#[derive(Clone)]
+struct CachedToken {
+    token: String,
+    /// For how long it is good.
+    life: Duration,
+    /// When it was asked for: by a clock that nobody turns, and by one that goes on while the
+    /// machine sleeps.
+    asked: (Instant, Timestamp),
+}
+
+impl CachedToken {
+    fn age(&self, now: Timestamp) -> Duration {
+        let (asked, at) = self.asked;
+        // A clock that was turned back says less than nothing.
+        let told = Duration::try_from(now.duration_since(at)).unwrap_or_default();
+        asked.elapsed().max(told)
+    }
+}
+
+/// Service account tokens of the node's pods: requested on demand and renewed before they expire.
+pub struct TokenCache {
+    /// To a master; none while there is none.
+    channel: watch::Receiver<Option<Channel>>,
+    /// By the pod's uid, audience and lifetime.
+    kept: Mutex<HashMap<(String, String, i64), CachedToken>>,
+}
+
+impl TokenCache {
+    /// None yet.
+    #[must_use]
+    pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
+        Self { channel, kept: Mutex::default() }
+    }
+
+    /// The tokens that the pod's volumes want. There is none where no master gives one, and none
+    /// from before is good.
+    pub async fn of_pod(&self, data_dir: &Path, pod: &Pod) -> TokenFiles {
+        let mut files = TokenFiles::new();
+        for (volume, wanted) in wanted(pod) {
+            let token = self.get(pod, wanted).await;
+            // One that the node had before it was started again; masters say if it is good.
+            let kept = |error| on_disk(data_dir, pod, volume, &wanted.path).ok_or(error);
+            let token = token.or_else(kept);
+            files.insert((volume.to_owned(), wanted.path.clone()), token);
+        }
+        files
+    }
+
+    /// The pod is gone.
+    pub fn forget(&self, uid: &str) {
+        self.kept.lock().retain(|(of, _, _), _| of != uid);
+    }
+
+    async fn get(
+        &self,
+        pod: &Pod,
+        wanted: &ServiceAccountTokenProjection,
+    ) -> Result<String, String> {
+        let uid = pod.metadata.uid.clone().unwrap_or_default();
+        let audience = wanted.audience.clone().unwrap_or_default();
+        let seconds = wanted.expiration_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
+        let key = (uid, audience, seconds);
+        let now = quorate_objects::time::timestamp();
+        let kept = self.kept.lock().get(&key).cloned();
+        let fresh = |kept: &&CachedToken| kept.age(now) < kept.life * RENEW_PERCENT / 100;
+        if let Some(kept) = kept.as_ref().filter(fresh) {
+            return Ok(kept.token.clone());
+        }
+        match self.ask(pod, &key.1, seconds).await {
+            Ok(fresh) => {
+                let token = fresh.token.clone();
+                self.kept.lock().insert(key, fresh);
+                Ok(token)
+            }
+            Err(error) => match kept.filter(|kept| kept.age(now) < kept.life) {
+                Some(kept) => {
+                    warn!(error, "failed to renew service account token; using the cached one");
+                    Ok(kept.token)
+                }
+                None => Err(error),
+            },
+        }
+    }
+
+    async fn ask(&self, pod: &Pod, audience: &str, seconds: i64) -> Result<CachedToken, String> {
+        let channel = self.channel.borrow().clone();
+        let channel = channel.ok_or("failed to request token: no master is reachable")?;
+        let text = |text: &Option<String>| text.clone().unwrap_or_default();
+        let request = v1::CreateTokenRequest {
+            namespace: text(&pod.metadata.namespace),
+            pod: text(&pod.metadata.name),
+            pod_uid: text(&pod.metadata.uid),
+            audiences: Some(audience.to_owned()).filter(|a| !a.is_empty()).into_iter().collect(),
+            expiration_seconds: seconds,
+        };
+        let asked = (Instant::now(), quorate_objects::time::timestamp());
+        let mut client = NodesClient::new(channel);
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.create_token(request)).await;
+        let answer =
+            answer.map_err(|_| format!("token request timed out after {REQUEST_TIMEOUT:?}"))?;
+        let answer =
+            answer.map_err(|e| format!("failed to request token: {}", e.message()))?.into_inner();
+        // Masters give the time that was asked for, or nothing; they name its end by their own clock.
+        let life = Duration::from_secs(seconds.unsigned_abs());
+        Ok(CachedToken { token: answer.token, life, asked })
+    }
+}
+
+/// The tokens that a pod's volumes want, each with the name of its volume.
+fn wanted(pod: &Pod) -> impl Iterator<Item = (&str, &ServiceAccountTokenProjection)> {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    volumes.flat_map(|volume| {
+        let sources = volume.projected.iter().flat_map(|p| p.sources.iter().flatten());
+        let tokens = sources.filter_map(|source| source.service_account_token.as_ref());
+        tokens.map(|token| (volume.name.as_str(), token))
+    })
+}
+
+fn on_disk(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> Option<String> {
+    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+    let place = paths::pod_dir(data_dir, uid).join("volumes").join(volume);
+    // What is read here is given to the pod: no link in its volume may name a file of the node.
+    fs::read_to_string(safe_path::find(&place, Path::new(path)).ok()?).ok()
+}
+
+#[cfg(test)]
+#[path = "service_account_test.rs"]
+mod tests;

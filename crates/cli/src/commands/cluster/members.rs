@@ -1,0 +1,158 @@
+//! The `members` command: manages the Raft membership of the control plane, and records changes in
+//! `cluster.json`.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use quorate_client::{Client, ClusterFile, v1};
+use serde_json::{Map, Value};
+
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::local::kubeconfig::{self, KUBECONFIG};
+use crate::local::{LocalCluster, file};
+use crate::output::{print, table};
+
+/// Arguments of `quorate members`.
+#[derive(Args, Debug)]
+pub struct Members {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// List the masters
+    List {
+        /// Output format
+        #[arg(long, short, value_parser = ["json"])]
+        output: Option<String>,
+    },
+    /// Add a master; start it afterwards with `quorate master --join`
+    Add(Add),
+    /// Promote a learner that has caught up to voter
+    Promote {
+        /// Name of the learner
+        name: String,
+    },
+    /// Remove a master permanently
+    Remove {
+        /// Name of the master
+        name: String,
+    },
+    /// Replace a master: remove the old one, then add the new one
+    Replace {
+        /// Name of the master to remove, usually one that has lost its disk
+        old: String,
+        #[command(flatten)]
+        new: Add,
+    },
+    /// Transfer leadership to another master
+    TransferLeader {
+        /// Name of the new leader [default: the most up-to-date follower]
+        name: Option<String>,
+    },
+}
+
+#[derive(Args, Debug)]
+struct Add {
+    /// Name of the new master; names of earlier masters cannot be reused
+    name: String,
+    /// URL at which the other masters reach it
+    #[arg(long, value_name = "URL")]
+    peer_url: String,
+    /// URL at which clients reach it
+    #[arg(long, value_name = "URL")]
+    client_url: String,
+    /// Keep it as a non-voting learner instead of promoting it automatically
+    #[arg(long)]
+    learner: bool,
+}
+
+impl Members {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let client = context.client()?;
+        match self.action {
+            Action::List { output } => list(&client, output.is_some()).await?,
+            Action::Add(new) => add(context, &client, new).await?,
+            Action::Promote { name } => {
+                client.promote_member(&name).await?;
+                print::line(&format!("{name} promoted to voter"))?;
+            }
+            Action::Remove { name } => remove(context, &client, &name).await?,
+            Action::Replace { old, new } => {
+                if old == new.name {
+                    let text = "the new master must have a different name from the old one";
+                    return Err(CliError::local(text));
+                }
+                // First: with a dead member and a new one that has not started, one more
+                // failure would cost the majority.
+                remove(context, &client, &old).await?;
+                add(context, &client, new).await?;
+            }
+            Action::TransferLeader { name } => {
+                let now = client.transfer_leader(name.as_deref()).await?;
+                print::line(&format!("{} is the leader in term {}", now.leader, now.term))?;
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+async fn remove(context: &Context, client: &Client, name: &str) -> Result<()> {
+    client.remove_member(name).await?;
+    record(context, |file| file::remove_master(file, name));
+    print::line(&format!("{name} removed"))
+}
+
+async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
+    let Add { name, peer_url, client_url, learner } = new;
+    let request = v1::AddMemberRequest { name, peer_url, client_url, learner };
+    let member = client.add_member(request).await?;
+    record(context, |file| file::add_master(file, &member));
+    let vote = if learner { "" } else { "; it is promoted to voter once it has caught up" };
+    print::line(&format!("{} added as member {}{vote}", member.name, member.id))
+}
+
+/// Brings `cluster.json` up to date, and the kubeconfig beside it. The cluster has changed by then, so
+/// that is done, whatever becomes of the files.
+fn record(context: &Context, change: impl FnOnce(&mut Map<String, Value>)) {
+    let record = || {
+        let folder = context.cluster()?.folder;
+        let _lock = LocalCluster::lock(&folder)?;
+        file::change(&folder, change)?;
+        // Somebody else's file may have that name, too. What `up` makes has an endpoint.
+        let ours = ClusterFile::load(&folder)?.endpoint.is_some();
+        if ours && folder.join(KUBECONFIG).exists() { kubeconfig::write(&folder) } else { Ok(()) }
+    };
+    if let Err(error) = record() {
+        eprintln!("{error}\n  update the list of masters in {} manually", file::FILE);
+    }
+}
+
+async fn list(client: &Client, json: bool) -> Result<()> {
+    let members = client.members().await?;
+    if json {
+        let all: Vec<_> = members
+            .iter()
+            .map(|m| {
+                serde_json::json!({
+                    "id": m.id, "name": m.name, "peerUrl": m.peer_url, "clientUrl": m.client_url,
+                    "learner": m.learner, "leader": m.leader, "lag": m.lag,
+                })
+            })
+            .collect();
+        return print::line(&format!("{:#}", Value::from(all)));
+    }
+    let mut rows = vec![["NAME", "ROLE", "CLIENTS", "PEERS"].map(str::to_owned).to_vec()];
+    for member in members {
+        let role = match (member.leader, member.learner) {
+            (true, _) => "leader",
+            (_, true) => "learner",
+            _ => "follower",
+        };
+        let v1::Member { name, client_url, peer_url, .. } = member;
+        rows.push(vec![name, role.to_owned(), client_url, peer_url]);
+    }
+    print::text(&table::render(&rows))
+}

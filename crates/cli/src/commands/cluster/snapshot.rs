@@ -1,0 +1,182 @@
+//! The `snapshot` command: saves, verifies and restores backups of the cluster state.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::fd::AsRawFd as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
+use quorate_client::{Client, ListOptions};
+use quorate_objects::kinds;
+
+use crate::context::{Context, RestoreRequest};
+use crate::error::{CliError, Result};
+use crate::output::print;
+
+/// A master that sends nothing for this long has stalled.
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Arguments of `quorate snapshot`.
+#[derive(Args, Debug)]
+pub struct Snapshot {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Save the cluster state to a file, including every acknowledged write
+    Save {
+        /// File to write; must not exist
+        file: PathBuf,
+        /// Save one master's local state, which may be out of date; works without a quorum
+        #[arg(long)]
+        stale: bool,
+    },
+    /// Check that a snapshot file is complete and not corrupt
+    Verify {
+        /// Snapshot file to check
+        file: PathBuf,
+    },
+    /// Create a master's data directory for a new cluster from a snapshot
+    ///
+    /// Run it once for each master, with the same --initial-masters.
+    Restore(RestoreRequest),
+}
+
+impl Snapshot {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let text = match self.action {
+            Action::Save { file, stale } => save(&context.client()?, &file, stale).await?,
+            Action::Verify { file } => {
+                (context.hooks.verify_snapshot)(file).await.map_err(CliError::local)?
+            }
+            Action::Restore(request) => {
+                (context.hooks.restore_snapshot)(request).await.map_err(CliError::local)?
+            }
+        };
+        print::line(&text)?;
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+async fn save(client: &Client, path: &Path, stale: bool) -> Result<String> {
+    if path.symlink_metadata().is_ok() {
+        return Err(CliError::local(format!("{} already exists", path.display())));
+    }
+    let failed = |error| CliError::local(format!("cannot write {}: {error}", path.display()));
+    let mut out = NewFile::create(path).map_err(failed)?;
+    let mut least = None;
+    let (mut chunks, first) = loop {
+        let mut chunks = client.snapshot(stale).await.map_err(|mut error| {
+            if !stale && error.code == quorate_client::Code::Unavailable {
+                error
+                    .message
+                    .push_str("\n  Without a quorum, --stale saves one master's local state.");
+            }
+            error
+        })?;
+        let first = next(chunks.message()).await?.unwrap_or_default();
+        match least {
+            _ if stale || first.linearizable => break (chunks, first),
+            Some(least) if first.revision >= least => break (chunks, first),
+            Some(_) => {
+                let text = "the responding master is lagging; try again, or accept it with --stale";
+                return Err(CliError::local(text));
+            }
+            // A master of release 0.1 confirms nothing, so compare with a linearizable read.
+            None => {
+                let one = ListOptions { limit: 1, ..ListOptions::default() };
+                least = Some(client.list(&kinds::NAMESPACE, &one).await?.revision);
+            }
+        }
+    };
+    let (revision, mut bytes, mut chunk) = (first.revision, 0, Some(first));
+    while let Some(data) = chunk.map(|chunk| chunk.data) {
+        bytes += data.len();
+        out.file.write_all(&data).map_err(failed)?;
+        chunk = next(chunks.message()).await?;
+    }
+    out.finish().map_err(failed)?;
+    Ok(format!("saved revision {revision}, {bytes} bytes, in {}", path.display()))
+}
+
+async fn next<T, E: std::fmt::Display>(chunk: impl Future<Output = Result<T, E>>) -> Result<T> {
+    let incomplete = |reason: &dyn std::fmt::Display| {
+        CliError::local(format!("the snapshot is incomplete and was not saved: {reason}"))
+    };
+    let chunk = tokio::time::timeout(STALL_TIMEOUT, chunk).await;
+    chunk.map_err(|_| incomplete(&"the master has stalled"))?.map_err(|error| incomplete(&error))
+}
+
+/// A file that is there only once it is complete, for its owner alone: a snapshot holds every Secret.
+/// No other name is used on the way, and no file is ever replaced.
+struct NewFile<'a> {
+    file: File,
+    path: &'a Path,
+    /// Is it under its name while incomplete? So it is on file systems without `O_TMPFILE`.
+    is_named: bool,
+}
+
+impl<'a> NewFile<'a> {
+    fn create(path: &'a Path) -> io::Result<Self> {
+        let mut options = OpenOptions::new();
+        options.write(true).mode(0o600);
+        match options.clone().custom_flags(OFlag::O_TMPFILE.bits()).open(directory(path)) {
+            Ok(file) => Ok(Self { file, path, is_named: false }),
+            Err(_) => Ok(Self { file: options.create_new(true).open(path)?, path, is_named: true }),
+        }
+    }
+
+    fn finish(mut self) -> io::Result<()> {
+        self.file.sync_all()?;
+        if !std::mem::take(&mut self.is_named) {
+            let open = format!("/proc/self/fd/{}", self.file.as_raw_fd());
+            let follow = AtFlags::AT_SYMLINK_FOLLOW;
+            nix::unistd::linkat(AT_FDCWD, Path::new(&open), AT_FDCWD, self.path, follow)?;
+        }
+        File::open(directory(self.path))?.sync_all()
+    }
+}
+
+impl Drop for NewFile<'_> {
+    fn drop(&mut self) {
+        if self.is_named {
+            // If this fails, `verify` still tells that the file is incomplete.
+            let _ = std::fs::remove_file(self.path);
+        }
+    }
+}
+
+fn directory(file: &Path) -> &Path {
+    file.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_snapshot_is_private_whole_and_replaces_nothing() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state.snapshot");
+        let files = || std::fs::read_dir(dir.path()).unwrap().count();
+        drop(NewFile::create(&path).unwrap());
+        assert_eq!(files(), 0, "an interrupted save leaves nothing");
+        let write = |text: &str| {
+            let mut new = NewFile::create(&path)?;
+            new.file.write_all(text.as_bytes())?;
+            new.finish()
+        };
+        write("first").unwrap();
+        write("second").unwrap_err();
+        assert_eq!((files(), std::fs::read_to_string(&path).unwrap().as_str()), (1, "first"));
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+}

@@ -1,0 +1,162 @@
+//! The `status` command: a one-screen summary of cluster health. It queries every master directly,
+//! in parallel and with short timeouts, so that it works without a leader or a quorum.
+
+mod health;
+mod problems;
+mod render;
+mod report;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use futures::future::{join, join_all};
+use quorate_client::v1::ProbeResponse;
+use quorate_client::{Client, ClientOptions, ClusterFile, Code, MasterEntry, Object};
+use quorate_pki::Tls;
+use tokio::time::timeout;
+
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::local::process;
+use crate::output::print;
+use crate::resource;
+pub(super) use render::bytes;
+use report::{MasterResponse, Report};
+
+/// Timeout for a status request to one master.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long it may take to try a read and its peers.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Arguments of `quorate status`.
+#[derive(Args, Debug)]
+pub struct Status {
+    /// Output format
+    #[arg(long, short)]
+    output: Option<Format>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    Json,
+    Yaml,
+}
+
+impl Status {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let file = context.cluster()?;
+        let report = gather(&file, Depth::Health).await?;
+        let value = || serde_json::to_value(&report);
+        match self.output {
+            Some(Format::Json) => print::text(&print::to_json(&value()?)?)?,
+            Some(Format::Yaml) => print::text(&print::to_yaml(&value()?)?)?,
+            None => print::text(&render::render(&report))?,
+        }
+        Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    }
+}
+
+/// Prints the screen to standard error, beside an error of another verb.
+pub async fn show(file: &ClusterFile) -> Result<()> {
+    eprint!("{}", render::render(&gather(file, Depth::Health).await?));
+    Ok(())
+}
+
+/// A report in which only names and versions count.
+pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
+    gather(file, Depth::Versions).await
+}
+
+/// How much is asked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Depth {
+    Versions,
+    Health,
+}
+
+async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
+    let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
+    let tls = tls.as_ref();
+    let mut asked = ask_all(file.masters.clone(), tls).await;
+    // The file may not know masters that came later.
+    let mut unknown = report::unqueried_members(&asked, &asked);
+    if let Some(url) = file.fallback().filter(|_| asked.iter().all(|one| one.answer.is_err())) {
+        let somebody = ask(MasterEntry { url, ..MasterEntry::default() }, tls).await;
+        unknown = report::unqueried_members(&[somebody], &asked);
+    }
+    asked.extend(ask_all(unknown, tls).await);
+    if depth == Depth::Health {
+        join_all(asked.iter_mut().map(|master| probe(master, tls))).await;
+    }
+    // Any master that answers has nodes and pods in its caches; old is better than nothing.
+    let revision =
+        |master: &&MasterResponse| master.answer.as_ref().ok().map(|status| status.revision);
+    let answering = asked.iter().filter(|master| master.answer.is_ok()).max_by_key(revision);
+    let mut nodes = Vec::new();
+    let mut pods = Vec::new();
+    if let Some(master) = answering {
+        let one = client(&master.entry.url, tls)?;
+        (nodes, pods) = match depth {
+            Depth::Health => join(list(&one, "nodes"), list(&one, "pods")).await,
+            Depth::Versions => (list(&one, "nodes").await, pods),
+        };
+    }
+    let agents = file.nodes.iter().map(|node| {
+        let pid = process::find(node.pid.unwrap_or_default(), &node.data_dir);
+        (node.clone(), pid)
+    });
+    let agents = agents.collect::<Vec<_>>();
+    Ok(report::build(&file.folder, asked, &agents, &nodes, &pods))
+}
+
+/// A client of one master only, in a hurry.
+fn client(url: &str, tls: Option<&Tls>) -> Result<Client, quorate_client::ClientError> {
+    let options = ClientOptions {
+        timeout: STATUS_TIMEOUT,
+        attempt_timeout: STATUS_TIMEOUT,
+        tls: tls.cloned(),
+    };
+    Client::new(vec![url.to_owned()], options)
+}
+
+async fn ask_all(entries: Vec<MasterEntry>, tls: Option<&Tls>) -> Vec<MasterResponse> {
+    join_all(entries.into_iter().map(|entry| ask(entry, tls))).await
+}
+
+/// Asks one master how it is.
+async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> MasterResponse {
+    let status = async { client(&entry.url, tls)?.statuses().await.remove(0).1 };
+    // Twice the timeout: a limit on everything, whatever a connection does.
+    let answer = match timeout(2 * STATUS_TIMEOUT, status).await {
+        Ok(answer) => answer.map_err(|error| error.message),
+        Err(_) => Err("request timed out".into()),
+    };
+    let pid = process::find(entry.pid.unwrap_or_default(), &entry.data_dir);
+    MasterResponse { entry, pid, learner: false, answer, probe: None }
+}
+
+/// Has a master that answers try a read and its peers.
+async fn probe(master: &mut MasterResponse, tls: Option<&Tls>) {
+    if master.answer.is_err() {
+        return;
+    }
+    let options =
+        ClientOptions { timeout: PROBE_TIMEOUT, attempt_timeout: PROBE_TIMEOUT, tls: tls.cloned() };
+    let probed = async { Client::new(vec![master.entry.url.clone()], options)?.probe().await };
+    master.probe = match probed.await {
+        Ok(probe) => Some(probe),
+        Err(error) if error.code == Code::Unimplemented => None,
+        Err(error) => Some(ProbeResponse { read_error: error.message, unreachable: Vec::new() }),
+    };
+}
+
+/// What the master has; nothing when it does not say in time.
+async fn list(client: &Client, resource: &str) -> Vec<Object> {
+    let Ok(kind) = resource::by_name(resource) else { return Vec::new() };
+    let options = quorate_client::ListOptions { stale: true, ..Default::default() };
+    match timeout(2 * STATUS_TIMEOUT, client.list(kind, &options)).await {
+        Ok(Ok(list)) => list.items,
+        _ => Vec::new(),
+    }
+}

@@ -1,0 +1,271 @@
+use serde_json::json;
+
+use super::*;
+
+/// One that `quorate up` has started.
+fn master(name: &str, answer: Result<StatusResponse, String>) -> MasterResponse {
+    let (url, data_dir) = (format!("http://{name}"), format!("/c/{name}/data").into());
+    let entry = MasterEntry { name: name.into(), url, data_dir, ..MasterEntry::default() };
+    MasterResponse { entry, pid: None, learner: false, answer, probe: None }
+}
+
+/// One that somebody has started on another machine.
+fn elsewhere(asked: MasterResponse) -> MasterResponse {
+    let entry = MasterEntry { data_dir: "".into(), ..asked.entry };
+    MasterResponse { entry, ..asked }
+}
+
+fn answer(name: &str, role: &str, term: u64) -> StatusResponse {
+    StatusResponse {
+        cluster_id: "id".into(),
+        name: name.into(),
+        role: role.into(),
+        term,
+        leader_work_running: role == "leader",
+        last_index: 10,
+        ..StatusResponse::default()
+    }
+}
+
+fn alive(name: &str, role: &str) -> MasterResponse {
+    master(name, Ok(answer(name, role, 5)))
+}
+
+fn dead(name: &str) -> MasterResponse {
+    master(name, Err("connection refused".into()))
+}
+
+fn report(masters: Vec<MasterResponse>) -> Report {
+    build(Path::new("/c"), masters, &[], &[], &[])
+}
+
+#[test]
+fn all_well() {
+    let r = report(vec![alive("m1", "follower"), alive("m2", "leader"), alive("m3", "follower")]);
+    assert!(r.quorum && r.problems.is_empty(), "{:?}", r.problems);
+    assert_eq!((r.health, r.leader.as_str(), r.tolerance), ("healthy", "m2", 1));
+}
+
+#[test]
+fn one_dead_is_degraded() {
+    let r = report(vec![dead("m1"), alive("m2", "leader"), alive("m3", "follower")]);
+    assert_eq!((r.health, r.quorum, r.tolerance), ("degraded", true, 0));
+    assert!(r.problems[0].contains("m1 is unreachable (connection refused)"));
+    assert!(r.problems[0].contains("quorate up --dir /c"));
+}
+
+#[test]
+fn an_alarm_is_a_problem_with_a_remedy() {
+    let alarms = vec!["CORRUPT".to_owned()];
+    let corrupt = master("m1", Ok(StatusResponse { alarms, ..answer("m1", "follower", 5) }));
+    let r = report(vec![corrupt, alive("m2", "leader"), alive("m3", "follower")]);
+    assert_eq!((r.health, r.problems.len()), ("degraded", 1));
+    assert!(r.problems[0].contains("--rebuild"), "{:?}", r.problems);
+    assert_eq!(r.tolerance, 0, "a corrupt master is no spare");
+}
+
+fn probed(asked: MasterResponse, read_error: &str, unreachable: &[&str]) -> MasterResponse {
+    let unreachable = unreachable.iter().map(|name| (*name).to_owned()).collect();
+    MasterResponse {
+        probe: Some(ProbeResponse { read_error: read_error.into(), unreachable }),
+        ..asked
+    }
+}
+
+#[test]
+fn a_master_that_answers_but_is_stuck_or_cut_off_is_no_spare() {
+    let with = |m3| report(vec![alive("m1", "leader"), alive("m2", "follower"), m3]);
+    let r = with(probed(alive("m3", "follower"), "", &[]));
+    assert_eq!((r.health, r.tolerance), ("healthy", 1));
+    let r = with(probed(alive("m3", "follower"), "it lags", &[]));
+    assert_eq!((r.health, r.tolerance), ("degraded", 0));
+    assert!(r.problems[0].contains("m3 is running but not serving (it lags)"), "{:?}", r.problems);
+    // Both follow the leader, but could not elect another.
+    let r = with(probed(alive("m3", "follower"), "", &["m2"]));
+    assert_eq!((r.health, r.tolerance), ("degraded", 0));
+    assert!(r.problems[0].contains("m3 cannot reach m2"), "{:?}", r.problems);
+}
+
+#[test]
+fn a_leader_that_cannot_serve_a_read_has_no_quorum() {
+    let leader = probed(alive("m1", "leader"), "no quorum", &["m2", "m3"]);
+    let r = report(vec![leader, alive("m2", "follower"), alive("m3", "follower")]);
+    assert_eq!((r.health, r.quorum, r.tolerance), ("unavailable", false, 0));
+}
+
+#[test]
+fn two_clusters_under_one_id_are_not_healthy() {
+    let members = |names: &[&str]| {
+        let member = |name: &&str| Member {
+            name: (*name).into(),
+            lag: Some(0),
+            last_contact_ms: Some(0),
+            ..Member::default()
+        };
+        names.iter().map(member).collect()
+    };
+    let alone = StatusResponse { members: members(&["m1"]), ..answer("m1", "leader", 9) };
+    let real = StatusResponse {
+        members: members(&["m1", "m2", "m3"]),
+        has_quorum: true,
+        ..answer("m2", "leader", 5)
+    };
+    let r = report(vec![master("m1", Ok(alone)), master("m2", Ok(real)), alive("m3", "follower")]);
+    assert_eq!(r.health, "degraded");
+    assert!(r.problems[0].contains("two clusters have this id"), "{:?}", r.problems);
+
+    // The same when the real cluster has the higher term.
+    let alone = StatusResponse { members: members(&["m1"]), ..answer("m1", "leader", 1) };
+    let real =
+        StatusResponse { members: members(&["m1", "m2", "m3"]), ..answer("m2", "leader", 5) };
+    let r = report(vec![master("m1", Ok(alone)), master("m2", Ok(real)), alive("m3", "follower")]);
+    assert_eq!((r.health, r.tolerance), ("degraded", 0));
+    assert!(r.problems[0].contains("m1 belongs to the other one"), "{:?}", r.problems);
+}
+
+#[test]
+fn an_open_upgrade_and_differing_flags_are_warnings() {
+    let new = |name, role, minutes| {
+        let options = vec![format!("--history-minutes={minutes}")];
+        master(
+            name,
+            Ok(StatusResponse { newest_cluster_version: 2, options, ..answer(name, role, 5) }),
+        )
+    };
+    let r =
+        report(vec![new("m1", "leader", 10), new("m2", "follower", 10), new("m3", "follower", 0)]);
+    assert_eq!((r.health, r.cluster_version), ("healthy", 1));
+    assert!(r.warnings[0].contains("quorate upgrade finalize"), "{:?}", r.warnings);
+    assert!(r.warnings[1].contains("--history-minutes differs"), "{:?}", r.warnings);
+    let r =
+        report(vec![new("m1", "leader", 10), new("m2", "follower", 10), alive("m3", "follower")]);
+    assert_eq!(r.warnings, [""; 0], "m3 supports version 1 only");
+}
+
+#[test]
+fn two_dead_is_no_majority() {
+    let r = report(vec![dead("m1"), dead("m2"), alive("m3", "follower")]);
+    assert_eq!((r.health, r.quorum, r.tolerance), ("unavailable", false, 0));
+    assert!(r.problems.iter().any(|p| p.contains("no quorum: 1 of 3") && p.contains("--stale")));
+}
+
+#[test]
+fn all_dead() {
+    let r = report(vec![dead("m1"), dead("m2"), dead("m3")]);
+    assert_eq!(r.health, "unavailable");
+    assert!(r.problems.iter().any(|p| p.contains("no master is reachable")));
+}
+
+#[test]
+fn a_majority_without_leader_has_no_quorum() {
+    let r = report(vec![alive("m1", "candidate"), alive("m2", "follower"), dead("m3")]);
+    assert!(!r.quorum);
+    assert!(r.problems.iter().any(|p| p.contains("no leader")));
+}
+
+#[test]
+fn of_two_leaders_the_newest_term_counts() {
+    let old = master("m1", Ok(answer("m1", "leader", 4)));
+    let r = report(vec![old, alive("m2", "leader"), alive("m3", "follower")]);
+    assert_eq!((r.leader.as_str(), r.term), ("m2", 5));
+}
+
+/// `m3` was replaced by `m4`, and `m5` added as a learner, behind the file's back.
+#[test]
+fn the_members_count_and_not_the_file() {
+    let voters = ["m1", "m2", "m4"].map(|name| (name, false));
+    let member = |(name, learner): (&str, bool)| Member {
+        name: name.into(),
+        client_url: format!("http://{name}"),
+        learner,
+        lag: Some(0),
+        last_contact_ms: Some(0),
+        ..Member::default()
+    };
+    let members: Vec<_> = voters.into_iter().chain([("m5", true)]).map(member).collect();
+    let leader = master("m1", Ok(StatusResponse { members, ..answer("m1", "leader", 5) }));
+    let mut asked = vec![leader, alive("m2", "follower"), dead("m3")];
+    let unknown: Vec<_> =
+        unqueried_members(&asked, &asked).into_iter().map(|entry| entry.url).collect();
+    assert_eq!(unknown, ["http://m4", "http://m5"]);
+    asked.extend([elsewhere(alive("m4", "follower")), elsewhere(dead("m5"))]);
+    assert!(unqueried_members(&asked, &asked).is_empty());
+
+    let r = report(asked);
+    let names: Vec<_> = r.masters.iter().map(|m| (m.name.as_str(), m.learner)).collect();
+    assert_eq!(names, [("m1", false), ("m2", false), ("m4", false), ("m5", true)]);
+    assert_eq!((r.quorum, r.tolerance), (true, 1));
+    let [problem] = r.problems.as_slice() else { panic!("{:?}", r.problems) };
+    assert!(problem.starts_with("m5 ") && problem.contains("--join"), "{problem}");
+}
+
+#[test]
+fn nobody_is_told_to_start_here_what_runs_elsewhere() {
+    let two = [alive("m1", "leader"), alive("m2", "follower")];
+    let node = Object {
+        api_version: "v1".into(),
+        kind: "Node".into(),
+        namespace: String::new(),
+        name: "n1".into(),
+        uid: String::new(),
+        revision: 1,
+        value: json!({}),
+    };
+    let masters = two.into_iter().chain([dead("m3")]).map(elsewhere).collect();
+    let r = build(Path::new("/c"), masters, &[], &[node], &[]);
+    assert!(r.problems[0].contains("quorate members remove m3"), "{:?}", r.problems);
+    assert!(r.problems[1].contains("quorate agent"), "{:?}", r.problems);
+    let r = report(["m1", "m2", "m3"].map(|name| elsewhere(dead(name))).into());
+    assert!(r.problems[3].contains("/c/cluster.json"), "{:?}", r.problems);
+    assert!(!r.problems.iter().any(|problem| problem.contains("quorate up")), "{:?}", r.problems);
+}
+
+#[test]
+fn a_process_of_hollow_nodes_is_no_node() {
+    let process = NodeEntry { name: "hollow".into(), hollow: 2, ..NodeEntry::default() };
+    assert!(runs(&process, "hollow-1") && !runs(&process, "hollow") && !runs(&process, "n1"));
+    let node = NodeEntry { hollow: 0, ..process };
+    assert!(runs(&node, "hollow") && !runs(&node, "hollow-1"));
+}
+
+#[test]
+fn nodes_and_their_pods() {
+    let object = |name: &str, value| Object {
+        api_version: "v1".into(),
+        kind: "X".into(),
+        namespace: String::new(),
+        name: name.into(),
+        uid: String::new(),
+        revision: 1,
+        value,
+    };
+    let node = |name: &str, ready: &str| {
+        let conditions = json!([{"type": "Ready", "status": ready, "message": "lost"}]);
+        object(name, json!({"status": {"conditions": conditions}}))
+    };
+    let pod = |phase: &str, ready: &str| {
+        let status = json!({"phase": phase, "conditions": [{"type": "Ready", "status": ready}]});
+        object("p", json!({"spec": {"nodeName": "n1"}, "status": status}))
+    };
+    let agents = [(NodeEntry { name: "n3".into(), ..NodeEntry::default() }, None)];
+    let pods = [pod("Running", "True"), pod("Pending", "False"), pod("Succeeded", "False")];
+    let nodes = [node("n2", "Unknown"), node("n1", "True")];
+    let masters = vec![alive("m1", "leader")];
+    let r = build(Path::new("/c"), masters, &agents, &nodes, &pods);
+    let names: Vec<_> = r.nodes.iter().map(|n| (n.name.as_str(), n.status.as_str())).collect();
+    assert_eq!(names, [("n1", "Ready"), ("n2", "NotReady"), ("n3", "Unknown")]);
+    assert_eq!((r.nodes[0].pods, r.nodes[0].pods_ready), (2, 1));
+    assert_eq!((r.nodes_ready, r.nodes_total, r.health), (1, 3, "degraded"));
+    assert!(r.problems[0].contains("node n2 is NotReady (lost)"), "{:?}", r.problems);
+}
+
+#[test]
+fn a_flag_that_only_some_masters_set_is_a_warning() {
+    let with = |name, role, flags: &str| {
+        let options = flags.split(' ').map(str::to_owned).collect();
+        master(name, Ok(StatusResponse { options, ..answer(name, role, 5) }))
+    };
+    let r = report(vec![with("m1", "leader", "--a=1 --b=2"), with("m2", "follower", "--a=1")]);
+    assert_eq!(r.warnings.len(), 1, "{:?}", r.warnings);
+    assert!(r.warnings[0].contains(r#"--b differs between masters (m1: "2", m2: "default")"#));
+}

@@ -1,0 +1,356 @@
+//! The `rollout` command: status, history, undo, restart, pause and resume of workload rollouts.
+
+mod progress;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use quorate_client::{Client, Event, ListOptions, Object, PatchOptions, PatchType, WatchOptions};
+use quorate_objects::Kind;
+use serde_json::{Value, json};
+use tokio::time::timeout;
+
+use crate::context::{Context, list_all};
+use crate::error::{CliError, Result};
+use crate::json::{list, text};
+use crate::output::{print, table};
+use crate::resource::{self, reference};
+use crate::{duration, merge};
+use progress::{Progress, progress};
+
+const REVISION: &str = "deployment.kubernetes.io/revision";
+const CAUSE: &str = "kubernetes.io/change-cause";
+const NO_CAUSE: &str = "<none>";
+/// Used in place of a timeout of 0, so that nothing waits forever.
+const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+
+/// Arguments of `quorate rollout`.
+#[derive(Args, Debug)]
+pub struct Rollout {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Show the rollout's progress and wait until it is complete
+    Status {
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
+        #[arg(required = true)]
+        what: Vec<String>,
+        /// How long to wait; 0 means 24 hours
+        #[arg(long, default_value = "0s", value_parser = duration::parse)]
+        timeout: Duration,
+        /// Wait until the rollout is complete; --watch=false prints the current status and exits
+        #[arg(long, short, default_value_t = true, action = clap::ArgAction::Set, num_args = 0..=1,
+              default_missing_value = "true", require_equals = true)]
+        watch: bool,
+    },
+    /// List the rollout revisions
+    History {
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
+        #[arg(required = true)]
+        what: Vec<String>,
+    },
+    /// Roll back to an earlier revision
+    Undo {
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
+        #[arg(required = true)]
+        what: Vec<String>,
+        /// Revision to roll back to; 0 means the previous one
+        #[arg(long, default_value_t = 0)]
+        to_revision: i64,
+    },
+    /// Restart all pods with a rolling update
+    Restart {
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
+        #[arg(required = true)]
+        what: Vec<String>,
+    },
+    /// Pause a Deployment, so that pod template changes do not start a rollout
+    Pause {
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
+        #[arg(required = true)]
+        what: Vec<String>,
+    },
+    /// Resume a paused Deployment
+    Resume {
+        /// Workload: deploy/NAME, sts/NAME or ds/NAME
+        #[arg(required = true)]
+        what: Vec<String>,
+    },
+}
+
+impl Rollout {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let client = context.client()?;
+        let (Verb::Status { what, .. }
+        | Verb::History { what }
+        | Verb::Undo { what, .. }
+        | Verb::Restart { what }
+        | Verb::Pause { what }
+        | Verb::Resume { what }) = &self.verb;
+        for target in resource::parse(what)? {
+            let kind = target.kind;
+            if !["Deployment", "StatefulSet", "DaemonSet"].contains(&kind.kind) {
+                return Err(CliError::local(format!(
+                    "rollout is not supported for a {}, only for deployments, statefulsets and \
+                     daemonsets",
+                    kind.singular
+                )));
+            }
+            let Some(name) = target.name else {
+                return Err(CliError::local("required resource not specified: deploy/NAME"));
+            };
+            let object = client.get(kind, context.namespace(), name).await?;
+            let rollout = Workload { client: &client, kind, object };
+            match &self.verb {
+                Verb::Status { timeout, watch, .. } => rollout.status(*timeout, *watch).await?,
+                Verb::History { .. } => rollout.history().await?,
+                Verb::Undo { to_revision, .. } => rollout.undo(*to_revision).await?,
+                Verb::Restart { .. } => rollout.restart().await?,
+                Verb::Pause { .. } => rollout.pause(true).await?,
+                Verb::Resume { .. } => rollout.pause(false).await?,
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// A template that there was.
+struct Revision {
+    number: i64,
+    cause: String,
+    template: Value,
+}
+
+fn cause(keeper: &Object) -> String {
+    keeper.value["metadata"]["annotations"][CAUSE].as_str().unwrap_or(NO_CAUSE).to_owned()
+}
+
+/// What a ReplicaSet of a Deployment keeps.
+fn of_set(set: &Object) -> Option<Revision> {
+    let number = set.value["metadata"]["annotations"][REVISION].as_str()?.parse().ok()?;
+    let mut template = set.value["spec"]["template"].clone();
+    if let Some(labels) = template["metadata"]["labels"].as_object_mut() {
+        labels.remove("pod-template-hash");
+    }
+    Some(Revision { number, cause: cause(set), template })
+}
+
+/// What a ControllerRevision keeps.
+fn of_revision(revision: &Object) -> Option<Revision> {
+    let number = revision.value["revision"].as_i64()?;
+    let mut template = revision.value.pointer("/data/spec/template")?.clone();
+    template.as_object_mut()?.remove("$patch");
+    Some(Revision { number, cause: cause(revision), template })
+}
+
+/// Brings a template back, and with it the cause that a Deployment gives for it: its set says what
+/// the Deployment says.
+fn undo_patch(object: &Object, to: &Revision) -> Value {
+    let mut patch = vec![json!({"op": "replace", "path": "/spec/template", "value": to.template})];
+    if object.kind == "Deployment" {
+        let mut annotations = object.value["metadata"]["annotations"].clone();
+        annotations[CAUSE] = to.cause.as_str().into();
+        if let Some(annotations) = annotations.as_object_mut().filter(|_| to.cause == NO_CAUSE) {
+            annotations.remove(CAUSE);
+        }
+        patch.push(json!({"op": "add", "path": "/metadata/annotations", "value": annotations}));
+    }
+    patch.into()
+}
+
+struct Workload<'a> {
+    client: &'a Client,
+    kind: &'static Kind,
+    object: Object,
+}
+
+impl Workload<'_> {
+    async fn status(&self, limit: Duration, wait: bool) -> Result<()> {
+        if !wait {
+            let (Progress::Waiting(text) | Progress::Done(text)) = progress(&self.object.value)?;
+            return print::line(&text);
+        }
+        let limit = if limit.is_zero() { MAX_TIMEOUT } else { limit };
+        let done = timeout(limit, self.finished())
+            .await
+            .map_err(|_| CliError::local("timed out waiting for the rollout"))??;
+        print::line(&done)
+    }
+
+    /// Waits until the rollout is done; returns what there is to say about it then.
+    async fn finished(&self) -> Result<String> {
+        let options = || WatchOptions {
+            namespace: self.object.namespace.clone(),
+            fields: format!("metadata.name={}", self.object.name),
+            ..WatchOptions::default()
+        };
+        let mut watch = self.client.watch(self.kind, options());
+        let mut said = String::new();
+        loop {
+            match watch.next().await {
+                Ok(Event::Added(object) | Event::Modified(object)) => {
+                    let message = match progress(&object.value)? {
+                        Progress::Waiting(message) => message,
+                        Progress::Done(message) => return Ok(message),
+                    };
+                    if message != said {
+                        print::line(&message)?;
+                        said = message;
+                    }
+                }
+                Ok(Event::Deleted(_)) => {
+                    return Err(CliError::local("object has been deleted"));
+                }
+                Ok(Event::Bookmark(_)) => {}
+                Err(error) if error.is_gone() => watch = self.client.watch(self.kind, options()),
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// The templates that there were, with their numbers and causes, the oldest first.
+    async fn revisions(&self) -> Result<Vec<Revision>> {
+        let sets = self.kind.kind == "Deployment";
+        let keepers = if sets { "replicasets" } else { "controllerrevisions" };
+        let options =
+            ListOptions { namespace: self.object.namespace.clone(), ..ListOptions::default() };
+        let all = list_all(self.client, resource::by_name(keepers)?, options).await?.1;
+        let owned = |keeper: &Object| {
+            list(&keeper.value, "/metadata/ownerReferences")
+                .iter()
+                .any(|owner| text(owner, "/uid") == self.object.uid)
+        };
+        let revision = |keeper: Object| if sets { of_set(&keeper) } else { of_revision(&keeper) };
+        let mut found: Vec<Revision> = all.into_iter().filter(owned).filter_map(revision).collect();
+        found.sort_by_key(|revision| revision.number);
+        Ok(found)
+    }
+
+    async fn history(&self) -> Result<()> {
+        print::line(&reference(self.kind, &self.object.name))?;
+        let mut rows = vec![vec!["REVISION".to_owned(), "CHANGE-CAUSE".to_owned()]];
+        for revision in self.revisions().await? {
+            rows.push(vec![revision.number.to_string(), revision.cause]);
+        }
+        print::text(&table::render(&rows))
+    }
+
+    /// A paused Deployment would take the change and roll nothing.
+    fn not_paused(&self, what: &str) -> Result<()> {
+        if self.object.value["spec"]["paused"].as_bool() != Some(true) {
+            return Ok(());
+        }
+        let name = reference(self.kind, &self.object.name);
+        Err(CliError::local(format!(
+            "can't {what} paused {name} (run 'quorate rollout resume {name}' first)"
+        )))
+    }
+
+    async fn undo(&self, to: i64) -> Result<()> {
+        self.not_paused("roll back")?;
+        let revisions = self.revisions().await?;
+        let found = match to {
+            0 if revisions.len() < 2 => {
+                let kind = self.kind.singular;
+                return Err(CliError::local(format!("no rollout history found for the {kind}")));
+            }
+            0 => revisions.get(revisions.len() - 2),
+            wanted => revisions.iter().find(|revision| revision.number == wanted),
+        };
+        let found = found.ok_or_else(|| {
+            CliError::local(format!("unable to find specified revision {to} in history"))
+        })?;
+        if found.template == self.object.value["spec"]["template"] {
+            let name = reference(self.kind, &self.object.name);
+            return print::line(&format!(
+                "{name} skipped rollback (current template already matches)"
+            ));
+        }
+        self.patch(PatchType::Json, undo_patch(&self.object, found), "rolled back").await
+    }
+
+    async fn restart(&self) -> Result<()> {
+        self.not_paused("restart")?;
+        let now = quorate_objects::time::format(quorate_objects::time::timestamp());
+        let annotations = json!({"kubectl.kubernetes.io/restartedAt": now});
+        let patch = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
+        let mut after = self.object.value.clone();
+        merge::apply(&mut after, &patch);
+        if after == self.object.value {
+            return Err(CliError::local(
+                "if restart has already been triggered within the past \
+                                        second, please wait before attempting to trigger another",
+            ));
+        }
+        self.patch(PatchType::Merge, patch, "restarted").await
+    }
+
+    async fn pause(&self, paused: bool) -> Result<()> {
+        let word = if paused { "paused" } else { "resumed" };
+        if self.kind.kind != "Deployment" {
+            let name = reference(self.kind, &self.object.name);
+            let what = if paused { "pausing" } else { "resuming" };
+            return Err(CliError::local(format!("{name}: {what} is not supported")));
+        }
+        if (self.object.value["spec"]["paused"].as_bool() == Some(true)) == paused {
+            let name = reference(self.kind, &self.object.name);
+            let state = if paused { "already paused" } else { "not paused" };
+            return Err(CliError::local(format!("{name} is {state}")));
+        }
+        self.patch(PatchType::Merge, json!({"spec": {"paused": paused}}), word).await
+    }
+
+    async fn patch(&self, patch_type: PatchType, patch: Value, word: &str) -> Result<()> {
+        let Object { namespace, name, .. } = &self.object;
+        let options = PatchOptions::default();
+        self.client.patch(self.kind, namespace, name, patch_type, &patch, &options).await?;
+        print::line(&format!("{} {word}", reference(self.kind, name)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_client::ClientOptions;
+
+    use super::*;
+
+    fn deployment(value: Value) -> Object {
+        Object {
+            api_version: "apps/v1".into(),
+            kind: "Deployment".into(),
+            namespace: "default".into(),
+            name: "web".into(),
+            uid: String::new(),
+            revision: 1,
+            value,
+        }
+    }
+
+    #[test]
+    fn a_template_comes_back_with_its_cause() {
+        let web = deployment(json!({"metadata": {"annotations": {CAUSE: "b", "other": "x"}}}));
+        for (cause, told) in
+            [("a", json!({CAUSE: "a", "other": "x"})), (NO_CAUSE, json!({"other": "x"}))]
+        {
+            let to = Revision { number: 1, cause: cause.into(), template: json!({}) };
+            assert_eq!(undo_patch(&web, &to)[1]["value"], told);
+        }
+    }
+
+    #[tokio::test]
+    async fn what_is_paused_is_neither_restarted_nor_rolled_back() {
+        let options = ClientOptions { timeout: Duration::from_millis(1), ..Default::default() };
+        let client = Client::new(vec!["http://127.0.0.1:1".into()], options).unwrap();
+        let object = deployment(json!({"spec": {"paused": true, "template": {}}}));
+        let kind = &quorate_objects::kinds::DEPLOYMENT;
+        let rollout = Workload { client: &client, kind, object };
+        for refused in [rollout.restart().await, rollout.undo(0).await] {
+            let text = refused.unwrap_err().to_string();
+            assert!(text.contains("quorate rollout resume deployment.apps/web"), "{text}");
+        }
+    }
+}

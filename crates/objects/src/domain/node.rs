@@ -1,0 +1,40 @@
+//! Node accessors: conditions, addresses, readiness and the unreachable taint.
+
+use k8s_openapi::api::core::v1::{Node, NodeCondition};
+
+/// The condition that says whether a node takes part; the leader writes it.
+pub const READY: &str = "Ready";
+/// The condition by which an agent says that its container engine answers.
+pub const RUNTIME_READY: &str = "RuntimeReady";
+/// The condition by which an agent says that it has no network for pods.
+pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
+
+/// The taint of a node that does not answer.
+pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+
+/// A condition by its type.
+#[must_use]
+pub fn condition<'a>(node: &'a Node, kind: &str) -> Option<&'a NodeCondition> {
+    let conditions = node.status.as_ref()?.conditions.as_ref()?;
+    conditions.iter().find(|condition| condition.type_ == kind)
+}
+
+/// An address by its type, such as `InternalIP`.
+#[must_use]
+pub fn address<'a>(node: &'a Node, kind: &str) -> Option<&'a str> {
+    let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    addresses.find(|address| address.type_ == kind).map(|address| address.address.as_str())
+}
+
+/// Is the condition Ready true?
+#[must_use]
+pub fn is_ready(node: &Node) -> bool {
+    condition(node, READY).is_some_and(|condition| condition.status == "True")
+}
+
+/// Does it not answer? Then nobody knows how its pods are, whatever they said last.
+#[must_use]
+pub fn is_lost(node: &Node) -> bool {
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    taints.any(|taint| taint.key == UNREACHABLE && taint.effect == "NoExecute")
+}

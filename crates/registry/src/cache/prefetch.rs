@@ -1,0 +1,58 @@
+//! Prefetcher: decodes pods and nodes in the background on every master, once they have been
+//! unchanged for a short time.
+//!
+//! A new leader's scheduler and node sessions read all of them before the first pod is bound.
+//! Decoding 100,000 pods at that point would take longer than the election.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use quorate_objects::kinds;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use crate::object::Object;
+
+/// How long an object must stay unchanged before it is worth decoding.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+/// Objects that can be queued; further ones are decoded when they are first read.
+const QUEUE_CAPACITY: usize = 256 * 1024;
+/// Objects decoded before yielding to other tasks.
+const DECODES_PER_YIELD: usize = 64;
+
+type QueuedObject = (Instant, Weak<Object>);
+
+/// Queue through which the reflector submits new objects for prefetching.
+pub(crate) struct Prefetcher(mpsc::Sender<QueuedObject>);
+
+impl Prefetcher {
+    /// Starts the task "cache warmer"; it ends with `cancel`.
+    pub fn start(cancel: CancellationToken) -> Self {
+        let (sender, noted) = mpsc::channel(QUEUE_CAPACITY);
+        tokio::spawn(cancel.run_until_cancelled_owned(run(noted)));
+        Self(sender)
+    }
+
+    pub fn note(&self, object: &Arc<Object>) {
+        if *object.kind == kinds::POD || *object.kind == kinds::NODE {
+            // A full queue costs time later, nothing else.
+            let _ = self.0.try_send((Instant::now(), Arc::downgrade(object)));
+        }
+    }
+}
+
+async fn run(mut noted: mpsc::Receiver<QueuedObject>) {
+    let mut decoded = 0;
+    while let Some((at, object)) = noted.recv().await {
+        tokio::time::sleep_until(at + SETTLE_TIME).await;
+        // Replaced and forgotten meanwhile: nobody will read it. (What the history still has is
+        // not decoded either.)
+        let Some(object) = object.upgrade() else { continue };
+        object.decode_ahead();
+        decoded += 1;
+        if decoded % DECODES_PER_YIELD == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Record cache for `apply`: the current records of recently used keys. Most writes go to a key
+//! that was read or written shortly before, so this saves a database lookup.
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+
+/// Approximate capacity of the cache.
+const CAPACITY_BYTES: u64 = 4 << 20;
+/// What an entry takes beside its key and its record.
+const ENTRY_BYTES: u64 = 96;
+/// Initial estimate of an entry's size.
+const TYPICAL_ENTRY_BYTES: u64 = 512;
+
+/// The present record of a key; nothing, when the key does not exist.
+type Record = Option<Bytes>;
+
+#[derive(Clone)]
+struct Size;
+
+impl Weighter<Bytes, Record> for Size {
+    fn weight(&self, key: &Bytes, record: &Record) -> u64 {
+        ENTRY_BYTES + (key.len() + record.as_ref().map_or(0, Bytes::len)) as u64
+    }
+}
+
+/// Caches the applied state for `apply` only; readers use their own views.
+pub(super) struct RecordCache(Mutex<Cache<Bytes, Record, Size>>);
+
+impl Default for RecordCache {
+    fn default() -> Self {
+        let items = usize::try_from(CAPACITY_BYTES / TYPICAL_ENTRY_BYTES).unwrap_or(1);
+        Self(Mutex::new(Cache::with_weighter(items, CAPACITY_BYTES, Size)))
+    }
+}
+
+impl RecordCache {
+    /// What is known of the key.
+    pub fn get(&self, key: &[u8]) -> Option<Record> {
+        self.0.lock().get(key).cloned()
+    }
+
+    /// The key's record is this now. Neither may be a piece of something much larger.
+    pub fn set(&self, key: Bytes, record: Record) {
+        self.0.lock().insert(key, record);
+    }
+
+    /// The state has been replaced.
+    pub fn clear(&self) {
+        self.0.lock().clear();
+    }
+}

@@ -1,0 +1,159 @@
+//! Storage benchmark (`make bench`): compares three members of Debian's etcd with three Quorate
+//! masters. They run in turn on the same disk, with the same client, over the etcd v3 API. Prints
+//! the medians of all rounds and their ratios, and writes them as JSON and as a chart.
+
+mod chart;
+mod client;
+mod compaction;
+mod large;
+mod leases;
+mod raw_client;
+mod report;
+mod servers;
+mod versus;
+mod watchers;
+mod workload;
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use clap::Parser;
+
+use report::{MachineBaseline, Report};
+use servers::{Servers, System};
+use watchers::Watchers;
+use workload::Workload;
+
+/// As in what is measured: a client that costs less leaves more to it.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Clients that write beside watchers who are not concerned, or beside compactions.
+const WRITERS: usize = 64;
+
+/// Compares Quorate's etcd API with etcd.
+#[derive(Debug, Parser)]
+struct Args {
+    /// Number of rounds; each restarts both systems and measures them in turn
+    #[arg(long, default_value_t = 3)]
+    rounds: usize,
+    /// Duration of each load, in seconds
+    #[arg(long, default_value_t = 3.0)]
+    seconds: f64,
+    /// Workloads to run
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "puts,linearizable,serializable"
+    )]
+    loads: Vec<Workload>,
+    /// Numbers of concurrent clients
+    #[arg(long, value_delimiter = ',', default_value = "1,64,512")]
+    clients: Vec<usize>,
+    /// Number of watchers on one key, spread over the servers
+    #[arg(long, default_value_t = 1_000)]
+    watchers: usize,
+    /// Number of watchers on one key, all on one server; 0 skips this test
+    #[arg(long, default_value_t = 10_000)]
+    watchers_on_one: usize,
+    /// Number of idle watchers, each on its own key, while 64 clients write other keys; 0 skips
+    /// this test
+    #[arg(long, default_value_t = 10_000)]
+    watchers_of_others: usize,
+    /// Skip the test of puts during a compaction
+    #[arg(long)]
+    no_compaction: bool,
+    /// Number of keys for the large-store test; 0 skips this test
+    #[arg(long, default_value_t = 50_000)]
+    keys: usize,
+    /// Measure only this system
+    #[arg(long, value_enum)]
+    only: Option<System>,
+    /// Compare with another `quorate` binary instead of etcd; prints a table and writes no files
+    #[arg(long, value_name = "BINARY", conflicts_with = "only")]
+    versus: Option<PathBuf>,
+    /// Directory for bench.json and bench.svg
+    #[arg(long, default_value = "target/bench")]
+    out: PathBuf,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    if let Some(other) = &args.versus {
+        let time = Duration::from_secs_f64(args.seconds);
+        let loads =
+            versus::Loads { rounds: args.rounds, what: args.loads, clients: args.clients, time };
+        return versus::compare(other, &loads).await;
+    }
+    let systems: Vec<System> = match args.only {
+        Some(kind) => vec![kind],
+        None => vec![System::Etcd, System::Quorate],
+    };
+    let start = Instant::now();
+    let mut report = Report::new(MachineBaseline::measure(&args.out).await?);
+    for round in 0..args.rounds {
+        // Neither always goes first.
+        let mut order = systems.clone();
+        if round % 2 == 1 {
+            order.reverse();
+        }
+        for kind in order {
+            eprintln!("round {} of {}: {kind}", round + 1, args.rounds);
+            run(kind, &args, &mut report)
+                .await
+                .with_context(|| format!("failed to measure {kind}"))?;
+        }
+    }
+    println!("{report}");
+    println!("{:.0} s in total", start.elapsed().as_secs_f64());
+    report.write(&args.out)
+}
+
+/// One system in one round.
+async fn run(kind: System, args: &Args, report: &mut Report) -> Result<()> {
+    let mut servers = Servers::start(kind).await?;
+    report.add(kind, "memory at rest, three servers", "MB", servers.resident_mb());
+    let time = Duration::from_secs_f64(args.seconds);
+    for workload in args.loads.iter().copied() {
+        for clients in &args.clients {
+            let load = servers.load(workload, *clients, time).await?;
+            report.load(kind, &format!("{workload}, {clients} clients"), &load);
+        }
+    }
+    let urls = servers.leader_first().await?;
+    if args.watchers > 0 {
+        let resident = || servers.resident_mb();
+        // What the put itself takes of the delay.
+        let few = watchers::watch(&urls, urls.len(), resident).await?;
+        report.watch(kind, "one watcher at each server", &few.delays);
+        let watched = watchers::watch(&urls, args.watchers, resident).await?;
+        report.watch(kind, &format!("{} watchers of one key", args.watchers), &watched.delays);
+    }
+    report.add(kind, "memory after that, three servers", "MB", servers.resident_mb());
+    report.add(kind, "the same without pages of files", "MB", servers.anonymous_mb());
+    if args.watchers_on_one > 0 {
+        let resident = || servers.resident_mb();
+        let watched = watchers::watch(&urls[..1], args.watchers_on_one, resident).await?;
+        let name = format!("{} watchers of one key at one server", args.watchers_on_one);
+        report.watch(kind, &name, &watched.delays);
+        report.add(kind, &format!("{name}: more memory"), "MB", watched.more_mb);
+    }
+    if args.watchers_of_others > 0 {
+        let open = Watchers::of_own_keys(&servers.urls, args.watchers_of_others).await?;
+        let load = servers.load(Workload::Put, WRITERS, time).await?;
+        let name = format!("beside {} watchers of other keys", args.watchers_of_others);
+        report.load(kind, &format!("{name}: puts, {WRITERS} clients"), &load);
+        open.close().await;
+    }
+    leases::measure(&servers, report).await?;
+    if !args.no_compaction {
+        compaction::measure(&servers, time, report).await?;
+    }
+    if args.keys > 0 {
+        large::measure(&mut servers, args.keys, time, report).await?;
+    }
+    servers.stop()
+}

@@ -1,0 +1,229 @@
+//! Benchmark report: medians and ratios as a table, as JSON and as a chart, with the machine's disk
+//! and loopback latency for reference.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io::Write as _;
+use std::path::Path;
+use std::time::Instant;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
+
+use crate::chart;
+use crate::client;
+use crate::servers::{LoadStats, System};
+use crate::workload::Latencies;
+
+/// Syncs that the disk is measured with.
+const SYNCS: usize = 200;
+
+/// Calls that the network is measured with.
+const CALLS: usize = 500;
+
+/// The machine's raw disk and loopback latency.
+pub struct MachineBaseline {
+    /// Median of writing and syncing 4 KiB, in ms.
+    fdatasync_ms: f64,
+    /// Median of a gRPC call over loopback to a server that does nothing, in ms.
+    round_trip_ms: f64,
+    processors: usize,
+}
+
+impl MachineBaseline {
+    /// Measures the disk that `out` is on.
+    pub async fn measure(out: &Path) -> Result<Self> {
+        std::fs::create_dir_all(out)
+            .with_context(|| format!("failed to create {}", out.display()))?;
+        // Where the servers keep their data.
+        let mut file = tempfile::tempfile()?;
+        let mut times = Vec::new();
+        for _ in 0..SYNCS {
+            let start = Instant::now();
+            file.write_all(&[7; 4096])?;
+            file.sync_data()?;
+            times.push(start.elapsed().as_secs_f64() * 1e3);
+        }
+        let processors = std::thread::available_parallelism().map_or(0, usize::from);
+        let round_trip_ms = round_trip().await?;
+        Ok(Self { fdatasync_ms: median(&mut times), round_trip_ms, processors })
+    }
+
+    /// What a single put costs at least, in ms: the call of the client, the call of a peer, and
+    /// one sync.
+    fn least_put_ms(&self) -> f64 {
+        2.0 * self.round_trip_ms + self.fdatasync_ms
+    }
+}
+
+async fn round_trip() -> Result<f64> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let url = format!("http://{}", listener.local_addr()?);
+    let (_reporter, service) = tonic_health::server::health_reporter();
+    let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
+    // Task "bench echo": ends with this function; without it the calls fail.
+    let server = tokio::spawn(
+        tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming),
+    );
+    let mut client = HealthClient::new(client::connect(&url).await?);
+    let mut times = Vec::new();
+    for _ in 0..CALLS {
+        let start = Instant::now();
+        client.check(HealthCheckRequest::default()).await?;
+        times.push(start.elapsed().as_secs_f64() * 1e3);
+    }
+    server.abort();
+    Ok(median(&mut times))
+}
+
+/// One row of the table: a measurement of each system in each round.
+struct Metric {
+    name: String,
+    unit: &'static str,
+    values: BTreeMap<System, Vec<f64>>,
+}
+
+impl Metric {
+    fn median(&self, kind: System) -> Option<f64> {
+        let mut values = self.values.get(&kind)?.clone();
+        Some(median(&mut values))
+    }
+
+    /// How much better Quorate is: 2 means twice as fast, or half the time.
+    fn advantage(&self) -> Option<f64> {
+        let (ours, theirs) = (self.median(System::Quorate)?, self.median(System::Etcd)?);
+        Some(if self.unit == "/s" { ours / theirs } else { theirs / ours })
+    }
+}
+
+/// All figures.
+pub struct Report {
+    probe: MachineBaseline,
+    figures: Vec<Metric>,
+}
+
+impl Report {
+    pub fn new(probe: MachineBaseline) -> Self {
+        Self { probe, figures: Vec::new() }
+    }
+
+    pub fn add(&mut self, kind: System, name: &str, unit: &'static str, value: f64) {
+        eprintln!("  {name}: {value:.3} {unit}");
+        let at = self.figures.iter().position(|figure| figure.name == name);
+        let at = at.unwrap_or_else(|| {
+            let values = BTreeMap::new();
+            self.figures.push(Metric { name: name.to_owned(), unit, values });
+            self.figures.len() - 1
+        });
+        self.figures[at].values.entry(kind).or_default().push(value);
+    }
+
+    pub fn load(&mut self, kind: System, what: &str, load: &LoadStats) {
+        let name = |of: &str| format!("{what}: {of}");
+        self.add(kind, &name("rate"), "/s", load.rate);
+        self.add(kind, &name("median"), "ms", load.median);
+        self.add(kind, &name("p99"), "ms", load.p99);
+        self.add(kind, &name("processor time each, three servers"), "µs", load.cpu);
+    }
+
+    pub fn watch(&mut self, kind: System, what: &str, delays: &Latencies) {
+        let name = |of: &str| format!("{what}: delay, {of}");
+        self.add(kind, &name("median"), "ms", delays.quantile(0.5));
+        self.add(kind, &name("p99"), "ms", delays.quantile(0.99));
+    }
+
+    /// Writes `bench.json` and `bench.svg`.
+    pub fn write(&self, dir: &Path) -> Result<()> {
+        let figures: Vec<Value> = self.figures.iter().map(json_of).collect();
+        let all = json!({
+            "processors": self.probe.processors,
+            "fdatasync_ms": self.probe.fdatasync_ms,
+            "round_trip_ms": self.probe.round_trip_ms,
+            "figures": figures,
+        });
+        let rows: Vec<(String, f64)> = self
+            .figures
+            .iter()
+            .filter_map(|figure| Some((figure.name.clone(), figure.advantage()?)))
+            .collect();
+        let files = [
+            ("bench.json", serde_json::to_string_pretty(&all)?),
+            ("bench.svg", chart::advantages(&rows)),
+        ];
+        for (name, text) in files {
+            let path = dir.join(name);
+            std::fs::write(&path, text)
+                .with_context(|| format!("failed to write {}", path.display()))?;
+            println!("wrote {}", path.display());
+        }
+        Ok(())
+    }
+}
+
+fn json_of(figure: &Metric) -> Value {
+    let rounds = |kind| figure.values.get(&kind).cloned().unwrap_or_default();
+    json!({
+        "name": figure.name,
+        "unit": figure.unit,
+        "etcd": figure.median(System::Etcd),
+        "quorate": figure.median(System::Quorate),
+        "times_better": figure.advantage(),
+        "etcd_rounds": rounds(System::Etcd),
+        "quorate_rounds": rounds(System::Quorate),
+    })
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let line = "─".repeat(104);
+        writeln!(f, "{line}")?;
+        writeln!(
+            f,
+            " {} CPUs, shared by servers and clients; write and fdatasync of 4 KiB: {:.2} ms, \
+             empty gRPC call: {:.2} ms, so a put takes at least {:.2} ms",
+            self.probe.processors,
+            self.probe.fdatasync_ms,
+            self.probe.round_trip_ms,
+            self.probe.least_put_ms()
+        )?;
+        writeln!(
+            f,
+            " {:<62}{:>12}{:>12}   times better",
+            "median over the rounds", "etcd", "quorate"
+        )?;
+        for figure in &self.figures {
+            let value = |kind| figure.median(kind).map_or("-".to_owned(), number);
+            let better = figure.advantage().map_or("-".to_owned(), |x| format!("{x:.2}"));
+            let name = format!("{} [{}]", figure.name, figure.unit);
+            let (etcd, quorate) = (value(System::Etcd), value(System::Quorate));
+            writeln!(f, " {name:<62}{etcd:>12}{quorate:>12}{better:>15}")?;
+        }
+        write!(f, "{line}")
+    }
+}
+
+fn number(value: f64) -> String {
+    match value {
+        v if v >= 1000.0 => format!("{v:.0}"),
+        v if v >= 10.0 => format!("{v:.1}"),
+        v => format!("{v:.3}"),
+    }
+}
+
+/// Of an even number, between the two in the middle.
+pub fn median(values: &mut [f64]) -> f64 {
+    values.sort_unstable_by(f64::total_cmp);
+    let Some(upper) = values.get(values.len() / 2) else { return f64::NAN };
+    upper.midpoint(values[(values.len() - 1) / 2])
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_median_of_an_even_number_favours_neither_side() {
+        let of = |values: &[f64]| super::median(&mut values.to_vec()).to_string();
+        assert_eq!([of(&[9.0, 1.0, 2.0]), of(&[9.0, 1.0, 4.0, 2.0]), of(&[])], ["2", "3", "NaN"]);
+    }
+}
