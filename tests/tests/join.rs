@@ -230,7 +230,7 @@ async fn a_deleted_token_opens_nothing(
     a.quorate(&["token", "delete", id], None).await?.ok()?;
     let join = ["join", for_nodes, "--address", "127.0.0.1", "--name", "d", "--no-start"];
     let expired = a.quorate(&[&join[..], &["--config-dir", config]].concat(), None).await?;
-    expired.fails_with(&["Unauthorized"]).map(drop)
+    expired.fails_with(&["Unauthorized", "quorate token create"]).map(drop)
 }
 
 /// As docs/operations.md has it under "Most masters are lost"; that of `a` is dead already.

@@ -131,7 +131,8 @@ impl DataDir {
         }
         if cluster.is_some_and(|cluster| cluster != identity.cluster_id) {
             return Err(refuse(format!(
-                "it belongs to cluster {}, not to {}; use another --data-dir",
+                "it belongs to cluster {}, not to {}; check --cluster-id, or after a restore run \
+                 `quorate purge` with this --data-dir",
                 identity.cluster_id,
                 cluster.unwrap_or_default()
             )));

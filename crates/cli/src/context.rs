@@ -85,7 +85,7 @@ pub struct RestoreRequest {
     /// Name of this master, as listed in --initial-masters
     #[arg(long)]
     pub name: String,
-    /// ID of the new cluster; must differ from the old cluster's
+    /// ID of the new cluster; its first 8 characters must differ from the old ID's (not checked)
     #[arg(long)]
     pub cluster_id: String,
     /// All masters of the new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on every master;
@@ -149,8 +149,15 @@ impl Context {
 
     /// A client of all masters.
     pub fn client(&self) -> Result<Client> {
-        let options = ClientOptions { timeout: self.timeout(), ..ClientOptions::default() };
-        let client = Client::from_cluster_file(&self.cluster()?, options)?;
+        let file = self.cluster()?;
+        let tls = file.tls().map_err(|error| {
+            CliError::local(format!(
+                "{error}; on a master run as root, elsewhere copy ca.crt, admin.crt and admin.key \
+                 from its /etc/quorate/pki"
+            ))
+        })?;
+        let options = ClientOptions { timeout: self.timeout(), tls, ..ClientOptions::default() };
+        let client = Client::from_cluster_file(&file, options)?;
         self.client.get_or_init(|| client.clone());
         Ok(client)
     }

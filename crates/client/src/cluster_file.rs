@@ -88,8 +88,8 @@ pub enum ClusterFileError {
     /// Nothing says which cluster.
     #[error(
         "no cluster is configured: {} does not exist. Select one with --cluster DIR or \
-         QUORATE_CLUSTER (/etc/quorate on a master set up by `quorate init` or `quorate join`), \
-         or start a local one with `quorate up`", .0.display()
+         QUORATE_CLUSTER (as root: /etc/quorate on a master set up by `quorate init` or `quorate \
+         join`), or start a local one with `quorate up`", .0.display()
     )]
     NoCurrent(PathBuf),
     /// The file cannot be read.

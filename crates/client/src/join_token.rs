@@ -101,7 +101,7 @@ impl JoinToken {
         loop {
             let timeout = deadline.saturating_duration_since(Instant::now()).max(RETRY_INTERVAL);
             let options = ClientOptions { timeout, ..options.clone() };
-            let error =
+            let mut error =
                 match call(&pool, &options, "join", retry_policy, request.clone(), &send).await {
                     Ok(joined) => return Ok(joined),
                     Err(error) => error,
@@ -116,6 +116,12 @@ impl JoinToken {
             };
             // The last attempt needs time to produce an error worth showing.
             if !retry || Instant::now() + 2 * RETRY_INTERVAL >= deadline {
+                if error.code == Code::Unauthenticated {
+                    error.message.push_str(
+                        ": the join token has expired or was deleted; create another with \
+                         `quorate token create`",
+                    );
+                }
                 return Err(error);
             }
             sleep(RETRY_INTERVAL).await;

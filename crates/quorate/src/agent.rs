@@ -74,7 +74,7 @@ pub struct AgentArgs {
 enum RuntimeName {
     /// Docker Engine
     Docker,
-    /// Simulated pods, for tests of large clusters
+    /// Simulated pods, for tests of large clusters; needs --insecure or an admin certificate
     Hollow,
 }
 

@@ -115,7 +115,11 @@ impl Feeds {
         loop {
             let revision = registry.cache().revision();
             self.begin(registry);
-            if let Err(error) = self.follow(registry, revision).await {
+            // Before the first sync, the watch is expected to fail.
+            let synced = registry.cache().synced();
+            if let Err(error) = self.follow(registry, revision).await
+                && synced
+            {
                 tracing::warn!(%error, "assignment watch failed; resyncing all nodes");
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

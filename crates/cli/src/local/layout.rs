@@ -172,6 +172,7 @@ fn check_free(name: &str, addresses: &[SocketAddr]) -> Result<()> {
             let message = match e.kind() {
                 std::io::ErrorKind::AddrInUse => format!(
                     "port {} is in use by another process ({name} needs it): \
+                     if that is a local cluster, name its directory with --dir; for another cluster, \
                      choose other ports with --port-base",
                     address.port(),
                 ),

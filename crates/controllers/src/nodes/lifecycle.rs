@@ -406,10 +406,10 @@ impl Controller for NodeLifecycle {
                 NodeHealth::Ready => "ready",
                 NodeHealth::RuntimeDown => "not ready: its container runtime is not responding",
                 NodeHealth::Unreachable | NodeHealth::EvictionDeferred => {
-                    "unknown: its agent is unreachable"
+                    "NotReady: its agent is unreachable"
                 }
                 NodeHealth::UnreachableFromLeader => {
-                    "unknown: its agent reaches other masters, but not the leader"
+                    "NotReady: its agent reaches other masters, but not the leader"
                 }
             };
             let status = node.status.get_or_insert_default();

@@ -90,7 +90,7 @@ impl Etcd {
                 () = self.cancel.cancelled() => return,
                 result = self.watch_users_once() => {
                     if let Err(status) = result {
-                        tracing::warn!(%status, "failed to watch etcd API users; retrying");
+                        tracing::warn!(error = status.message(), "failed to watch etcd API users; retrying");
                     }
                 }
             }

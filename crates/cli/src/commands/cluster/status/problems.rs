@@ -24,13 +24,17 @@ fn alarm_message(master: &str, alarm: &str) -> String {
 }
 
 /// What to do about a master that does not answer.
-fn unreachable_remedy(master: &Master, restart: &str) -> String {
+fn unreachable_remedy(master: &Master, restart: &str, quorum: bool) -> String {
     match master.pid {
         Some(pid) => format!("its process (pid {pid}) is running: see its log"),
         None if master.ours => format!("it is not running: start it with {restart}"),
         None if master.learner => {
-            "if it is new, start it on its machine with `quorate master --join`".into()
+            "it has joined but is not a voter yet: start it with `systemctl start quorate-master`, or \
+             the command that `join --no-start` printed"
+                .into()
         }
+        // Without a quorum no member can be removed.
+        None if !quorum => "on its machine, check its log and that it is running".into(),
         None => format!(
             "on its machine, check its log, that it is running and that its disk is not full; if \
              its data is lost, run `quorate members remove {}` and rejoin it under a new name",
@@ -99,13 +103,15 @@ pub fn problems(
         let (name, error) = (&master.name, &master.error);
         problems.push(format!(
             "{name} is unreachable ({error}); {}",
-            unreachable_remedy(master, &restart)
+            unreachable_remedy(master, &restart, quorum)
         ));
     }
     for master in masters {
         problems.extend(master.alarms.iter().map(|alarm| alarm_message(&master.name, alarm)));
     }
-    problems.extend(quorum_problem(dir, masters, &restart, quorum, leader));
+    if let Some(problem) = quorum_problem(dir, masters, &restart, quorum, leader) {
+        problems.insert(if quorum { problems.len() } else { 0 }, problem);
+    }
     if !quorum {
         return problems;
     }

@@ -196,7 +196,10 @@ fn the_members_count_and_not_the_file() {
     assert_eq!(names, [("m1", false), ("m2", false), ("m4", false), ("m5", true)]);
     assert_eq!((r.quorum, r.tolerance), (true, 1));
     let [problem] = r.problems.as_slice() else { panic!("{:?}", r.problems) };
-    assert!(problem.starts_with("m5 ") && problem.contains("--join"), "{problem}");
+    assert!(
+        problem.starts_with("m5 ") && problem.contains("systemctl start quorate-master"),
+        "{problem}"
+    );
 }
 
 #[test]
@@ -216,7 +219,12 @@ fn nobody_is_told_to_start_here_what_runs_elsewhere() {
     assert!(r.problems[0].contains("quorate members remove m3"), "{:?}", r.problems);
     assert!(r.problems[1].contains("quorate agent"), "{:?}", r.problems);
     let r = report(["m1", "m2", "m3"].map(|name| elsewhere(dead(name))).into());
-    assert!(r.problems[3].contains("/c/cluster.json"), "{:?}", r.problems);
+    assert!(r.problems[0].contains("/c/cluster.json"), "{:?}", r.problems);
+    assert!(
+        !r.problems.iter().any(|problem| problem.contains("members remove")),
+        "{:?}",
+        r.problems
+    );
     assert!(!r.problems.iter().any(|problem| problem.contains("quorate up")), "{:?}", r.problems);
 }
 
