@@ -25,14 +25,15 @@ stage() {
     "$binaries/quorate" completion zsh >"$share/zsh/vendor-completions/_quorate"
     "$binaries/quorate" completion fish >"$share/fish/vendor_completions.d/quorate.fish"
     install -D -m 644 LICENSE "$share/doc/quorate/copyright"
-    cp -r README.md CHANGELOG.md docs "$share/doc/quorate/"
+    cp -r --parents ./*.md LICENSE docs chaos/README.md crates/*/OVERVIEW.md "$share/doc/quorate/"
     cargo tree --locked --package quorate --edges normal --prefix none --format '{p}: {l}' |
         grep -v '(/' | sed 's/ (\*)$//' | sort -u >"$share/doc/quorate/third-party-licenses.txt"
 }
 
 tarball() {
     stage "$work/$name"
-    install -D -m 644 -t "$work/$name/lib/systemd/system" deploy/quorate-*.service
+    # Not where systemd looks: in /usr/local they would override a Debian package's units.
+    install -D -m 644 -t "$work/$name/share/quorate/systemd" deploy/quorate-*.service
     tar -C "$work" --owner 0 --group 0 --sort name -czf "$out/$name.tar.gz" "$name"
 }
 
@@ -40,6 +41,7 @@ deb() {
     local root=$work/deb unit depends
     mkdir -p "$root"/{DEBIAN,lib/systemd/system,usr} "$work/debian"
     cp -r "$work/$name"/{bin,share} "$root/usr/"
+    rm -r "$root/usr/share/quorate"
     for unit in deploy/quorate-*.service; do
         sed 's|/usr/local/bin/|/usr/bin/|' "$unit" >"$root/lib/systemd/system/${unit##*/}"
     done
