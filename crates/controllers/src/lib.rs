@@ -10,6 +10,7 @@ mod disruption;
 mod endpoints;
 mod framework;
 mod garbage_collector;
+mod load_balancer;
 mod manager;
 mod namespaces;
 mod nodes;
