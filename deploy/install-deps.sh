@@ -48,6 +48,7 @@ if [ "${1:-}" != --build ]; then
     PATH="$PATH:/usr/sbin:/sbin"
     need iproute2 have ip
     need iptables have iptables
+    need nftables have nft
     need procps have sysctl
     need busybox-static have_static_busybox
     need docker.io have docker

@@ -19,7 +19,7 @@ make_base() {
     debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,iptables,procps \
         "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$base" >/dev/null
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$base/usr/sbin/policy-rc.d"
-    chroot "$base" apt-get install -y -qq --no-install-recommends docker.io busybox-static >/dev/null
+    chroot "$base" apt-get install -y -qq --no-install-recommends nftables docker.io busybox-static >/dev/null
     rm "$base/usr/sbin/policy-rc.d" "$base/etc/machine-id"
     touch "$base/etc/machine-id" "$base/.complete"
 }
@@ -152,6 +152,7 @@ check "both services have notified systemd" test \
 on 1 quorate apply -f - <"$(dirname "$0")/workload.yaml"
 check "a pod with volumes runs on each machine" eventually pods_ready
 check "its NodePort answers" eventually page 2
+check "the kernel serves it" on 2 sh -c 'nft list ruleset | grep -q service-192.0.2.2-tcp-30080'
 address=$(on 1 quorate get pods -o wide --no-headers | grep ' m3' | grep -oE '10\.144\.[0-9.]+')
 pod=$(on 1 quorate get pods -o wide --no-headers | awk '/ m2/ { print $1 }')
 check "a pod reaches one on another machine" on 1 quorate exec "$pod" -- busybox wget -qO- "http://$address:8080/"
@@ -168,6 +169,8 @@ for n in "${machines[@]}"; do
     on "$n" systemctl restart quorate-agent
     check "the cluster is healthy after restarting m$n's services" eventually healthy
 done
+check "the agents have logged no failure of nftables or conntrack" \
+    on 2 sh -c '! journalctl -u quorate-agent | grep -E "failed to .*(nftables|conntrack)"'
 check "no container was replaced" test "$running" = "$(containers)"
 
 on 2 systemctl kill --signal KILL quorate-master

@@ -133,6 +133,7 @@ impl Agent {
         let (net, proxy) = NetworkManager::start(
             machine.network,
             cluster,
+            &options.node_name,
             options.node_address,
             &runtime,
             &cancel,
@@ -274,7 +275,7 @@ impl Agent {
                 self.up.insert(session, up);
                 self.learn_masters(session, welcome.master_urls);
                 self.deduplicate_urls(&url, &welcome.master_name);
-                self.choose_channel();
+                self.sessions_changed();
             }
             SessionEvent::Down { session } => self.down(session),
             SessionEvent::Duplicate { message } => return Err(AgentError::Duplicate(message)),
@@ -311,10 +312,15 @@ impl Agent {
 
     fn down(&mut self, session: u64) {
         self.up.remove(&session);
-        self.choose_channel();
+        self.sessions_changed();
         if self.leader == Some(session) {
             self.lose_leader();
         }
+    }
+
+    fn sessions_changed(&mut self) {
+        self.choose_channel();
+        self.net.set_masters(self.up.values().map(|session| session.url.as_str()), &self.shared);
     }
 
     /// The leader's, if it is there.

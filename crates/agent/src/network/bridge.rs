@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::warn;
+use tracing::{debug, warn};
 
+use super::command::{run, run_with};
 use crate::runtime::Runtime;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -60,4 +61,31 @@ pub fn maintain(
         }
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+/// Makes a bridge pass its traffic through netfilter, which translates replies from Services.
+pub async fn enable_netfilter(bridge: &str) {
+    let arguments = ["link", "set", "dev", bridge, "type", "bridge", "nf_call_iptables", "1"];
+    if let Err(error) = run("ip", &arguments).await {
+        debug!(error, bridge, "failed to enable netfilter on the pod bridge");
+    }
+}
+
+/// Lets every pod on a bridge reach itself through a Service.
+pub async fn enable_hairpin(bridge: &str) {
+    let ports = std::fs::read_dir(format!("/sys/class/net/{bridge}/brif"));
+    let commands: Vec<String> = (ports.into_iter().flatten().flatten())
+        .filter(|port| {
+            std::fs::read(port.path().join("hairpin_mode")).is_ok_and(|mode| mode == b"0\n")
+        })
+        .map(|port| {
+            format!("link set dev {} type bridge_slave hairpin on\n", port.file_name().display())
+        })
+        .collect();
+    // It fails without root, which the node's condition reports, and for a port that has just gone.
+    if !commands.is_empty()
+        && let Err(error) = run_with("ip", &["-force", "-batch", "-"], &commands.concat()).await
+    {
+        debug!(error, bridge, "failed to enable hairpin mode");
+    }
 }

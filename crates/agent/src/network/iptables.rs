@@ -1,5 +1,5 @@
-//! iptables rules that allow traffic between pods of different nodes, without NAT. Docker would
-//! otherwise isolate its bridges and masquerade the pods' source IPs.
+//! iptables rules that let traffic between nodes' pods, and traffic to Services, through Docker's
+//! firewall. A drop in Docker's tables cannot be overruled from a table of ours.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -7,10 +7,14 @@ use tracing::{debug, warn};
 
 use super::command::run;
 
+/// Bit of the connection mark that the nftables rules set on connections to a Service.
+pub const SERVICE_MARK: &str = "0x4000";
+
 /// Table, chain and rule. They accept traffic between the `qr+` interfaces (the bridges of this
 /// host's nodes, and the VXLAN device) and keep its source IP. They are the same for every agent
 /// on the host, and stay when the agents exit.
-const RULES: [(&str, &str, &[&str]); 3] = [
+const RULES: [(&str, &str, &[&str]); 4] = [
+    ("filter", "DOCKER-USER", &["-m", "connmark", "--mark", "0x4000/0x4000", "-j", "ACCEPT"]),
     ("filter", "DOCKER-USER", &["-i", "qr+", "-o", "qr+", "-j", "ACCEPT"]),
     ("nat", "POSTROUTING", &["-o", "qr+", "-j", "ACCEPT"]),
     // Since Docker 28.

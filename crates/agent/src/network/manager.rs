@@ -1,7 +1,8 @@
-//! Network manager: starts the pod bridge, DNS server, VXLAN overlay and service proxy, sends them
-//! updated assignments, and exposes their errors to the agent's main loop.
+//! Network manager: starts the pod bridge, DNS server, VXLAN overlay and Service load
+//! balancing, sends them updated assignments, and exposes their errors to the agent's main loop.
 
-use std::net::IpAddr;
+use std::collections::BTreeSet;
+use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -12,15 +13,19 @@ use super::bridge::{self, NetworkState};
 use super::dns::{self, zone, zone::Zone};
 use super::overlay::Overlay;
 use super::proxy::Proxy;
-use super::proxy::table::{self, Table};
+use super::services::table::{self, LocalNode, Table};
+use super::services::{Services, table_name};
 use crate::assignments::{Change, NodeRoutes, SharedAssignments};
 use crate::runtime::Runtime;
 
 /// The node's network. On a hollow node nothing is started and no error is ever reported.
 pub struct NetworkManager {
+    node: String,
     address: IpAddr,
+    /// The masters that the agent has sessions with.
+    masters: BTreeSet<SocketAddrV4>,
     cidr: watch::Sender<Option<String>>,
-    table: watch::Sender<Table>,
+    table: watch::Sender<Option<Table>>,
     zone: watch::Sender<Arc<Zone>>,
     routes: watch::Sender<NodeRoutes>,
     /// Do pods have a network?
@@ -37,6 +42,7 @@ impl NetworkManager {
     pub fn start(
         is: bool,
         cluster: &str,
+        node: &str,
         address: IpAddr,
         runtime: &Arc<dyn Runtime>,
         cancel: &CancellationToken,
@@ -45,7 +51,7 @@ impl NetworkManager {
         let (cidr, range) = watch::channel(None);
         let waiting = || NetworkState::NotReady("the node has no pod CIDR yet".into());
         let (ready, state) = watch::channel(if is { waiting() } else { NetworkState::Ready });
-        let (table, frontends) = watch::channel(Table::new());
+        let (table, frontends) = watch::channel(None);
         let (zone, names) = watch::channel(Arc::default());
         let (routes, others) = watch::channel(NodeRoutes::new());
         let (unserved, problems) = watch::channel(Vec::new());
@@ -62,12 +68,57 @@ impl NetworkManager {
             };
             // Leads packets to other machines; what fails is tried again.
             tokio::spawn(overlay.run(cancel.clone()));
-            bridge::maintain(Arc::clone(runtime), range, ready, cancel.clone());
-            let proxy = Proxy::new(cluster, frontends, unserved);
+            bridge::maintain(Arc::clone(runtime), range.clone(), ready, cancel.clone());
+            let (proxy_table, listeners) = watch::channel(Default::default());
+            let (unbound, proxy_problems) = watch::channel(Vec::new());
+            let services = Services {
+                table_name: table_name(cluster, node),
+                node_address: address,
+                pod_cidr: range,
+                table: frontends,
+                proxy_table,
+                proxy_problems,
+                problems: unserved,
+            };
+            // Programs the kernel; what fails is retried.
+            tokio::spawn(services.run(serving.clone()));
+            let proxy = Proxy::new(cluster, listeners, unbound);
             // Serves services; its last act is to remove routes, so its end is awaited.
             tokio::spawn(proxy.run(serving))
         });
-        (Self { address, cidr, table, zone, routes, state, problems, cut_off }, proxy)
+        let (node, masters) = (node.to_owned(), BTreeSet::new());
+        (
+            Self { node, address, masters, cidr, table, zone, routes, state, problems, cut_off },
+            proxy,
+        )
+    }
+
+    /// Notes the URLs of the masters that the agent has sessions with.
+    pub fn set_masters<'a>(
+        &mut self,
+        urls: impl Iterator<Item = &'a str>,
+        shared: &SharedAssignments,
+    ) {
+        let parse = |url: &str| url.split_once("://")?.1.trim_end_matches('/').parse().ok();
+        let masters = urls.filter_map(parse).collect();
+        if std::mem::replace(&mut self.masters, masters) != self.masters {
+            self.update_services(shared);
+        }
+    }
+
+    fn update_services(&self, shared: &SharedAssignments) {
+        // A hollow node serves nothing.
+        if self.table.is_closed() {
+            return;
+        }
+        let (services, slices) = {
+            let all = shared.read();
+            (all.services(), all.slices())
+        };
+        let mut table =
+            table::build(&services, &slices, LocalNode { name: &self.node, address: self.address });
+        table::prefer_connected_masters(&mut table, &self.masters);
+        self.table.send_replace(Some(table));
     }
 
     /// Sends each component the part of a change that affects it.
@@ -78,7 +129,7 @@ impl NetworkManager {
                 (all.services(), all.slices())
             };
             self.zone.send_replace(Arc::new(zone::build(&services, &slices)));
-            self.table.send_replace(table::build(&services, &slices, self.address));
+            self.update_services(shared);
         }
         if change.routes {
             self.routes.send_replace(shared.read().routes());

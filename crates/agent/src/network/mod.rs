@@ -1,5 +1,5 @@
 //! Pod networking: the node's bridge, pod IP allocation, the VXLAN overlay between machines,
-//! cluster DNS and the service proxy.
+//! cluster DNS and Services.
 
 pub mod bridge;
 mod command;
@@ -10,3 +10,4 @@ pub mod manager;
 pub mod netns;
 pub mod overlay;
 mod proxy;
+pub mod services;

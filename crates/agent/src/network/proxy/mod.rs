@@ -1,5 +1,5 @@
-//! Userspace service proxy (the role of kube-proxy): forwards TCP connections to a ClusterIP or
-//! NodePort to a ready pod. It keeps using the last known endpoints while no master is reachable.
+//! Userspace TCP proxy for the Service addresses that nftables cannot serve: those that involve
+//! loopback addresses, as in `quorate up`, and all of them on a node without root or `nft`.
 
 pub mod balancer;
 pub mod frontend;

@@ -44,6 +44,7 @@ pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged,
         purged.networks += 1;
     }
     crate::network::overlay::remove_unused().await;
+    crate::network::services::remove_tables(cluster).await;
     let volumes = if volumes { adapter.volumes(filter).await? } else { Vec::new() };
     for volume in volumes {
         adapter.remove_volume(&volume).await?;

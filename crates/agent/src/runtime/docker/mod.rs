@@ -28,6 +28,7 @@ use super::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
     LogQuery, Process, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
 };
+use crate::network::bridge;
 use crate::network::{iptables, netns};
 
 /// Starts under way at the same time; more would only make each slower.
@@ -50,6 +51,13 @@ pub struct Docker {
 }
 
 impl Docker {
+    /// Applies what Docker's network lacks for pods. Idempotent.
+    async fn configure_network(&self) {
+        iptables::allow_between_nodes().await;
+        bridge::enable_netfilter(&self.owner.bridge()).await;
+        bridge::enable_hairpin(&self.owner.bridge()).await;
+    }
+
     /// Finds the engine.
     ///
     /// # Errors
@@ -130,7 +138,7 @@ impl Runtime for Docker {
         if let Some(present) = self.adapter.network(&name).await? {
             let subnets = present.ipam.and_then(|i| i.config).unwrap_or_default();
             if subnets.iter().any(|c| c.subnet.as_deref() == Some(cidr)) {
-                iptables::allow_between_nodes().await;
+                self.configure_network().await;
                 return Ok(());
             }
             // The node got another range. Docker refuses while pods still use the old one.
@@ -160,7 +168,7 @@ impl Runtime for Docker {
             )));
         }
         info!(network = name, cidr, "created pod network");
-        iptables::allow_between_nodes().await;
+        self.configure_network().await;
         Ok(())
     }
 
@@ -191,7 +199,10 @@ impl Runtime for Docker {
             let any = SandboxSpec { address: None, ..spec.clone() };
             started = self.run(&name, spec::sandbox(&self.owner, &any)).await;
         }
-        let Err((id, error)) = started else { return Ok(()) };
+        let Err((id, error)) = started else {
+            bridge::enable_hairpin(&self.owner.bridge()).await;
+            return Ok(());
+        };
         if let Some(id) = id {
             // Without its network it is of no use; a later attempt makes a new one.
             if let Err(e) = self.adapter.remove(&id).await {

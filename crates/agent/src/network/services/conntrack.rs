@@ -1,0 +1,186 @@
+//! Conntrack cleanup: deletes the entries that would keep a client on an endpoint that is gone.
+//!
+//! NAT is decided once per flow. A UDP flow, or a TCP connection that still retransmits its SYN, would
+//! otherwise never reach a live endpoint. Established TCP connections are left to finish.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddrV4};
+use std::time::Duration;
+
+use netlink_packet_core::{
+    NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload,
+};
+use netlink_packet_netfilter::conntrack::{
+    self as ct, ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Status, Tuple,
+};
+use netlink_packet_netfilter::{
+    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
+};
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use netlink_sys::{Socket, SocketAddr};
+use socket2::SockRef;
+
+use super::table::{Key, Protocol, Table};
+
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Deletes the stale flows to the addresses in `changed`, and returns their number. Blocks.
+///
+/// # Errors
+/// When the kernel refuses.
+pub fn delete_stale(table: &Table, changed: &BTreeSet<Key>) -> io::Result<usize> {
+    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    socket.bind_auto()?;
+    socket.connect(&SocketAddr::new(0, 0))?;
+    SockRef::from(&socket).set_read_timeout(Some(RECEIVE_TIMEOUT))?;
+    let mut stale = Vec::new();
+    request(&socket, NLM_F_DUMP, ConntrackMessage::Get(Vec::new()), |mut attributes| {
+        if Flow::parse(&attributes)
+            .is_some_and(|flow| changed.contains(&flow.key) && flow.is_stale(table))
+        {
+            attributes.retain(|attribute| matches!(attribute, ConntrackAttribute::CtaTupleOrig(_)));
+            stale.push(attributes);
+        }
+    })?;
+    let count = stale.len();
+    for tuple in stale {
+        match request(&socket, NLM_F_ACK, ConntrackMessage::Delete(tuple), drop) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(count)
+}
+
+/// Sends a request, and passes each entry of the response to `entry`.
+fn request(
+    socket: &Socket,
+    flags: u16,
+    message: ConntrackMessage,
+    mut entry: impl FnMut(Vec<ConntrackAttribute>),
+) -> io::Result<()> {
+    let mut header = NetlinkHeader::default();
+    header.flags = NLM_F_REQUEST | flags;
+    let message =
+        NetfilterMessage::new(NetfilterHeader::new(NetfilterProtoFamily::IPv4, 0, 0), message);
+    let mut packet = NetlinkMessage::new(header, NetlinkPayload::from(message));
+    packet.finalize();
+    let mut buffer = vec![0; packet.buffer_len()];
+    packet.serialize(&mut buffer);
+    socket.send(&buffer, 0)?;
+    loop {
+        let (datagram, _) = socket.recv_from_full()?;
+        let mut rest = datagram.as_slice();
+        while !rest.is_empty() {
+            let packet =
+                NetlinkMessage::<NetfilterMessage>::deserialize(rest).map_err(io::Error::other)?;
+            let length = (packet.header.length as usize).max(1).next_multiple_of(4);
+            rest = rest.get(length..).unwrap_or_default();
+            match packet.payload {
+                NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
+                NetlinkPayload::Error(_) | NetlinkPayload::Done(_) => return Ok(()),
+                NetlinkPayload::InnerMessage(message) => {
+                    if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(attributes)) =
+                        message.inner
+                    {
+                        entry(attributes);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+struct Flow {
+    /// Where the client connected.
+    key: Key,
+    /// Where its packets go.
+    backend: SocketAddrV4,
+    answered: bool,
+}
+
+impl Flow {
+    fn parse(attributes: &[ConntrackAttribute]) -> Option<Self> {
+        let (mut original, mut reply, mut answered) = (None, None, false);
+        for attribute in attributes {
+            match attribute {
+                ConntrackAttribute::CtaTupleOrig(tuple) => original = ends(tuple),
+                ConntrackAttribute::CtaTupleReply(tuple) => reply = ends(tuple),
+                ConntrackAttribute::CtaStatus(status) => {
+                    answered = status.contains(Status::SeenReply)
+                }
+                _ => {}
+            }
+        }
+        let (([_, destination], protocol), ([backend, _], _)) = (original?, reply?);
+        Some(Self { key: (destination, protocol), backend, answered })
+    }
+
+    fn is_stale(&self, table: &Table) -> bool {
+        let is_current = table.get(&self.key).map_or(self.backend == self.key.0, |frontend| {
+            let mut all = frontend.backends.iter().chain(frontend.local_backends.iter().flatten());
+            all.any(|backend| *backend == self.backend)
+        });
+        !is_current && (self.key.1 == Protocol::Udp || !self.answered)
+    }
+}
+
+/// Source, destination and protocol of a TCP or UDP tuple.
+fn ends(tuple: &[Tuple]) -> Option<([SocketAddrV4; 2], Protocol)> {
+    let (mut ips, mut ports, mut protocol) = ([None; 2], [None; 2], None);
+    for part in tuple {
+        match part {
+            Tuple::Ip(fields) => fields.iter().for_each(|field| match field {
+                IPTuple::SourceAddress(IpAddr::V4(ip)) => ips[0] = Some(*ip),
+                IPTuple::DestinationAddress(IpAddr::V4(ip)) => ips[1] = Some(*ip),
+                _ => {}
+            }),
+            Tuple::Proto(fields) => fields.iter().for_each(|field| match field {
+                ProtoTuple::SourcePort(port) => ports[0] = Some(*port),
+                ProtoTuple::DestinationPort(port) => ports[1] = Some(*port),
+                ProtoTuple::Protocol(ct::Protocol::Tcp) => protocol = Some(Protocol::Tcp),
+                ProtoTuple::Protocol(ct::Protocol::Udp) => protocol = Some(Protocol::Udp),
+                _ => {}
+            }),
+            _ => {}
+        }
+    }
+    Some((
+        [SocketAddrV4::new(ips[0]?, ports[0]?), SocketAddrV4::new(ips[1]?, ports[1]?)],
+        protocol?,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::table::{Exposure, Frontend};
+    use super::*;
+
+    #[test]
+    fn only_established_tcp_stays_with_an_endpoint_that_is_gone() {
+        let [service, live, gone] = [1, 2, 3].map(|n| SocketAddrV4::new([10, 0, 0, n].into(), 53));
+        let frontend = Frontend {
+            service: "d/s".into(),
+            exposure: Exposure::ClusterIp,
+            backends: [live].into(),
+            local_backends: None,
+            source_ranges: None,
+            affinity_seconds: None,
+        };
+        for (protocol, backend, answered, stale) in [
+            (Protocol::Tcp, gone, true, false),
+            (Protocol::Tcp, gone, false, true),
+            (Protocol::Tcp, live, false, false),
+            (Protocol::Udp, gone, true, true),
+            (Protocol::Udp, live, true, false),
+            // Sent before the Service had a rule, so not translated.
+            (Protocol::Tcp, service, false, true),
+        ] {
+            let table = Table::from([((service, protocol), frontend.clone())]);
+            let flow = Flow { key: (service, protocol), backend, answered };
+            assert_eq!(flow.is_stale(&table), stale, "{protocol} {backend} {answered}");
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! Service load balancing (the role of kube-proxy): keeps the node's nftables table in sync with the
+//! Services. The table stays when the agent exits, so connections do not depend on it.
+//!
+//! What the kernel cannot serve goes to the userspace [`proxy`].
+
+mod conntrack;
+mod ruleset;
+pub mod table;
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_objects::fnv;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info, warn};
+
+use self::ruleset::Ruleset;
+use self::table::{Exposure, Frontend, Key, Protocol, Table};
+use super::command::{run, run_with};
+use super::proxy;
+
+/// Interval at which a failed update is retried, and a flushed table is restored.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
+/// Exists when the module `br_netfilter` is loaded.
+const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+/// Limits on what goes into the node's condition: number of problems, and characters of an error.
+const MAX_PROBLEMS: usize = 10;
+const MAX_ERROR_CHARS: usize = 300;
+
+fn table_prefix(cluster: &str) -> String {
+    format!("quorate_{:016x}_", fnv(cluster.as_bytes()))
+}
+
+/// Name of a node's nftables table.
+#[must_use]
+pub fn table_name(cluster: &str, node: &str) -> String {
+    format!("{}{:016x}", table_prefix(cluster), fnv(node.as_bytes()))
+}
+
+/// Deletes the tables of a cluster's nodes on this machine.
+pub async fn remove_tables(cluster: &str) {
+    // Without `nft` or root, no agent has created one.
+    let Ok(tables) = run("nft", &["list", "tables", "ip"]).await else { return };
+    let prefix = table_prefix(cluster);
+    for name in tables.split_whitespace().filter(|name| name.starts_with(&prefix)) {
+        if let Err(error) = run("nft", &["delete", "table", "ip", name]).await {
+            warn!(error, table = name, "failed to delete nftables table");
+        }
+    }
+}
+
+/// The sync task's inputs and outputs.
+pub struct Services {
+    /// See [`table_name`].
+    pub table_name: String,
+    pub node_address: IpAddr,
+    pub pod_cidr: watch::Receiver<Option<String>>,
+    /// `None` until the stored assignments are loaded; the previous agent's rules stay until then.
+    pub table: watch::Receiver<Option<Table>>,
+    pub proxy_table: watch::Sender<proxy::table::Table>,
+    pub proxy_problems: watch::Receiver<Vec<String>>,
+    /// Addresses that are not served, or only in part.
+    pub problems: watch::Sender<Vec<String>>,
+}
+
+/// What the kernel has.
+type Applied = Option<(Ruleset, Arc<Table>)>;
+
+impl Services {
+    /// Syncs until cancelled.
+    pub async fn run(mut self, cancel: CancellationToken) {
+        let mut applied = None;
+        let mut resync = tokio::time::interval(RESYNC_INTERVAL);
+        resync.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            self.sync(&mut applied).await;
+            let changed = tokio::select! {
+                () = cancel.cancelled() => return,
+                changed = self.table.changed() => changed,
+                changed = self.pod_cidr.changed() => changed,
+                changed = self.proxy_problems.changed() => changed,
+                _ = resync.tick() => {
+                    if applied.is_some() && !self.is_intact().await {
+                        warn!(table = self.table_name, "nftables table was flushed; restoring it");
+                        applied = None;
+                    }
+                    Ok(())
+                }
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn is_intact(&self) -> bool {
+        let chain = run("nft", &["list", "chain", "ip", &self.table_name, "prerouting"]).await;
+        chain.is_ok_and(|chain| chain.contains("vmap"))
+    }
+
+    async fn sync(&mut self, applied: &mut Applied) {
+        let Some(table) = self.table.borrow_and_update().clone() else { return };
+        let pod_cidr =
+            self.pod_cidr.borrow_and_update().as_deref().and_then(|cidr| cidr.parse().ok());
+        let mut problems = Vec::new();
+        let (mut proxied, mut kernel): (Table, Table) =
+            table.into_iter().partition(|(key, frontend)| involves_loopback(*key, frontend));
+        kernel.retain(|key, frontend| {
+            let taken = self.is_taken_by_host(*key, frontend);
+            if taken {
+                problems.push(not_served(*key, frontend, "a program on the node listens there"));
+            }
+            !taken
+        });
+        if let Some(pod_cidr) = pod_cidr {
+            let ruleset = Ruleset {
+                name: self.table_name.clone(),
+                pod_cidr,
+                bridge_netfilter: Path::new(BRIDGE_NETFILTER).exists(),
+                shared_host: self.node_address.is_loopback(),
+            };
+            let kernel = Arc::new(kernel);
+            if let Err(error) = apply(applied, ruleset, &kernel).await {
+                let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
+                problems.push(format!(
+                    "failed to program nftables, so Services use the userspace proxy, which has no UDP \
+                     and stops with the agent: {error}; install nftables and run the agent as root"
+                ));
+                proxied.extend(Arc::unwrap_or_clone(kernel));
+            }
+        }
+        let listeners = self.proxy_listeners(proxied, &mut problems);
+        self.proxy_table.send_if_modified(|old| std::mem::replace(old, listeners) != *old);
+        problems.truncate(MAX_PROBLEMS);
+        for problem in problems.iter().filter(|problem| !self.problems.borrow().contains(problem)) {
+            warn!(error = problem, "failed to serve a Service address");
+        }
+        problems.extend(self.proxy_problems.borrow_and_update().iter().take(MAX_PROBLEMS).cloned());
+        self.problems.send_if_modified(|old| std::mem::replace(old, problems) != *old);
+    }
+
+    /// A load balancer on the node's address must not take a port from sshd or a master.
+    fn is_taken_by_host(&self, (address, protocol): Key, frontend: &Frontend) -> bool {
+        if frontend.exposure != Exposure::External || *address.ip() != self.node_address {
+            return false;
+        }
+        let bound = match protocol {
+            Protocol::Tcp => TcpListener::bind(address).map(drop),
+            Protocol::Udp => UdpSocket::bind(address).map(drop),
+        };
+        bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
+    }
+
+    fn proxy_listeners(&self, table: Table, problems: &mut Vec<String>) -> proxy::table::Table {
+        let mut listeners = proxy::table::Table::new();
+        for (key, frontend) in table {
+            let cluster_address = frontend.exposure == Exposure::ClusterIp;
+            let can_bind = cluster_address || *key.0.ip() == self.node_address;
+            if key.1 != Protocol::Tcp || frontend.source_ranges.is_some() || !can_bind {
+                let reason = "the userspace proxy has no UDP, source ranges or external IPs";
+                problems.push(not_served(key, &frontend, reason));
+                continue;
+            }
+            let backends = frontend.local_backends.unwrap_or(frontend.backends);
+            let listener = proxy::table::Frontend {
+                service: frontend.service,
+                cluster_address,
+                backends: backends.into_iter().map(SocketAddr::V4).collect(),
+                affinity: frontend
+                    .affinity_seconds
+                    .map(|seconds| Duration::from_secs(seconds.into())),
+            };
+            listeners.insert(key.0.into(), listener);
+        }
+        listeners
+    }
+}
+
+/// The kernel routes no packet between a loopback address and a pod.
+fn involves_loopback((address, _): Key, frontend: &Frontend) -> bool {
+    frontend.backends.iter().chain([&address]).any(|address| address.ip().is_loopback())
+}
+
+fn not_served((address, protocol): Key, frontend: &Frontend, reason: &str) -> String {
+    format!("{address}/{protocol} of Service {} is not served: {reason}", frontend.service)
+}
+
+/// Brings the kernel to `table` in one transaction: by the difference, or else from scratch.
+async fn apply(applied: &mut Applied, ruleset: Ruleset, table: &Arc<Table>) -> Result<(), String> {
+    let nft = async |script: String| run_with("nft", &["-f", "-"], &script).await;
+    let mut changed: BTreeSet<Key> = table.keys().copied().collect();
+    let mut done = false;
+    if let Some((_, old)) = applied.take().filter(|(old, _)| *old == ruleset) {
+        changed.extend(old.keys());
+        changed.retain(|key| old.get(key) != table.get(key));
+        done = changed.is_empty()
+            || nft(ruleset.update(&old, table, &changed))
+                .await
+                .inspect_err(|error| warn!(error, "failed to update nftables table; replacing it"))
+                .is_ok();
+    }
+    if !done {
+        nft(ruleset.create(table)).await?;
+        info!(
+            table = ruleset.name,
+            bridge_netfilter = ruleset.bridge_netfilter,
+            "created nftables table"
+        );
+    }
+    *applied = Some((ruleset, Arc::clone(table)));
+    if !changed.is_empty() {
+        let table = Arc::clone(table);
+        let deleted =
+            tokio::task::spawn_blocking(move || conntrack::delete_stale(&table, &changed)).await;
+        match deleted.unwrap_or_else(|panic| Err(panic.into())) {
+            Ok(flows) => debug!(flows, "deleted stale conntrack entries"),
+            Err(error) => warn!(%error, "failed to delete stale conntrack entries"),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,265 @@
+//! nftables ruleset for Services: renders the transactions that create a node's table and that change it.
+//! No I/O. Every name in it is made of addresses and numbers, never of users' text.
+//!
+//! A verdict map sends a connection's first packet to its frontend's chain, which picks an endpoint
+//! and applies DNAT, so the cost does not grow with the number of Services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddrV4;
+
+use quorate_objects::net::Ipv4Net;
+
+use super::table::{Exposure, Frontend, Key, Table};
+use crate::network::iptables::SERVICE_MARK;
+
+/// Bit of the connection mark: replies must come back through this node.
+const MASQUERADE_MARK: &str = "0x8000";
+const DESTINATION: &str = "ip daddr . meta l4proto . th dport";
+const DESTINATION_TYPE: &str = "ipv4_addr . inet_proto . inet_service";
+/// Clients that one endpoint remembers for session affinity.
+const MAX_AFFINITY_CLIENTS: u32 = 65_535;
+
+/// Everything about the node that the rules depend on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ruleset {
+    /// Name of the table.
+    pub name: String,
+    pub pod_cidr: Ipv4Net,
+    /// The kernel has `br_netfilter`, so it also translates replies between pods of one bridge.
+    pub bridge_netfilter: bool,
+    /// Other agents may have tables on this host, as in `quorate up`.
+    pub shared_host: bool,
+}
+
+/// The lines of an `nft` transaction on one table.
+struct Transaction<'a> {
+    table: &'a str,
+    lines: Vec<String>,
+}
+
+impl Transaction<'_> {
+    fn push(&mut self, command: &str, rest: &str) {
+        self.lines.push(format!("{command} ip {} {rest}", self.table));
+    }
+
+    fn chain(&mut self, name: &str, hook: &str, rules: &[String]) {
+        let definition =
+            if hook.is_empty() { String::new() } else { format!("{{ type {hook}; }}") };
+        self.push("add chain", &format!("{name} {definition}"));
+        for rule in rules {
+            self.push("add rule", &format!("{name} {rule}"));
+        }
+    }
+
+    fn finish(self) -> String {
+        self.lines.join("\n") + "\n"
+    }
+}
+
+impl Ruleset {
+    /// The transaction that replaces the whole table.
+    #[must_use]
+    pub fn create(&self, table: &Table) -> String {
+        let mut txn = Transaction { table: &self.name, lines: Vec::new() };
+        for command in ["add table", "delete table", "add table"] {
+            txn.push(command, "");
+        }
+        for map in ["cluster-ips", "external"] {
+            txn.push("add map", &format!("{map} {{ type {DESTINATION_TYPE} : verdict; }}"));
+        }
+        txn.push("add set", &format!("no-endpoints {{ type {DESTINATION_TYPE}; }}"));
+        // All of these hooks run before Docker's.
+        let dispatch = [
+            format!("ip saddr {} {DESTINATION} vmap @cluster-ips", self.pod_cidr),
+            format!("{DESTINATION} vmap @external"),
+        ];
+        txn.chain("prerouting", "nat hook prerouting priority -110", &dispatch);
+        output_chain(&mut txn);
+        self.postrouting_chain(&mut txn);
+        txn.chain(
+            "refuse",
+            "",
+            &["meta l4proto tcp reject with tcp reset".into(), "reject".into()],
+        );
+        for hook in ["input", "forward", "output"] {
+            let rule = format!("ct state new {DESTINATION} @no-endpoints goto refuse");
+            txn.chain(
+                &format!("filter-{hook}"),
+                &format!("filter hook {hook} priority -10"),
+                &[rule],
+            );
+        }
+        for (key, frontend) in table {
+            self.change(&mut txn, *key, None, Some(frontend));
+        }
+        txn.finish()
+    }
+
+    /// The transaction that changes the frontends at `keys` from `old` to `new`.
+    #[must_use]
+    pub fn update(&self, old: &Table, new: &Table, keys: &BTreeSet<Key>) -> String {
+        let mut txn = Transaction { table: &self.name, lines: Vec::new() };
+        for key in keys {
+            self.change(&mut txn, *key, old.get(key), new.get(key));
+        }
+        if self.shared_host {
+            // The host's own connections are translated by the newest hook. That must be a running
+            // agent's, not that of a killed one whose endpoints are stale.
+            txn.push("delete chain", "output");
+            output_chain(&mut txn);
+        }
+        txn.finish()
+    }
+
+    fn postrouting_chain(&self, txn: &mut Transaction<'_>) {
+        let pods = self.pod_cidr;
+        let mut rules = Vec::new();
+        if self.bridge_netfilter {
+            // A pod that reaches itself must not see its own address as the source.
+            let ips = (0..pods.size().min(256)).filter_map(|offset| pods.nth(offset));
+            let pairs: Vec<String> = ips.map(|ip| format!("{ip} . {ip}")).collect();
+            let pairs = pairs.join(", ");
+            txn.push(
+                "add set",
+                &format!("hairpin {{ type ipv4_addr . ipv4_addr; elements = {{ {pairs} }} }}"),
+            );
+            rules.push("ct status dnat ip saddr . ip daddr @hairpin masquerade".to_owned());
+        } else {
+            rules.push(format!("ct status dnat ip saddr {pods} ip daddr {pods} masquerade"));
+        }
+        let marked = format!("ct mark & {MASQUERADE_MARK} != 0");
+        if let Some(gateway) = pods.nth(1).filter(|_| !self.shared_host) {
+            // The overlay's device has no address. Remote pods route the bridge's back through it.
+            rules.push(format!("{marked} oifname \"qr-pods\" snat to {gateway}"));
+        }
+        rules.push(format!("{marked} masquerade fully-random"));
+        // The first NAT decision is final, so this keeps Docker from masquerading traffic between pods,
+        // whatever the order of its rules.
+        rules.push(format!("ip saddr {pods} oifname \"qr*\" snat to ip saddr"));
+        txn.chain("postrouting", "nat hook postrouting priority 90", &rules);
+    }
+
+    fn change(
+        &self,
+        txn: &mut Transaction<'_>,
+        key: Key,
+        old: Option<&Frontend>,
+        new: Option<&Frontend>,
+    ) {
+        let chain = chain_name(key);
+        let element = format!("{} . {} . {}", key.0.ip(), key.1, key.0.port());
+        let has_chain = |frontend: &&Frontend| !frontend.backends.is_empty();
+        if let Some(old) = old {
+            txn.push("delete element", &format!("{} {{ {element} }}", collection(old)));
+        }
+        if old.filter(has_chain).is_some() {
+            txn.push("flush chain", &chain);
+            txn.push("delete chain", &chain);
+        }
+        // Endpoints that stay keep their clients.
+        let (before, after) = (sticky_endpoints(key, old), sticky_endpoints(key, new));
+        for name in before.keys().filter(|name| !after.contains_key(*name)) {
+            txn.push("flush chain", name);
+            txn.push("delete chain", name);
+            txn.push("delete set", name);
+        }
+        for (name, (backend, seconds)) in
+            after.iter().filter(|(name, _)| !before.contains_key(*name))
+        {
+            let options =
+                format!("flags dynamic,timeout; timeout {seconds}s; size {MAX_AFFINITY_CLIENTS};");
+            txn.push("add set", &format!("{name} {{ type ipv4_addr; {options} }}"));
+            let dnat = format!("meta l4proto {} dnat to {backend}", key.1);
+            txn.chain(name, "", &[format!("update @{name} {{ ip saddr }}"), dnat]);
+        }
+        let Some(new) = new else { return };
+        if has_chain(&new) {
+            txn.chain(&chain, "", &self.frontend_rules(key, new));
+            txn.push("add element", &format!("{} {{ {element} : goto {chain} }}", collection(new)));
+        } else {
+            txn.push("add element", &format!("{} {{ {element} }}", collection(new)));
+        }
+    }
+
+    fn frontend_rules(&self, key: Key, frontend: &Frontend) -> Vec<String> {
+        let not_a_local_pod = format!("ip saddr != {}", self.pod_cidr);
+        let mut rules = Vec::new();
+        if let Some(ranges) = &frontend.source_ranges {
+            let outside = ranges.iter().map(|range| format!("ip saddr != {range}"));
+            rules.push(outside.chain(["drop".to_owned()]).collect::<Vec<_>>().join(" "));
+        }
+        rules.push(format!("ct mark set ct mark | {SERVICE_MARK}"));
+        if let Some(local) = &frontend.local_backends {
+            let remote_client = format!("{not_a_local_pod} fib saddr type != local");
+            rules.extend(
+                pick(key, frontend, local).iter().map(|rule| format!("{remote_client} {rule}")),
+            );
+        }
+        rules.push(format!("{not_a_local_pod} ct mark set ct mark | {MASQUERADE_MARK}"));
+        rules.extend(pick(key, frontend, &frontend.backends));
+        rules
+    }
+}
+
+fn output_chain(txn: &mut Transaction<'_>) {
+    let rules = ["cluster-ips", "external"].map(|map| format!("{DESTINATION} vmap @{map}"));
+    txn.chain("output", "nat hook output priority -110", &rules);
+}
+
+/// The map or set that has a frontend's address.
+fn collection(frontend: &Frontend) -> &'static str {
+    match frontend.exposure {
+        _ if frontend.backends.is_empty() => "no-endpoints",
+        Exposure::ClusterIp => "cluster-ips",
+        Exposure::NodePort | Exposure::External => "external",
+    }
+}
+
+fn chain_name((address, protocol): Key) -> String {
+    format!("service-{}-{protocol}-{}", address.ip(), address.port())
+}
+
+fn endpoint_name(key: Key, backend: SocketAddrV4, seconds: u32) -> String {
+    format!("{}-to-{}-{}-{seconds}s", chain_name(key), backend.ip(), backend.port())
+}
+
+/// With session affinity each endpoint has a chain and a set of its clients, both of one name.
+fn sticky_endpoints(
+    key: Key,
+    frontend: Option<&Frontend>,
+) -> BTreeMap<String, (SocketAddrV4, u32)> {
+    let Some((frontend, seconds)) = frontend.and_then(|f| Some((f, f.affinity_seconds?))) else {
+        return BTreeMap::new();
+    };
+    let all = frontend.backends.iter().chain(frontend.local_backends.iter().flatten());
+    all.map(|backend| (endpoint_name(key, *backend, seconds), (*backend, seconds))).collect()
+}
+
+/// Rules that send a connection to one of `backends`.
+fn pick(key: Key, frontend: &Frontend, backends: &BTreeSet<SocketAddrV4>) -> Vec<String> {
+    let random = |kind: &str, choices: Vec<String>| {
+        let numbered: Vec<String> = choices
+            .iter()
+            .enumerate()
+            .map(|(index, choice)| format!("{index} : {choice}"))
+            .collect();
+        format!("numgen random mod {} {kind} {{ {} }}", choices.len(), numbered.join(", "))
+    };
+    if backends.is_empty() {
+        return vec!["drop".to_owned()];
+    }
+    let Some(seconds) = frontend.affinity_seconds else {
+        let targets =
+            backends.iter().map(|backend| format!("{} . {}", backend.ip(), backend.port()));
+        return vec![format!(
+            "meta l4proto {} dnat ip addr . port to {}",
+            key.1,
+            random("map", targets.collect())
+        )];
+    };
+    let names = || backends.iter().map(|backend| endpoint_name(key, *backend, seconds));
+    let known_clients = names().map(|name| format!("ip saddr @{name} goto {name}"));
+    known_clients
+        .chain([random("vmap", names().map(|name| format!("goto {name}")).collect())])
+        .collect()
+}

@@ -1,0 +1,235 @@
+//! Service table: computes the addresses that this node serves, and their endpoints, from Services
+//! and EndpointSlices. No I/O.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::fmt;
+use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use quorate_objects::net::Ipv4Net;
+
+/// Label of a slice that names its Service.
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// Kubernetes' default and maximum for `sessionAffinityConfig.clientIP.timeoutSeconds`.
+const AFFINITY_SECONDS: i32 = 10_800;
+const MAX_AFFINITY_SECONDS: i32 = 86_400;
+
+/// Transport protocol of a Service port.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Protocol {
+    Tcp,
+    Udp,
+}
+
+impl fmt::Display for Protocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+        })
+    }
+}
+
+/// Which of a Service's addresses a frontend is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Exposure {
+    ClusterIp,
+    NodePort,
+    /// An entry of `externalIPs`, or a load balancer's address.
+    External,
+}
+
+/// Where clients connect.
+pub type Key = (SocketAddrV4, Protocol);
+
+/// What happens to connections to one address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Frontend {
+    /// "namespace/name" of the Service, for messages.
+    pub service: String,
+    pub exposure: Exposure,
+    pub backends: BTreeSet<SocketAddrV4>,
+    /// With `externalTrafficPolicy: Local`: the endpoints for clients that are not on this node.
+    pub local_backends: Option<BTreeSet<SocketAddrV4>>,
+    /// `loadBalancerSourceRanges`; `None` allows every client.
+    pub source_ranges: Option<Vec<Ipv4Net>>,
+    /// How long a client stays with its endpoint.
+    pub affinity_seconds: Option<u32>,
+}
+
+/// All addresses that the node serves.
+pub type Table = BTreeMap<Key, Frontend>;
+
+/// The node that the table is for.
+#[derive(Clone, Copy, Debug)]
+pub struct LocalNode<'a> {
+    pub name: &'a str,
+    pub address: IpAddr,
+}
+
+/// Builds the table. Where Services claim the same address, a ClusterIP wins over a NodePort, and
+/// that over an external address.
+#[must_use]
+pub fn build(
+    services: &[Arc<Service>],
+    slices: &[Arc<EndpointSlice>],
+    node: LocalNode<'_>,
+) -> Table {
+    let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
+    for slice in slices {
+        if let Some(name) = slice.metadata.labels.as_ref().and_then(|l| l.get(SERVICE_NAME)) {
+            let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
+            by_service.entry((namespace, name)).or_default().push(slice);
+        }
+    }
+    let mut table = Table::new();
+    for service in services {
+        let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
+        let name = service.metadata.name.as_deref().unwrap_or_default();
+        let slices = by_service.get(&(namespace, name)).map_or(&[][..], Vec::as_slice);
+        for (key, frontend) in frontends(service, &format!("{namespace}/{name}"), slices, node) {
+            if table.get(&key).is_none_or(|other| frontend.exposure < other.exposure) {
+                table.insert(key, frontend);
+            }
+        }
+    }
+    table
+}
+
+fn frontends(
+    service: &Service,
+    name: &str,
+    slices: &[&EndpointSlice],
+    node: LocalNode<'_>,
+) -> Vec<(Key, Frontend)> {
+    let mut all = Vec::new();
+    let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"));
+    let Some(spec) = spec else { return all };
+    let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
+    for port in spec.ports.iter().flatten() {
+        let protocol = match port.protocol.as_deref().unwrap_or("TCP") {
+            "TCP" => Protocol::Tcp,
+            "UDP" => Protocol::Udp,
+            _ => continue,
+        };
+        let mut add = |ip: Ipv4Addr, number: i32, frontend: &Frontend| {
+            if let Some(number) = u16::try_from(number).ok().filter(|number| *number != 0) {
+                all.push(((SocketAddrV4::new(ip, number), protocol), frontend.clone()));
+            }
+        };
+        let local = || backends(slices, port, Some(node.name));
+        let mut frontend = Frontend {
+            service: name.to_owned(),
+            exposure: Exposure::ClusterIp,
+            backends: backends(slices, port, None),
+            local_backends: None,
+            source_ranges: None,
+            affinity_seconds: affinity_seconds(spec),
+        };
+        if let Some(ip) = spec.cluster_ip.as_deref().and_then(|ip| ip.parse().ok()) {
+            if is_local(&spec.internal_traffic_policy) {
+                add(ip, port.port, &Frontend { backends: local(), ..frontend.clone() });
+            } else {
+                add(ip, port.port, &frontend);
+            }
+        }
+        frontend.local_backends = is_local(&spec.external_traffic_policy).then(local);
+        frontend.exposure = Exposure::NodePort;
+        if let (IpAddr::V4(own), Some(number)) = (node.address, port.node_port) {
+            add(own, number, &frontend);
+        }
+        frontend.exposure = Exposure::External;
+        for ip in spec.external_ips.iter().flatten().filter_map(|ip| external_ip(ip, node)) {
+            add(ip, port.port, &frontend);
+        }
+        // A range that cannot be parsed matches nobody.
+        let ranges = spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty());
+        frontend.source_ranges = ranges
+            .map(|ranges| ranges.iter().filter_map(|range| range.trim().parse().ok()).collect());
+        for ip in load_balancer_ips(service, node) {
+            add(ip, port.port, &frontend);
+        }
+    }
+    all
+}
+
+/// An address that a Service may take over: none that only has a meaning on one machine or link.
+fn external_ip(text: &str, node: LocalNode<'_>) -> Option<Ipv4Addr> {
+    let ip: Ipv4Addr = text.parse().ok()?;
+    let special =
+        ip.is_loopback() || ip.is_unspecified() || ip.is_link_local() || ip.is_multicast();
+    (!special || ip == node.address).then_some(ip)
+}
+
+/// `ipMode: Proxy` marks the address of a machine that receives the traffic itself. The built-in load
+/// balancer lists the nodes that way, and each node serves its own.
+fn load_balancer_ips(service: &Service, node: LocalNode<'_>) -> Vec<Ipv4Addr> {
+    if service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) != Some("LoadBalancer") {
+        return Vec::new();
+    }
+    let ingress = service.status.iter().filter_map(|s| s.load_balancer.as_ref()?.ingress.as_ref());
+    let served = ingress.flatten().filter_map(|entry| {
+        let ip = external_ip(entry.ip.as_deref()?, node)?;
+        (entry.ip_mode.as_deref() != Some("Proxy") || ip == node.address).then_some(ip)
+    });
+    served.collect()
+}
+
+fn affinity_seconds(spec: &ServiceSpec) -> Option<u32> {
+    let config = spec.session_affinity_config.as_ref();
+    let seconds = config.and_then(|config| config.client_ip.as_ref()?.timeout_seconds);
+    let seconds = seconds.unwrap_or(AFFINITY_SECONDS).clamp(1, MAX_AFFINITY_SECONDS);
+    (spec.session_affinity.as_deref() == Some("ClientIP")).then_some(seconds.unsigned_abs())
+}
+
+/// The ready endpoints of a port, on one node or on all. Without any, the terminating ones that still
+/// serve.
+fn backends(
+    slices: &[&EndpointSlice],
+    port: &ServicePort,
+    node: Option<&str>,
+) -> BTreeSet<SocketAddrV4> {
+    let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
+    let on_node = |endpoint: &&Endpoint| node.is_none() || endpoint.node_name.as_deref() == node;
+    for slice in slices {
+        let Some(number) = target_port(slice, port) else { continue };
+        for endpoint in slice.endpoints.iter().flatten().filter(on_node) {
+            let conditions = endpoint.conditions.clone().unwrap_or_default();
+            let set = if conditions.ready.unwrap_or(true) {
+                &mut ready
+            } else if conditions.serving == Some(true) && conditions.terminating == Some(true) {
+                &mut terminating
+            } else {
+                continue;
+            };
+            let ips = endpoint.addresses.iter().filter_map(|ip| ip.parse().ok());
+            set.extend(ips.map(|ip| SocketAddrV4::new(ip, number)));
+        }
+    }
+    if ready.is_empty() { terminating } else { ready }
+}
+
+fn target_port(slice: &EndpointSlice, wanted: &ServicePort) -> Option<u16> {
+    let port = slice.ports.iter().flatten().find(|port| {
+        port.name.as_deref().unwrap_or_default() == wanted.name.as_deref().unwrap_or_default()
+            && port.protocol.as_deref().unwrap_or("TCP")
+                == wanted.protocol.as_deref().unwrap_or("TCP")
+    })?;
+    u16::try_from(port.port?).ok().filter(|number| *number != 0)
+}
+
+/// Restricts the `kubernetes` Service to the masters that the agent is connected to, if there are any:
+/// its endpoints list all members, whether they run or not.
+pub fn prefer_connected_masters(table: &mut Table, connected: &BTreeSet<SocketAddrV4>) {
+    for frontend in table.values_mut().filter(|frontend| frontend.service == "default/kubernetes") {
+        if !frontend.backends.is_disjoint(connected) {
+            frontend.backends.retain(|backend| connected.contains(backend));
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "table_test.rs"]
+mod tests;

@@ -1,0 +1,124 @@
+#![allow(clippy::unwrap_used)]
+
+use serde_json::{Value, json};
+
+use super::*;
+
+const NODE: LocalNode<'static> =
+    LocalNode { name: "n1", address: IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1)) };
+
+fn service(spec: Value, ingress: Value) -> Arc<Service> {
+    let service = json!({
+        "metadata": {"name": "web", "namespace": "d"}, "spec": spec,
+        "status": {"loadBalancer": {"ingress": ingress}},
+    });
+    Arc::new(serde_json::from_value(service).unwrap())
+}
+
+/// On n1 one endpoint is terminating and one is not ready; on n2 two are ready.
+fn slice() -> Arc<EndpointSlice> {
+    let terminating = json!({"ready": false, "serving": true, "terminating": true});
+    let slice = json!({
+        "addressType": "IPv4",
+        "metadata": {"name": "web-1", "namespace": "d", "labels": {SERVICE_NAME: "web"}},
+        "ports": [{"name": "http", "port": 8080}, {"name": "dns", "port": 5353, "protocol": "UDP"}],
+        "endpoints": [
+            {"addresses": ["10.1.2.3"], "nodeName": "n2", "conditions": {"ready": true}},
+            {"addresses": ["10.1.2.2"], "nodeName": "n2"},
+            {"addresses": ["10.1.1.4"], "nodeName": "n1", "conditions": {"ready": false}},
+            {"addresses": ["10.1.1.5"], "nodeName": "n1", "conditions": terminating},
+        ],
+    });
+    Arc::new(serde_json::from_value(slice).unwrap())
+}
+
+fn table(spec: Value) -> Table {
+    build(&[service(spec, json!([]))], &[slice()], NODE)
+}
+
+fn set(addresses: &[&str]) -> BTreeSet<SocketAddrV4> {
+    addresses.iter().map(|address| address.parse().unwrap()).collect()
+}
+
+fn tcp(address: &str) -> Key {
+    (address.parse().unwrap(), Protocol::Tcp)
+}
+
+#[test]
+fn cluster_ip_and_node_port_lead_to_ready_endpoints() {
+    let table = table(json!({
+        "type": "NodePort", "clusterIP": "10.9.0.1", "sessionAffinity": "ClientIP",
+        "ports": [
+            {"name": "http", "port": 80, "nodePort": 30080},
+            {"name": "dns", "port": 80, "protocol": "UDP"},
+        ],
+    }));
+    let (cluster, node) = (&table[&tcp("10.9.0.1:80")], &table[&tcp("192.0.2.1:30080")]);
+    assert_eq!(cluster.backends, set(&["10.1.2.2:8080", "10.1.2.3:8080"]));
+    assert_eq!((cluster.exposure, cluster.affinity_seconds), (Exposure::ClusterIp, Some(10_800)));
+    assert_eq!((node.exposure, &node.backends), (Exposure::NodePort, &cluster.backends));
+    let udp = &table[&("10.9.0.1:80".parse().unwrap(), Protocol::Udp)];
+    assert_eq!(udp.backends, set(&["10.1.2.2:5353", "10.1.2.3:5353"]));
+    assert_eq!(table.len(), 3);
+}
+
+#[test]
+fn headless_and_external_name_services_have_no_address() {
+    assert!(table(json!({"clusterIP": "None", "ports": [{"port": 80}]})).is_empty());
+    assert!(table(json!({"type": "ExternalName", "ports": [{"port": 80}]})).is_empty());
+}
+
+#[test]
+fn a_port_of_another_name_has_no_endpoints() {
+    let table = table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "x", "port": 80}]}));
+    assert!(table[&tcp("10.9.0.1:80")].backends.is_empty());
+}
+
+#[test]
+fn local_policies_use_this_nodes_endpoints_and_fall_back_to_terminating_ones() {
+    let table = table(json!({
+        "clusterIP": "10.9.0.1", "internalTrafficPolicy": "Local", "externalTrafficPolicy": "Local",
+        "ports": [{"name": "http", "port": 80, "nodePort": 30080}],
+    }));
+    assert_eq!(table[&tcp("10.9.0.1:80")].backends, set(&["10.1.1.5:8080"]));
+    let node = &table[&tcp("192.0.2.1:30080")];
+    assert_eq!((node.backends.len(), &node.local_backends), (2, &Some(set(&["10.1.1.5:8080"]))));
+}
+
+#[test]
+fn a_node_serves_its_own_load_balancer_address_and_virtual_ones() {
+    let spec = json!({
+        "type": "LoadBalancer", "externalIPs": ["198.51.100.7", "127.0.0.1", "169.254.0.1", "x"],
+        "loadBalancerSourceRanges": [" 203.0.113.0/24", "nonsense"], "ports": [{"port": 80}],
+    });
+    let ingress = json!([
+        {"ip": "192.0.2.1", "ipMode": "Proxy"}, {"ip": "192.0.2.2", "ipMode": "Proxy"},
+        {"ip": "192.0.2.99"},
+    ]);
+    let table = build(&[service(spec, ingress)], &[], NODE);
+    let keys: Vec<Key> = table.keys().copied().collect();
+    assert_eq!(keys, ["192.0.2.1:80", "192.0.2.99:80", "198.51.100.7:80"].map(tcp));
+    assert_eq!(table[&keys[0]].source_ranges, Some(vec!["203.0.113.0/24".parse().unwrap()]));
+    assert_eq!(table[&keys[2]].source_ranges, None);
+}
+
+#[test]
+fn an_external_ip_does_not_take_over_a_cluster_ip() {
+    let owner = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
+    let thief = service(json!({"externalIPs": ["10.9.0.1"], "ports": [{"port": 80}]}), json!([]));
+    for services in [[owner.clone(), thief.clone()], [thief, owner]] {
+        assert_eq!(build(&services, &[], NODE)[&tcp("10.9.0.1:80")].exposure, Exposure::ClusterIp);
+    }
+}
+
+#[test]
+fn the_api_service_avoids_masters_that_are_down_unless_all_are() {
+    let mut table =
+        table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 443}]}));
+    let key = tcp("10.9.0.1:443");
+    table.get_mut(&key).unwrap().service = "default/kubernetes".into();
+    prefer_connected_masters(&mut table, &set(&[]));
+    assert_eq!(table[&key].backends.len(), 2);
+    prefer_connected_masters(&mut table, &set(&["10.1.2.3:8080"]));
+    assert_eq!(table[&key].backends, set(&["10.1.2.3:8080"]));
+}

@@ -1,0 +1,304 @@
+//! End-to-end tests of Services in nftables, on two machines with their own network namespace and Docker
+//! daemon. The test process is a client from outside the cluster.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::image::WEB_IMAGE;
+use quorate_testkit::{Options, TestCluster, http};
+use quorate_tests::{cases, suite};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+fn main() -> ExitCode {
+    let cases = cases![
+        a_cluster_ip_keeps_the_clients_address,
+        a_service_without_endpoints_refuses,
+        local_policies_keep_traffic_on_the_node,
+        session_affinity_survives_a_change_of_endpoints,
+        a_udp_flow_moves_when_its_endpoint_goes,
+        a_load_balancer_is_served_on_the_nodes_addresses,
+        a_flushed_table_is_restored,
+        connections_outlive_the_agents,
+        a_dead_node_delays_a_connection_but_does_not_fail_it,
+    ];
+    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
+    suite::main(Options { masters: 1, nodes: 2, ..machines }, cases)
+}
+
+const WHO: &str = "/cgi-bin/who";
+/// Serves its name and the client's address on port 8080, and echoes on port 9000.
+const SERVER: &str = "mkdir -p /srv/cgi-bin && printf '#!/bin/sh\\necho \\r\\necho $HOSTNAME $REMOTE_ADDR\\n' \
+                      >/srv/cgi-bin/who && chmod +x /srv/cgi-bin/who; busybox nc -ll -p 9000 -e busybox cat & \
+                      exec busybox httpd -f -p 0.0.0.0:8080 -h /srv";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Runs the pods `a` on n1 and `b` on n2, and returns their IPs.
+async fn servers(cluster: &TestCluster) -> Result<[String; 2]> {
+    cluster.build_web_image(WEB_IMAGE).await?;
+    let mut ips = [String::new(), String::new()];
+    for ((name, node), ip) in [("a", "n1"), ("b", "n2")].into_iter().zip(&mut ips) {
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": "s", "pod": name}},
+            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0,
+                "containers": [{"name": "c", "image": WEB_IMAGE, "command": ["/bin/sh", "-c", SERVER]}]},
+        });
+        cluster.apply(&pod.to_string()).await?;
+        let pods = cluster.wait_pods_ready(&format!("pod={name}"), 1).await?;
+        *ip = quorate_objects::pod::pod_ip(&pods[0]).context("no pod IP")?.to_owned();
+    }
+    Ok(ips)
+}
+
+async fn get_service(cluster: &TestCluster, name: &str) -> Result<Value> {
+    cluster.quorate(&["get", "service", name, "-o", "json"]).await?.json()
+}
+
+/// Applies a Service, by default from port 80 to 8080, and returns its ClusterIP.
+async fn service(cluster: &TestCluster, name: &str, mut spec: Value) -> Result<String> {
+    if spec["ports"].is_null() {
+        spec["ports"] = json!([{"port": 80, "targetPort": 8080}]);
+    }
+    let service =
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
+    cluster.apply(&service.to_string()).await?;
+    Ok(get_service(cluster, name).await?["spec"]["clusterIP"]
+        .as_str()
+        .context("no ClusterIP")?
+        .to_owned())
+}
+
+async fn from_pod(cluster: &TestCluster, pod: &str, ip: &str) -> Result<String> {
+    let url = format!("http://{ip}{WHO}");
+    let args = ["exec", pod, "--", "busybox", "timeout", "3", "wget", "-qO-", &url];
+    Ok(cluster.quorate(&args).await?.ok()?.trim().to_owned())
+}
+
+async fn from_outside(address: SocketAddr) -> Result<String> {
+    Ok(http::get(address, WHO, REQUEST_TIMEOUT).await?.trim().to_owned())
+}
+
+async fn on_host(cluster: &TestCluster, node: &str, script: &str) -> Result<String> {
+    let output = cluster.host(node)?.command("sh").args(["-c", script]).output().await?;
+    ensure!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Waits until the result of `ask`, be it an answer or an error, contains `part`.
+async fn expect(
+    cluster: &TestCluster,
+    part: &str,
+    ask: impl AsyncFn() -> Result<String>,
+) -> Result<()> {
+    let check = async || {
+        let text = ask().await.unwrap_or_else(|error| format!("failed: {error:#}"));
+        ensure!(text.contains(part), "{text}");
+        Ok(())
+    };
+    cluster.wait(part, check).await
+}
+
+async fn a_cluster_ip_keeps_the_clients_address(cluster: Arc<TestCluster>) -> Result<()> {
+    let [_, b] = servers(&cluster).await?;
+    let ip = service(&cluster, "only-a", json!({"selector": {"pod": "a"}})).await?;
+    expect(&cluster, &format!("a {b}"), async || from_pod(&cluster, "b", &ip).await).await?;
+    // Hairpin, and the hosts themselves.
+    expect(&cluster, "a 10.", async || from_pod(&cluster, "a", &ip).await).await?;
+    let script = format!("busybox timeout 3 wget -Y off -qO- http://{ip}{WHO}");
+    for node in ["n1", "n2"] {
+        expect(&cluster, "a 10.", async || on_host(&cluster, node, &script).await).await?;
+    }
+    Ok(())
+}
+
+async fn a_service_without_endpoints_refuses(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let ports = json!([{"port": 80, "nodePort": 30001}]);
+    let spec = json!({"type": "NodePort", "selector": {"pod": "none"}, "ports": ports});
+    let ip = service(&cluster, "empty", spec).await?;
+    expect(&cluster, "refused", async || from_pod(&cluster, "a", &ip).await).await
+}
+
+async fn local_policies_keep_traffic_on_the_node(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let spec = |policy: &str| {
+        json!({
+            "type": "NodePort", "selector": {"pod": "a"},
+            "externalTrafficPolicy": policy, "internalTrafficPolicy": policy,
+            "ports": [{"port": 80, "targetPort": 8080, "nodePort": 30002}],
+        })
+    };
+    let nodes = cluster.node_addresses(30002)?;
+    let ip = service(&cluster, "local", spec("Cluster")).await?;
+    expect(&cluster, "a 10.", async || from_outside(nodes[1]).await).await?;
+    service(&cluster, "local", spec("Local")).await?;
+    let client = cluster.hosts().context("no hosts")?.gateway();
+    expect(&cluster, &format!("a {client}"), async || from_outside(nodes[0]).await).await?;
+    expect(&cluster, "failed", async || from_outside(nodes[1]).await).await?;
+    expect(&cluster, "refused", async || from_pod(&cluster, "b", &ip).await).await?;
+    expect(&cluster, "a 10.", async || from_pod(&cluster, "a", &ip).await).await
+}
+
+async fn session_affinity_survives_a_change_of_endpoints(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let spec = |selector: Value, affinity: &str| {
+        let ports = json!([{"port": 80, "targetPort": 8080, "nodePort": 30003}]);
+        json!({"type": "NodePort", "selector": selector, "sessionAffinity": affinity, "ports": ports})
+    };
+    let node = cluster.node_addresses(30003)?[0];
+    service(&cluster, "sticky", spec(json!({"pod": "b"}), "ClientIP")).await?;
+    expect(&cluster, "b 10.", async || from_outside(node).await).await?;
+    service(&cluster, "sticky", spec(json!({"app": "s"}), "ClientIP")).await?;
+    let chain = format!("nft list ruleset | grep -c 'chain service-{}-tcp-30003-to'", node.ip());
+    expect(&cluster, "2\n", async || on_host(&cluster, "n1", &chain).await).await?;
+    for _ in 0..20 {
+        ensure!(from_outside(node).await?.starts_with("b "), "the client has moved");
+    }
+    service(&cluster, "sticky", spec(json!({"app": "s"}), "None")).await?;
+    expect(&cluster, "a 10.", async || from_outside(node).await).await?;
+    // Had a change been refused, the table would have been replaced, and affinity lost by chance only.
+    let log = std::fs::read_to_string(cluster.dir().join("n1/log"))?;
+    ensure!(
+        !log.contains("failed to update nftables") && !log.contains("failed to delete stale"),
+        "{log}"
+    );
+    Ok(())
+}
+
+async fn a_udp_flow_moves_when_its_endpoint_goes(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let node = cluster.node_addresses(30004)?[0];
+    let socket = UdpSocket::bind((cluster.hosts().context("no hosts")?.gateway(), 0))?;
+    // Nothing listens in the pods; their kernels count the datagrams.
+    let arrived = async |pod: &str| -> Result<u64> {
+        let args =
+            ["exec", pod, "--", "busybox", "awk", "/^Udp: [0-9]/ {print $3}", "/proc/net/snmp"];
+        Ok(cluster.quorate(&args).await?.ok()?.trim().parse()?)
+    };
+    for pod in ["a", "b"] {
+        let before = arrived(pod).await?;
+        let ports = json!([{"port": 8125, "protocol": "UDP", "nodePort": 30004}]);
+        service(
+            &cluster,
+            "udp",
+            json!({"type": "NodePort", "selector": {"pod": pod}, "ports": ports}),
+        )
+        .await?;
+        // Every datagram refreshes the flow's conntrack entry, so it never just expires.
+        let reaches = async || {
+            socket.send_to(b"datagram", node)?;
+            ensure!(arrived(pod).await? > before, "nothing has arrived");
+            Ok(())
+        };
+        cluster.wait(&format!("the flow reaches {pod}"), reaches).await?;
+    }
+    Ok(())
+}
+
+async fn a_load_balancer_is_served_on_the_nodes_addresses(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let nodes = cluster.node_addresses(80)?;
+    let mut spec = json!({"type": "LoadBalancer", "selector": {"pod": "a"}});
+    let status = async |name: &str| Ok(get_service(&cluster, name).await?["status"].to_string());
+    service(&cluster, "front", spec.clone()).await?;
+    for node in &nodes {
+        expect(&cluster, &node.ip().to_string(), async || status("front").await).await?;
+        expect(&cluster, "a 10.", async || from_outside(*node).await).await?;
+    }
+
+    let class = json!({"type": "LoadBalancer", "loadBalancerClass": "example.com/other"});
+    service(&cluster, "foreign", class).await?;
+    service(&cluster, "second", json!({"type": "LoadBalancer", "selector": {"pod": "b"}})).await?;
+    expect(&cluster, "used by Service default/front", async || status("second").await).await?;
+    ensure!(!status("foreign").await?.contains("quorate.dev"), "another class was handled");
+
+    spec["loadBalancerSourceRanges"] = json!(["203.0.113.0/24"]);
+    service(&cluster, "front", spec.clone()).await?;
+    expect(&cluster, "failed", async || from_outside(nodes[0]).await).await?;
+    let client = cluster.hosts().context("no hosts")?.gateway();
+    spec["loadBalancerSourceRanges"] = json!(["203.0.113.0/24", format!("{client}/32")]);
+    service(&cluster, "front", spec).await?;
+    expect(&cluster, "a 10.", async || from_outside(nodes[0]).await).await?;
+
+    cluster.quorate(&["delete", "service", "front"]).await?.ok()?;
+    expect(&cluster, "b 10.", async || from_outside(nodes[0]).await).await?;
+
+    // A program on the node keeps its port.
+    let mut program = cluster.host("n1")?.command("busybox");
+    let _program =
+        program.args(["nc", "-ll", "-p", "80", "-e", "true"]).kill_on_drop(true).spawn()?;
+    let node = async || cluster.quorate(&["get", "node", "n1", "-o", "json"]).await?.ok();
+    expect(&cluster, "a program on the node listens there", node).await
+}
+
+async fn a_flushed_table_is_restored(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let ip = service(&cluster, "only-a", json!({"selector": {"pod": "a"}})).await?;
+    let flush =
+        "nft list tables | grep quorate_ | xargs -L 1 nft flush && ! nft list ruleset | grep vmap";
+    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await?;
+    on_host(&cluster, "n2", flush).await?;
+    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await
+}
+
+async fn connections_outlive_the_agents(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let ports = json!([{"port": 9000, "nodePort": 30005}]);
+    service(
+        &cluster,
+        "echo",
+        json!({"type": "NodePort", "selector": {"pod": "a"}, "ports": ports}),
+    )
+    .await?;
+    let node = cluster.node_addresses(30005)?[1];
+    let connect =
+        async || Ok(BufReader::new(timeout(REQUEST_TIMEOUT, TcpStream::connect(node)).await??));
+    let echo = async |stream: &mut BufReader<TcpStream>| {
+        let mut line = String::new();
+        stream.write_all(b"hello\n").await?;
+        timeout(REQUEST_TIMEOUT * 5, stream.read_line(&mut line)).await??;
+        ensure!(line == "hello\n", "{line:?}");
+        Ok(())
+    };
+    let mut stream = cluster.wait("a connection", connect).await?;
+    echo(&mut stream).await?;
+    // The master too, so that nobody evicts the pod.
+    for name in ["m1", "n1", "n2"] {
+        cluster.kill(name).await?;
+    }
+    echo(&mut stream).await.context("without agents")?;
+    echo(&mut connect().await?).await.context("a new connection without agents")?;
+    for name in ["n1", "n2", "m1"] {
+        cluster.start_again(name)?;
+    }
+    cluster.wait_ready().await?;
+    echo(&mut stream).await.context("after the agents' restart")
+}
+
+async fn a_dead_node_delays_a_connection_but_does_not_fail_it(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    servers(&cluster).await?;
+    let ports = json!([{"port": 80, "targetPort": 8080, "nodePort": 30006}]);
+    service(
+        &cluster,
+        "both",
+        json!({"type": "NodePort", "selector": {"app": "s"}, "ports": ports}),
+    )
+    .await?;
+    let node = cluster.node_addresses(30006)?[0];
+    expect(&cluster, "b 10.", async || from_outside(node).await).await?;
+    expect(&cluster, "a 10.", async || from_outside(node).await).await?;
+    cluster.host("n2")?.unplug().await?;
+    // About half of these are first sent to the dead node.
+    let requests = (0..20).map(|_| http::get(node, WHO, Duration::from_secs(60)));
+    for answer in futures::future::join_all(requests).await {
+        ensure!(answer?.starts_with("a "));
+    }
+    cluster.host("n2")?.plug().await
+}
