@@ -173,6 +173,13 @@ check "the agents have logged no failure of nftables or conntrack" \
     on 2 sh -c '! journalctl -u quorate-agent | grep -E "failed to .*(nftables|conntrack)"'
 check "no container was replaced" test "$running" = "$(containers)"
 
+on 3 systemctl stop quorate-master
+sleep 1
+check "a second after a master stops, the kubernetes Service avoids it" on 1 quorate exec "$pod" -- \
+    busybox sh -c "for i in \$(busybox seq 20); do busybox nc -w 3 10.208.0.1 443 -e busybox true || exit 1; done"
+on 3 systemctl start quorate-master
+check "the cluster is healthy again" eventually healthy
+
 on 2 systemctl kill --signal KILL quorate-master
 restarted() { [ "$(on 2 systemctl show --value --property NRestarts quorate-master)" = 1 ] && healthy; }
 check "systemd restarts a killed master" eventually restarted
