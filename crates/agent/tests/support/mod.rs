@@ -440,13 +440,14 @@ impl Drop for Cluster {
             cancel.cancel();
         }
         self.server.cancel();
-        let filter = format!("label=quorate.dev/cluster={}", self.id);
-        for id in self.containers() {
-            let _ = Command::new("docker").args(["rm", "-f", &id]).output();
-        }
-        let networks = docker(&["network", "ls", "-q", "--filter", &filter]);
-        for id in networks.lines() {
-            let _ = Command::new("docker").args(["network", "rm", id]).output();
+        // On a thread of its own, because this one may be running the test's runtime.
+        let id = self.id.clone();
+        let purge = std::thread::spawn(move || {
+            let purge = quorate_agent::purge(quorate_agent::DEFAULT_DOCKER, &id, false);
+            tokio::runtime::Runtime::new().unwrap().block_on(purge)
+        });
+        if let Ok(Err(error)) = purge.join() {
+            eprintln!("failed to clean up cluster {}: {error}", self.id);
         }
     }
 }
