@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, PodSpec};
 use quorate_objects::{Kind, kinds, storage};
 use quorate_registry::{Object, ObjectKey};
 
-/// The authority's certificate, which nodes give to every pod that may want to reach the masters.
+/// The CA certificate, which nodes give to every pod that may want to reach the masters.
 const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// A pod whose JSON has none of these fields references only the CA certificate's ConfigMap.

@@ -184,7 +184,7 @@ pub struct LeaseInfo {
     pub keys: Vec<Bytes>,
 }
 
-/// A whole state on its way into a file: see [`crate::read_snapshot_file`].
+/// A stream of the whole state, to be written to a file: see [`crate::read_snapshot_file`].
 #[derive(Debug)]
 pub struct Snapshot {
     /// The revision of the state.

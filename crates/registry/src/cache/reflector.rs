@@ -161,7 +161,7 @@ async fn load_crds(store: &SharedStore) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Updates the table of custom kinds for a CRD that was written or deleted.
+/// Updates the table of kinds for a CRD that was written or deleted.
 fn sync_crd(key: &ObjectKey, definition: Option<&Object>) {
     if *key.kind != kinds::CUSTOM_RESOURCE_DEFINITION {
         return;
