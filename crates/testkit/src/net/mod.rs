@@ -1,8 +1,12 @@
-//! Network utilities: the fault-injection proxy, port reservation and a minimal HTTP client.
+//! Network utilities: the fault-injection proxy, port reservation, a minimal HTTP client and
+//! sockets in other network namespaces.
 
 #[cfg(test)]
 pub(crate) mod closed;
 pub mod http;
 pub mod links;
+mod namespace;
 pub mod ports;
 mod sockets;
+
+pub use namespace::in_namespace;
