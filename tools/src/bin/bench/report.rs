@@ -8,6 +8,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use quorate_tools::median;
 use serde_json::{Value, json};
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
@@ -209,21 +210,5 @@ fn number(value: f64) -> String {
         v if v >= 1000.0 => format!("{v:.0}"),
         v if v >= 10.0 => format!("{v:.1}"),
         v => format!("{v:.3}"),
-    }
-}
-
-/// Of an even number, between the two in the middle.
-pub fn median(values: &mut [f64]) -> f64 {
-    values.sort_unstable_by(f64::total_cmp);
-    let Some(upper) = values.get(values.len() / 2) else { return f64::NAN };
-    upper.midpoint(values[(values.len() - 1) / 2])
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_median_of_an_even_number_favours_neither_side() {
-        let of = |values: &[f64]| super::median(&mut values.to_vec()).to_string();
-        assert_eq!([of(&[9.0, 1.0, 2.0]), of(&[9.0, 1.0, 4.0, 2.0]), of(&[])], ["2", "3", "NaN"]);
     }
 }

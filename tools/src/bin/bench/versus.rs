@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use quorate_tools::median;
 
-use crate::report::median;
 use crate::servers::{LoadStats, Servers};
 use crate::workload::Workload;
 

@@ -6,28 +6,12 @@ mod steps;
 
 use std::process::ExitCode;
 
-use tokio::signal::unix::{SignalKind, signal};
-
-/// Names the signal that ends the demo early.
-async fn interruption() -> std::io::Result<&'static str> {
-    let mut terminate = signal(SignalKind::terminate())?;
-    tokio::select! {
-        result = tokio::signal::ctrl_c() => result.map(|()| "SIGINT"),
-        _ = terminate.recv() => Ok("SIGTERM"),
-    }
-}
+use quorate_tools::until_interrupted;
 
 #[tokio::main]
 async fn main() -> ExitCode {
     // Whichever way the demo ends, dropping it stops the cluster and removes its containers.
-    let result = tokio::select! {
-        result = steps::run() => result,
-        signal = interruption() => Err(match signal {
-            Ok(name) => anyhow::anyhow!("interrupted by {name}; everything was cleaned up"),
-            Err(error) => anyhow::anyhow!("failed to listen for signals: {error}"),
-        }),
-    };
-    match result {
+    match until_interrupted(Box::pin(steps::run())).await {
         Ok(report) => {
             println!("\n{report}");
             if report.good() { ExitCode::SUCCESS } else { ExitCode::FAILURE }

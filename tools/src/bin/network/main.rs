@@ -1,0 +1,66 @@
+//! Network benchmark (`make bench-network`): the cost of a ClusterIP, the effect of thousands of
+//! Services, and the failover of a floating address, on an installed cluster of simulated hosts.
+//! Prints a Markdown table, and optionally writes JSON. Needs root.
+
+mod comparison;
+mod data_path;
+mod floating;
+mod report;
+mod scale;
+mod testbed;
+mod traffic;
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, Result};
+use clap::{Parser, value_parser};
+use quorate_tools::until_interrupted;
+
+use report::Report;
+use testbed::Testbed;
+
+/// Measures Services and floating addresses.
+#[derive(Debug, Parser)]
+struct Args {
+    /// Rounds of each comparison, and number of endpoint changes
+    #[arg(long, default_value_t = 20, value_parser = value_parser!(u16).range(1..=1000))]
+    rounds: u16,
+    /// Number of Services in the large cluster; the Service CIDR is a /16
+    #[arg(long, default_value_t = 5000, value_parser = value_parser!(u16).range(20..=60_000))]
+    services: u16,
+    /// How often the floating address's node is cut off; 0 skips this measurement
+    #[arg(long, default_value_t = 3)]
+    failovers: u8,
+    /// File for the results with all samples, as JSON
+    #[arg(long)]
+    json: Option<PathBuf>,
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    let mut report = Report::default();
+    let outcome = until_interrupted(Box::pin(measure(&args, &mut report))).await;
+    // A failure does not discard what was measured before it.
+    if !report.rows.is_empty() {
+        print!("{report}");
+        if let Some(path) = &args.json {
+            std::fs::write(path, format!("{:#}\n", report.to_json()))
+                .with_context(|| format!("failed to write {}", path.display()))?;
+        }
+    }
+    outcome
+}
+
+async fn measure(args: &Args, report: &mut Report) -> Result<()> {
+    eprintln!("starting the cluster");
+    let testbed = Box::pin(Testbed::start()).await.context("failed to start the cluster")?;
+    eprintln!("measuring throughput and new connections");
+    Box::pin(data_path::measure(&testbed, args.rounds.into(), report)).await?;
+    if args.failovers > 0 {
+        eprintln!("measuring the failover of a floating address");
+        Box::pin(floating::measure(&testbed, args.failovers, report)).await?;
+    }
+    eprintln!("measuring with {} Services", args.services);
+    Box::pin(scale::measure(&testbed, args.services.into(), args.rounds.into(), report)).await
+}
