@@ -20,10 +20,12 @@ pub fn in_namespace<T: Send>(pid: u32, f: impl FnOnce() -> io::Result<T> + Send)
     let namespace = File::open(format!("/proc/{pid}/ns/net")).map_err(failed)?;
     std::thread::scope(|scope| {
         // Thread "netns": setns affects only this thread, which exits with `f`.
-        let thread = std::thread::Builder::new().name("netns".into()).spawn_scoped(scope, || {
-            setns(&namespace, CloneFlags::CLONE_NEWNET).map_err(|errno| failed(errno.into()))?;
-            f()
-        })?;
+        let thread =
+            std::thread::Builder::new().name("netns".into()).spawn_scoped(scope, || {
+                setns(&namespace, CloneFlags::CLONE_NEWNET)
+                    .map_err(|errno| failed(errno.into()))?;
+                f()
+            })?;
         thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
