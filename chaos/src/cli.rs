@@ -210,6 +210,12 @@ impl Run {
         let seed = self.seed.unwrap_or_else(rand::random);
         eprintln!("seed {seed}");
         let plan = self.plan(seed)?;
+        if plan.service_flows && self.nodes < 2 {
+            bail!(
+                "Service flows need two nodes started by the harness; set --nodes to 2 or more, \
+                 without --cluster"
+            );
+        }
         let needs = plan.needs();
         let default = || format!("quorate-chaos-{}", plan.seed).into();
         let out = self.out.clone().unwrap_or_else(default);

@@ -117,6 +117,13 @@ async fn daemons_that_die_and_hang_keep_every_promise() -> Result<()> {
     keeps(&["--scenario", "docker", "--nodes", "2", "--seed", "1"], 8, &promises).await.map(drop)
 }
 
+/// TCP, UDP and DNS traffic from a pod continues while agents and masters are restarted and killed.
+#[tokio::test]
+async fn service_flows_survive_agent_and_master_restarts() -> Result<()> {
+    let args = ["--scenario", "network", "--nodes", "2", "--clients", "3", "--seed", "1"];
+    keeps(&args, 11, &["service flows survive restarts"]).await.map(drop)
+}
+
 /// A leader that no node reaches, though the other masters hear them: it judges nobody, and gives
 /// way to one that hears them.
 #[tokio::test]

@@ -178,6 +178,7 @@ const INVARIANTS: &[Invariant] = &[
     pods::cron::INVARIANT,
     pods::restarts::INVARIANT,
     pods::traffic::INVARIANT,
+    pods::flows::INVARIANT,
     pods::orphans::INVARIANT,
     cluster::exits::INVARIANT,
     cluster::panics::INVARIANT,

@@ -74,6 +74,19 @@ impl Step {
     }
 }
 
+/// Whether pods keep running and stay connected to each other during a fault.
+fn spares_flows(fault: &Fault) -> bool {
+    fault.spares_nodes()
+        || matches!(
+            fault,
+            Fault::Kill(_)
+                | Fault::Terminate(_)
+                | Fault::Pause(_)
+                | Fault::KillAgent
+                | Fault::PauseDocker(_)
+        )
+}
+
 fn default_hold() -> u64 {
     1_500
 }
@@ -89,6 +102,9 @@ pub struct Plan {
     /// Feeds every choice that the plan leaves open, and the clients' RNG.
     #[serde(default)]
     pub seed: u64,
+    /// Whether a pod holds TCP connections, UDP flows and DNS lookups to Services throughout.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub service_flows: bool,
     /// One after the other.
     pub steps: Vec<Step>,
 }
@@ -114,6 +130,13 @@ impl Plan {
         let plan: Self = serde_json::from_value(value)?;
         ensure!(!plan.steps.is_empty(), "steps: at least one step is required");
         plan.steps.iter().try_for_each(Step::check)?;
+        for fault in plan.steps.iter().flat_map(|step| &step.faults) {
+            ensure!(
+                !plan.service_flows || spares_flows(fault),
+                "service-flows: \"{fault}\" may stop or disconnect the pods that hold the flows; \
+                 remove the fault or service-flows"
+            );
+        }
         Ok(plan)
     }
 
@@ -121,7 +144,8 @@ impl Plan {
     #[must_use]
     pub fn random(seed: u64, steps: usize, capabilities: &Capabilities) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
-        Self { seed, steps: (0..steps).map(|_| random::step(&mut random, capabilities)).collect() }
+        let steps = (0..steps).map(|_| random::step(&mut random, capabilities)).collect();
+        Self { seed, service_flows: false, steps }
     }
 
     /// A schedule by name.
@@ -161,11 +185,12 @@ impl Plan {
         self.needs().difference(capabilities).map(|need| need.remedy()).collect()
     }
 
-    /// Everything that its faults need.
+    /// Everything that its faults need. Service flows need simulated hosts, as Docker faults do.
     #[must_use]
     pub fn needs(&self) -> Capabilities {
         let faults = self.steps.iter().flat_map(|step| &step.faults);
-        faults.flat_map(|fault| fault.needs()).copied().collect()
+        let hosts = self.service_flows.then_some(Capability::Docker);
+        faults.flat_map(|fault| fault.needs()).copied().chain(hosts).collect()
     }
 }
 

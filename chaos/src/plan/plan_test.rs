@@ -49,6 +49,20 @@ fn names_of_processes_are_allowed_and_mistakes_are_named() {
 }
 
 #[test]
+fn service_flows_are_opt_in_and_exclude_faults_that_stop_pods() {
+    let plan = Plan::scenario("network", 1).expect("a scenario");
+    assert!(plan.service_flows && plan.needs().contains(&Capability::Docker));
+    let json = |plan: &Plan| serde_json::to_string(plan).expect("JSON");
+    assert_eq!(Plan::parse(&json(&plan)).expect("a plan"), plan);
+    assert!(!json(&Plan::scenario("kills", 1).expect("a scenario")).contains("service-flows"));
+    for fault in ["kill-node", "cut-node", "drain", "delete-pod", "{kill-docker: n1}"] {
+        let text = format!("service-flows: true\nsteps: [{{faults: [{fault}]}}]");
+        let error = Plan::parse(&text).expect_err(fault).to_string();
+        assert!(error.starts_with("service-flows:"), "{error}");
+    }
+}
+
+#[test]
 fn a_plan_keeps_to_what_is_possible() {
     let within =
         |plan: Plan, capabilities: Capabilities| plan.within(&capabilities).expect("possible");

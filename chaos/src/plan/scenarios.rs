@@ -1,6 +1,6 @@
 //! Named scenarios: the built-in fault plans.
 
-/// Name, what it is good for, and its steps.
+/// Name, description, and the YAML of the plan that follows `steps:`.
 pub const SCENARIOS: &[(&str, &str, &str)] = &[
     (
         "kills",
@@ -81,6 +81,22 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
         "- {faults: [kill-agent], hold-ms: 2000}\n- {faults: [kill-node], hold-ms: 6000}\n\
          - {faults: [cut-node], hold-ms: 5000}\n- {faults: [drain], hold-ms: 1000}\n\
          - {faults: [delete-pod], hold-ms: 500}\n",
+    ),
+    (
+        // The rolling restart comes first, so that with --from-binary it is the upgrade. Killed
+        // agents stay down for longer than the node grace period.
+        "network",
+        "TCP connections, UDP flows and DNS lookups from a pod to Services, while masters and \
+         agents are restarted and killed",
+        "- {faults: [{terminate: m1}], hold-ms: 300, rest-ms: 1200}\n\
+         - {faults: [{terminate: m2}], hold-ms: 300, rest-ms: 1200}\n\
+         - {faults: [{terminate: m3}], hold-ms: 300, rest-ms: 1200}\n\
+         - {faults: [{terminate: n1}], hold-ms: 300, rest-ms: 1500}\n\
+         - {faults: [{terminate: n2}], hold-ms: 300, rest-ms: 1500}\n\
+         - {faults: [{kill: n1}], hold-ms: 2500, rest-ms: 1200}\n\
+         - {faults: [{kill: leader}, {kill: n2}], hold-ms: 3000, rest-ms: 1200}\n\
+         - {faults: [{kill: all}, {kill: n1}, {kill: n2}], hold-ms: 1500, rest-ms: 2000}\n\
+         service-flows: true\n",
     ),
     (
         "docker",

@@ -3,6 +3,7 @@
 
 mod converge;
 mod cron;
+mod flows;
 pub mod logs;
 pub mod observer;
 mod pods;

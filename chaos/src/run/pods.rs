@@ -184,8 +184,9 @@ pub(super) async fn settled(target: &Target) -> Result<()> {
     }
     let wanted = usize::try_from(deployed.chain(named).sum::<i32>()).unwrap_or(0);
     let all: Vec<Pod> = client.list_as(&ListOptions::default()).await?;
-    let is_of_job = |p: &&Pod| p.metadata.labels.iter().flatten().any(|(key, _)| key == "chaos");
-    let pods: Vec<&Pod> = all.iter().filter(|p| !is_of_job(p)).collect();
+    // The pods of Jobs and of the Service flows have this label, and are not replicas.
+    let is_extra = |p: &&Pod| p.metadata.labels.iter().flatten().any(|(key, _)| key == "chaos");
+    let pods: Vec<&Pod> = all.iter().filter(|p| !is_extra(p)).collect();
     let ready = pods.iter().filter(|p| !pod::is_deleting(p) && pod::is_ready(p)).count();
     ensure!(
         ready == wanted && pods.len() == wanted,

@@ -12,14 +12,16 @@ use tokio_util::sync::CancellationToken;
 use super::cron::Cron;
 use super::observer::Observer;
 use super::stalls::StallDetector;
-use super::{Run, pods};
+use super::{Run, flows, pods};
 use crate::evidence::{
-    Container, CronRuns, DiskSwap, Evidence, QuietStep, SteadyWindow, StepExits, TrafficWindow,
+    Container, CronRuns, DiskSwap, Evidence, FlowStep, QuietStep, SteadyWindow, StepExits,
+    TrafficWindow,
 };
 use crate::faults::{self, Heal, InjectedFault, operators};
 use crate::invariants::STALL_MS;
-use crate::plan::{Capability, Fault, Step};
+use crate::plan::{Capability, Fault, Selector, Step};
 use crate::target::Target;
+use crate::workload::flows::Flows;
 use crate::workload::{self, History, RunningClients};
 
 /// Work without faults before the first one.
@@ -37,6 +39,8 @@ pub(super) struct Window<'a> {
     cron: Option<Cron>,
     /// Requests to a service.
     load: Option<Load>,
+    /// Traffic from a pod to Services, if the plan asks for it.
+    flows: Option<Flows>,
     stalls: StallDetector,
     /// How late a sleeper was woken in the last step.
     late_ms: u64,
@@ -64,6 +68,7 @@ impl<'a> Window<'a> {
             room: 0,
             cron: None,
             load: None,
+            flows: None,
             stalls: StallDetector::watch(),
             late_ms: 0,
             calm: true,
@@ -83,6 +88,10 @@ impl<'a> Window<'a> {
         let pods = self.target.is_ours() && !self.target.nodes.is_empty();
         if pods {
             self.room = pods::deploy(&self.target).await?;
+        }
+        if self.run.config.plan.service_flows {
+            let started = Box::pin(flows::start(&self.target, self.run.clock)).await;
+            self.flows = Some(started.context("failed to start the Service flows")?);
         }
         self.cron = Cron::start(&self.target, self.number, self.run.clock.now()).await?;
         self.load = pods::traffic(&self.target)?;
@@ -116,6 +125,9 @@ impl<'a> Window<'a> {
         observer.stop(&mut self.evidence).await;
         if let Some(load) = self.load.take() {
             load.stop().await;
+        }
+        if let Some(flows) = self.flows.take() {
+            self.evidence.flows.failures = flows.stop().await;
         }
         self.history.move_into(&mut self.evidence);
         self.evidence.checks = std::mem::take(&mut self.target.fault_state().checks);
@@ -176,6 +188,7 @@ impl<'a> Window<'a> {
         let first = self.injected.len();
         let mut before = StepBaseline { containers, asked, term: observer.leadership().0 };
         let heals = self.inject(step).await;
+        self.flows.iter().for_each(Flows::reset_counts);
         let spares = step.faults.iter().zip(&self.injected[first..]).all(|(fault, injected)| {
             fault.spares_containers() || daemons_keep_containers(&self.target, fault, injected)
         });
@@ -187,11 +200,17 @@ impl<'a> Window<'a> {
         self.run.steps_begun = number + 1;
         self.run.progress.step(number + 1, &names, totals, observer.leadership());
         let job = format!("job-{number}");
-        pods::churn(&self.target, &mut self.run.random, self.room, &job).await;
+        // Without masters, the churn's requests would prolong the step by their timeouts.
+        if self.flows.is_none() || !step.faults.contains(&Fault::Kill(Selector::All)) {
+            pods::churn(&self.target, &mut self.run.random, self.room, &job).await;
+        }
         if let Some(cron) = &self.cron {
             cron.touch(&self.target, number).await;
         }
         pause(step.hold_ms, interrupted).await;
+        let active = self.injected[first..].iter().find(|fault| fault.skipped.is_none());
+        let flow_step =
+            self.flows.as_ref().zip(active).map(|(flows, fault)| flows.step(&names, fault.from));
         self.heal(step, first, heals).await.with_context(|| format!("failed to heal: {names}"))?;
         pause(step.rest_ms, interrupted).await;
         // As a supervisor does: a master that ended later because of its disk runs again.
@@ -203,7 +222,7 @@ impl<'a> Window<'a> {
         if std::mem::replace(&mut self.spared_disks, spares_disks) && spares_disks {
             self.evidence.ends.push(StepExits { faults: names.clone(), ended });
         }
-        self.note(step, names, before, observer).await;
+        self.note(step, names, before, flow_step, observer).await;
         Ok(())
     }
 
@@ -239,6 +258,7 @@ impl<'a> Window<'a> {
         step: &Step,
         faults: String,
         before: StepBaseline,
+        flow_step: Option<FlowStep>,
         observer: &Observer,
     ) {
         let (term, _) = observer.leadership();
@@ -253,6 +273,7 @@ impl<'a> Window<'a> {
             let text = format!("the machine stalled for {late_ms} ms around: {faults}");
             self.run.progress.line(&text);
         }
+        self.evidence.flows.steps.extend(flow_step.map(|step| FlowStep { late_ms, ..step }));
         // An election that an earlier fault has caused may come late.
         if std::mem::replace(&mut self.quiet, step.is_quiet()) && step.is_quiet() {
             let (faults, before) = (faults.clone(), before.term);

@@ -1,6 +1,7 @@
 //! Client workloads: the concurrent clients and watchers that run during faults, and the shared
 //! history in which they record every request and response.
 
+pub(crate) mod flows;
 mod lists;
 mod locks;
 mod mvcc;

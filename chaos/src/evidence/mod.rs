@@ -1,6 +1,8 @@
 //! Recorded history of a run: everything that clients and observers saw. It is the only input of
 //! the invariant checkers, and is saved as `evidence.json` so that it can be checked again.
 
+mod flows;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +12,7 @@ use crate::linearizability::{
     ListInput, ListOutput, RegisterInput, RegisterOutput, SetInput, SetOutput, TransactionInput,
     TransactionOutput,
 };
+pub use flows::{FlowFailure, FlowHistory, FlowStep};
 
 /// Evidence of one run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -53,6 +56,9 @@ pub struct Evidence {
     /// Service traffic during faults that masters alone suffered.
     #[serde(default)]
     pub traffic: Vec<TrafficWindow>,
+    /// TCP, UDP and DNS traffic from a pod, in plans with `service-flows`.
+    #[serde(default)]
+    pub flows: FlowHistory,
     /// Processes that did not run after a step that gave them no reason to end.
     #[serde(default)]
     pub ends: Vec<StepExits>,
