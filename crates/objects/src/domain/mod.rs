@@ -3,6 +3,7 @@
 
 pub mod affinity;
 pub mod bootstrap_token;
+pub mod ingress;
 pub mod job;
 pub mod node;
 pub mod pod;

@@ -7,6 +7,7 @@ use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::pod_spec;
+use crate::validation::unsupported::validate_host_ports;
 use crate::values::schedule::Schedule;
 use crate::values::time;
 
@@ -99,6 +100,13 @@ impl Typed for CronJob {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        validate_host_ports(
+            self,
+            old,
+            "spec.jobTemplate.spec.template.spec",
+            |o| o.spec.job_template.spec.as_ref()?.template.spec.as_ref(),
+            errors,
+        );
         let count = |object: &Self| object.spec.job_template.spec.as_ref().map(crate::domain::job::concurrent_pods);
         crate::validation::replicas::validate("spec.jobTemplate.spec.parallelism", count(self), old.and_then(count), errors);
     }

@@ -8,6 +8,7 @@ use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::pod_spec;
+use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// DaemonSet.
@@ -67,6 +68,11 @@ impl Typed for DaemonSet {
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         errors.immutable("spec.selector", &self.spec.selector, &old.spec.selector);
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let path = "spec.template.spec";
+        validate_host_ports(self, old, path, |o| o.spec.template.spec.as_ref(), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

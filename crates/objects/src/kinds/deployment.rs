@@ -8,6 +8,7 @@ use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
 use crate::validation::pod_spec;
+use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// Deployment.
@@ -79,6 +80,8 @@ impl Typed for Deployment {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let path = "spec.template.spec";
+        validate_host_ports(self, old, path, |o| o.spec.template.spec.as_ref(), errors);
         let count = |object: &Self| object.spec.replicas;
         crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
     }

@@ -1,14 +1,15 @@
-//! Ingress kind: validation and table columns. Objects are stored for third-party ingress
-//! controllers; none is built in.
+//! Ingress kind: validation and table columns. An ingress controller serves the objects; none is
+//! built in.
 
 use std::net::IpAddr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
 
+use crate::domain::ingress::CLASS_ANNOTATION;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec};
+use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
 
 /// Ingress.
@@ -35,11 +36,6 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for Ingress {
-    const NO_EFFECT_WARNING: Option<&'static str> = Some(
-        "ingresses are stored, but no ingress controller is built in: nothing is routed, unless you \
-         run one",
-    );
-
     fn kind() -> &'static Kind {
         &KIND
     }
@@ -62,7 +58,7 @@ impl Typed for Ingress {
         for (index, tls) in spec.tls.iter().flatten().enumerate() {
             for (host_index, host) in tls.hosts.iter().flatten().enumerate() {
                 let path = format!("spec.tls[{index}].hosts[{host_index}]");
-                validate_host(host, &path, errors);
+                validate_dns_name(host, &path, errors);
             }
         }
         for (index, rule) in rules.iter().enumerate() {
@@ -77,6 +73,19 @@ impl Typed for Ingress {
             for (path_index, one) in http.paths.iter().enumerate() {
                 validate_path(one, &format!("{path}[{path_index}]"), errors);
             }
+        }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
+        // As in Kubernetes, an update may let them differ, to migrate between controllers.
+        let class = self.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_ref());
+        let annotated = self.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
+        if let (None, Some(class), Some(annotated)) = (old, class, annotated)
+            && class != annotated
+        {
+            let text = "must match `ingressClassName` when both are specified";
+            errors.invalid(format!("annotations.{CLASS_ANNOTATION}"), annotated, text);
         }
     }
 
@@ -100,6 +109,62 @@ impl Typed for Ingress {
     }
 }
 
+/// The rules that a stored Ingress may violate.
+fn validate_ratcheted(ingress: &Ingress, errors: &mut Errors) {
+    let Some(spec) = &ingress.spec else { return };
+    for (index, tls) in spec.tls.iter().flatten().enumerate() {
+        if let Some(name) = tls.secret_name.as_deref().filter(|name| !name.is_empty())
+            && let Err(message) = names::dns1123_subdomain(name)
+        {
+            errors.invalid(format!("spec.tls[{index}].secretName"), name, message);
+        }
+    }
+    if let Some(backend) = &spec.default_backend {
+        validate_resource(backend, "spec.defaultBackend", errors);
+    }
+    for (index, rule) in spec.rules.iter().flatten().enumerate() {
+        for (path_index, one) in rule.http.iter().flat_map(|http| &http.paths).enumerate() {
+            let path = format!("spec.rules[{index}].http.paths[{path_index}]");
+            let text = one.path.as_deref().unwrap_or_default();
+            for suffix in ["/..", "/."] {
+                if one.path_type != "ImplementationSpecific" && text.ends_with(suffix) {
+                    errors.invalid(format!("{path}.path"), text, format!("cannot end with '{suffix}'"));
+                }
+            }
+            validate_resource(&one.backend, &format!("{path}.backend"), errors);
+        }
+    }
+}
+
+fn validate_resource(backend: &IngressBackend, path: &str, errors: &mut Errors) {
+    if let Some(resource) = &backend.resource {
+        let (group, path) = (resource.api_group.as_deref(), format!("{path}.resource"));
+        validate_reference(group, &resource.kind, &resource.name, &path, errors);
+    }
+}
+
+/// Checks a reference to an object of any kind.
+pub(super) fn validate_reference(
+    api_group: Option<&str>,
+    kind: &str,
+    name: &str,
+    path: &str,
+    errors: &mut Errors,
+) {
+    if let Some(group) = api_group
+        && let Err(message) = names::dns1123_subdomain(group)
+    {
+        errors.invalid(format!("{path}.apiGroup"), group, message);
+    }
+    for (field, value) in [("kind", kind), ("name", name)] {
+        if value.is_empty() {
+            errors.required(format!("{path}.{field}"), "");
+        } else if let Err(message) = names::path_segment(value) {
+            errors.invalid(format!("{path}.{field}"), value, message);
+        }
+    }
+}
+
 /// As kubectl: at most three, and how many more.
 fn shown_hosts(hosts: Vec<String>) -> String {
     match hosts.len() {
@@ -114,6 +179,10 @@ fn validate_host(host: &str, path: &str, errors: &mut Errors) {
         errors.invalid(path, host, "must be a DNS name, not an IP address");
         return;
     }
+    validate_dns_name(host, path, errors);
+}
+
+fn validate_dns_name(host: &str, path: &str, errors: &mut Errors) {
     if let Err(message) = names::dns1123_subdomain(host.strip_prefix("*.").unwrap_or(host)) {
         errors.invalid(path, host, message);
     }

@@ -3,9 +3,10 @@
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::IngressClass;
 
-use crate::error::Errors;
+use super::ingress::validate_reference;
+use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec};
+use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
 
 /// IngressClass.
@@ -53,19 +54,10 @@ impl Typed for IngressClass {
                 _ => errors.invalid("spec.controller", controller, rule),
             }
         }
-        let Some(parameters) = spec.parameters else { return };
-        let path = "spec.parameters";
-        for (field, value) in [("kind", &parameters.kind), ("name", &parameters.name)] {
-            if value.is_empty() {
-                errors.required(format!("{path}.{field}"), "");
-            }
-        }
-        let scope = parameters.scope.as_deref();
-        errors.one_of(format!("{path}.scope"), scope, &["Cluster", "Namespace"]);
-        if scope == Some("Namespace") && parameters.namespace.is_none() {
-            let text = "`parameters.scope` is set to 'Namespace'";
-            errors.required(format!("{path}.namespace"), text);
-        }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
@@ -88,5 +80,33 @@ impl Typed for IngressClass {
             shown,
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
+    }
+}
+
+/// The rules that a stored IngressClass may violate.
+fn validate_ratcheted(class: &IngressClass, errors: &mut Errors) {
+    let spec = class.spec.clone().unwrap_or_default();
+    if spec.controller.unwrap_or_default().is_empty() {
+        errors.required("spec.controller", "");
+    }
+    let Some(parameters) = spec.parameters else { return };
+    let group = parameters.api_group.as_deref();
+    validate_reference(group, &parameters.kind, &parameters.name, "spec.parameters", errors);
+    let scope = parameters.scope.as_deref();
+    errors.one_of("spec.parameters.scope", scope, &["Cluster", "Namespace"]);
+    let path = "spec.parameters.namespace";
+    match (scope, parameters.namespace.as_deref()) {
+        (Some("Namespace"), None) => {
+            errors.required(path, "`parameters.scope` is set to 'Namespace'");
+        }
+        (Some("Namespace"), Some(namespace)) => {
+            if let Err(message) = names::dns1123_label(namespace) {
+                errors.invalid(path, namespace, message);
+            }
+        }
+        (Some("Cluster"), Some(_)) => {
+            errors.push(FieldError::forbidden(path, "`parameters.scope` is set to 'Cluster'"));
+        }
+        _ => {}
     }
 }

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::KIND;
-use crate::kinds_test::{ready, with, wrong};
+use crate::kinds_test::{ready, with, wrong, wrong_update};
 
 fn ingress() -> Value {
     json!({
@@ -57,6 +57,34 @@ fn rules() {
         ),
     ] {
         assert_eq!(wrong(value), [want]);
+    }
+}
+
+#[test]
+fn ratcheted_rules_spare_stored_objects() {
+    let class = |spec: Value| {
+        json!({
+            "apiVersion": "networking.k8s.io/v1", "kind": "IngressClass",
+            "metadata": {"name": "main"}, "spec": spec,
+        })
+    };
+    let parameters = json!({"kind": "Settings", "name": "a", "namespace": "default"});
+    let resource = json!({"resource": {"kind": "Bucket", "name": "a/b"}});
+    let annotation = json!({"kubernetes.io/ingress.class": "other"});
+    for (value, part) in [
+        (with(ingress(), &format!("{PATH}/path"), json!("/a/..")), "cannot end with '/..'"),
+        (with(ingress(), "/spec/tls", json!([{"secretName": "A"}])), "spec.tls[0].secretName"),
+        (with(ingress(), "/spec/defaultBackend", resource), "spec.defaultBackend.resource.name"),
+        (with(ingress(), "/metadata/annotations", annotation), "must match `ingressClassName`"),
+        (class(json!({})), "spec.controller: Required value"),
+        (
+            class(json!({"controller": "example.com/a", "parameters": parameters})),
+            "spec.parameters.namespace: Forbidden",
+        ),
+    ] {
+        let errors = wrong(value.clone());
+        assert!(errors.len() == 1 && errors[0].contains(part), "{errors:?}");
+        assert_eq!(wrong_update(value.clone(), value), Vec::<String>::new());
     }
 }
 

@@ -11,6 +11,7 @@ use crate::domain::job;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::pod_spec;
+use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// Indexes are written down one by one in the status, so there is a limit (Kubernetes').
@@ -121,6 +122,8 @@ impl Typed for Job {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let path = "spec.template.spec";
+        validate_host_ports(self, old, path, |o| o.spec.as_ref()?.template.spec.as_ref(), errors);
         let count = |object: &Self| object.spec.as_ref().map(job::concurrent_pods);
         crate::validation::replicas::validate("spec.parallelism", count(self), old.and_then(count), errors);
     }

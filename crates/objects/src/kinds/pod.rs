@@ -12,6 +12,7 @@ use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::semantic;
 use crate::validation::pod_spec;
+use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// Pod.
@@ -109,6 +110,10 @@ impl Typed for Pod {
                  and `spec.affinity.nodeAffinity` (only additional constraints)",
             ));
         }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        validate_host_ports(self, old, "spec", |o| o.spec.as_ref(), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

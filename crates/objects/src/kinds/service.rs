@@ -1,7 +1,7 @@
 //! Service kind: defaults, validation and table columns.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::IpAddr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Service, ServicePort};
@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec};
+use crate::validation::{names, pod_spec, unsupported};
 use crate::values::time;
 
 /// Service.
@@ -58,7 +58,9 @@ impl Typed for Service {
             return;
         }
         pod_spec::default_text(&mut spec.internal_traffic_policy, "Cluster");
-        spec.ip_families.get_or_insert_with(|| vec!["IPv4".into()]);
+        if spec.ip_families.as_ref().is_none_or(Vec::is_empty) {
+            spec.ip_families = Some(vec!["IPv4".into()]);
+        }
         pod_spec::default_text(&mut spec.ip_family_policy, "SingleStack");
         if matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer")) {
             pod_spec::default_text(&mut spec.external_traffic_policy, "Cluster");
@@ -91,7 +93,7 @@ impl Typed for Service {
             errors.push(FieldError::forbidden("spec.clusterIPs", text));
         }
         if let Some(address) = spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty() && *ip != "None")
-            && address.parse::<Ipv4Addr>().is_err()
+            && address.parse::<IpAddr>().is_err()
         {
             errors.invalid("spec.clusterIPs[0]", address, "must be a valid IP address, (e.g. 10.9.8.7)");
         }
@@ -104,6 +106,10 @@ impl Typed for Service {
             errors.required("spec.ports", "");
         }
         validate_ports(ports, spec.type_.as_deref().unwrap_or_default(), errors);
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        unsupported::validate_service(self, old, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {

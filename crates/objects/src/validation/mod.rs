@@ -3,5 +3,7 @@
 pub(crate) mod meta;
 pub mod names;
 pub(crate) mod pod_spec;
+pub(crate) mod ratchet;
 pub mod rbac;
 pub(crate) mod replicas;
+pub(crate) mod unsupported;

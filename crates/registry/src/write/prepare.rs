@@ -95,8 +95,9 @@ pub(crate) fn prepare_update(
     }
     match subresource {
         Subresource::Main => kind.validate_update(&new, &old)?,
-        // To the rules of updates the whole change would be forbidden.
-        Subresource::EphemeralContainers => kind.validate(&new)?,
+        // To the rules of updates the whole change would be forbidden, and those of creation may
+        // reject what the stored pod already has.
+        Subresource::EphemeralContainers => kind.validate_update(&new, &new)?,
         // Typed ones were checked when they were decoded, custom ones only their schema can check.
         Subresource::Status if kind.is_custom() => kind.validate(&new)?,
         Subresource::Status | Subresource::Finalize | Subresource::Bind => {}

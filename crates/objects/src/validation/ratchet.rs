@@ -1,0 +1,25 @@
+//! Validation ratcheting: applies a rule without locking objects that were stored before it existed.
+
+use std::collections::HashSet;
+
+use crate::error::{Errors, FieldError};
+
+/// Reports the errors that `check` finds in `new` but not in `old`. List indices are ignored, so
+/// that an item may move; an error must therefore identify its item by its value or message.
+pub(crate) fn validate<T>(
+    new: &T,
+    old: Option<&T>,
+    check: impl Fn(&T, &mut Errors),
+    errors: &mut Errors,
+) {
+    let found = |object: &T| {
+        let mut found = Errors::default();
+        check(object, &mut found);
+        found.0
+    };
+    let key = |error: &FieldError| {
+        (error.path.replace(|c: char| c.is_ascii_digit(), ""), error.description())
+    };
+    let known: HashSet<_> = old.map(found).unwrap_or_default().iter().map(key).collect();
+    errors.0.extend(found(new).into_iter().filter(|error| !known.contains(&key(error))));
+}
