@@ -16,6 +16,7 @@ mod patch;
 mod placement;
 mod registry;
 mod txn;
+mod warnings;
 mod write;
 
 pub use admission::{DEFAULT_SERVICE_ACCOUNT, quota};
@@ -32,6 +33,7 @@ pub use patch::apply::{Applied, ApplyOptions, check_manager};
 pub use patch::apply_patch;
 pub use placement::{NewPod, Placement};
 pub use registry::{List, Registry};
+pub use warnings::Warnings;
 pub use write::delete::Deleted;
 
 pub use quorate_store::Consistency;

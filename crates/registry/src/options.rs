@@ -12,6 +12,7 @@ use quorate_store::Term;
 use serde_json::Value;
 
 use crate::error::RegistryError;
+use crate::warnings::Warnings;
 
 /// Settings of a [`crate::Registry`].
 #[derive(Clone, Debug)]
@@ -57,6 +58,8 @@ pub struct WriteOptions {
     pub field_manager: Option<String>,
     /// Asked before the object is written; `None`: nobody is asked.
     pub admission: Option<Admission>,
+    /// Receives the warnings for the client.
+    pub warnings: Warnings,
 }
 
 type Check = dyn Fn(&Value) -> Result<(), RegistryError> + Send + Sync;

@@ -9,10 +9,12 @@ use quorate_objects::{Kind, kinds};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_server::Objects;
 use quorate_registry::{
-    Admission, DeleteOptions, EventKind, ListOptions, ObjectEvent, ObjectWatcher, PatchKind,
-    Propagation, Registry, Subresource, WatchOptions, WriteOptions,
+    Admission, DeleteOptions, EventKind, ListOptions, Object, ObjectEvent, ObjectWatcher,
+    PatchKind, Propagation, Registry, RegistryError, Subresource, Warnings, WatchOptions,
+    WriteOptions,
 };
 use tokio_util::sync::CancellationToken;
+use tonic::metadata::AsciiMetadataValue;
 use tonic::{Code, Request, Response, Status};
 
 use super::{caller, require};
@@ -99,10 +101,10 @@ impl Objects for ObjectsService {
                 admission: self.admission(caller.as_ref(), kind).await?,
                 ..write_options(r.dry_run, r.field_validation(), 0)
             };
-            self.registry.create(value, &options).await.map_err(registry_status)
+            written(self.registry.create(value, &options).await, &options.warnings)
         };
         let write = limited(self.cost_of_object(&r.json), write);
-        Ok(Response::new(object(&*within(&metadata, Effect::Write, write).await?)))
+        within(&metadata, Effect::Write, write).await
     }
 
     async fn update(
@@ -124,10 +126,10 @@ impl Objects for ObjectsService {
             } else {
                 self.registry.update(value, &options).await
             };
-            updated.map_err(registry_status)
+            written(updated, &options.warnings)
         };
         let write = limited(self.cost_of_object(&r.json), write);
-        Ok(Response::new(object(&*within(&metadata, Effect::Write, write).await?)))
+        within(&metadata, Effect::Write, write).await
     }
 
     async fn patch(
@@ -148,11 +150,11 @@ impl Objects for ObjectsService {
                 ..write_options(r.dry_run, v1::FieldValidation::Strict, r.revision)
             };
             let write = registry.patch(kind, &r.namespace, &r.name, how, &r.patch, part, &options);
-            write.await.map_err(registry_status)
+            written(write.await, &options.warnings)
         };
         let cost = Cost::of_write(registry, kind, &r.namespace, &r.name, r.patch.len());
         let write = limited(cost, write);
-        Ok(Response::new(object(&*within(&metadata, Effect::Write, write).await?)))
+        within(&metadata, Effect::Write, write).await
     }
 
     async fn delete(
@@ -278,8 +280,24 @@ fn write_options(dry_run: bool, validation: v1::FieldValidation, revision: u64) 
         dry_run,
         field_validation: field_validation(validation),
         revision: some_revision(revision),
+        warnings: Warnings::collecting(),
         ..WriteOptions::default()
     }
+}
+
+/// The response to a write, with one `warning` metadata entry for each warning.
+fn written(
+    result: Result<Arc<Object>, RegistryError>,
+    warnings: &Warnings,
+) -> Result<Response<v1::Object>, Status> {
+    let stored = result.map_err(registry_status)?;
+    let mut response = Response::new(object(&stored));
+    for warning in warnings.take() {
+        if let Ok(value) = warning.parse::<AsciiMetadataValue>() {
+            response.metadata_mut().append("warning", value);
+        }
+    }
+    Ok(response)
 }
 
 fn subresource(name: &str) -> Result<Subresource, Status> {

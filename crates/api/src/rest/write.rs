@@ -8,7 +8,8 @@ use axum::response::Response;
 use bytes::Bytes;
 use quorate_objects::{FieldErrorKind, FieldValidation, decode_with, manifest};
 use quorate_registry::{
-    ApplyOptions, Object, PatchKind, Subresource, WriteOptions, apply_patch, check_manager,
+    ApplyOptions, Object, PatchKind, Subresource, Warnings, WriteOptions, apply_patch,
+    check_manager,
 };
 use serde_json::Value;
 
@@ -22,8 +23,6 @@ use super::versions::Version;
 const APPLY: &str = "application/apply-patch+yaml";
 /// Attempts of one patch against concurrent writers.
 const MAX_PATCH_ATTEMPTS: usize = 32;
-/// Warnings that fit into an answer's headers.
-const MAX_WARNINGS: usize = 32;
 
 impl Call {
     pub(super) async fn create(&self, body: &[u8]) -> Result<Response> {
@@ -32,20 +31,20 @@ impl Call {
         }
         let mut value = self.object(body)?;
         self.set_namespace(&mut value)?;
-        let warnings = self.warnings(&value)?;
+        let unknown = self.unknown_fields(&value)?;
         let options = self.write_options("CreateOptions.meta.k8s.io").await?;
         let created = self.rest.registry.create(value, &options).await?;
-        self.written(StatusCode::CREATED, &created, &warnings)
+        self.written(StatusCode::CREATED, &created, &options.warnings, &unknown)
     }
 
     pub(super) async fn update(&self, body: &[u8], part: Subresource) -> Result<Response> {
         let mut value = self.object(body)?;
         self.set_namespace(&mut value)?;
         self.check_name(&mut value)?;
-        let warnings = self.warnings(&value)?;
+        let unknown = self.unknown_fields(&value)?;
         let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
         let updated = self.rest.registry.replace(value, part, &options).await?;
-        self.written(StatusCode::OK, &updated, &warnings)
+        self.written(StatusCode::OK, &updated, &options.warnings, &unknown)
     }
 
     pub(super) async fn patch(&self, body: &Bytes, part: Subresource) -> Result<Response> {
@@ -56,11 +55,11 @@ impl Call {
         let options = self.write_options("PatchOptions.meta.k8s.io").await?;
         if let Some(version) = &self.version {
             let patched = self.patch_version(version, body, how, part, &options).await?;
-            return self.written(StatusCode::OK, &patched, &[]);
+            return self.written(StatusCode::OK, &patched, &options.warnings, &[]);
         }
         let (namespace, name) = (&self.request.namespace, &self.request.name);
         let patch = self.rest.registry.patch(self.kind, namespace, name, how, body, part, &options);
-        self.written(StatusCode::OK, &*patch.await?, &[])
+        self.written(StatusCode::OK, &*patch.await?, &options.warnings, &[])
     }
 
     /// A patch of what the client sees: an object in another version than the stored one. Again on
@@ -104,7 +103,7 @@ impl Call {
             return Err(StatusError::bad_request("the applied configuration is not an object"));
         }
         let applied = self.stored(applied)?;
-        let warnings = self.warnings(&applied)?;
+        let unknown = self.unknown_fields(&applied)?;
         let options = ApplyOptions {
             manager: self.query.get("fieldManager").unwrap_or_default().to_owned(),
             force: self.query.flag("force")?,
@@ -114,7 +113,7 @@ impl Call {
         let registry = &self.rest.registry;
         let done = registry.apply(self.kind, namespace, name, &applied, part, &options).await?;
         let code = if done.created { StatusCode::CREATED } else { StatusCode::OK };
-        self.written(code, &done.object, &warnings)
+        self.written(code, &done.object, &options.write.warnings, &unknown)
     }
 
     /// How the body of a PATCH is meant.
@@ -202,7 +201,7 @@ impl Call {
     }
 
     /// What is unknown in the object, when the client wants to be warned.
-    fn warnings(&self, value: &Value) -> Result<Vec<String>> {
+    fn unknown_fields(&self, value: &Value) -> Result<Vec<String>> {
         if self.query.validation()? != Validation::Warn {
             return Ok(Vec::new());
         }
@@ -230,17 +229,25 @@ impl Call {
             field_validation: self.query.validation()?.of_registry(),
             field_manager: Some(self.field_manager()?),
             admission: self.rest.auth.admission(&self.user, self.kind).await?,
+            warnings: Warnings::collecting(),
             ..WriteOptions::default()
         })
     }
 
-    fn written(&self, code: StatusCode, object: &Object, warnings: &[String]) -> Result<Response> {
+    /// The response to a write, with its warnings and then those about `unknown` fields.
+    fn written(
+        &self,
+        code: StatusCode,
+        object: &Object,
+        warnings: &Warnings,
+        unknown: &[String],
+    ) -> Result<Response> {
         let renderer = self.renderer()?;
         let mut response = renderer.response(code, renderer.object(object)?)?;
-        // Not to a controller of the user's own, which writes the status.
-        let idle = self.kind.no_effect_warning().filter(|_| self.request.subresource.is_empty());
-        let warnings = idle.into_iter().chain(warnings.iter().map(String::as_str));
-        for warning in warnings.take(MAX_WARNINGS) {
+        for text in unknown {
+            warnings.add(text);
+        }
+        for warning in warnings.take() {
             let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
             if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
                 response.headers_mut().append(WARNING, value);

@@ -1,7 +1,9 @@
 //! Built-in admission control: defaults or rejects a new object according to ServiceAccounts,
-//! PriorityClasses, StorageClasses and LimitRanges. ResourceQuotas are in `quota.rs`.
+//! PriorityClasses, StorageClasses, IngressClasses and LimitRanges, and warns about settings that
+//! have no effect. ResourceQuotas are in `quota.rs`.
 
 pub(crate) mod locks;
+mod network;
 pub mod quota;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +21,7 @@ use serde_json::{Value, json};
 use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::object::Object;
+use crate::warnings::Warnings;
 
 type Quantities = BTreeMap<String, ApiQuantity>;
 
@@ -64,7 +67,12 @@ impl Admitter<'_> {
 
     /// Will nothing be filled in any more? `first`: what [`Self::admit_first`] said.
     pub(crate) fn is_admitted(&self, kind: &'static Kind, value: &Value, first: bool) -> bool {
-        let filled = [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM, &kinds::PERSISTENT_VOLUME];
+        let filled = [
+            &kinds::SERVICE,
+            &kinds::INGRESS,
+            &kinds::PERSISTENT_VOLUME_CLAIM,
+            &kinds::PERSISTENT_VOLUME,
+        ];
         if *kind == kinds::POD {
             return first && self.ranges(value).is_empty();
         }
@@ -92,9 +100,23 @@ impl Admitter<'_> {
         } else if *kind == kinds::PERSISTENT_VOLUME {
             protect(value, storage::VOLUME_PROTECTION);
             Ok(())
+        } else if *kind == kinds::INGRESS {
+            network::set_ingress_class(self.cache, value);
+            Ok(())
         } else {
             Ok(())
         }
+    }
+
+    /// Adds the warnings for an object that a client has created or updated.
+    pub(crate) fn warn(&self, object: &Object, warnings: &Warnings) {
+        if !warnings.is_collecting() {
+            return;
+        }
+        if let Some(text) = object.kind.no_effect_warning() {
+            warnings.add(text);
+        }
+        network::warn(self.cache, object, warnings);
     }
 
     fn service_account(&self, value: &mut Value) -> Result<(), RegistryError> {

@@ -88,7 +88,10 @@ impl Registry {
                 complete.decoded = None;
             }
             match self.create_once(kind, complete, admitted, round > 0, options).await {
-                Ok(Some(object)) => return Ok(object),
+                Ok(Some(object)) => {
+                    self.admitter().warn(&object, &options.warnings);
+                    return Ok(object);
+                }
                 // Namespace or allocations changed meanwhile.
                 Ok(None) => {}
                 Err(RegistryError::AlreadyExists { .. }) if generated.is_some() => {}
@@ -131,10 +134,12 @@ impl Registry {
         if kind == &kinds::SERVICE {
             self.service_cidr().await?;
         }
-        let allocations = Allocations::for_create(self, kind, &mut value)?;
-        if admitted {
+        // Allocation overwrites `clusterIPs`, so a Service is also checked as it was sent.
+        if admitted || kind == &kinds::SERVICE {
             verdict?;
-        } else {
+        }
+        let allocations = Allocations::for_create(self, kind, &mut value)?;
+        if !admitted {
             self.admitter().admit(kind, &mut value)?;
             kind.validate(&value)?;
         }
@@ -341,6 +346,13 @@ impl Registry {
         options: &WriteOptions,
         edit: &mut Edit<'_>,
     ) -> Result<Arc<Object>, RegistryError> {
+        let done = |object: Arc<Object>| {
+            // The writer of a status is a controller, which cannot act on a warning.
+            if subresource == Subresource::Main {
+                self.admitter().warn(&object, &options.warnings);
+            }
+            object
+        };
         let mut base = self.load(key).await?;
         for _ in 0..MAX_ATTEMPTS {
             if let Some(wanted) = options.revision
@@ -354,7 +366,7 @@ impl Registry {
             }
             let edited = match edit(&base.object) {
                 Ok(Some(edited)) => edited,
-                Ok(None) => return Ok(base.object),
+                Ok(None) => return Ok(done(base.object)),
                 // It may be the cache's lag that is wrong, not the request.
                 Err(_) if !base.verified => {
                     base = self.reload(key).await?;
@@ -364,7 +376,7 @@ impl Registry {
             };
             let new = match changed(key.kind, &base.object, edited, subresource, options) {
                 Ok(Some(new)) => new,
-                Ok(None) if base.verified => return Ok(base.object),
+                Ok(None) if base.verified => return Ok(done(base.object)),
                 Err(error) if base.verified => return Err(error),
                 _ => {
                     base = self.reload(key).await?;
@@ -375,7 +387,7 @@ impl Registry {
                 options.admit(new)?;
             }
             match self.write(key, &base.object, new, options).await? {
-                Ok(written) => return Ok(written),
+                Ok(written) => return Ok(done(written)),
                 Err(None) => return Err(key.not_found()),
                 Err(Some(object)) => base = Loaded { object, verified: true },
             }

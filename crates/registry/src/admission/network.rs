@@ -1,0 +1,124 @@
+//! Admission of network objects: the default IngressClass, and warnings about settings that are
+//! stored but have no effect.
+
+use std::cmp::Reverse;
+use std::net::Ipv6Addr;
+
+use quorate_objects::ingress::CLASS_ANNOTATION;
+use quorate_objects::kinds;
+use serde_json::Value;
+
+use crate::cache::Cache;
+use crate::object::Object;
+use crate::warnings::Warnings;
+
+/// Set to `true` on the IngressClass of Ingresses that name none.
+const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
+const TOPOLOGY_ANNOTATIONS: [&str; 2] =
+    ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
+const NO_TOPOLOGY: &str = "endpoints are chosen regardless of zone; to keep traffic on a node, set \
+                           the Service's spec.internalTrafficPolicy to Local";
+const INSTALL_CONTROLLER: &str =
+    "install an ingress controller, such as Quorate's addons/traefik.yaml";
+
+/// Gives a new Ingress that names no class the default one, if there is one.
+pub(super) fn set_ingress_class(cache: &Cache, ingress: &mut Value) {
+    if class_of(ingress).is_none()
+        && let Some(name) = default_class(cache)
+    {
+        ingress["spec"]["ingressClassName"] = name.into();
+    }
+}
+
+/// The class that an Ingress names, and the field that names it.
+fn class_of(ingress: &Value) -> Option<(&str, String)> {
+    if let Some(name) = ingress["spec"]["ingressClassName"].as_str() {
+        return Some((name, "spec.ingressClassName".to_owned()));
+    }
+    let name = ingress["metadata"]["annotations"][CLASS_ANNOTATION].as_str()?;
+    Some((name, format!("metadata.annotations[{CLASS_ANNOTATION}]")))
+}
+
+/// Of several default classes the newest, and then the first by name, as in Kubernetes.
+fn default_class(cache: &Cache) -> Option<String> {
+    let classes = cache.list(&kinds::INGRESS_CLASS, None);
+    let defaults = classes.iter().filter(|class| {
+        let annotations = class.meta.annotations.as_ref();
+        annotations.and_then(|all| all.get(DEFAULT_CLASS_ANNOTATION)).is_some_and(|v| v == "true")
+    });
+    let newest = defaults.max_by_key(|class| {
+        let created = class.meta.creation_timestamp.as_ref().map(|time| time.0);
+        (created, Reverse(class.name().to_owned()))
+    });
+    newest.map(|class| class.name().to_owned())
+}
+
+/// Adds the warnings for an object that has been written.
+pub(super) fn warn(cache: &Cache, object: &Object, warnings: &Warnings) {
+    if *object.kind == kinds::INGRESS {
+        warn_ingress(cache, &object.value(), warnings);
+    } else if *object.kind == kinds::SERVICE {
+        warn_service(&object.value(), warnings);
+    } else if *object.kind == kinds::ENDPOINT_SLICE {
+        warn_slice(&object.value(), warnings);
+    } else if *object.kind == kinds::ENDPOINTS {
+        warn_endpoints(&object.value(), warnings);
+    }
+}
+
+fn warn_ingress(cache: &Cache, ingress: &Value, warnings: &Warnings) {
+    match class_of(ingress) {
+        Some((name, field)) if cache.get(&kinds::INGRESS_CLASS, "", name).is_none() => {
+            warnings.add(&format!(
+                "{field}: IngressClass \"{name}\" does not exist, so no controller is known to serve this \
+                 Ingress; name an existing class, or {INSTALL_CONTROLLER}"
+            ));
+        }
+        None if default_class(cache).is_none() => warnings.add(&format!(
+            "spec.ingressClassName is not set and there is no default IngressClass, so no \
+             controller is known to serve this Ingress; name a class, or {INSTALL_CONTROLLER}"
+        )),
+        _ => {}
+    }
+}
+
+fn warn_service(service: &Value, warnings: &Warnings) {
+    if service["spec"]["trafficDistribution"].is_string() {
+        warnings.add(&format!("spec.trafficDistribution is ignored: {NO_TOPOLOGY}"));
+    }
+    for name in TOPOLOGY_ANNOTATIONS {
+        let mode = service["metadata"]["annotations"][name].as_str();
+        if mode.is_some_and(|mode| !mode.eq_ignore_ascii_case("disabled")) {
+            warnings.add(&format!("metadata.annotations[{name}] is ignored: {NO_TOPOLOGY}"));
+        }
+    }
+}
+
+fn warn_slice(slice: &Value, warnings: &Warnings) {
+    if let Some(family) = slice["addressType"].as_str().filter(|family| *family != "IPv4") {
+        warnings.add(&format!(
+            "addressType: Services do not forward to {family} endpoints; use IPv4 addresses"
+        ));
+    }
+    if items(&slice["endpoints"]).any(|endpoint| endpoint["hints"].is_object()) {
+        warnings.add(&format!("endpoints[*].hints are ignored: {NO_TOPOLOGY}"));
+    }
+}
+
+fn warn_endpoints(endpoints: &Value, warnings: &Warnings) {
+    let addresses = items(&endpoints["subsets"]).flat_map(|subset| items(&subset["addresses"]));
+    let mut ips = addresses.filter_map(|address| address["ip"].as_str());
+    if ips.any(|ip| ip.parse::<Ipv6Addr>().is_ok()) {
+        warnings.add(
+            "subsets[*].addresses: Services do not forward to IPv6 endpoints; use IPv4 addresses",
+        );
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+#[cfg(test)]
+#[path = "network_test.rs"]
+mod tests;

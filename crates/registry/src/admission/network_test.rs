@@ -1,0 +1,111 @@
+//! Tests of the default IngressClass and of warnings, against an in-memory store.
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use quorate_objects::kinds;
+use quorate_store::{Consistency, MemoryStore};
+use serde_json::{Value, json};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{CLASS_ANNOTATION, DEFAULT_CLASS_ANNOTATION};
+use crate::{ListOptions, Registry, RegistryOptions, Warnings, WriteOptions};
+
+const NETWORKING: &str = "networking.k8s.io/v1";
+
+async fn start() -> (Registry, DropGuard) {
+    let cancel = CancellationToken::new();
+    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
+    registry.wait_synced(Duration::from_secs(20)).await.unwrap();
+    registry.ensure_system_objects(Some(1)).await.unwrap();
+    (registry, cancel.drop_guard())
+}
+
+fn by_client() -> WriteOptions {
+    WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() }
+}
+
+/// Returns the stored object and its warnings, once the cache has it.
+async fn create(registry: &Registry, value: Value) -> (Value, String) {
+    let options = by_client();
+    let created = registry.create(value, &options).await.unwrap();
+    let all = ListOptions::default();
+    registry.list(&kinds::INGRESS_CLASS, None, &all, Consistency::Linearizable).await.unwrap();
+    (created.value(), options.warnings.take().join("\n"))
+}
+
+fn object(api_version: &str, kind: &str, mut rest: Value) -> Value {
+    rest["apiVersion"] = api_version.into();
+    rest["kind"] = kind.into();
+    rest["metadata"]["generateName"] = "web-".into();
+    rest["metadata"]["namespace"] = "default".into();
+    rest
+}
+
+fn ingress() -> Value {
+    let backend = json!({"service": {"name": "web", "port": {"number": 80}}});
+    object(NETWORKING, "Ingress", json!({"spec": {"defaultBackend": backend}}))
+}
+
+fn class(name: &str, default: &str) -> Value {
+    let metadata = json!({"name": name, "annotations": {DEFAULT_CLASS_ANNOTATION: default}});
+    let class = json!({"metadata": metadata, "spec": {"controller": "example.com/proxy"}});
+    object(NETWORKING, "IngressClass", class)
+}
+
+#[tokio::test]
+async fn an_ingress_gets_the_default_class_or_a_warning() {
+    let (registry, _stop) = start().await;
+    create(&registry, class("other", "false")).await;
+    let (stored, warnings) = create(&registry, ingress()).await;
+    assert!(stored["spec"]["ingressClassName"].is_null());
+    assert!(warnings.contains("there is no default IngressClass"), "{warnings}");
+
+    create(&registry, class("main", "true")).await;
+    let (mut stored, warnings) = create(&registry, ingress()).await;
+    assert_eq!(stored["spec"]["ingressClassName"], "main");
+    assert_eq!(warnings, "");
+
+    stored["spec"]["ingressClassName"] = "missing".into();
+    let options = by_client();
+    registry.update(stored.clone(), &options).await.unwrap();
+    assert!(options.warnings.take()[0].contains("IngressClass \"missing\" does not exist"));
+    stored["metadata"]["resourceVersion"] = Value::Null;
+    registry.update_status(stored, &options).await.unwrap();
+    assert!(options.warnings.take().is_empty());
+
+    let mut legacy = ingress();
+    legacy["metadata"]["annotations"] = json!({CLASS_ANNOTATION: "other"});
+    let (stored, warnings) = create(&registry, legacy).await;
+    assert!(stored["spec"]["ingressClassName"].is_null());
+    assert_eq!(warnings, "");
+}
+
+#[tokio::test]
+async fn ignored_settings_of_services_and_endpoints_cause_warnings() {
+    let (registry, _stop) = start().await;
+    let service = json!({
+        "metadata": {"annotations": {"service.kubernetes.io/topology-mode": "Auto"}},
+        "spec": {"ports": [{"port": 80}], "trafficDistribution": "PreferClose"},
+    });
+    let endpoint = json!({"addresses": ["fd00::1"], "hints": {"forZones": [{"name": "a"}]}});
+    let slice = json!({"addressType": "IPv6", "endpoints": [endpoint]});
+    let subset = json!({"addresses": [{"ip": "fd00::1"}], "ports": [{"port": 80}]});
+    for (value, parts) in [
+        (object("v1", "Service", service), ["trafficDistribution", "topology-mode"]),
+        (object("discovery.k8s.io/v1", "EndpointSlice", slice), ["IPv6", "hints"]),
+        (object("v1", "Endpoints", json!({"subsets": [subset]})), ["IPv6", "subsets"]),
+    ] {
+        let (_, warnings) = create(&registry, value).await;
+        assert!(parts.iter().all(|part| warnings.contains(*part)), "{warnings}");
+    }
+}
+
+#[tokio::test]
+async fn allocation_does_not_hide_an_ipv6_cluster_ip() {
+    let (registry, _stop) = start().await;
+    let spec = json!({"ports": [{"port": 80}], "clusterIPs": ["fd00::1"]});
+    let service = object("v1", "Service", json!({"spec": spec}));
+    let error = registry.create(service, &by_client()).await.unwrap_err().to_string();
+    assert!(error.contains("spec.clusterIPs[0]"), "{error}");
+}
