@@ -5,3 +5,4 @@ pub mod etcdctl;
 pub mod helm;
 pub mod kube_apiserver;
 pub mod kubectl;
+pub mod traefik;

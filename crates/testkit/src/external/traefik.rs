@@ -1,0 +1,50 @@
+//! The Traefik addon, with an image that is built from the real binary without a registry.
+
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+
+use crate::docker::Daemon;
+use crate::process::{installed, run};
+
+const MANIFEST: &str = include_str!("../../../../deploy/addons/traefik.yaml");
+/// How the manifest names the official image, up to its version.
+const OFFICIAL_IMAGE: &str = "image: traefik:v";
+const TEST_REPOSITORY: &str = "quorate-test-traefik";
+/// conda-forge's build needs no shared library, but is started by one of these.
+const LOADERS: [&str; 2] = ["lib64/ld-linux-x86-64.so.2", "lib/ld-linux-aarch64.so.1"];
+
+/// The shipped manifest, with the image of [`build_image`] in place of the official one.
+#[must_use]
+pub fn manifest() -> String {
+    MANIFEST.replace(OFFICIAL_IMAGE, &format!("image: {TEST_REPOSITORY}:"))
+}
+
+/// Builds an image for each daemon from the binary that `deploy/install-traefik.sh` has installed,
+/// or that QUORATE_TRAEFIK names.
+///
+/// # Errors
+/// When there is no binary, or Docker fails.
+pub async fn build_image(daemons: &[Daemon]) -> Result<()> {
+    let version = MANIFEST.lines().find_map(|line| line.trim().strip_prefix(OFFICIAL_IMAGE));
+    let version = version.context("the manifest names no Traefik image")?;
+    let cache_path = format!("quorate-conda/traefik-{version}/bin/traefik");
+    let program = installed("QUORATE_TRAEFIK", &cache_path, "install-traefik.sh")?;
+
+    let temp = tempfile::tempdir().context("failed to create the image's build directory")?;
+    symlink(program.canonicalize()?, temp.path().join("traefik"))?;
+    let dir = temp.path().display().to_string();
+    let archive = format!("{dir}/rootfs.tar");
+    let mut args = vec!["-chf", archive.as_str(), "-C", dir.as_str(), "traefik", "-C", "/"];
+    args.extend(LOADERS.into_iter().filter(|loader| Path::new("/").join(loader).exists()));
+    run("tar", &args, &[], None).await?.ok()?;
+
+    let image = format!("{TEST_REPOSITORY}:{version}");
+    let entrypoint = r#"ENTRYPOINT ["/traefik"]"#;
+    let import = ["import", "--change", entrypoint, &archive, &image].map(str::to_owned);
+    for daemon in daemons {
+        daemon.run(&import).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,193 @@
+//! End-to-end tests of Ingress with the shipped Traefik addon, on machines with their own network
+//! namespace and Docker daemon. The test process is a client from outside the cluster.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::image::WEB_IMAGE;
+use quorate_testkit::load::Load;
+use quorate_testkit::process::{has, run};
+use quorate_testkit::{Kubectl, Options, TestCluster, http, traefik};
+use quorate_tests::{cases, suite};
+use serde_json::{Value, json};
+
+fn main() -> ExitCode {
+    let cases = cases![
+        an_ingress_of_an_unknown_class_gets_a_warning,
+        requests_are_routed_by_host_and_path,
+        tls_uses_the_certificate_of_a_secret,
+        an_ingress_gets_the_default_class_and_the_nodes_addresses,
+        a_rollout_of_traefik_drops_no_request,
+    ];
+    // Installed, because Traefik reaches the API over TLS, as its ServiceAccount.
+    suite::main(Options { masters: 1, nodes: 2, installed: true, ..Options::default() }, cases)
+}
+
+/// Serves its name at `/`, `/shop/cart` and `/shopping`.
+const SERVER: &str = "mkdir -p /srv/shop && cd /srv && for file in index.html shop/cart shopping; \
+                      do echo pod=$HOSTNAME >$file; done && exec httpd -f -p 8080 -h /srv";
+
+/// Installs the addon and the Services `a` and `b`, unless an earlier case has.
+async fn install(cluster: &TestCluster) -> Result<()> {
+    if cluster.quorate(&["get", "ingressclass", "traefik"]).await?.ok().is_err() {
+        cluster.build_web_image(WEB_IMAGE).await?;
+        traefik::build_image(&[cluster.host("n1")?.daemon(), cluster.host("n2")?.daemon()]).await?;
+        cluster.apply(&traefik::manifest()).await?;
+    }
+    for (name, node) in [("a", "n1"), ("b", "n2")] {
+        let container =
+            json!({"name": "c", "image": WEB_IMAGE, "command": ["/bin/sh", "-c", SERVER]});
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"pod": name}},
+            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0, "containers": [container]},
+        });
+        let service = json!({
+            "apiVersion": "v1", "kind": "Service", "metadata": {"name": name},
+            "spec": {"selector": {"pod": name}, "ports": [{"port": 80, "targetPort": 8080}]},
+        });
+        cluster.apply(&format!("---\n{pod}\n---\n{service}\n")).await?;
+    }
+    rollout(cluster, "status").await
+}
+
+async fn rollout(cluster: &TestCluster, verb: &str) -> Result<()> {
+    cluster.quorate(&["rollout", verb, "deployment/traefik", "-n", "traefik"]).await?.ok()?;
+    Ok(())
+}
+
+fn ingress(name: &str, spec: Value) -> String {
+    let metadata = json!({"name": name});
+    json!({"apiVersion": "networking.k8s.io/v1", "kind": "Ingress", "metadata": metadata, "spec": spec})
+        .to_string()
+}
+
+/// A rule for `host`, or for any host if that is empty, from path prefixes to Services.
+fn rule(host: &str, paths: &[(&str, &str)]) -> Value {
+    let path = |(path, service): &(&str, &str)| {
+        let backend = json!({"service": {"name": service, "port": {"number": 80}}});
+        json!({"path": path, "pathType": "Prefix", "backend": backend})
+    };
+    json!({"host": host, "http": {"paths": paths.iter().map(path).collect::<Vec<_>>()}})
+}
+
+/// Waits until `url`, requested at `node`, returns a body that contains `part`.
+async fn expect(
+    cluster: &TestCluster,
+    node: SocketAddr,
+    url: &str,
+    flags: &[&str],
+    part: &str,
+) -> Result<()> {
+    let target = format!("::{node}");
+    let common = ["-sS", "--noproxy", "*", "--max-time", "3", "--connect-to", target.as_str(), url];
+    let args = [common.as_slice(), flags].concat();
+    let check = async || has(&run("curl", &args, &[], None).await?.ok()?, &[part]);
+    cluster.wait(&format!("{url} at {node} returns {part}"), check).await
+}
+
+async fn an_ingress_of_an_unknown_class_gets_a_warning(cluster: Arc<TestCluster>) -> Result<()> {
+    let server = cluster.file()?.masters.first().context("no master")?.url.clone();
+    let kubeconfig = cluster.quorate(&["kubeconfig", "--server", &server]).await?.ok()?;
+    let kubectl = Kubectl::newest(&cluster).await?.with_kubeconfig(&kubeconfig)?;
+    let args = ["create", "ingress", "lost", "--class=missing", "--rule=lost.test/=a:80"];
+    let output = kubectl.run(&args).await?;
+    has(&output.stderr, &["Warning: spec.ingressClassName", "\"missing\" does not exist"])?;
+    output.ok()?;
+    Ok(())
+}
+
+async fn requests_are_routed_by_host_and_path(cluster: Arc<TestCluster>) -> Result<()> {
+    install(&cluster).await?;
+    let rules = [rule("one.test", &[("/", "a"), ("/shop", "b")]), rule("two.test", &[("/", "b")])];
+    cluster.apply(&ingress("routes", json!({"rules": rules}))).await?;
+    for node in cluster.node_addresses(80)? {
+        for (url, part) in [
+            ("http://one.test/", "pod=a"),
+            ("http://one.test/shop/cart", "pod=b"),
+            ("http://one.test/shopping", "pod=a"),
+            ("http://two.test/", "pod=b"),
+            ("http://three.test/", "404 page not found"),
+        ] {
+            expect(&cluster, node, url, &[], part).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn tls_uses_the_certificate_of_a_secret(cluster: Arc<TestCluster>) -> Result<()> {
+    install(&cluster).await?;
+    let identity = rcgen::generate_simple_self_signed(["secure.test".to_owned()])?;
+    let (certificate, key) = (identity.cert.pem(), identity.signing_key.serialize_pem());
+    let secret = json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"name": "secure"},
+        "type": "kubernetes.io/tls", "stringData": {"tls.crt": certificate, "tls.key": key},
+    });
+    cluster.apply(&secret.to_string()).await?;
+    let spec = json!({
+        "tls": [{"hosts": ["secure.test"], "secretName": "secure"}],
+        "rules": [rule("secure.test", &[("/", "b")])],
+    });
+    cluster.apply(&ingress("secure", spec)).await?;
+    let trusted = cluster.dir().join("secure.crt").display().to_string();
+    std::fs::write(&trusted, certificate)?;
+    for node in cluster.node_addresses(443)? {
+        expect(&cluster, node, "https://secure.test/", &["--cacert", &trusted], "pod=b").await?;
+    }
+    Ok(())
+}
+
+async fn an_ingress_gets_the_default_class_and_the_nodes_addresses(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    install(&cluster).await?;
+    let spec = json!({"rules": [rule("status.test", &[("/", "a")])]});
+    cluster.apply(&ingress("published", spec)).await?;
+    let nodes: BTreeSet<String> =
+        cluster.node_addresses(80)?.iter().map(|node| node.ip().to_string()).collect();
+    let published = async || {
+        let found =
+            cluster.quorate(&["get", "ingress", "published", "-o", "json"]).await?.json()?;
+        ensure!(found["spec"]["ingressClassName"] == "traefik", "{found}");
+        let points = found["status"]["loadBalancer"]["ingress"].as_array().context("no address")?;
+        let ips: BTreeSet<String> =
+            points.iter().filter_map(|point| point["ip"].as_str().map(str::to_owned)).collect();
+        ensure!(ips == nodes, "{found}");
+        Ok(())
+    };
+    cluster.wait("the Ingress has the nodes' addresses", published).await
+}
+
+async fn a_rollout_of_traefik_drops_no_request(cluster: Arc<TestCluster>) -> Result<()> {
+    install(&cluster).await?;
+    cluster.apply(&ingress("any-host", json!({"rules": [rule("", &[("/shop", "a")])]}))).await?;
+    let nodes = cluster.node_addresses(80)?;
+    // Many requests, so that both replicas have loaded the Ingress.
+    let served = async || {
+        for node in nodes.iter().cycle().take(20) {
+            http::get(*node, "/shop/cart", Duration::from_secs(3)).await?;
+        }
+        Ok(())
+    };
+    cluster.wait("every replica serves the Ingress", served).await?;
+    let pods =
+        async || cluster.quorate(&["get", "pods", "-n", "traefik", "-o", "name"]).await?.ok();
+    let old = pods().await?;
+
+    let load = Load::start(nodes, "/shop/cart", "pod=a", 1, Duration::from_millis(20));
+    rollout(&cluster, "restart").await?;
+    rollout(&cluster, "status").await?;
+    let replaced = async || {
+        let now = pods().await?;
+        ensure!(old.lines().all(|pod| !now.contains(pod)), "{now}");
+        Ok(())
+    };
+    cluster.wait("the old pods are gone", replaced).await?;
+    let messages = load.messages();
+    let counts = load.stop().await;
+    ensure!(counts.sent > 0 && counts.failed + counts.retried == 0, "{counts:?}: {messages:?}");
+    Ok(())
+}
