@@ -173,6 +173,14 @@ check "the agents have logged no failure of nftables or conntrack" \
     on 2 sh -c '! journalctl -u quorate-agent | grep -E "failed to .*(nftables|conntrack)"'
 check "no container was replaced" test "$running" = "$(containers)"
 
+dns_servers() { [ "$(on "$1" pgrep --count --exact quorate-dns)" = "$2" ]; }
+resolves() { # resolves MACHINE: from its pod, without the agent's help
+    local id
+    id=$(on "$1" docker ps --quiet --filter label=quorate.dev/role=app)
+    on "$1" docker exec "$id" busybox nslookup -type=a kubernetes.default.svc.cluster.local. | grep -F 10.208.0.1 >/dev/null
+}
+check "the restarted agent has replaced its DNS server" eventually dns_servers 2 1
+
 on 3 systemctl stop quorate-master
 sleep 1
 check "a second after a master stops, the kubernetes Service avoids it" on 1 quorate exec "$pod" -- \
@@ -189,3 +197,8 @@ boot 3
 check "m3 runs its services after a reboot" eventually on 3 systemctl is-active quorate-master
 check "the cluster is healthy after the reboot" eventually healthy
 check "m3 runs its pod after the reboot" eventually pods_ready
+
+on 2 systemctl stop quorate-agent
+check "names resolve while the agent is stopped" resolves 2
+on 2 dpkg --remove quorate >/dev/null
+check "removing the package ends the DNS server" eventually dns_servers 2 0

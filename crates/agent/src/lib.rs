@@ -23,10 +23,11 @@ use bytes::Bytes;
 use k8s_openapi::api::core::v1::Taint;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
+pub use network::dns::{DnsOptions, run_dns};
 pub use node::parse_taint;
 pub use pods::volumes::safe_path::remove as remove_tree;
 pub use runtime::docker::{Purged, Subnet, purge, subnets};
@@ -77,6 +78,8 @@ pub struct AgentOptions {
     pub cluster_id: Option<String>,
     /// Certificates; none: plain http, to masters on loopback only.
     pub tls: Option<quorate_pki::Tls>,
+    /// The `quorate` binary, whose `dns` command calls [`run_dns`]; none: DNS is not served.
+    pub dns_program: Option<PathBuf>,
     /// Called once the runtime has answered and the data directory is open; no master is needed.
     pub on_ready: fn(),
 }
@@ -98,6 +101,7 @@ impl AgentOptions {
             pods: None,
             cluster_id: None,
             tls: None,
+            dns_program: None,
             on_ready: || {},
         }
     }
@@ -146,6 +150,12 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
         without_services: false,
         connections: Arc::new(Connections::new(1, options.tls.clone())),
     };
+    // At once, or a DNS server that is running takes this agent for one of an older release.
+    if options.dns_program.is_some()
+        && let Err(error) = network::dns::prepare(data_dir.path())
+    {
+        warn!(%error, "failed to prepare the DNS server's directory");
+    }
     let machine = Machine { data_dir: Some(data_dir.path().to_owned()), network: true, id };
     let connect = async |cluster: String| {
         data_dir.claim(&name, &cluster)?;

@@ -130,6 +130,7 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         pods: args.pods,
         cluster_id: args.cluster_id,
         tls,
+        dns_program: Some(crate::dns::PROGRAM.into()),
         on_ready: crate::systemd::ready,
         ..AgentOptions::new(&args.name, args.masters, data_dir, address)
     };

@@ -1,6 +1,7 @@
 //! Entry point of the `quorate` binary: parses the command line and wires the crates together.
 
 mod agent;
+mod dns;
 mod endpoint;
 mod explain;
 #[cfg(feature = "fault-injection")]
@@ -43,6 +44,9 @@ enum Command {
     Master(Box<master::MasterArgs>),
     /// Run a node's agent in the foreground
     Agent(Box<agent::AgentArgs>),
+    /// Run a node's DNS server; the agent starts it
+    #[command(hide = true)]
+    Dns(dns::DnsArgs),
     /// Run a local API load balancer in the foreground
     Endpoint(Box<endpoint::EndpointArgs>),
     /// Recover from a permanent loss of quorum by making this master the cluster's only one
@@ -60,6 +64,9 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(code) => return code,
     };
+    if let Command::Dns(args) = &cli.command {
+        return dns::run(args);
+    }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -72,6 +79,7 @@ fn main() -> ExitCode {
         match cli.command {
             Command::Master(args) => daemon(args.log, master::run(*args)).await,
             Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
+            Command::Dns(_) => unreachable!("it has its own runtime"),
             Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,
             Command::Recover(args) => match recover::run(args).await {
                 Ok(()) => ExitCode::SUCCESS,

@@ -4,6 +4,7 @@
 pub mod backoff;
 pub mod context;
 pub mod env;
+mod etc_files;
 pub mod events;
 pub mod manager;
 pub mod outbox;

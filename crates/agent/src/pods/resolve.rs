@@ -5,16 +5,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use k8s_openapi::api::core::v1::{
-    Container, Pod, PodSecurityContext, PodSpec, SecurityContext, Volume,
-};
+use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityContext, Volume};
 use quorate_objects::quantity;
 
 use super::env::{NodeValues, expand, variables};
 use super::volumes::{self, safe_path, service_account};
-use super::{plan, termination};
+use super::{etc_files, plan, termination};
 use crate::assignments::lookup::Lookup;
-use crate::network::dns::zone;
 use crate::runtime::{
     Bind, ContainerSpec, Cpu, Dns, HostPort, MountSource, PidNamespace, PodRef, PullPolicy, Role,
     SandboxSpec, Security,
@@ -22,8 +19,6 @@ use crate::runtime::{
 
 /// Kubernetes' default.
 const DEFAULT_GRACE_SECONDS: u32 = 30;
-/// The kernel allows 64 bytes including the terminator.
-const MAX_HOSTNAME_BYTES: usize = 63;
 
 /// Who a pod is.
 #[must_use]
@@ -42,32 +37,6 @@ pub fn grace(pod: &Pod) -> u32 {
     let deleting = pod.metadata.deletion_grace_period_seconds;
     let own = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds);
     deleting.or(own).and_then(|s| u32::try_from(s).ok()).unwrap_or(DEFAULT_GRACE_SECONDS)
-}
-
-/// The pod's resolver: the cluster's names first, unless the pod wants the node's resolver or
-/// none at all; then what the pod adds itself.
-fn dns(spec: &PodSpec, namespace: &str, server: Option<Ipv4Addr>) -> Dns {
-    let own = spec.dns_config.clone().unwrap_or_default();
-    let cluster = match spec.dns_policy.as_deref() {
-        Some("Default" | "None") => false,
-        Some("ClusterFirstWithHostNet") => true,
-        _ => spec.host_network != Some(true),
-    };
-    let mut dns = Dns::default();
-    if let Some(server) = server.filter(|_| cluster) {
-        dns.servers.push(server.to_string());
-        let domains = [format!("{namespace}.svc."), "svc.".to_owned(), String::new()];
-        dns.searches.extend(domains.map(|domain| format!("{domain}{}", zone::DOMAIN)));
-        dns.options.push("ndots:5".to_owned());
-    }
-    dns.servers.extend(own.nameservers.unwrap_or_default());
-    dns.searches.extend(own.searches.unwrap_or_default());
-    for option in own.options.unwrap_or_default() {
-        let Some(name) = option.name else { continue };
-        dns.options.retain(|known| known.split(':').next() != Some(&name));
-        dns.options.push(option.value.map_or_else(|| name.clone(), |v| format!("{name}:{v}")));
-    }
-    dns
 }
 
 /// The pod's sandbox. `server` is the node's name server for the cluster's names.
@@ -91,18 +60,15 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
     let extra_hosts = aliases
         .flat_map(|a| a.hostnames.iter().flatten().map(move |name| format!("{name}:{}", a.ip)))
         .collect();
-    let dns = dns(&spec, pod.metadata.namespace.as_deref().unwrap_or_default(), server);
-    let mut hostname = spec.hostname.or(pod.metadata.name.clone()).unwrap_or_default();
-    hostname.truncate(MAX_HOSTNAME_BYTES);
     SandboxSpec {
         pod: pod_ref(pod),
         attempt,
-        hostname: hostname.trim_end_matches(['-', '.']).to_owned(),
+        hostname: etc_files::hostname(pod),
         host_network,
         address: None,
         ports,
         extra_hosts,
-        dns,
+        dns: etc_files::resolver(pod, server, &Dns::default()),
         sysctls: spec
             .security_context
             .and_then(|s| s.sysctls)
@@ -149,6 +115,8 @@ pub struct VolumeInputs<'a> {
     pub claimed: BTreeMap<String, MountSource>,
     /// Tokens of the pod's service account.
     pub tokens: service_account::TokenFiles,
+    /// The node's cluster DNS server, for `/etc/resolv.conf`.
+    pub dns_server: Option<Ipv4Addr>,
 }
 
 /// A container of the pod. Makes or refreshes the pod's volumes on the way; a node that keeps
@@ -168,11 +136,14 @@ pub fn container(
     let pod_spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
     let env = variables(pod, container, lookup, node)?;
     let binds = match volumes {
-        Some(VolumeInputs { folder, claimed, tokens }) => {
+        Some(VolumeInputs { folder, claimed, tokens, dns_server }) => {
             let mut places = volumes::prepare(folder, pod, lookup, node, &tokens)?;
             places.extend(claimed);
             let mut binds = binds(pod, container, &places, &env)?;
             binds.push(termination_log(folder, pod, container, params.attempt)?);
+            let sandbox = etc_files::Sandbox { id: params.sandbox, ip: &node.pod_ip, dns_server };
+            let files = etc_files::binds(folder, pod, container, sandbox);
+            binds.extend(files.map_err(|e| format!("failed to write resolv.conf and hosts: {e}"))?);
             binds
         }
         None => Vec::new(),

@@ -140,31 +140,3 @@ fn what_the_node_writes_itself_no_container_writes() {
     let read_only: Vec<bool> = binds.iter().map(|bind| bind.read_only).collect();
     assert_eq!(read_only, [true, true, true, true, true, false, false]);
 }
-
-#[test]
-fn pods_look_up_the_clusters_names_first() {
-    let server = Some("10.1.0.1".parse().unwrap());
-    let of = |more: serde_json::Value| {
-        let mut pod = crate::pods::fake::pod("p", "Always", &["a"]);
-        let mut spec = serde_json::to_value(pod.spec.unwrap()).unwrap();
-        spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        pod.spec = serde_json::from_value(spec).unwrap();
-        sandbox(&pod, 0, "127.0.1.1".parse().unwrap(), server).dns
-    };
-    let usual = of(serde_json::json!({}));
-    assert_eq!(usual.servers, ["10.1.0.1"]);
-    let domains = ["default.svc.cluster.local", "svc.cluster.local", "cluster.local"];
-    assert_eq!(usual.searches, domains);
-    assert_eq!(usual.options, ["ndots:5"]);
-    assert_eq!(of(serde_json::json!({"dnsPolicy": "Default"})), Dns::default());
-    assert_eq!(of(serde_json::json!({"hostNetwork": true})), Dns::default());
-    let own = of(serde_json::json!({"dnsPolicy": "None", "dnsConfig": {"nameservers": ["9.9.9.9"],
-        "options": [{"name": "ndots", "value": "2"}, {"name": "rotate"}]}}));
-    assert_eq!(
-        (own.servers, own.options),
-        (vec!["9.9.9.9".to_owned()], vec!["ndots:2".to_owned(), "rotate".to_owned()])
-    );
-    let mixed =
-        of(serde_json::json!({"dnsConfig": {"options": [{"name": "ndots", "value": "2"}]}}));
-    assert_eq!(mixed.options, ["ndots:2"]);
-}

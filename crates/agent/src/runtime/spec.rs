@@ -34,9 +34,10 @@ pub struct SandboxSpec {
     pub address: Option<Ipv4Addr>,
     /// Ways in from outside.
     pub ports: Vec<HostPort>,
-    /// "name:address" lines for /etc/hosts.
+    /// "name:address" lines for the runtime's /etc/hosts; see `dns`.
     pub extra_hosts: Vec<String>,
-    /// Name servers, search domains and options; empty: the node's.
+    /// For the runtime's /etc/resolv.conf. Containers mount the agent's files instead, except those
+    /// that an agent of release 0.1 starts in this sandbox after a rollback.
     pub dns: Dns,
     /// Kernel parameters of the pod's network.
     pub sysctls: BTreeMap<String, String>,

@@ -13,6 +13,8 @@ use nix::unistd::Pid;
 use crate::error::{CliError, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Time that a DNS server gets to answer the queries in flight.
+const DNS_SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 
 /// Starts this very binary in the background, in a process group of its own, so that neither
 /// Ctrl-C nor the end of the terminal reaches it.
@@ -54,10 +56,13 @@ pub fn find(recorded: u32, data_dir: &Path) -> Option<u32> {
     if is_ours(recorded, data_dir) {
         return Some(recorded);
     }
-    fs::read_dir("/proc")
-        .ok()?
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok())
-        .find(|pid| is_ours(*pid, data_dir))
+    find_all(data_dir).next()
+}
+
+fn find_all(data_dir: &Path) -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
+    pids.filter(move |pid| is_ours(*pid, data_dir))
 }
 
 fn command_line(pid: u32) -> Option<Vec<String>> {
@@ -66,7 +71,7 @@ fn command_line(pid: u32) -> Option<Vec<String>> {
 }
 
 fn owns(args: &[String], data_dir: &Path) -> bool {
-    let verbs = ["master", "agent", "endpoint"];
+    let verbs = ["master", "agent", "endpoint", "dns"];
     let daemon = args.get(1).is_some_and(|verb| verbs.contains(&verb.as_str()));
     daemon && args.windows(2).any(|pair| pair[0] == "--data-dir" && Path::new(&pair[1]) == data_dir)
 }
@@ -103,6 +108,18 @@ pub async fn stop(targets: &[Target<'_>], grace: Duration) -> Result<Vec<String>
         )));
     }
     Ok(left.iter().map(|target| target.name.to_owned()).collect())
+}
+
+/// Stops the DNS servers that an agent with this data directory has left running. The agent must
+/// have exited, or it starts another.
+///
+/// # Errors
+/// As [`stop`].
+pub async fn stop_dns(agent_dir: &Path) -> Result<()> {
+    let Ok(dir) = agent_dir.canonicalize().map(|dir| dir.join("dns")) else { return Ok(()) };
+    let servers: Vec<Target<'_>> =
+        find_all(&dir).map(|pid| Target { name: "the DNS server", pid, data_dir: &dir }).collect();
+    stop(&servers, DNS_SHUTDOWN_GRACE).await.map(drop)
 }
 
 fn signal(target: &Target<'_>, signal: Signal) -> Result<()> {

@@ -1,247 +1,194 @@
-//! Cluster DNS zone: records computed from Services and EndpointSlices, following the Kubernetes
-//! DNS-based service discovery specification. No I/O.
+//! Cluster DNS zone: name lookup according to the Kubernetes DNS-based service discovery
+//! specification. No I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
-use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use hickory_proto::rr::RecordType;
+use quorate_objects::net::Ipv4Net;
 
-/// The domain of every cluster.
-pub const DOMAIN: &str = "cluster.local";
+use super::DOMAIN;
+use super::records::{Entry, Port, Records};
 
-/// One place where a service's port is.
+/// The domain of reverse names.
+pub const REVERSE_DOMAIN: &str = "in-addr.arpa";
+/// Version of the specification, served at `dns-version`.
+const SCHEMA_VERSION: &str = "1.1.0";
+
+/// An SRV record, with the addresses of its target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Srv {
-    /// Port.
     pub port: u16,
-    /// Name that has the address.
     pub target: String,
+    pub addresses: BTreeSet<Ipv4Addr>,
 }
 
-/// What a name stands for.
+/// The records of a name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {
-    /// These addresses.
-    Addresses(Vec<Ipv4Addr>),
-    /// These ports.
+    Addresses(BTreeSet<Ipv4Addr>),
     Ports(Vec<Srv>),
-    /// Another name.
+    Pointers(BTreeSet<String>),
     Alias(String),
-    /// It exists, and has neither.
+    Text(&'static str),
+    /// The cluster domain itself, which has the SOA record.
+    Apex,
+    /// An empty non-terminal: only names below it have records.
     NoData,
-    /// There is no such name.
     NxDomain,
-    /// It is not the cluster's: others know it.
+    /// The upstream servers are responsible.
     OutOfZone,
 }
 
-/// A port of a service or an endpoint: name, protocol in small letters, number.
-type Port = (String, String, u16);
-
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-struct Endpoint {
-    address: Option<Ipv4Addr>,
-    hostname: String,
-    ports: Vec<Port>,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Kind {
-    /// One address of its own.
-    Cluster(Ipv4Addr),
-    /// Those of its endpoints.
-    Headless(Vec<Endpoint>),
-    /// A name elsewhere.
-    External(String),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct Entry {
-    kind: Kind,
-    ports: Vec<Port>,
-}
-
 /// All names of the cluster.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 pub struct Zone {
-    services: BTreeMap<(String, String), Entry>,
+    services: BTreeMap<String, Entry>,
     namespaces: BTreeSet<String>,
-}
-
-/// Builds the zone.
-#[must_use]
-pub fn build(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>]) -> Zone {
-    let mut zone = Zone::default();
-    for service in services {
-        let meta = &service.metadata;
-        let namespace = meta.namespace.clone().unwrap_or_default();
-        let name = meta.name.clone().unwrap_or_default();
-        let Some(spec) = &service.spec else { continue };
-        let number = |port: i32| u16::try_from(port).unwrap_or(0);
-        let ports = spec.ports.iter().flatten().map(|port| {
-            let protocol = port.protocol.as_deref().unwrap_or("TCP").to_lowercase();
-            (port.name.clone().unwrap_or_default(), protocol, number(port.port))
-        });
-        let kind = match (spec.type_.as_deref(), spec.cluster_ip.as_deref()) {
-            (Some("ExternalName"), _) => {
-                Kind::External(spec.external_name.clone().unwrap_or_default())
-            }
-            (_, Some("None")) => {
-                let unready = spec.publish_not_ready_addresses == Some(true);
-                Kind::Headless(endpoints(&namespace, &name, slices, unready))
-            }
-            (_, Some(ip)) => match ip.parse() {
-                Ok(ip) => Kind::Cluster(ip),
-                Err(_) => continue,
-            },
-            _ => continue,
-        };
-        zone.namespaces.insert(namespace.clone());
-        zone.services.insert((namespace, name), Entry { kind, ports: ports.collect() });
-    }
-    zone
-}
-
-fn endpoints(
-    namespace: &str,
-    service: &str,
-    slices: &[Arc<EndpointSlice>],
-    unready: bool,
-) -> Vec<Endpoint> {
-    let of = |slice: &&Arc<EndpointSlice>| {
-        let labels = slice.metadata.labels.as_ref();
-        let label = labels.and_then(|labels| labels.get("kubernetes.io/service-name"));
-        slice.metadata.namespace.as_deref() == Some(namespace)
-            && label.map(String::as_str) == Some(service)
-    };
-    let mut found = Vec::new();
-    for slice in slices.iter().filter(of) {
-        let ports: Vec<Port> = slice
-            .ports
-            .iter()
-            .flatten()
-            .map(|port| {
-                let protocol = port.protocol.as_deref().unwrap_or("TCP").to_lowercase();
-                let number = port.port.and_then(|port| u16::try_from(port).ok()).unwrap_or(0);
-                (port.name.clone().unwrap_or_default(), protocol, number)
-            })
-            .collect();
-        for endpoint in slice.endpoints.iter().flatten() {
-            let ready = endpoint.conditions.as_ref().and_then(|c| c.ready) != Some(false);
-            if !ready && !unready {
-                continue;
-            }
-            for address in endpoint.addresses.iter() {
-                found.push(Endpoint {
-                    address: address.parse().ok(),
-                    hostname: endpoint.hostname.clone().unwrap_or_default(),
-                    ports: ports.clone(),
-                });
-            }
-        }
-    }
-    found
-}
-
-impl Endpoint {
-    /// Its name below the service: the pod's host name, or its address with dashes.
-    fn label(&self) -> Option<String> {
-        if self.hostname.is_empty() {
-            self.address.map(|ip| ip.to_string().replace('.', "-"))
-        } else {
-            Some(self.hostname.to_lowercase())
-        }
-    }
+    /// Pairs of an address and a name below `svc`.
+    pointers: BTreeSet<(Ipv4Addr, String)>,
+    pod_cidrs: Vec<Ipv4Net>,
 }
 
 impl Zone {
-    /// What a name stands for, without a dot at its end.
+    /// Indexes the records.
     #[must_use]
-    pub fn look_up(&self, name: &str) -> Answer {
-        let name = name.to_lowercase();
-        let Some(rest) = name.strip_suffix(DOMAIN) else { return Answer::OutOfZone };
-        let labels: Vec<&str> = match rest.strip_suffix('.') {
-            Some(rest) => rest.split('.').collect(),
-            None if rest.is_empty() => return Answer::NoData,
-            None => return Answer::OutOfZone,
-        };
-        match labels.as_slice() {
-            ["svc" | "pod"] => Answer::NoData,
-            [namespace, "svc"] if self.namespaces.contains(*namespace) => Answer::NoData,
-            [service, namespace, "svc"] => self.service(namespace, service),
-            [port, protocol, service, namespace, "svc"] => {
-                let name = format!("{service}.{namespace}.svc.{DOMAIN}");
-                match (port.strip_prefix('_'), protocol.strip_prefix('_')) {
-                    (Some(port), Some(protocol)) => {
-                        self.ports(namespace, service, port, protocol, &name)
-                    }
-                    _ => Answer::NxDomain,
-                }
+    pub fn new(records: Records) -> Self {
+        let Records { services, pod_cidrs } = records;
+        let (mut namespaces, mut pointers) = (BTreeSet::new(), BTreeSet::new());
+        for (key, entry) in &services {
+            namespaces.extend(key.split_once('.').map(|(_, namespace)| namespace.to_owned()));
+            if let Entry::ClusterIp(ip, _) = entry {
+                pointers.insert((*ip, key.clone()));
             }
-            [host, service, namespace, "svc"] => self.host(namespace, service, host),
-            [address, _, "pod"] => match address.replace('-', ".").parse() {
-                Ok(ip) => Answer::Addresses(vec![ip]),
+        }
+        // Anyone can list any address as an endpoint; that must not rename a ClusterIP.
+        let cluster_ips: BTreeSet<Ipv4Addr> = pointers.iter().map(|(ip, _)| *ip).collect();
+        for (key, entry) in &services {
+            let endpoints = endpoints(entry).filter(|(_, ip)| !cluster_ips.contains(ip));
+            pointers.extend(endpoints.map(|(host, ip)| (*ip, format!("{host}.{key}"))));
+        }
+        let pod_cidrs = pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
+        Self { services, namespaces, pointers, pod_cidrs }
+    }
+
+    /// Looks up a name that has no trailing dot. `kind` matters only for a Service's own name,
+    /// which has both addresses and ports.
+    #[must_use]
+    pub fn look_up(&self, name: &str, kind: RecordType) -> Answer {
+        let name = name.to_ascii_lowercase();
+        if name == DOMAIN {
+            return Answer::Apex;
+        }
+        if let Some(labels) = labels_below(&name, REVERSE_DOMAIN) {
+            return self.reverse(&labels);
+        }
+        let Some(labels) = labels_below(&name, DOMAIN) else { return Answer::OutOfZone };
+        match labels.as_slice() {
+            ["dns-version"] => Answer::Text(SCHEMA_VERSION),
+            ["svc" | "pod"] | [_, "pod"] => Answer::NoData,
+            [namespace, "svc"] if self.namespaces.contains(*namespace) => Answer::NoData,
+            [prefix @ .., service, namespace, "svc"] => {
+                let key = format!("{service}.{namespace}");
+                let entry = self.services.get(&key);
+                entry
+                    .and_then(|entry| in_service(&key, entry, prefix, kind))
+                    .unwrap_or(Answer::NxDomain)
+            }
+            [address, _, "pod"] => match address.replace('-', ".").parse::<Ipv4Addr>() {
+                Ok(ip) => Answer::Addresses(BTreeSet::from([ip])),
                 Err(_) => Answer::NxDomain,
             },
             _ => Answer::NxDomain,
         }
     }
 
-    fn entry(&self, namespace: &str, service: &str) -> Option<&Entry> {
-        self.services.get(&(namespace.to_owned(), service.to_owned()))
+    fn reverse(&self, labels: &[&str]) -> Answer {
+        let [d, c, b, a] = labels else { return Answer::OutOfZone };
+        let Ok(ip) = format!("{a}.{b}.{c}.{d}").parse::<Ipv4Addr>() else {
+            return Answer::OutOfZone;
+        };
+        let pairs = self.pointers.range((ip, String::new())..).take_while(|pair| pair.0 == ip);
+        let names: BTreeSet<String> = pairs.map(|(_, name)| qualified(name)).collect();
+        if !names.is_empty() {
+            Answer::Pointers(names)
+        } else if self.pod_cidrs.iter().any(|cidr| cidr.contains(ip)) {
+            Answer::NxDomain
+        } else {
+            Answer::OutOfZone
+        }
     }
+}
 
-    fn service(&self, namespace: &str, service: &str) -> Answer {
-        match self.entry(namespace, service).map(|entry| &entry.kind) {
-            None => Answer::NxDomain,
-            Some(Kind::Cluster(ip)) => Answer::Addresses(vec![*ip]),
-            Some(Kind::External(name)) => Answer::Alias(name.clone()),
-            Some(Kind::Headless(endpoints)) => {
-                let all: Vec<Ipv4Addr> = endpoints.iter().filter_map(|e| e.address).collect();
-                if all.is_empty() { Answer::NoData } else { Answer::Addresses(all) }
+fn labels_below<'a>(name: &'a str, domain: &str) -> Option<Vec<&'a str>> {
+    Some(name.strip_suffix(domain)?.strip_suffix('.')?.split('.').collect())
+}
+
+fn qualified(name: &str) -> String {
+    format!("{name}.svc.{DOMAIN}")
+}
+
+/// The endpoints that have names, which are those of a headless Service.
+fn endpoints(entry: &Entry) -> impl Iterator<Item = &(String, Ipv4Addr)> {
+    let slices = if let Entry::Headless(slices) = entry { slices.as_slice() } else { &[] };
+    slices.iter().flat_map(|slice| &slice.endpoints)
+}
+
+/// The records of the name that has the labels `prefix` in front of a Service's name, if it exists.
+fn in_service(key: &str, entry: &Entry, prefix: &[&str], kind: RecordType) -> Option<Answer> {
+    match (prefix, entry) {
+        ([], Entry::ExternalName(name, _)) => Some(Answer::Alias(name.clone())),
+        // Not in the specification, but StatefulSets commonly discover their peers this way.
+        ([], _) if kind == RecordType::SRV => Some(Answer::Ports(srv(key, entry, |_| true))),
+        ([], Entry::ClusterIp(ip, _)) => Some(Answer::Addresses(BTreeSet::from([*ip]))),
+        ([], Entry::Headless(_)) => {
+            Some(Answer::Addresses(endpoints(entry).map(|(_, ip)| *ip).collect()))
+        }
+        ([label], _) => match label.strip_prefix('_') {
+            Some(protocol) => {
+                let found = srv(key, entry, |port| !port.0.is_empty() && port.1 == protocol);
+                (!found.is_empty()).then_some(Answer::NoData)
+            }
+            None => {
+                let named = endpoints(entry).filter(|(host, _)| host.as_str() == *label);
+                let found: BTreeSet<Ipv4Addr> = named.map(|(_, ip)| *ip).collect();
+                (!found.is_empty()).then_some(Answer::Addresses(found))
+            }
+        },
+        ([name, protocol], _) => {
+            let name = name.strip_prefix('_').filter(|name| !name.is_empty())?;
+            let protocol = protocol.strip_prefix('_')?;
+            let found = srv(key, entry, |port| port.0 == name && port.1 == protocol);
+            (!found.is_empty()).then_some(Answer::Ports(found))
+        }
+        _ => None,
+    }
+}
+
+/// The SRV records of a Service's `wanted` ports. Endpoints without ports have an unnamed port 0.
+fn srv(key: &str, entry: &Entry, wanted: impl Fn(&Port) -> bool) -> Vec<Srv> {
+    let mut found: BTreeMap<(String, u16), BTreeSet<Ipv4Addr>> = BTreeMap::new();
+    let mut add = |name: &str, ports: &[Port], ip: Option<Ipv4Addr>| {
+        for port in ports.iter().filter(|port| wanted(port)) {
+            found.entry((qualified(name), port.2)).or_default().extend(ip);
+        }
+    };
+    match entry {
+        Entry::ClusterIp(ip, ports) => add(key, ports, Some(*ip)),
+        Entry::ExternalName(_, ports) => add(key, ports, None),
+        Entry::Headless(slices) => {
+            let unnamed = [Port::default()];
+            for slice in slices {
+                let ports = if slice.ports.is_empty() { &unnamed[..] } else { &slice.ports[..] };
+                for (host, ip) in &slice.endpoints {
+                    add(&format!("{host}.{key}"), ports, Some(*ip));
+                }
             }
         }
     }
-
-    fn host(&self, namespace: &str, service: &str, host: &str) -> Answer {
-        let Some(Entry { kind: Kind::Headless(endpoints), .. }) = self.entry(namespace, service)
-        else {
-            return Answer::NxDomain;
-        };
-        let named = endpoints.iter().filter(|e| e.label().as_deref() == Some(host));
-        let all: Vec<Ipv4Addr> = named.filter_map(|endpoint| endpoint.address).collect();
-        if all.is_empty() { Answer::NxDomain } else { Answer::Addresses(all) }
-    }
-
-    fn ports(
-        &self,
-        namespace: &str,
-        service: &str,
-        port: &str,
-        protocol: &str,
-        name: &str,
-    ) -> Answer {
-        let Some(entry) = self.entry(namespace, service) else { return Answer::NxDomain };
-        let wanted = |p: &&Port| p.0 == port && p.1 == protocol;
-        let found: Vec<Srv> = match &entry.kind {
-            Kind::Headless(endpoints) => endpoints
-                .iter()
-                .filter_map(|endpoint| {
-                    let (.., port) = endpoint.ports.iter().find(wanted)?;
-                    Some(Srv { port: *port, target: format!("{}.{name}", endpoint.label()?) })
-                })
-                .collect(),
-            _ => {
-                let ports = entry.ports.iter().filter(wanted);
-                ports.map(|p| Srv { port: p.2, target: name.to_owned() }).collect()
-            }
-        };
-        if found.is_empty() { Answer::NxDomain } else { Answer::Ports(found) }
-    }
+    found.into_iter().map(|((target, port), addresses)| Srv { port, target, addresses }).collect()
 }
 
 #[cfg(test)]
 #[path = "zone_test.rs"]
-mod tests;
+pub(super) mod tests;

@@ -1,95 +1,133 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::network::dns::records::build;
 
 fn service(name: &str, spec: Value) -> Arc<Service> {
     let object = json!({"metadata": {"name": name, "namespace": "default"}, "spec": spec});
     Arc::new(serde_json::from_value(object).unwrap())
 }
 
-fn slice(service: &str, endpoints: Value) -> Arc<EndpointSlice> {
+fn slice(service: &str, ports: &Value, endpoints: Value) -> Arc<EndpointSlice> {
     let object = json!({
         "metadata": {"name": service, "namespace": "default",
             "labels": {"kubernetes.io/service-name": service}},
-        "addressType": "IPv4", "endpoints": endpoints,
-        "ports": [{"name": "http", "port": 8080, "protocol": "TCP"}],
+        "addressType": "IPv4", "endpoints": endpoints, "ports": ports,
     });
     Arc::new(serde_json::from_value(object).unwrap())
 }
 
-fn zone() -> Zone {
+pub(crate) fn sample() -> Records {
     let http = json!([{"name": "http", "port": 80, "targetPort": 8080}]);
+    let target = json!([{"name": "http", "port": 8080, "protocol": "TCP"}]);
+    let alias = |name: &str| json!({"type": "ExternalName", "externalName": name});
+    let unready = json!([{"addresses": ["10.2.0.9"], "conditions": {"ready": false}}]);
+    let many: Vec<Value> =
+        (0..200).map(|n| json!({"addresses": [format!("10.3.0.{n}")]})).collect();
     build(
         &[
             service("web", json!({"clusterIP": "10.1.0.5", "ports": http})),
             service("db", json!({"clusterIP": "None", "ports": http})),
-            service("out", json!({"type": "ExternalName", "externalName": "example.org"})),
             service("none", json!({"clusterIP": "None"})),
+            service("early", json!({"clusterIP": "None", "publishNotReadyAddresses": true})),
+            service("many", json!({"clusterIP": "None"})),
+            service("rogue", json!({"clusterIP": "None"})),
+            service("out", alias("example.org")),
+            service("in", alias("web.default.svc.cluster.local")),
+            service("round", alias("round.default.svc.cluster.local")),
         ],
-        &[slice(
-            "db",
-            json!([
-                {"addresses": ["10.2.0.1"], "hostname": "db-0", "conditions": {"ready": true}},
-                {"addresses": ["10.2.0.2"], "conditions": {"ready": true}},
-                {"addresses": ["10.2.0.3"], "hostname": "db-2", "conditions": {"ready": false}},
-            ]),
-        )],
+        &[
+            slice(
+                "db",
+                &target,
+                json!([
+                    {"addresses": ["10.2.0.1"], "hostname": "db-0", "conditions": {"ready": true}},
+                    {"addresses": ["10.2.0.2"], "conditions": {"ready": true}},
+                    {"addresses": ["10.2.0.3"], "hostname": "db-2", "conditions": {"ready": false}},
+                ]),
+            ),
+            // An endpoint can be in two slices.
+            slice("db", &target, json!([{"addresses": ["10.2.0.2"]}])),
+            slice("none", &target, unready.clone()),
+            slice("early", &json!([]), unready),
+            slice("many", &target, Value::Array(many)),
+            slice("rogue", &target, json!([{"addresses": ["10.1.0.5"]}])),
+        ],
+        BTreeSet::from(["10.2.0.0/24".to_owned()]),
     )
 }
 
-fn addresses(list: &[[u8; 4]]) -> Answer {
-    Answer::Addresses(list.iter().map(|ip| Ipv4Addr::from(*ip)).collect())
+fn look_up(name: &str) -> Answer {
+    Zone::new(sample()).look_up(name, RecordType::A)
+}
+
+fn in_default(name: &str) -> String {
+    format!("{name}.default.svc.cluster.local")
+}
+
+fn ips(list: &[[u8; 4]]) -> BTreeSet<Ipv4Addr> {
+    list.iter().map(|ip| Ipv4Addr::from(*ip)).collect()
 }
 
 #[test]
-fn services_have_their_address_and_headless_ones_those_of_ready_endpoints() {
-    let zone = zone();
-    assert_eq!(zone.look_up("Web.default.SVC.cluster.local"), addresses(&[[10, 1, 0, 5]]));
-    let db = addresses(&[[10, 2, 0, 1], [10, 2, 0, 2]]);
-    assert_eq!(zone.look_up("db.default.svc.cluster.local"), db);
-    assert_eq!(zone.look_up("none.default.svc.cluster.local"), Answer::NoData);
-    let alias = Answer::Alias("example.org".into());
-    assert_eq!(zone.look_up("out.default.svc.cluster.local"), alias);
+fn services_and_ready_endpoints_have_addresses() {
+    for (name, expected) in [
+        ("Web", ips(&[[10, 1, 0, 5]])),
+        ("db", ips(&[[10, 2, 0, 1], [10, 2, 0, 2]])),
+        ("db-0.db", ips(&[[10, 2, 0, 1]])),
+        ("10-2-0-2.db", ips(&[[10, 2, 0, 2]])),
+        ("early", ips(&[[10, 2, 0, 9]])),
+    ] {
+        assert_eq!(look_up(&in_default(name)), Answer::Addresses(expected), "{name}");
+    }
+    let pod = look_up("10-9-8-7.default.pod.cluster.local");
+    assert_eq!(pod, Answer::Addresses(ips(&[[10, 9, 8, 7]])));
+    assert_eq!(look_up(&in_default("out")), Answer::Alias("example.org".into()));
 }
 
 #[test]
-fn pods_of_headless_services_have_names() {
-    let zone = zone();
-    assert_eq!(zone.look_up("db-0.db.default.svc.cluster.local"), addresses(&[[10, 2, 0, 1]]));
-    let dashed = "10-2-0-2.db.default.svc.cluster.local";
-    assert_eq!(zone.look_up(dashed), addresses(&[[10, 2, 0, 2]]));
-    let unready = zone.look_up("db-2.db.default.svc.cluster.local");
-    assert_eq!(unready, Answer::NxDomain);
-    assert_eq!(zone.look_up("db-0.web.default.svc.cluster.local"), Answer::NxDomain);
-    assert_eq!(zone.look_up("10-9-8-7.default.pod.cluster.local"), addresses(&[[10, 9, 8, 7]]));
-}
-
-#[test]
-fn ports_are_found_by_name() {
-    let zone = zone();
-    let name = "web.default.svc.cluster.local";
-    let web = Srv { port: 80, target: name.into() };
-    assert_eq!(zone.look_up(&format!("_http._tcp.{name}")), Answer::Ports(vec![web]));
-    assert_eq!(zone.look_up(&format!("_http._udp.{name}")), Answer::NxDomain);
+fn ports_are_found_by_name_and_at_the_service() {
+    let record = |name: &str, port: u16, ip: [u8; 4]| Srv {
+        port,
+        target: in_default(name),
+        addresses: ips(&[ip]),
+    };
+    let ports = |name: &str| Zone::new(sample()).look_up(&in_default(name), RecordType::SRV);
+    assert_eq!(ports("_http._tcp.web"), Answer::Ports(vec![record("web", 80, [10, 1, 0, 5])]));
     let db =
-        |label: &str| Srv { port: 8080, target: format!("{label}.db.default.svc.cluster.local") };
-    let found = zone.look_up("_http._tcp.db.default.svc.cluster.local");
-    assert_eq!(found, Answer::Ports(vec![db("db-0"), db("10-2-0-2")]));
+        vec![record("10-2-0-2.db", 8080, [10, 2, 0, 2]), record("db-0.db", 8080, [10, 2, 0, 1])];
+    assert_eq!(ports("_http._tcp.db"), Answer::Ports(db.clone()));
+    assert_eq!(ports("db"), Answer::Ports(db));
+    assert_eq!(ports("early"), Answer::Ports(vec![record("10-2-0-9.early", 0, [10, 2, 0, 9])]));
 }
 
 #[test]
-fn what_is_not_there_is_missing_and_what_is_elsewhere_foreign() {
-    let zone = zone();
-    for missing in ["x.default.svc.cluster.local", "web.other.svc.cluster.local", "a.cluster.local"]
-    {
-        assert_eq!(zone.look_up(missing), Answer::NxDomain, "{missing}");
+fn addresses_have_reverse_names() {
+    let pointer = |name: &str| Answer::Pointers(BTreeSet::from([in_default(name)]));
+    assert_eq!(look_up("5.0.1.10.in-addr.arpa"), pointer("web"));
+    assert_eq!(look_up("1.0.2.10.IN-ADDR.arpa"), pointer("db-0.db"));
+    assert_eq!(look_up("3.0.2.10.in-addr.arpa"), Answer::NxDomain, "in a pod CIDR");
+    assert_eq!(look_up("1.2.0.192.in-addr.arpa"), Answer::OutOfZone);
+}
+
+#[test]
+fn missing_names_differ_from_empty_non_terminals() {
+    for name in ["x", "none", "db-2.db", "db-0.web", "_udp.web", "_http._udp.web", "_._tcp.web"] {
+        assert_eq!(look_up(&in_default(name)), Answer::NxDomain, "{name}");
     }
-    for nothing in ["cluster.local", "svc.cluster.local", "default.svc.cluster.local"] {
-        assert_eq!(zone.look_up(nothing), Answer::NoData, "{nothing}");
+    for name in ["web.other.svc", "other.svc", "a", "x.default.pod"] {
+        assert_eq!(look_up(&format!("{name}.cluster.local")), Answer::NxDomain, "{name}");
     }
-    for foreign in ["example.org", "mycluster.local", "web"] {
-        assert_eq!(zone.look_up(foreign), Answer::OutOfZone, "{foreign}");
+    for name in ["svc", "default.svc", "default.pod", "_tcp.web.default.svc"] {
+        assert_eq!(look_up(&format!("{name}.cluster.local")), Answer::NoData, "{name}");
+    }
+    for name in ["example.org", "mycluster.local", "web"] {
+        assert_eq!(look_up(name), Answer::OutOfZone, "{name}");
     }
 }

@@ -45,6 +45,9 @@ impl Down {
         let lock = LocalCluster::lock(&dir)?;
         let cluster = LocalCluster::open(&dir)?;
         stop(&cluster).await?;
+        for member in cluster.members() {
+            local::process::stop_dns(&member.data_dir).await?;
+        }
         let purged = purge(context, &cluster, !self.keep_data).await;
         if purged.is_ok() && !self.keep_data {
             remove(&cluster, &context.hooks.remove_tree)?;

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::context::{Context, RemoveTreeHook};
 use crate::error::{CliError, Result};
-use crate::local::docker;
+use crate::local::{docker, process};
 use crate::output::print;
 
 /// Says whose an agent's directory is. It goes last: until then this can be done again.
@@ -43,6 +43,7 @@ impl Purge {
         let dir = &self.data_dir;
         let Identity { cluster_id, node_name } = identity(dir)?;
         let _lock = lock(dir)?;
+        process::stop_dns(dir).await?;
         let docker = docker::address(self.docker.as_deref());
         let purged = (context.hooks.purge)(docker, cluster_id.clone(), self.volumes).await;
         let purged = purged.map_err(CliError::local)?;
