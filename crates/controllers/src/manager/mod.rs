@@ -251,7 +251,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     });
     add("node-address-controller", &|c| Arc::new(NodeCidrAllocator::new(c, options.pod_cidr)));
     add("endpoints-controller", &|c| Arc::new(Endpoints::new(c)));
-    add("service-lb-controller", &|c| Arc::new(LoadBalancers::new(c)));
+    add("service-lb-controller", &|c| Arc::new(LoadBalancers::new(c, options.pod_cidr)));
     add("namespace-controller", &|c| Arc::new(Namespaces::new(c)));
     add("custom-resource-controller", &|c| Arc::new(CustomResources::new(c)));
     add("garbage-collector", &|c| Arc::new(GarbageCollector::new(c)));

@@ -5,7 +5,7 @@
 //! and applies DNAT, so the cost does not grow with the number of Services.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddrV4;
+use std::net::{Ipv4Addr, SocketAddrV4};
 
 use quorate_objects::net::Ipv4Net;
 
@@ -89,6 +89,15 @@ impl Ruleset {
                 &[rule],
             );
         }
+        // A floating address is one of the host's, but must not lead to its programs or host ports.
+        txn.push("add set", "floating { type ipv4_addr; }");
+        let not_a_service = format!("meta l4proto != icmp ct mark & {SERVICE_MARK} == 0");
+        for hook in ["input", "forward"] {
+            let rule =
+                format!("ct state new ct original ip daddr @floating {not_a_service} goto refuse");
+            txn.push("add rule", &format!("filter-{hook} {rule}"));
+        }
+        change_floating(&mut txn, &Table::new(), table);
         for (key, frontend) in table {
             self.change(&mut txn, *key, None, Some(frontend));
         }
@@ -102,6 +111,7 @@ impl Ruleset {
         for key in keys {
             self.change(&mut txn, *key, old.get(key), new.get(key));
         }
+        change_floating(&mut txn, old, new);
         if self.shared_host {
             // The host's own connections are translated by the newest hook. That must be a running
             // agent's, not that of a killed one whose endpoints are stale.
@@ -206,12 +216,26 @@ fn output_chain(txn: &mut Transaction<'_>) {
     txn.chain("output", "nat hook output priority -110", &rules);
 }
 
+fn change_floating(txn: &mut Transaction<'_>, old: &Table, new: &Table) {
+    let addresses = |table: &Table| -> BTreeSet<Ipv4Addr> {
+        let floating = table.iter().filter(|(_, frontend)| frontend.exposure == Exposure::Floating);
+        floating.map(|(key, _)| *key.0.ip()).collect()
+    };
+    let (old, new) = (addresses(old), addresses(new));
+    for ip in old.difference(&new) {
+        txn.push("delete element", &format!("floating {{ {ip} }}"));
+    }
+    for ip in new.difference(&old) {
+        txn.push("add element", &format!("floating {{ {ip} }}"));
+    }
+}
+
 /// The map or set that has a frontend's address.
 fn collection(frontend: &Frontend) -> &'static str {
     match frontend.exposure {
         _ if frontend.backends.is_empty() => "no-endpoints",
         Exposure::ClusterIp => "cluster-ips",
-        Exposure::NodePort | Exposure::External => "external",
+        Exposure::NodePort | Exposure::Floating | Exposure::External => "external",
     }
 }
 

@@ -8,10 +8,11 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use quorate_objects::load_balancer::floating_address;
 use quorate_objects::net::Ipv4Net;
 
 /// Label of a slice that names its Service.
-const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// Kubernetes' default and maximum for `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
@@ -37,7 +38,9 @@ impl fmt::Display for Protocol {
 pub enum Exposure {
     ClusterIp,
     NodePort,
-    /// An entry of `externalIPs`, or a load balancer's address.
+    /// A load balancer's address from the pool.
+    Floating,
+    /// An entry of `externalIPs`, or any other load balancer's address.
     External,
 }
 
@@ -69,8 +72,8 @@ pub struct LocalNode<'a> {
     pub address: IpAddr,
 }
 
-/// Builds the table. Where Services claim the same address, a ClusterIP wins over a NodePort, and
-/// that over an external address.
+/// Builds the table. Where Services claim the same address, the first in the order of
+/// [`Exposure`] wins.
 #[must_use]
 pub fn build(
     services: &[Arc<Service>],
@@ -148,6 +151,9 @@ fn frontends(
         let ranges = spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty());
         frontend.source_ranges = ranges
             .map(|ranges| ranges.iter().filter_map(|range| range.trim().parse().ok()).collect());
+        if floating_address(service).is_some() {
+            frontend.exposure = Exposure::Floating;
+        }
         for ip in load_balancer_ips(service, node) {
             add(ip, port.port, &frontend);
         }

@@ -112,6 +112,23 @@ fn an_external_ip_does_not_take_over_a_cluster_ip() {
 }
 
 #[test]
+fn an_external_ip_does_not_take_over_a_floating_address() {
+    let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}]});
+    let mut owner = service(spec, json!([{"ip": "192.0.2.99", "ipMode": "VIP"}]));
+    let announced = json!([{
+        "type": quorate_objects::load_balancer::ANNOUNCED, "status": "True", "reason": "AnnouncedByNode",
+        "message": "n2", "lastTransitionTime": "2025-01-01T00:00:00Z",
+    }]);
+    Arc::make_mut(&mut owner).status.as_mut().unwrap().conditions =
+        serde_json::from_value(announced).unwrap();
+    let thief = service(json!({"externalIPs": ["192.0.2.99"], "ports": [{"port": 80}]}), json!([]));
+    assert_eq!(
+        build(&[thief, owner], &[], NODE)[&tcp("192.0.2.99:80")].exposure,
+        Exposure::Floating
+    );
+}
+
+#[test]
 fn the_api_service_avoids_masters_that_are_down_unless_all_are() {
     let mut table =
         table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 443}]}));

@@ -1,0 +1,194 @@
+#![allow(clippy::unwrap_used)]
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::load_balancer::pool::tests::pool;
+use crate::load_balancer::status::with_outcome;
+
+/// Services in the order of their creation, on the ready nodes n1 and n2. Endpoints are on n2.
+struct Cluster {
+    pool: Option<Result<Pool, String>>,
+    services: Vec<Arc<Service>>,
+    nodes: Vec<Arc<Node>>,
+    machines: BTreeSet<Ipv4Addr>,
+    in_flight: HashMap<Ipv4Addr, String>,
+}
+
+fn test_node(number: u8, ready: &str) -> Arc<Node> {
+    let node = json!({
+        "metadata": {"name": format!("n{number}")},
+        "status": {
+            "addresses": [{"type": "InternalIP", "address": format!("192.0.2.{number}")}],
+            "conditions": [{"type": "Ready", "status": ready}],
+        },
+    });
+    let mut node: Node = serde_json::from_value(node).unwrap();
+    let info = node.status.as_mut().unwrap().node_info.get_or_insert_default();
+    info.kube_proxy_version = "quorate".to_owned();
+    Arc::new(node)
+}
+
+impl Cluster {
+    fn new(addresses: Option<&str>) -> Self {
+        Self {
+            pool: addresses.map(pool),
+            services: Vec::new(),
+            nodes: vec![test_node(1, "True"), test_node(2, "True")],
+            machines: BTreeSet::new(),
+            in_flight: HashMap::new(),
+        }
+    }
+
+    fn add(&mut self, mut spec: Value) {
+        spec["type"] = json!("LoadBalancer");
+        spec["ports"] = json!([{"port": 80}]);
+        let name = format!("s{}", self.services.len());
+        let service = json!({"metadata": {"name": name, "uid": name}, "spec": spec});
+        self.services.push(Arc::new(serde_json::from_value(service).unwrap()));
+    }
+
+    fn spec(&mut self, index: usize) -> &mut ServiceSpec {
+        Arc::make_mut(&mut self.services[index]).spec.as_mut().unwrap()
+    }
+
+    /// Applies one plan. Returns each Service as "last octets of its addresses, announcer, reason".
+    fn step(&mut self) -> Vec<String> {
+        let decisions = plan(&Inputs {
+            pool: self.pool.as_ref(),
+            services: &self.services,
+            nodes: &self.nodes,
+            machines: &self.machines,
+            in_flight: &self.in_flight,
+            endpoint_nodes: &|_: &Service| BTreeSet::from(["n2".to_owned()]),
+        });
+        for (service, outcome) in decisions {
+            let slot = self.services.iter_mut().find(|slot| uid(slot) == uid(&service)).unwrap();
+            *slot = Arc::new(with_outcome(&service, outcome.as_ref()));
+        }
+        self.services.iter().map(|service| summary(service)).collect()
+    }
+}
+
+fn summary(service: &Service) -> String {
+    let octets =
+        ingress(service).iter().filter_map(|entry| entry.ip.as_deref()?.rsplit('.').next());
+    let reason = condition(service, READY).map(|ready| ready.reason.as_str());
+    octets.chain(announcer(service)).chain(reason).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn addresses_are_spread_over_nodes_until_the_pool_is_exhausted() {
+    let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.11"));
+    for _ in 0..3 {
+        cluster.add(json!({}));
+    }
+    let first = cluster.step();
+    assert_eq!(first, ["10 n1 FloatingAddress", "11 n2 FloatingAddress", "PoolExhausted"]);
+    assert_eq!(cluster.step(), first);
+    // The address is free only once its release is stored.
+    cluster.spec(0).type_ = Some("ClusterIP".to_owned());
+    assert_eq!(cluster.step(), ["", "11 n2 FloatingAddress", "PoolExhausted"]);
+    assert_eq!(cluster.step()[2], "10 n1 FloatingAddress");
+}
+
+#[test]
+fn an_address_moves_only_when_its_node_fails_and_another_is_ready() {
+    let mut cluster = Cluster::new(Some("192.0.2.10"));
+    cluster.add(json!({}));
+    assert_eq!(cluster.step(), ["10 n1 FloatingAddress"]);
+    for (n1, n2, expected) in [
+        ("Unknown", "Unknown", "10 n1 NoNodes"),
+        ("Unknown", "True", "10 n2 FloatingAddress"),
+        ("True", "True", "10 n2 FloatingAddress"),
+    ] {
+        cluster.nodes = vec![test_node(1, n1), test_node(2, n2)];
+        assert_eq!(cluster.step(), [expected]);
+    }
+    cluster.nodes.clear();
+    assert_eq!(cluster.step(), ["10 NoNodes"]);
+}
+
+#[test]
+fn only_eligible_nodes_announce() {
+    for obstacle in [EXCLUDED, HOLLOW, "old agent", "no endpoint"] {
+        let mut cluster = Cluster::new(Some("192.0.2.10"));
+        cluster.add(json!({}));
+        assert_eq!(cluster.step(), ["10 n1 FloatingAddress"]);
+        match obstacle {
+            "no endpoint" => cluster.spec(0).external_traffic_policy = Some("Local".to_owned()),
+            "old agent" => {
+                Arc::make_mut(&mut cluster.nodes[0]).status.as_mut().unwrap().node_info = None
+            }
+            label => {
+                let labels = [(label.to_owned(), "true".to_owned())].into();
+                Arc::make_mut(&mut cluster.nodes[0]).metadata.labels = Some(labels);
+            }
+        }
+        assert_eq!(cluster.step(), ["10 n2 FloatingAddress"], "{obstacle}");
+    }
+}
+
+#[test]
+fn a_requested_address_must_be_in_the_pool_and_free() {
+    let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.12"));
+    cluster.add(json!({}));
+    for ip in ["192.0.2.10", "192.0.2.10", "192.0.2.99", "nonsense"] {
+        cluster.add(json!({"loadBalancerIP": ip}));
+    }
+    let after = cluster.step();
+    assert_eq!(after[..2], ["11 n1 FloatingAddress", "10 n2 FloatingAddress"]);
+    assert_eq!(after[2..], ["AddressUnavailable"; 3]);
+    cluster.spec(0).load_balancer_ip = Some("192.0.2.10".to_owned());
+    assert_eq!(cluster.step()[0], "11 n1 AddressUnavailable");
+    cluster.spec(0).load_balancer_ip = Some("192.0.2.12".to_owned());
+    assert_eq!(cluster.step()[0], "12 n1 FloatingAddress");
+
+    let mut without_pool = Cluster::new(None);
+    without_pool.add(json!({"loadBalancerIP": "192.0.2.10"}));
+    assert_eq!(without_pool.step(), ["AddressUnavailable"]);
+}
+
+#[test]
+fn no_change_of_the_pool_takes_an_address_away() {
+    let mut cluster = Cluster::new(None);
+    cluster.add(json!({}));
+    cluster.add(json!({}));
+    assert_eq!(cluster.step(), ["1 2 NodeAddresses", "PortConflict"]);
+    for (addresses, expected) in [
+        (Some("192.0.2.10"), ["1 2 NodeAddresses", "10 n1 FloatingAddress"]),
+        (Some("nonsense"), ["1 2 InvalidPool", "10 n1 InvalidPool"]),
+        (None, ["1 2 NodeAddresses", "10 n1 AddressOutsidePool"]),
+        (Some("192.0.2.11"), ["1 2 NodeAddresses", "10 n1 AddressOutsidePool"]),
+    ] {
+        cluster.pool = addresses.map(pool);
+        assert_eq!(cluster.step(), expected);
+    }
+    cluster.spec(0).load_balancer_ip = Some("192.0.2.11".to_owned());
+    assert_eq!(cluster.step()[0], "11 n2 FloatingAddress");
+}
+
+#[test]
+fn an_address_that_may_be_in_use_is_not_given_out() {
+    let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.13"));
+    cluster.add(json!({"loadBalancerClass": "other", "externalIPs": ["192.0.2.10"]}));
+    cluster.add(json!({}));
+    cluster.add(json!({}));
+    cluster.in_flight.insert(Ipv4Addr::new(192, 0, 2, 11), "s2".to_owned());
+    assert_eq!(cluster.step(), ["", "12 n1 FloatingAddress", "11 n2 FloatingAddress"]);
+    // Of two Services with one address, the older keeps it.
+    cluster.in_flight.clear();
+    let status = cluster.services[1].status.clone();
+    Arc::make_mut(&mut cluster.services[2]).status = status;
+    assert_eq!(cluster.step()[1..], ["12 n1 FloatingAddress", "11 n1 FloatingAddress"]);
+}
+
+#[test]
+fn a_machine_that_joins_with_a_floating_address_gets_it() {
+    let mut cluster = Cluster::new(Some("192.0.2.10"));
+    cluster.add(json!({}));
+    cluster.step();
+    cluster.machines.insert(Ipv4Addr::new(192, 0, 2, 10));
+    cluster.pool = Some(Err("overlaps a node".to_owned()));
+    assert_eq!(cluster.step(), ["InvalidPool"]);
+}

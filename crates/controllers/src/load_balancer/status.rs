@@ -1,0 +1,129 @@
+//! Status of a load balancer: the planner's outcome, and the addresses and conditions that record it.
+
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Service, ServiceSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use quorate_objects::load_balancer::{ANNOUNCED, condition};
+use quorate_objects::time;
+
+/// The condition that marks a Service's status as this controller's.
+pub const READY: &str = "quorate.dev/LoadBalancerReady";
+/// Reason: the Service has its address or its ports, but no node serves them.
+pub const NO_NODES: &str = "NoNodes";
+
+/// Where a Service is served.
+#[derive(Debug)]
+pub enum Addresses {
+    Pending,
+    Nodes { ips: BTreeSet<String>, has_pool: bool },
+    Floating { ip: Ipv4Addr, node: Option<String> },
+}
+
+/// Why a Service is not served, or not as its spec and the pool say.
+#[derive(Debug)]
+pub struct Problem {
+    reason: &'static str,
+    message: String,
+}
+
+impl Problem {
+    pub fn new(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into() }
+    }
+}
+
+/// What the planner has decided for one Service.
+#[derive(Debug)]
+pub struct Outcome {
+    pub addresses: Addresses,
+    pub problem: Option<Problem>,
+}
+
+/// The addresses in a Service's status.
+pub fn ingress(service: &Service) -> &[LoadBalancerIngress] {
+    let status = service.status.as_ref().and_then(|status| status.load_balancer.as_ref());
+    status.and_then(|status| status.ingress.as_deref()).unwrap_or_default()
+}
+
+/// The spec of a Service that is this controller's: it names no class, and has no address from another
+/// controller.
+pub fn managed(service: &Service) -> Option<&ServiceSpec> {
+    let spec = service.spec.as_ref()?;
+    let ours = condition(service, READY).is_some() || ingress(service).is_empty();
+    (spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.is_none() && ours)
+        .then_some(spec)
+}
+
+/// The Service with the status for `outcome`; for `None`, without anything of this controller's.
+pub fn with_outcome(service: &Service, outcome: Option<&Outcome>) -> Service {
+    let mut new = service.clone();
+    let status = new.status.get_or_insert_default();
+    let conditions = status.conditions.get_or_insert_default();
+    conditions.retain(|condition| condition.type_ != READY && condition.type_ != ANNOUNCED);
+    conditions.extend(outcome.map(|outcome| ready_condition(service, outcome)));
+    let entry = |ip: String, mode: &str| LoadBalancerIngress {
+        ip: Some(ip),
+        ip_mode: Some(mode.to_owned()),
+        ..LoadBalancerIngress::default()
+    };
+    let entries: Vec<LoadBalancerIngress> = match outcome.map(|outcome| &outcome.addresses) {
+        None | Some(Addresses::Pending) => Vec::new(),
+        // The mode keeps each node from intercepting traffic to the others' addresses.
+        Some(Addresses::Nodes { ips, .. }) => {
+            ips.iter().map(|ip| entry(ip.clone(), "Proxy")).collect()
+        }
+        Some(Addresses::Floating { ip, node }) => {
+            conditions.push(match node {
+                Some(node) => next_condition(service, ANNOUNCED, true, "AnnouncedByNode", node),
+                None => next_condition(
+                    service,
+                    ANNOUNCED,
+                    false,
+                    NO_NODES,
+                    "no node announces the address",
+                ),
+            });
+            vec![entry(ip.to_string(), "VIP")]
+        }
+    };
+    status.conditions.take_if(|conditions| conditions.is_empty());
+    let ingress = Some(entries).filter(|entries| !entries.is_empty());
+    status.load_balancer = Some(LoadBalancerStatus { ingress });
+    new
+}
+
+fn ready_condition(service: &Service, outcome: &Outcome) -> Condition {
+    if let Some(problem) = &outcome.problem {
+        return next_condition(service, READY, false, problem.reason, &problem.message);
+    }
+    if let Addresses::Floating { ip, node: Some(node) } = &outcome.addresses {
+        let message = format!("{ip} is announced by node {node}");
+        return next_condition(service, READY, true, "FloatingAddress", &message);
+    }
+    let mut message = "served on the addresses of the ready nodes".to_owned();
+    if matches!(outcome.addresses, Addresses::Nodes { has_pool: true, .. }) {
+        message += "; to use the pool instead, set spec.loadBalancerIP or recreate the Service";
+    }
+    next_condition(service, READY, true, "NodeAddresses", &message)
+}
+
+fn next_condition(
+    service: &Service,
+    kind: &str,
+    holds: bool,
+    reason: &str,
+    message: &str,
+) -> Condition {
+    let status = if holds { "True" } else { "False" };
+    let since = condition(service, kind).filter(|old| old.status == status);
+    Condition {
+        type_: kind.to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message: message.to_owned(),
+        last_transition_time: since.map_or_else(time::now, |old| old.last_transition_time.clone()),
+        observed_generation: None,
+    }
+}

@@ -1,0 +1,223 @@
+//! End-to-end tests of floating load balancer addresses, on two machines with their own network namespace
+//! and Docker daemon. The test process is a client on their LAN.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use k8s_openapi::api::core::v1::Service;
+use quorate_objects::load_balancer::{announcer, floating_address};
+use quorate_testkit::image::WEB_IMAGE;
+use quorate_testkit::{Options, TestCluster, http};
+use quorate_tests::{cases, suite};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+fn main() -> ExitCode {
+    let cases = cases![
+        an_address_from_the_pool_serves_only_the_services_ports,
+        a_local_service_is_announced_and_healthy_where_its_endpoint_is,
+        an_address_stays_when_masters_die_and_its_agent_restarts,
+        an_address_moves_when_its_node_is_cut_off,
+    ];
+    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
+    suite::main(Options { masters: 3, nodes: 2, ..machines }, cases)
+}
+
+const PORT: u16 = 9000;
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+type Stream = BufReader<TcpStream>;
+
+/// An unused address of the hosts' LAN.
+fn lan_address(cluster: &TestCluster, last: u8) -> Result<Ipv4Addr> {
+    let [a, b, c, _] = cluster.hosts().context("no hosts")?.gateway().octets();
+    Ok(Ipv4Addr::new(a, b, c, last))
+}
+
+async fn set_pool(cluster: &TestCluster, addresses: &str) -> Result<()> {
+    let pool = json!({
+        "apiVersion": "v1", "kind": "ConfigMap", "data": {"addresses": addresses},
+        "metadata": {"name": "load-balancer-pool", "namespace": "kube-system"},
+    });
+    cluster.apply(&pool.to_string()).await.map(drop)
+}
+
+/// Creates the pool and an echo server on each node, which is never evicted.
+async fn prepare(cluster: &TestCluster) -> Result<()> {
+    set_pool(cluster, &format!("{}-{}", lan_address(cluster, 200)?, lan_address(cluster, 203)?))
+        .await?;
+    cluster.build_web_image(WEB_IMAGE).await?;
+    let command = ["/bin/sh", "-c", "exec busybox nc -ll -p 9000 -e busybox cat"];
+    for node in ["n1", "n2"] {
+        let pod = json!({
+            "apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": format!("echo-{node}"), "labels": {"app": "echo", "node": node}},
+            "spec": {"nodeName": node, "terminationGracePeriodSeconds": 0,
+                "tolerations": [{"operator": "Exists"}],
+                "containers": [{"name": "c", "image": WEB_IMAGE, "command": command}]},
+        });
+        cluster.apply(&pod.to_string()).await?;
+    }
+    cluster.wait_pods_ready("app=echo", 2).await.map(drop)
+}
+
+async fn get(cluster: &TestCluster, name: &str) -> Result<Service> {
+    let service = cluster.quorate(&["get", "service", name, "-o", "json"]).await?.ok()?;
+    Ok(serde_json::from_str(&service)?)
+}
+
+/// Applies a load balancer, and returns its address and announcing node once it answers.
+async fn load_balancer(
+    cluster: &TestCluster,
+    name: &str,
+    mut spec: Value,
+) -> Result<(SocketAddr, String)> {
+    spec["type"] = json!("LoadBalancer");
+    spec["ports"] = json!([{"port": PORT}]);
+    let service =
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name}, "spec": spec});
+    cluster.apply(&service.to_string()).await?;
+    let answers = async || {
+        let service = get(cluster, name).await?;
+        let ip = floating_address(&service).with_context(|| format!("{:?}", service.status))?;
+        let node = announcer(&service).with_context(|| format!("{:?}", service.status))?.to_owned();
+        let address = SocketAddr::from((ip, PORT));
+        connect(address).await?;
+        Ok((address, node))
+    };
+    cluster.wait("the floating address answers", answers).await
+}
+
+async fn connect(address: SocketAddr) -> Result<Stream> {
+    let mut stream = BufReader::new(timeout(TIMEOUT, TcpStream::connect(address)).await??);
+    echo(&mut stream).await?;
+    Ok(stream)
+}
+
+async fn echo(stream: &mut Stream) -> Result<()> {
+    let mut line = String::new();
+    stream.write_all(b"hello\n").await?;
+    timeout(TIMEOUT * 5, stream.read_line(&mut line)).await??;
+    ensure!(line == "hello\n", "{line:?}");
+    Ok(())
+}
+
+/// The seconds for which a node still has an address; `None` if it does not have it.
+async fn lifetime(cluster: &TestCluster, node: &str, address: SocketAddr) -> Result<Option<u64>> {
+    let mut command = cluster.host(node)?.command("ip");
+    let output = command.args(["-json", "address", "show", "dev", "eth0"]).output().await?;
+    let links: Value = serde_json::from_slice(&output.stdout)?;
+    let all = links[0]["addr_info"].as_array().context("no addresses")?;
+    let ip = address.ip().to_string();
+    Ok(all
+        .iter()
+        .find(|info| info["local"] == ip)
+        .and_then(|info| info["valid_life_time"].as_u64()))
+}
+
+async fn an_address_from_the_pool_serves_only_the_services_ports(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    prepare(&cluster).await?;
+    let (address, node) =
+        load_balancer(&cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
+
+    let host = cluster.host(&node)?;
+    let mut program = host.command("busybox");
+    let _program = program
+        .args(["nc", "-ll", "-p", "2222", "-e", "busybox", "cat"])
+        .kill_on_drop(true)
+        .spawn()?;
+    let own = SocketAddr::from((host.address(), 2222));
+    cluster.wait("the host's program answers", async || connect(own).await).await?;
+    let exposed = connect(SocketAddr::new(address.ip(), 2222)).await.is_ok();
+    ensure!(!exposed, "the floating address exposes the host's program");
+
+    set_pool(&cluster, "nonsense").await?;
+    let reported = async || {
+        let status = format!("{:?}", get(&cluster, "echo").await?.status);
+        ensure!(status.contains("InvalidPool"), "{status}");
+        Ok(())
+    };
+    cluster.wait("the invalid pool is reported", reported).await?;
+    connect(address).await.map(drop)
+}
+
+async fn a_local_service_is_announced_and_healthy_where_its_endpoint_is(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    prepare(&cluster).await?;
+    let ip = lan_address(&cluster, 203)?;
+    let spec = json!({"selector": {"node": "n2"}, "externalTrafficPolicy": "Local", "loadBalancerIP": ip.to_string()});
+    let (address, node) = load_balancer(&cluster, "local", spec).await?;
+    ensure!(address.ip() == ip && node == "n2", "{address} on {node}");
+    let port = get(&cluster, "local").await?.spec.and_then(|spec| spec.health_check_node_port);
+    let nodes = cluster.node_addresses(u16::try_from(port.context("no healthCheckNodePort")?)?)?;
+    let checked = async || {
+        let healthy = http::get(nodes[1], "/healthz", TIMEOUT).await?;
+        ensure!(healthy.contains("\"localEndpoints\":1"), "{healthy}");
+        let other = http::get(nodes[0], "/healthz", TIMEOUT).await;
+        ensure!(format!("{other:?}").contains(" 503 "), "{other:?}");
+        Ok(())
+    };
+    cluster.wait("the health checks answer", checked).await
+}
+
+async fn an_address_stays_when_masters_die_and_its_agent_restarts(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    prepare(&cluster).await?;
+    let (address, node) =
+        load_balancer(&cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
+    let mut stream = connect(address).await?;
+    let first = cluster.leader().await?;
+    cluster.kill(&first).await?;
+    let second = cluster.wait_leader(&first).await?;
+    echo(&mut stream).await.context("after a change of leader")?;
+
+    // Without a quorum the address cannot move, however slowly the agent restarts.
+    cluster.kill(&second).await?;
+    cluster.kill(&node).await?;
+    echo(&mut stream).await.context("without the agent")?;
+    let mut before = lifetime(&cluster, &node, address).await?;
+    cluster.start_again(&node)?;
+    let renewed = async || {
+        let now = lifetime(&cluster, &node, address).await?;
+        ensure!(std::mem::replace(&mut before, now) < now, "{now:?} s are left");
+        Ok(())
+    };
+    cluster.wait("the new agent renews the address", renewed).await?;
+    for master in [&first, &second] {
+        cluster.start_again(master)?;
+    }
+    cluster.wait_ready().await?;
+    ensure!(
+        announcer(&get(&cluster, "echo").await?) == Some(node.as_str()),
+        "the address has moved"
+    );
+    echo(&mut stream).await.context("after the restarts")
+}
+
+async fn an_address_moves_when_its_node_is_cut_off(cluster: Arc<TestCluster>) -> Result<()> {
+    prepare(&cluster).await?;
+    let (address, node) =
+        load_balancer(&cluster, "echo", json!({"selector": {"app": "echo"}})).await?;
+    cluster.host(&node)?.unplug().await?;
+    cluster.wait("the address answers again", async || connect(address).await).await?;
+    cluster.host(&node)?.plug().await?;
+    let released = async || {
+        ensure!(lifetime(&cluster, &node, address).await?.is_none(), "{node} still has it");
+        Ok(())
+    };
+    cluster.wait("the old node releases the address", released).await?;
+    ensure!(
+        announcer(&get(&cluster, "echo").await?) != Some(node.as_str()),
+        "the address has moved back"
+    );
+    connect(address).await.map(drop)
+}
