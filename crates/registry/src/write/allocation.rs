@@ -1,10 +1,11 @@
-//! ClusterIP and NodePort allocator for Services.
+//! ClusterIP, NodePort and health check port allocator for Services.
 //!
 //! Each allocation is a store key of its own, created and deleted in the transaction that writes
 //! the Service, so two Services never hold the same address or port.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use quorate_objects::{FieldError, Invalid, Kind, kinds};
@@ -18,6 +19,7 @@ use crate::txn::TxnBuilder;
 
 /// Random picks before the range is searched sequentially.
 const RANDOM_ATTEMPTS: usize = 64;
+const HEALTH_PORT: &str = "healthCheckNodePort";
 
 struct Allocation {
     key: Bytes,
@@ -56,6 +58,7 @@ impl Allocations {
         let held = held_keys(old);
         allocations.address(registry, new, &held)?;
         allocations.ports(registry, new, &held)?;
+        allocations.health_port(registry, new, old, &held)?;
         let kept: BTreeSet<Bytes> = held_keys(new);
         allocations.release = held.difference(&kept).cloned().collect();
         Ok(allocations)
@@ -152,6 +155,7 @@ impl Allocations {
         let name = new["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let mut used = used_ports(registry);
         used.append(&mut node_ports(new));
+        used.extend(health_port(new));
         let Some(ports) = new["spec"]["ports"].as_array_mut() else { return Ok(()) };
         for (index, port) in ports.iter_mut().enumerate() {
             let protocol = port["protocol"].as_str().unwrap_or("TCP").to_owned();
@@ -171,17 +175,62 @@ impl Allocations {
             }
             let path = format!("spec.ports[{index}].nodePort");
             if !range.contains(&number) {
-                let (start, end) = (range.start(), range.end());
-                let message = format!(
-                    "provided port is not in the valid range. The range of valid ports is {start}-{end}"
-                );
-                let error = FieldError::invalid(path, number, message);
+                let error = FieldError::invalid(path, number, out_of_range(&range));
                 return Err(Invalid::new(&kinds::SERVICE, &name, vec![error]).into());
             }
             let asked_at = asked.map(|number| (path, Value::from(number)));
             self.take.push(Allocation { key, asked_at, what: "port" });
         }
         Ok(())
+    }
+
+    /// The health check port is a TCP NodePort that belongs to no port of the Service.
+    fn health_port(
+        &mut self,
+        registry: &Registry,
+        new: &mut Value,
+        old: &Value,
+        held: &BTreeSet<Bytes>,
+    ) -> Result<(), RegistryError> {
+        let range = &registry.inner.options.node_ports;
+        let Some(asked) = new["spec"][HEALTH_PORT].as_i64().filter(|number| *number != 0) else {
+            if needs_health_port(new) {
+                let mut used = used_ports(registry);
+                used.append(&mut node_ports(new));
+                let free =
+                    free_port(range, &used).ok_or_else(|| exhausted("a health check NodePort"))?;
+                new["spec"][HEALTH_PORT] = free.into();
+                self.take.push(Allocation {
+                    key: port_key("TCP", free),
+                    asked_at: None,
+                    what: "port",
+                });
+            }
+            return Ok(());
+        };
+        // A stored Service stays writable, also one whose port was never validated.
+        let unchanged =
+            old["spec"][HEALTH_PORT] == asked && needs_health_port(old) == needs_health_port(new);
+        if unchanged && node_ports(old) == node_ports(new) {
+            return Ok(());
+        }
+        let path = format!("spec.{HEALTH_PORT}");
+        let message = match u16::try_from(asked) {
+            _ if !needs_health_port(new) => {
+                "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'".to_owned()
+            }
+            Ok(number) if node_ports(new).contains(&number) => "provided port is already allocated".to_owned(),
+            Ok(number) if held.contains(&port_key("TCP", number)) => return Ok(()),
+            Ok(number) if range.contains(&number) => {
+                let asked_at = Some((path, Value::from(number)));
+                self.take.push(Allocation { key: port_key("TCP", number), asked_at, what: "port" });
+                return Ok(());
+            }
+            _ => out_of_range(range),
+        };
+        let name = new["metadata"]["name"].as_str().unwrap_or_default();
+        let error = FieldError::invalid(path, asked, message);
+        Err(Invalid::new(&kinds::SERVICE, name, vec![error]).into())
     }
 }
 
@@ -203,6 +252,10 @@ pub(crate) fn keep(kind: &Kind, new: &mut Value, old: &Value) {
     if has_node_ports(new) {
         keep_node_ports(new, old);
     }
+    let left_out = needs_health_port(new) && new["spec"][HEALTH_PORT].as_i64().unwrap_or(0) == 0;
+    if let Some(number) = health_port(old).filter(|_| left_out) {
+        new["spec"][HEALTH_PORT] = number.into();
+    }
 }
 
 /// What was allotted to, or filled in for, another type of Service goes with that type. What is
@@ -211,6 +264,9 @@ fn drop_useless(new: &mut Value, old: &Value) {
     let mut fields = Vec::new();
     if is_external(new) {
         fields.extend(["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"]);
+    }
+    if !needs_health_port(new) {
+        fields.push(HEALTH_PORT);
     }
     if !has_node_ports(new) {
         fields.push("externalTrafficPolicy");
@@ -265,6 +321,15 @@ fn has_node_ports(value: &Value) -> bool {
     matches!(value["spec"]["type"].as_str(), Some("NodePort" | "LoadBalancer"))
 }
 
+fn needs_health_port(service: &Value) -> bool {
+    service["spec"]["type"] == "LoadBalancer" && service["spec"]["externalTrafficPolicy"] == "Local"
+}
+
+fn health_port(service: &Value) -> Option<u16> {
+    let number = u16::try_from(service["spec"][HEALTH_PORT].as_u64()?).ok()?;
+    (number != 0 && needs_health_port(service)).then_some(number)
+}
+
 fn node_port(port: &Value) -> Option<u16> {
     u16::try_from(port["nodePort"].as_u64()?).ok().filter(|port| *port != 0)
 }
@@ -290,6 +355,7 @@ fn held_keys(service: &Value) -> BTreeSet<Bytes> {
             keys.extend(node_port(port).map(|number| port_key(protocol, number)));
         }
     }
+    keys.extend(health_port(service).map(|number| port_key("TCP", number)));
     keys
 }
 
@@ -299,6 +365,11 @@ fn address_key(address: &str) -> Bytes {
 
 fn port_key(protocol: &str, port: u16) -> Bytes {
     format!("/registry-alloc/nodeport/{protocol}/{port}").into()
+}
+
+fn out_of_range(range: &RangeInclusive<u16>) -> String {
+    let (start, end) = (range.start(), range.end());
+    format!("provided port is not in the valid range. The range of valid ports is {start}-{end}")
 }
 
 fn exhausted(what: &str) -> RegistryError {
@@ -332,13 +403,15 @@ fn used_ports(registry: &Registry) -> BTreeSet<u16> {
         let with_ports = services.filter(|s| s.field("spec.type") != Some("ClusterIP"));
         let mut used = BTreeSet::new();
         for service in with_ports {
-            used.extend(node_ports(&service.value()));
+            let value = service.value();
+            used.extend(node_ports(&value));
+            used.extend(health_port(&value));
         }
         used
     })
 }
 
-fn free_port(range: &std::ops::RangeInclusive<u16>, used: &BTreeSet<u16>) -> Option<u16> {
+fn free_port(range: &RangeInclusive<u16>, used: &BTreeSet<u16>) -> Option<u16> {
     let random = (0..RANDOM_ATTEMPTS).map(|_| rand::random_range(range.clone()));
     random.chain(range.clone()).find(|port| !used.contains(port))
 }

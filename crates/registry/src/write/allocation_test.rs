@@ -72,3 +72,31 @@ async fn a_node_port_stays_with_its_port() {
     let now = update(given_away).await;
     assert!(now[0] != 30001 && now[1] == 30001, "{now:?}");
 }
+
+#[tokio::test]
+async fn a_local_load_balancer_holds_a_health_check_port() {
+    let f = fixture().await;
+    let options = WriteOptions::default();
+    let local =
+        json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local", "ports": [{"port": 80}]});
+    let made = f.registry.create(service("web", local.clone()), &options).await.unwrap().value();
+    let port = made["spec"]["healthCheckNodePort"].clone();
+    assert!(port.is_u64() && port != made["spec"]["ports"][0]["nodePort"], "{made}");
+    let replaced = f.registry.update(service("web", local), &options).await.unwrap().value();
+    assert_eq!(replaced["spec"]["healthCheckNodePort"], port);
+    let other =
+        service("other", json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": port}]}));
+    assert!(f.registry.create(other.clone(), &options).await.is_err());
+    for wrong in [
+        json!({"healthCheckNodePort": 80}),
+        json!({"healthCheckNodePort": -1}),
+        json!({"healthCheckNodePort": made["spec"]["ports"][0]["nodePort"]}),
+        json!({"healthCheckNodePort": 80, "externalTrafficPolicy": "Cluster"}),
+    ] {
+        let error = patch(&f.registry, wrong).await.unwrap_err();
+        assert_eq!(error.fields()[0].path, "spec.healthCheckNodePort", "{error}");
+    }
+    let cluster = patch(&f.registry, json!({"externalTrafficPolicy": "Cluster"})).await.unwrap();
+    assert_eq!(cluster.get("healthCheckNodePort"), None);
+    f.registry.create(other, &options).await.unwrap();
+}
