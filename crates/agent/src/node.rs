@@ -120,6 +120,8 @@ pub struct NodeProblems {
     pub services: Vec<String>,
     /// Pods of other machines cannot be reached.
     pub cut_off: Option<String>,
+    /// NetworkPolicies cannot be enforced.
+    pub policy: Option<String>,
 }
 
 /// The node's conditions. One that stays keeps its time.
@@ -149,6 +151,14 @@ pub fn conditions(
             &problems.network,
         ),
         ("ServicesServed", "True", "False", "AllAddressesServed", "AddressNotServed", &services),
+        (
+            "NetworkPolicyEnforced",
+            "True",
+            "False",
+            "RulesApplied",
+            "CannotEnforce",
+            &problems.policy,
+        ),
     ];
     rows.map(|(kind, good, bad, good_reason, bad_reason, trouble)| {
         let status = if trouble.is_none() { good } else { bad };

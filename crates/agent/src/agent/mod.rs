@@ -33,6 +33,7 @@ use crate::machine::MachineId;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
 use crate::network::manager::NetworkManager;
+use crate::network::policy::PolicyEnforcer;
 use crate::node::NodeProblems;
 use crate::pods::context::Context;
 use crate::pods::manager::Manager;
@@ -85,6 +86,7 @@ pub(crate) struct Agent {
     reported_problems: Option<NodeProblems>,
     reported_conditions: Vec<NodeCondition>,
     net: NetworkManager,
+    policy: Arc<PolicyEnforcer>,
     /// Tells whoever writes assignments down.
     dirty: Arc<Notify>,
     /// URLs of all masters, for whoever writes them down.
@@ -139,6 +141,10 @@ impl Agent {
             &cancel,
             serving,
         );
+        let policy = Arc::new(PolicyEnforcer::default());
+        if machine.network {
+            policy.start(cluster, options, &runtime, &shared, &cancel);
+        }
         let (internal, internal_receiver) = mpsc::channel(1024);
         let (channel, channel_receiver) = watch::channel(None);
         let (masters, named) = watch::channel(Vec::new());
@@ -157,6 +163,7 @@ impl Agent {
             addresses: IpAllocator::default(),
             data_dir: machine.data_dir,
             network: net.state.clone(),
+            policy: Arc::clone(&policy),
         });
         background::events(runtime.clone(), internal.clone(), cancel.clone());
         usage::measure(runtime.clone(), internal.clone(), cancel.clone());
@@ -187,6 +194,7 @@ impl Agent {
             reported_problems: None,
             reported_conditions: Vec::new(),
             net,
+            policy,
             dirty,
             masters,
             volume_deletions,
@@ -211,6 +219,7 @@ impl Agent {
             services: true,
             node: true,
             routes: true,
+            policies: true,
             confirmed: false,
         });
         for event in early {
@@ -220,6 +229,7 @@ impl Agent {
         let (cancel, outbox) = (self.cancel.clone(), self.outbox.clone());
         let (mut network, mut problems) = (self.net.state.clone(), self.net.problems.clone());
         let mut cut_off = self.net.cut_off.clone();
+        let mut unenforced = self.policy.problem();
         loop {
             let due = self.due();
             tokio::select! {
@@ -245,6 +255,10 @@ impl Agent {
                 }
                 Ok(()) = cut_off.changed() => {
                     self.problems.cut_off = cut_off.borrow_and_update().clone();
+                }
+                Ok(()) = unenforced.changed() => {
+                    self.problems.policy = unenforced.borrow_and_update().clone();
+                    self.manager.wake_all();
                 }
                 _ = round.tick() => self.scan_for_orphans(),
                 () = tokio::time::sleep_until(due) => {}
@@ -367,11 +381,16 @@ impl Agent {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             self.manager.assign(&pods);
         }
-        if change.configs || change.volumes || change.confirmed {
+        // A pod may be waiting for a policy that is gone now.
+        let released = change.policies && self.problems.policy.is_some();
+        if change.configs || change.volumes || change.confirmed || released {
             self.manager.wake_all();
         }
         if change.volumes {
             self.volume_deletions.notify_one();
+        }
+        if change.pods || change.policies || change.routes || change.node || change.confirmed {
+            self.policy.wake();
         }
         self.net.apply_change(change, &self.shared);
     }

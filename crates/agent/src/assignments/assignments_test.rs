@@ -163,3 +163,36 @@ fn a_file_of_format_1_opens_and_stays_readable_as_format_1() {
     assert_eq!((&saved["term"], &saved["revision"]), (&json!(3), &json!(1)));
     assert!(Assignments::load(&file).unwrap().apply(of(Some(1))).is_err(), "the pin is kept");
 }
+
+#[test]
+fn policies_survive_a_restart_and_an_older_leader() {
+    let peer = |address| v1::Peer { address, ..Default::default() };
+    let policy = v1::AssignedPolicy {
+        policy: Some(object("NetworkPolicy", "p", "1")),
+        ingress_groups: vec![7],
+        egress_groups: Vec::new(),
+    };
+    let changes = |set, added, removed| v1::NetworkPolicies {
+        set,
+        removed: Vec::new(),
+        groups: vec![v1::PeerGroup { id: 7, added, removed, cluster_dns: false }],
+    };
+    let with = |full, policies| v1::Assignments { policies, ..message(1, full, Vec::new()) };
+    let mut all = Assignments::default();
+    assert_eq!(all.policies(), None);
+    all.apply(with(true, Some(changes(vec![policy], vec![peer(1)], vec![])))).unwrap();
+    let moved = with(false, Some(changes(vec![], vec![peer(2)], vec![peer(1)])));
+    assert!(all.apply(moved).unwrap().policies);
+    let policies = all.policies().unwrap();
+    let peers: Vec<u32> = policies.groups[&7].peers.iter().map(|p| p.address.to_bits()).collect();
+    assert_eq!(peers, [2]);
+
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(FILE);
+    all.save(&file).unwrap();
+    let mut all = Assignments::load(&file).unwrap();
+    assert!(!all.apply(with(true, None)).unwrap().policies);
+    assert_eq!(all.policies(), Some(policies));
+    assert!(all.apply(with(true, Some(v1::NetworkPolicies::default()))).unwrap().policies);
+    assert_eq!(all.policies(), Some(Arc::default()));
+}

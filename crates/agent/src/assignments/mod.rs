@@ -4,6 +4,7 @@
 
 pub mod fence;
 pub mod lookup;
+pub mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,6 +24,7 @@ use tracing::warn;
 
 use self::fence::{Fence, Rejection};
 use self::lookup::Lookup;
+use self::policies::Policies;
 use crate::data_dir::PRIVATE_FILE_MODE;
 
 /// Size limit of the list of cached objects sent to a master, which accepts messages twice as
@@ -64,6 +66,8 @@ pub struct Change {
     pub node: bool,
     /// Pods of other nodes are elsewhere.
     pub routes: bool,
+    /// NetworkPolicies or their peers changed.
+    pub policies: bool,
     /// See [`Assignments::is_confirmed`]: it is so from now on.
     pub confirmed: bool,
 }
@@ -89,6 +93,7 @@ pub struct Assignments {
     claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
     volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
     routes: NodeRoutes,
+    policies: Option<Arc<Policies>>,
 }
 
 /// The file.
@@ -99,6 +104,8 @@ struct Stored {
     objects: Vec<Value>,
     #[serde(default)]
     routes: NodeRoutes,
+    #[serde(default)]
+    policies: Option<Policies>,
 }
 
 impl Assignments {
@@ -114,6 +121,7 @@ impl Assignments {
         };
         let stored: Stored = serde_json::from_slice(&text)?;
         let mut all = Self { fence: stored.fence, routes: stored.routes, ..Self::default() };
+        all.policies = stored.policies.map(Arc::new);
         for object in stored.objects {
             all.put(object, &mut Change::default());
         }
@@ -129,6 +137,7 @@ impl Assignments {
             fence: self.fence.clone(),
             objects: self.raw().cloned().collect(),
             routes: self.routes.clone(),
+            policies: self.policies.as_deref().cloned(),
         };
         replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE_MODE)
     }
@@ -164,6 +173,7 @@ impl Assignments {
             self.retain(&keep, &mut change);
         }
         change.routes = self.take_routes(message.routes, complete);
+        change.policies = self.take_policies(message.policies, complete);
         for key in message.removed {
             self.remove(&key, &mut change);
         }
@@ -201,6 +211,18 @@ impl Assignments {
             }
         }
         self.routes != before
+    }
+
+    /// Applies changes of the policies, or `all` of them; did anything change? An older leader sends
+    /// none, and those of the last newer one stay in force.
+    fn take_policies(&mut self, changes: Option<v1::NetworkPolicies>, all: bool) -> bool {
+        let before = self.policies.clone();
+        if all && (changes.is_some() || before.is_none()) {
+            self.policies = Some(Arc::default());
+        }
+        let Some(changes) = changes else { return before.is_none() && all };
+        Arc::make_mut(self.policies.get_or_insert_default()).apply(changes);
+        self.policies != before
     }
 
     /// All objects as they came.
@@ -339,6 +361,12 @@ impl Assignments {
     #[must_use]
     pub fn routes(&self) -> NodeRoutes {
         self.routes.clone()
+    }
+
+    /// The NetworkPolicies that select the node's pods; `None` until a leader has been heard.
+    #[must_use]
+    pub fn policies(&self) -> Option<Arc<Policies>> {
+        self.policies.clone()
     }
 
     /// The services.

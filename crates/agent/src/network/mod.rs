@@ -9,5 +9,6 @@ pub mod iptables;
 pub mod manager;
 pub mod netns;
 pub mod overlay;
+pub mod policy;
 mod proxy;
 pub mod services;

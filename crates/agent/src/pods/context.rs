@@ -12,6 +12,7 @@ use super::volumes::service_account::TokenCache;
 use crate::assignments::SharedAssignments;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
+use crate::network::policy::PolicyEnforcer;
 use crate::runtime::{Runtime, RuntimeError};
 
 /// A reference of the container leads nowhere.
@@ -21,6 +22,8 @@ pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
 pub const CONTAINER_CREATING: &str = "ContainerCreating";
 /// Waiting reason while the node has no pod network.
 pub const NETWORK_NOT_READY: &str = "NetworkNotReady";
+/// Waiting reason while the node cannot enforce a NetworkPolicy that selects the pod.
+pub const POLICY_NOT_ENFORCED: &str = "NetworkPolicyNotEnforced";
 
 /// What all workers of a node share.
 pub struct Context {
@@ -42,6 +45,8 @@ pub struct Context {
     pub data_dir: Option<PathBuf>,
     /// Is there a pod network?
     pub network: watch::Receiver<NetworkState>,
+    /// Holds containers back until their pod's NetworkPolicies are in force.
+    pub policy: Arc<PolicyEnforcer>,
 }
 
 /// Why a step failed.

@@ -40,6 +40,7 @@ fn fixture(fake: Arc<Fake>) -> Fixture {
         addresses: IpAllocator::default(),
         data_dir: Some(folder.path().to_owned()),
         network,
+        policy: Arc::default(),
     };
     let manager = Manager::new(Arc::new(context));
     Fixture { fake, outbox, manager, objects, _network: sender, folder }

@@ -11,7 +11,9 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use quorate_objects::pod::controller_of;
 use tracing::warn;
 
-use super::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, StepError};
+use super::context::{
+    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
+};
 use super::env::NodeValues;
 use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
@@ -263,6 +265,8 @@ async fn start_container(
         let image = container.image.as_deref().unwrap_or_default();
         image_user = context.runtime.image(image).await?.unwrap_or_default().user;
     }
+    let admitted = context.policy.admit(&context.objects, pod).await;
+    admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
     let claimed = claims::mount_sources(context, pod, first).await?;
     let tokens = tokens(context, pod).await?;

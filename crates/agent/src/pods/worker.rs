@@ -12,9 +12,11 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
-use super::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, StepError};
+use super::context::{
+    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
+};
 use super::events::Recorder;
-use super::plan::{Plan, Step, StepFailure, WorkerState, plan, plan_end};
+use super::plan::{Plan, Step, StepFailure, WorkerState, plan, plan_end, sandbox_ip};
 use super::probe::prober::Prober;
 use super::steps::{
     FailedProbes, MIN_GRACE, execute, find_container, needs_leader_confirmation, node_values,
@@ -115,7 +117,7 @@ impl Worker {
                 () = tokio::time::sleep(wait) => {}
                 // Perhaps what was missing is there now.
                 () = self.wake.notified() => {
-                    let missing = [CONFIG_ERROR, CONTAINER_CREATING];
+                    let missing = [CONFIG_ERROR, CONTAINER_CREATING, POLICY_NOT_ENFORCED];
                     self.memory.containers.retain(|_, f| !missing.contains(&f.reason));
                 }
                 changed = self.desired.changed() => if changed.is_err() { return },
@@ -127,6 +129,7 @@ impl Worker {
     /// once.
     async fn sync_pod(&mut self, desired: &Desired) -> Result<Option<Duration>, RuntimeError> {
         let records = self.context.runtime.list(Some(&self.pod.uid)).await?;
+        self.context.policy.set_sandbox(&self.pod.uid, sandbox_ip(&records));
         let waited = self.memory.sandbox.as_ref().is_some_and(|f| f.reason == NETWORK_NOT_READY);
         if waited && *self.context.network.borrow() == NetworkState::Ready {
             self.memory.sandbox = None;
@@ -218,6 +221,8 @@ impl Worker {
                     self.events.warning(part, "Failed", format!("Error: {message}"));
                 } else if reason == CONTAINER_CREATING && before >= FAILED_MOUNT_THRESHOLD {
                     self.events.warning(None, "FailedMount", message.clone());
+                } else if reason == POLICY_NOT_ENFORCED {
+                    self.events.warning(None, POLICY_NOT_ENFORCED, message.clone());
                 }
                 let failure = StepFailure { reason, message, at: now, before };
                 self.memory.containers.insert(name.clone(), failure);

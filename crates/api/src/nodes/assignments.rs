@@ -15,6 +15,7 @@ use tonic::Status;
 
 use super::Shared;
 use super::feeds::{Dirty, Subscription, cleanup_node, is_kind};
+use super::policy::{self, PolicyView};
 use super::sync_permit::SyncPermit;
 use super::table::Session;
 use crate::grpc::convert;
@@ -82,11 +83,15 @@ struct Delta {
     set: BTreeMap<ObjectKey, Arc<Object>>,
     removed: BTreeMap<ObjectKey, String>,
     routes: Vec<v1::NodeRoute>,
+    policies: Option<v1::NetworkPolicies>,
 }
 
 impl Delta {
     fn is_empty(&self) -> bool {
-        self.set.is_empty() && self.removed.is_empty() && self.routes.is_empty()
+        self.set.is_empty()
+            && self.removed.is_empty()
+            && self.routes.is_empty()
+            && self.policies.is_none()
     }
 
     fn encode(&self, term: Term, revision: u64, full: bool, complete: bool) -> v1::Assignments {
@@ -105,6 +110,7 @@ impl Delta {
             removed: removed.collect(),
             routes: self.routes.clone(),
             incarnation: None,
+            policies: self.policies.clone(),
         }
     }
 }
@@ -117,6 +123,7 @@ struct AgentView {
     sent: HashMap<ObjectKey, (u64, String)>,
     /// What the node's pods refer to, by pod.
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
+    policies: PolicyView,
 }
 
 impl AgentView {
@@ -132,6 +139,7 @@ impl AgentView {
             without_services: session.without_services,
             sent: sent.collect(),
             references: BTreeMap::new(),
+            policies: PolicyView::default(),
         }
     }
 
@@ -143,11 +151,19 @@ impl AgentView {
         dirty: &Dirty,
     ) -> (Delta, u64) {
         let mut delta = Delta { routes: subscription.routes(dirty), ..Delta::default() };
-        cache.read(|view| match dirty {
-            Dirty::Nothing => {}
-            Dirty::All => self.everything(view, &mut delta),
-            Dirty::Keys(keys) => keys.iter().for_each(|key| self.take(view, key, &mut delta)),
+        let policies = cache.read(|view| {
+            match dirty {
+                Dirty::Nothing => {}
+                Dirty::All => self.everything(view, &mut delta),
+                Dirty::Keys(keys) => keys.iter().for_each(|key| self.take(view, key, &mut delta)),
+            }
+            self.select_policies(view, dirty, &mut delta)
         });
+        if !self.without_services {
+            let changes = self.policies.diff(policies, subscription.peers(), cache);
+            let send = *dirty == Dirty::All || changes != v1::NetworkPolicies::default();
+            delta.policies = send.then_some(changes);
+        }
         let direct: BTreeSet<ObjectKey> = self.references.values().flatten().cloned().collect();
         // First noted, then read: a change in between is noted. What claims are bound to is read
         // from them, so they are looked at again once they are noted.
@@ -164,6 +180,41 @@ impl AgentView {
             view.revision()
         });
         (delta, revision)
+    }
+
+    /// The policies that select the node's pods; `None` if they cannot have changed.
+    ///
+    /// The feed lags behind the cache, so this also brings all of the node's pods to the revision of
+    /// `view`. Otherwise the agent could combine a pod's old labels with newer policies.
+    fn select_policies(
+        &mut self,
+        view: &View,
+        dirty: &Dirty,
+        delta: &mut Delta,
+    ) -> Option<Vec<Arc<Object>>> {
+        let unused = || view.iter(&kinds::NETWORK_POLICY, None).next().is_none();
+        if self.without_services || (self.policies.is_empty() && unused()) {
+            return None;
+        }
+        if let Dirty::Keys(keys) = dirty
+            && !keys.iter().any(|key| is_kind(key.kind, &kinds::NETWORK_POLICY))
+            && !delta
+                .set
+                .keys()
+                .chain(delta.removed.keys())
+                .any(|key| is_kind(key.kind, &kinds::POD))
+        {
+            return None;
+        }
+        let current = view.pods_on(&self.node).map(|pod| pod.key());
+        let pods: BTreeSet<ObjectKey> = current.chain(self.references.keys().cloned()).collect();
+        for key in &pods {
+            let revision = view.get(key.kind, &key.namespace, &key.name).map(|pod| pod.revision);
+            if revision != self.sent.get(key).map(|(revision, _)| *revision) {
+                self.take(view, key, delta);
+            }
+        }
+        Some(policy::selecting(view, &self.node))
     }
 
     fn everything(&mut self, view: &View, delta: &mut Delta) {
@@ -210,7 +261,8 @@ impl AgentView {
         if is_referred_to(kind) {
             return self.references.values().any(|references| references.contains(key));
         }
-        true
+        // Their keys only announce a change of policies or peers.
+        !is_kind(kind, &kinds::NETWORK_POLICY) && !is_kind(kind, &kinds::NAMESPACE)
     }
 
     fn set(&mut self, object: &Arc<Object>, delta: &mut Delta) {

@@ -14,6 +14,7 @@ use quorate_registry::{EventKind, Object, ObjectKey, Registry, RegistryError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::policy::PeerIndex;
 use super::routes::Routes;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
@@ -74,10 +75,18 @@ struct State {
     routes: Routes,
 }
 
+impl State {
+    /// Marks a key for all nodes but hollow ones.
+    fn mark_networked(&self, key: &ObjectKey) {
+        self.nodes.values().filter(|feed| !feed.without_services).for_each(|feed| feed.mark(key));
+    }
+}
+
 /// The feeds of all nodes that take assignments from this master.
 #[derive(Default)]
 pub(crate) struct Feeds {
     state: Mutex<State>,
+    peers: PeerIndex,
 }
 
 /// A node's place among the feeds, until it is dropped.
@@ -128,6 +137,7 @@ impl Feeds {
 
     /// What came before the watch: whoever has subscribed already looks again.
     fn begin(&self, registry: &Registry) {
+        self.peers.reload(registry.cache());
         let routes = registry.cache().read(|view| Routes::of(view.iter(&kinds::NODE, None)));
         let mut state = self.state.lock();
         state.routes = routes;
@@ -140,6 +150,11 @@ impl Feeds {
             let event = watcher.next().await?;
             if let Some(object) = &event.object {
                 self.dispatch(object, event.kind == EventKind::Deleted);
+                if self.peers.update(registry.cache(), object)
+                    || is_kind(object.kind, &kinds::NETWORK_POLICY)
+                {
+                    self.state.lock().mark_networked(&object.key());
+                }
             }
         }
     }
@@ -160,7 +175,7 @@ impl Feeds {
             };
             state.nodes.iter().filter(concerned).for_each(|(_, feed)| feed.mark(&key));
         } else if is_kind(key.kind, &kinds::SERVICE) || is_kind(key.kind, &kinds::ENDPOINT_SLICE) {
-            state.nodes.values().filter(|f| !f.without_services).for_each(|feed| feed.mark(&key));
+            state.mark_networked(&key);
         } else {
             let doomed = cleanup_node(object).and_then(|node| state.nodes.get(&node));
             doomed.into_iter().for_each(|feed| feed.mark(&key));
@@ -174,6 +189,11 @@ impl Subscription {
     /// The node's changes.
     pub fn feed(&self) -> &Feed {
         &self.feed
+    }
+
+    /// The peers of NetworkPolicies. A change of any group wakes this feed.
+    pub fn peers(&self) -> &PeerIndex {
+        &self.feeds.peers
     }
 
     /// The ways to other nodes of which `dirty` tells.

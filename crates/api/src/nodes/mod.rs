@@ -5,6 +5,7 @@ mod admission;
 mod assignments;
 mod claim;
 mod feeds;
+mod policy;
 mod registration;
 mod routes;
 mod session;

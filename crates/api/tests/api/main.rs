@@ -8,6 +8,7 @@ mod custom;
 mod faults;
 mod limits;
 mod master;
+mod network_policy;
 mod nodes;
 mod noise;
 mod objects;

@@ -300,16 +300,21 @@ async fn unknown_fields_are_refused_warned_about_or_dropped() {
 async fn who_writes_what_nothing_acts_on_is_told_so() {
     let master = Master::start().await;
     let http = Http::new(&master);
-    let policy = json!({"metadata": {"name": "a"}, "spec": {"podSelector": {}}}).to_string();
-    let all = "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies";
+    let template = json!({
+        "metadata": {"labels": {"app": "a"}},
+        "spec": {"containers": [{"name": "main", "image": "web:1"}]},
+    });
+    let body = json!({"metadata": {"name": "a"}, "spec": {"template": template}}).to_string();
+    let all = "/api/v1/namespaces/default/replicationcontrollers";
     let merge = [("content-type", "application/merge-patch+json")];
     for request in [
-        http.request(Method::POST, all, &[], &policy),
-        http.request(Method::PATCH, &format!("{all}/a"), &merge, &policy),
+        http.request(Method::POST, all, &[], &body),
+        http.request(Method::PATCH, &format!("{all}/a"), &merge, &body),
     ] {
         let response = http.client.request(request).await.unwrap();
         assert!(response.status().is_success(), "{response:?}");
-        let text = "299 - \"networkpolicies are stored, but not enforced: no traffic is blocked\"";
+        let text = "299 - \"replicationcontrollers are stored, but not acted on: no pods are \
+                    created; use a Deployment\"";
         assert_eq!(response.headers()["warning"], text);
     }
 }

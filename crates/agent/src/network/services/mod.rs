@@ -25,12 +25,12 @@ use super::command::{run, run_with};
 use super::proxy;
 
 /// Interval at which a failed update is retried, and a flushed table is restored.
-const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// Exists when the module `br_netfilter` is loaded.
-const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+pub(super) const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 /// Limits on what goes into the node's condition: number of problems, and characters of an error.
 const MAX_PROBLEMS: usize = 10;
-const MAX_ERROR_CHARS: usize = 300;
+pub(super) const MAX_ERROR_CHARS: usize = 300;
 
 fn table_prefix(cluster: &str) -> String {
     format!("quorate_{:016x}_", fnv(cluster.as_bytes()))
@@ -45,10 +45,12 @@ pub fn table_name(cluster: &str, node: &str) -> String {
 /// Deletes the tables of a cluster's nodes on this machine.
 pub async fn remove_tables(cluster: &str) {
     // Without `nft` or root, no agent has created one.
-    let Ok(tables) = run("nft", &["list", "tables", "ip"]).await else { return };
+    let Ok(tables) = run("nft", &["list", "tables"]).await else { return };
     let prefix = table_prefix(cluster);
-    for name in tables.split_whitespace().filter(|name| name.starts_with(&prefix)) {
-        if let Err(error) = run("nft", &["delete", "table", "ip", name]).await {
+    let tables = tables.lines().filter_map(|line| line.strip_prefix("table ")?.split_once(' '));
+    let own: Vec<(&str, &str)> = tables.filter(|(_, name)| name.starts_with(&prefix)).collect();
+    for (family, name) in own {
+        if let Err(error) = run("nft", &["delete", "table", family, name]).await {
             warn!(error, table = name, "failed to delete nftables table");
         }
     }
