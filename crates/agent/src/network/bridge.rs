@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::command::{run, run_with};
+use super::netlink;
 use crate::runtime::Runtime;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -65,8 +65,7 @@ pub fn maintain(
 
 /// Makes a bridge pass its traffic through netfilter, which translates replies from Services.
 pub async fn enable_netfilter(bridge: &str) {
-    let arguments = ["link", "set", "dev", bridge, "type", "bridge", "nf_call_iptables", "1"];
-    if let Err(error) = run("ip", &arguments).await {
+    if let Err(error) = netlink::enable_bridge_netfilter(bridge).await {
         debug!(error, bridge, "failed to enable netfilter on the pod bridge");
     }
 }
@@ -74,17 +73,15 @@ pub async fn enable_netfilter(bridge: &str) {
 /// Lets every pod on a bridge reach itself through a Service.
 pub async fn enable_hairpin(bridge: &str) {
     let ports = std::fs::read_dir(format!("/sys/class/net/{bridge}/brif"));
-    let commands: Vec<String> = (ports.into_iter().flatten().flatten())
+    let ports: Vec<u32> = (ports.into_iter().flatten().flatten())
         .filter(|port| {
             std::fs::read(port.path().join("hairpin_mode")).is_ok_and(|mode| mode == b"0\n")
         })
-        .map(|port| {
-            format!("link set dev {} type bridge_slave hairpin on\n", port.file_name().display())
-        })
+        .filter_map(|port| netlink::link_index(port.file_name().to_str()?))
         .collect();
-    // It fails without root, which the node's condition reports, and for a port that has just gone.
-    if !commands.is_empty()
-        && let Err(error) = run_with("ip", &["-force", "-batch", "-"], &commands.concat()).await
+    // It fails without root, which the node's condition reports.
+    if !ports.is_empty()
+        && let Err(error) = netlink::enable_hairpin(ports).await
     {
         debug!(error, bridge, "failed to enable hairpin mode");
     }

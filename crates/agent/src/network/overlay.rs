@@ -5,20 +5,18 @@
 //! machine share the device. Each route has the node's bridge IP as its source address: remote pods
 //! reply to that IP, and a restarted agent recognizes its own routes by it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
 use std::time::Duration;
 
 use quorate_objects::net::Ipv4Net;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use tracing::{debug, info, warn};
+use tracing::{info, warn};
 
 use super::bridge::NetworkState;
-use super::command::{run, run_with};
 use super::dns;
+use super::netlink::{self, TunnelRoute, TunnelRoutes};
 use crate::assignments::NodeRoutes;
 
 /// The tunnel's device; the firewall knows it by its first letters ([`super::iptables`]).
@@ -82,15 +80,19 @@ impl Overlay {
         let bridge = self.range.borrow_and_update().as_deref().and_then(dns::address);
         let Some(bridge) = bridge.filter(|_| ready) else { return Ok(()) };
         let (routes, unknown) = routes(&self.routes.borrow_and_update(), self.own);
-        if !routes.is_empty() || Path::new("/sys/class/net").join(DEVICE).exists() {
+        if !routes.is_empty() || netlink::link_index(DEVICE).is_some() {
             let failed = |error| {
                 format!(
                     "failed to set up the VXLAN overlay, so pods on other machines cannot be \
                      reached: {error}; check that the agent runs as root"
                 )
             };
-            ensure_device(self.own).await.map_err(failed)?;
-            set(bridge, &routes).await.map_err(failed)?;
+            let link = ensure_device(self.own).await.map_err(failed)?;
+            let present = netlink::tunnel_routes(link).await.map_err(failed)?;
+            // Other nodes accept only the node's address, which behind NAT is on no interface.
+            let local = interface(self.own).map_or(Ipv4Addr::UNSPECIFIED, |(_, address)| address);
+            let (delete, set) = changes(&present, &routes, local, bridge);
+            netlink::change_tunnel_routes(link, delete, set).await.map_err(failed)?;
         }
         match unknown.as_slice() {
             [] => Ok(()),
@@ -104,14 +106,14 @@ impl Overlay {
 }
 
 /// Ranges with the machines that have them, and nodes that cannot be reached by the tunnel.
-fn routes(nodes: &NodeRoutes, own: IpAddr) -> (BTreeMap<String, Ipv4Addr>, Vec<String>) {
+fn routes(nodes: &NodeRoutes, own: IpAddr) -> (BTreeMap<Ipv4Net, Ipv4Addr>, Vec<String>) {
     let (mut routes, mut unknown) = (BTreeMap::new(), Vec::new());
     for (node, route) in nodes {
         match (route.address.parse::<IpAddr>(), route.range.parse::<Ipv4Net>()) {
             // Its bridge is on this machine.
             (Ok(address), Ok(_)) if address == own || address.is_loopback() => {}
             (Ok(IpAddr::V4(address)), Ok(range)) => {
-                routes.insert(range.to_string(), address);
+                routes.insert(range, address);
             }
             _ => unknown.push(node.clone()),
         }
@@ -119,62 +121,50 @@ fn routes(nodes: &NodeRoutes, own: IpAddr) -> (BTreeMap<String, Ipv4Addr>, Vec<S
     (routes, unknown)
 }
 
-async fn ensure_device(own: IpAddr) -> Result<(), String> {
-    if Path::new("/sys/class/net").join(DEVICE).exists() {
-        return Ok(());
+/// Returns the device's index.
+async fn ensure_device(own: IpAddr) -> Result<u32, String> {
+    if let Some(link) = netlink::link_index(DEVICE) {
+        return Ok(link);
     }
-    let (mtu, port) = (mtu(own).saturating_sub(ENCAP_OVERHEAD_BYTES).to_string(), PORT.to_string());
-    let add = ["link", "add", DEVICE, "mtu", &mtu, "type", "vxlan", "external", "gpe"];
-    match run("ip", &[&add[..], &["dstport", &port]].concat()).await {
-        Ok(_) => info!(device = DEVICE, mtu, port, "created VXLAN device"),
-        // Another agent of this machine was faster.
-        Err(error) if error.contains("File exists") => debug!(error, "VXLAN device already exists"),
-        Err(error) => return Err(error),
-    }
-    run("ip", &["link", "set", DEVICE, "up"]).await.map(drop)
+    let mtu = mtu(own).saturating_sub(ENCAP_OVERHEAD_BYTES);
+    netlink::add_tunnel(DEVICE, mtu, PORT).await?;
+    info!(device = DEVICE, mtu, port = PORT, "created VXLAN device");
+    netlink::link_index(DEVICE).ok_or_else(|| format!("the device {DEVICE} was removed"))
 }
 
-/// What the network of the node's address passes on at once.
+/// The interface that has the node's address.
+fn interface(own: IpAddr) -> Option<(String, Ipv4Addr)> {
+    netlink::local_addresses().ok()?.into_iter().find(|(_, address)| *address == own)
+}
+
+/// The MTU of that interface.
 fn mtu(own: IpAddr) -> u32 {
-    let is_own = |address: &nix::ifaddrs::InterfaceAddress| {
-        let ip = address.address.as_ref().and_then(|a| a.as_sockaddr_in()).map(|a| a.ip());
-        ip.map(IpAddr::V4) == Some(own)
-    };
-    let mut all = nix::ifaddrs::getifaddrs().into_iter().flatten();
-    let file = all.find(is_own).map(|found| format!("/sys/class/net/{}/mtu", found.interface_name));
+    let file = interface(own).map(|(name, _)| format!("/sys/class/net/{name}/mtu"));
     let text = file.and_then(|file| std::fs::read_to_string(file).ok());
     text.and_then(|text| text.trim().parse().ok()).unwrap_or(DEFAULT_MTU)
 }
 
-/// Sets the routes of the node with this bridge, and removes what else it has.
-async fn set(bridge: Ipv4Addr, routes: &BTreeMap<String, Ipv4Addr>) -> Result<(), String> {
-    let bridge = bridge.to_string();
-    let present = run("ip", &["-4", "route", "show", "dev", DEVICE, "src", &bridge]).await?;
-    let present: BTreeSet<&str> =
-        present.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    let changes = changes(&present, routes, &bridge);
-    run_with("ip", &["-batch", "-"], &changes).await.map(drop)
-}
-
-fn changes(present: &BTreeSet<&str>, routes: &BTreeMap<String, Ipv4Addr>, bridge: &str) -> String {
-    let mut text = String::new();
-    for gone in present.iter().filter(|range| !routes.contains_key(**range)) {
-        let _ = writeln!(text, "route del {gone} dev {DEVICE}");
-    }
-    for (range, machine) in routes {
-        let _ = writeln!(
-            text,
-            "route replace {range} encap ip id 0 dst {machine} dev {DEVICE} src {bridge}"
-        );
-    }
-    text
+/// The routes to delete and to set for the node with this bridge. Those of other nodes on this
+/// machine have another source, and are left alone.
+fn changes(
+    present: &TunnelRoutes,
+    wanted: &BTreeMap<Ipv4Net, Ipv4Addr>,
+    local: Ipv4Addr,
+    bridge: Ipv4Addr,
+) -> (Vec<Ipv4Net>, TunnelRoutes) {
+    let own = present.iter().filter(|(_, route)| route.source == bridge);
+    let delete = own.map(|(network, _)| *network).filter(|network| !wanted.contains_key(network));
+    let set = (wanted.iter())
+        .map(|(network, remote)| (*network, TunnelRoute { remote: *remote, local, source: bridge }))
+        .filter(|(network, route)| present.get(network) != Some(route));
+    (delete.collect(), set.collect())
 }
 
 /// Removes the tunnel if no node of this machine uses it any more.
 pub(crate) async fn remove_unused() {
-    let routes = run("ip", &["-4", "route", "show", "dev", DEVICE]).await;
-    if routes.is_ok_and(|routes| routes.is_empty())
-        && let Err(error) = run("ip", &["link", "del", DEVICE]).await
+    let Some(link) = netlink::link_index(DEVICE) else { return };
+    if netlink::tunnel_routes(link).await.is_ok_and(|routes| routes.is_empty())
+        && let Err(error) = netlink::delete_link(link).await
     {
         warn!(error, device = DEVICE, "failed to remove VXLAN device");
     }

@@ -19,17 +19,26 @@ fn only_nodes_on_other_machines_have_a_route() {
         ("odd", "192.0.2.5", "10.144.5.0"),
     ]);
     let (routes, unknown) = routes(&nodes, "192.0.2.1".parse().unwrap());
-    assert_eq!(routes, BTreeMap::from([("10.144.3.0/24".into(), Ipv4Addr::new(192, 0, 2, 3))]));
+    assert_eq!(
+        routes,
+        BTreeMap::from([("10.144.3.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 3))])
+    );
     assert_eq!(unknown, ["odd", "six"]);
 }
 
 #[test]
-fn what_is_there_and_not_wanted_goes() {
-    let routes = BTreeMap::from([("10.144.3.0/24".into(), Ipv4Addr::new(192, 0, 2, 3))]);
-    let present = BTreeSet::from(["10.144.3.0/24", "10.144.9.0/24"]);
-    assert_eq!(
-        changes(&present, &routes, "10.144.1.1"),
-        "route del 10.144.9.0/24 dev qr-pods\nroute replace 10.144.3.0/24 encap ip id 0 dst \
-         192.0.2.3 dev qr-pods src 10.144.1.1\n"
-    );
+fn only_own_routes_that_differ_are_changed() {
+    let net = |third| Ipv4Net::new(Ipv4Addr::new(10, 144, third, 0), 24);
+    let machine = |last| Ipv4Addr::new(192, 0, 2, last);
+    let (bridge, other_bridge) = (Ipv4Addr::new(10, 144, 1, 1), Ipv4Addr::new(10, 144, 2, 1));
+    let route = |last, source| TunnelRoute { remote: machine(last), local: machine(1), source };
+    let present = TunnelRoutes::from([
+        (net(3), route(3, bridge)),
+        (net(4), route(4, bridge)),
+        (net(8), route(8, other_bridge)),
+        (net(9), route(9, bridge)),
+    ]);
+    let wanted = BTreeMap::from([(net(3), machine(3)), (net(4), machine(5))]);
+    let moved = TunnelRoutes::from([(net(4), route(5, bridge))]);
+    assert_eq!(changes(&present, &wanted, machine(1), bridge), (vec![net(9)], moved));
 }

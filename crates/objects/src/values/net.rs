@@ -4,12 +4,10 @@ use std::fmt;
 use std::net::Ipv4Addr;
 use std::str::FromStr;
 
-/// An IPv4 network, such as `10.144.0.0/16`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Ipv4Net {
-    base: u32,
-    prefix: u8,
-}
+/// An IPv4 network, such as `10.144.0.0/16`. Unlike `ipnet`'s, it never has host bits, so equal
+/// networks compare and print equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub struct Ipv4Net(ipnet::Ipv4Net);
 
 /// The text is no network.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -20,52 +18,50 @@ impl Ipv4Net {
     /// The network of `address` with `prefix` bits (at most 32).
     #[must_use]
     pub fn new(address: Ipv4Addr, prefix: u8) -> Self {
-        let prefix = prefix.min(32);
-        Self { base: address.to_bits() & mask(prefix), prefix }
+        Self(ipnet::Ipv4Net::new_assert(address, prefix.min(32)).trunc())
     }
 
     /// The first address.
     #[must_use]
     pub fn network(&self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.base)
+        self.0.network()
     }
 
     /// The number of bits that are fixed.
     #[must_use]
     pub fn prefix(&self) -> u8 {
-        self.prefix
+        self.0.prefix_len()
     }
 
     /// How many addresses it holds.
     #[must_use]
     pub fn size(&self) -> u64 {
-        1 << (32 - u32::from(self.prefix))
+        1 << (32 - u32::from(self.prefix()))
     }
 
     /// The address at `offset` from the first.
     #[must_use]
     pub fn nth(&self, offset: u64) -> Option<Ipv4Addr> {
         let offset = u32::try_from(offset).ok().filter(|o| u64::from(*o) < self.size())?;
-        Some(Ipv4Addr::from_bits(self.base + offset))
+        Some(Ipv4Addr::from_bits(self.network().to_bits() + offset))
     }
 
     /// Is the address inside?
     #[must_use]
     pub fn contains(&self, address: Ipv4Addr) -> bool {
-        address.to_bits() & mask(self.prefix) == self.base
+        self.0.contains(&address)
     }
 
     /// Do both hold some address?
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
-        let mask = mask(self.prefix.min(other.prefix));
-        self.base & mask == other.base & mask
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
 
     /// The `index`-th network with `prefix` bits inside this one.
     #[must_use]
     pub fn subnet(&self, prefix: u8, index: u64) -> Option<Self> {
-        if prefix < self.prefix || prefix > 32 {
+        if prefix < self.prefix() || prefix > 32 {
             return None;
         }
         let step = 1u64 << (32 - u32::from(prefix));
@@ -74,25 +70,18 @@ impl Ipv4Net {
     }
 }
 
-fn mask(prefix: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0)
-}
-
 impl FromStr for Ipv4Net {
     type Err = NetError;
 
     fn from_str(text: &str) -> Result<Self, NetError> {
-        let bad = || NetError(text.to_owned());
-        let (address, prefix) = text.split_once('/').ok_or_else(bad)?;
-        let address: Ipv4Addr = address.parse().map_err(|_| bad())?;
-        let prefix: u8 = prefix.parse().ok().filter(|p| *p <= 32).ok_or_else(bad)?;
-        Ok(Self::new(address, prefix))
+        let network: ipnet::Ipv4Net = text.parse().map_err(|_| NetError(text.to_owned()))?;
+        Ok(Self(network.trunc()))
     }
 }
 
 impl fmt::Display for Ipv4Net {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network(), self.prefix)
+        self.0.fmt(f)
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::Path;
 use nix::fcntl::{Flock, FlockArg};
 use tracing::warn;
 
-use crate::network::command::run;
+use crate::network::netlink;
 
 /// The routes of one agent, and its share in a lock of all agents of the cluster on this
 /// host: whoever goes last removes the routes.
@@ -35,25 +35,17 @@ impl Routes {
     /// Adds and removes routes so that exactly these addresses are local. Answers what is
     /// wrong, if anything.
     pub async fn set(&mut self, wanted: &BTreeSet<IpAddr>) -> Option<String> {
-        for gone in self.present.difference(wanted).copied().collect::<Vec<_>>() {
-            // Another agent of the host may have removed it already.
-            let _ = run("ip", &["route", "del", "local", &host(gone), "dev", "lo"]).await;
-            self.present.remove(&gone);
-        }
-        let mut problem = None;
-        for new in wanted.difference(&self.present).copied().collect::<Vec<_>>() {
-            match run("ip", &["route", "replace", "local", &host(new), "dev", "lo"]).await {
-                Ok(_) => {
-                    self.present.insert(new);
-                }
-                Err(error) => {
-                    problem = Some(format!(
-                        "ClusterIPs are unreachable (NodePorts work): \
-                         failed to add a local route: {error}; run the agent as root"
-                    ));
-                    break;
-                }
-            }
+        let ipv4 = |ip: &IpAddr| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None };
+        let delete = self.present.difference(wanted).filter_map(ipv4).collect();
+        let add = wanted.difference(&self.present).filter_map(ipv4).collect();
+        let problem = netlink::change_local_routes(delete, add).await.err().map(|error| {
+            format!(
+                "ClusterIPs are unreachable (NodePorts work): \
+                 failed to add a local route: {error}; run the agent as root"
+            )
+        });
+        if problem.is_none() {
+            self.present.clone_from(wanted);
         }
         if problem != self.problem
             && let Some(problem) = &problem
@@ -79,8 +71,4 @@ impl Routes {
             self.set(&BTreeSet::new()).await;
         }
     }
-}
-
-fn host(address: IpAddr) -> String {
-    format!("{address}/{}", if address.is_ipv4() { 32 } else { 128 })
 }
