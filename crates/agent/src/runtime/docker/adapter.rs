@@ -106,6 +106,13 @@ impl Adapter {
             .unwrap_or_default())
     }
 
+    /// Whether the engine's firewall backend is nftables (since Docker 29) instead of iptables.
+    pub async fn uses_nftables(&self) -> Result<bool, RuntimeError> {
+        let info = self.call(CALL_TIMEOUT, "info", self.docker.info()).await?;
+        let driver = info.firewall_backend.and_then(|backend| backend.driver);
+        Ok(driver.is_some_and(|driver| driver.starts_with("nftables")))
+    }
+
     /// All containers with all of the labels, running or not.
     pub async fn list(&self, labels: Vec<String>) -> Result<Vec<ContainerSummary>, RuntimeError> {
         let options = ListContainersOptions {

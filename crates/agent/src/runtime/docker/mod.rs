@@ -40,6 +40,11 @@ const CONCURRENT_PULLS: usize = 4;
 /// Measurements under way at the same time.
 const CONCURRENT_SAMPLES: usize = 4;
 
+/// Network option that keeps Docker from dropping packets to unpublished ports. Its nftables backend
+/// has no chain in which we could accept them.
+const UNPROTECTED: (&str, &str) =
+    ("com.docker.network.bridge.gateway_mode_ipv4", "nat-unprotected");
+
 /// Docker as the runtime of one node.
 pub struct Docker {
     adapter: Adapter,
@@ -52,8 +57,10 @@ pub struct Docker {
 
 impl Docker {
     /// Applies what Docker's network lacks for pods. Idempotent.
-    async fn configure_network(&self) {
-        iptables::allow_between_nodes().await;
+    async fn configure_network(&self, nftables: bool) {
+        if !nftables {
+            iptables::allow_between_nodes().await;
+        }
         bridge::enable_netfilter(&self.owner.bridge()).await;
         bridge::enable_hairpin(&self.owner.bridge()).await;
     }
@@ -135,16 +142,29 @@ impl Runtime for Docker {
 
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError> {
         let name = self.owner.network();
+        let nftables = self.adapter.uses_nftables().await?;
         if let Some(present) = self.adapter.network(&name).await? {
             let subnets = present.ipam.and_then(|i| i.config).unwrap_or_default();
-            if subnets.iter().any(|c| c.subnet.as_deref() == Some(cidr)) {
-                self.configure_network().await;
+            let blocked =
+                nftables && !present.options.is_some_and(|o| o.contains_key(UNPROTECTED.0));
+            if !blocked && subnets.iter().any(|c| c.subnet.as_deref() == Some(cidr)) {
+                self.configure_network(nftables).await;
                 return Ok(());
             }
-            // The node got another range. Docker refuses while pods still use the old one.
-            self.adapter.remove_network(&name).await?;
+            // A network cannot be changed, and Docker refuses to remove one that pods use.
+            self.adapter.remove_network(&name).await.map_err(|error| {
+                RuntimeError::Failed(format!(
+                    "failed to recreate pod network {name} for a new pod CIDR or Docker firewall \
+                     backend: {error}; drain the node"
+                ))
+            })?;
         }
-        if let Err(error) = self.adapter.create_network(spec::network(&self.owner, cidr)).await {
+        let mut request = spec::network(&self.owner, cidr);
+        if nftables {
+            let options = request.options.get_or_insert_default();
+            options.insert(UNPROTECTED.0.to_owned(), UNPROTECTED.1.to_owned());
+        }
+        if let Err(error) = self.adapter.create_network(request).await {
             let overlaps = |other: &Subnet| {
                 cidr.parse().is_ok_and(|range: Ipv4Net| range.overlaps(&other.range))
             };
@@ -168,7 +188,7 @@ impl Runtime for Docker {
             )));
         }
         info!(network = name, cidr, "created pod network");
-        self.configure_network().await;
+        self.configure_network(nftables).await;
         Ok(())
     }
 
