@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale bench-network build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -89,6 +89,7 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 	$(CHAOS)/deaf --scenario deaf --nodes 2 --seed 5
 	$(CHAOS)/docker --scenario docker --nodes 2 --seed 5
 	$(CHAOS)/rolling --scenario rolling --nodes 2 --seed 5
+	$(CHAOS)/network --scenario network --nodes 2 --seed 5
 	$(CHAOS)/clocks --scenario clocks --nodes 2 --seed 5
 	$(CHAOS)/disk --scenario disk --seed 6
 	$(CHAOS)/members --scenario members --seed 7
@@ -123,6 +124,10 @@ bench-scale: ## Three masters, many hollow nodes, 30 pods each; SCALE="--nodes 5
 	$(CARGO_BUILD)
 	$(BIN)/quorate-bench-scale --json $(CARGO_TARGET_DIR)/bench-scale.json $(SCALE)
 
+bench-network: deps ## Services against direct connections, and floating addresses; NETWORK=... for its options
+	$(CARGO_BUILD)
+	$(BIN)/quorate-bench-network --json $(CARGO_TARGET_DIR)/bench-network.json $(NETWORK)
+
 build: ## Builds the binary
 	deploy/install-deps.sh --build
 	$(CARGO_BUILD)
@@ -150,6 +155,7 @@ clients:
 	@deploy/install-helm.sh >/dev/null
 	@deploy/install-python-client.sh >/dev/null
 	@deploy/install-kube-apiserver.sh >/dev/null
+	@deploy/install-traefik.sh >/dev/null
 
 deps:
 	@deploy/install-deps.sh

@@ -24,6 +24,7 @@ stage() {
     "$binaries/quorate" completion bash >"$share/bash-completion/completions/quorate"
     "$binaries/quorate" completion zsh >"$share/zsh/vendor-completions/_quorate"
     "$binaries/quorate" completion fish >"$share/fish/vendor_completions.d/quorate.fish"
+    install -D -m 644 -t "$share/quorate/addons" deploy/addons/*
     install -D -m 644 LICENSE "$share/doc/quorate/copyright"
     cp -r --parents ./*.md LICENSE docs chaos/README.md crates/*/OVERVIEW.md "$share/doc/quorate/"
     cargo tree --locked --package quorate --edges normal --prefix none --format '{p}: {l}' |
@@ -41,7 +42,7 @@ deb() {
     local root=$work/deb unit depends
     mkdir -p "$root"/{DEBIAN,lib/systemd/system,usr} "$work/debian"
     cp -r "$work/$name"/{bin,share} "$root/usr/"
-    rm -r "$root/usr/share/quorate"
+    rm -r "$root/usr/share/quorate/systemd"
     for unit in deploy/quorate-*.service; do
         sed 's|/usr/local/bin/|/usr/bin/|' "$unit" >"$root/lib/systemd/system/${unit##*/}"
     done

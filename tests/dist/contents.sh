@@ -29,6 +29,9 @@ check "no test feature is enabled" lacks 'test-util|fault-injection' <<<"$featur
 
 tar -xzf "$dist/quorate-$version-linux-$(dpkg --print-architecture).tar.gz" -C "$work" --strip-components 1
 check "the tarball has the same binaries" diff -r "$work/bin" "$root/usr/bin"
+addons=$(dirname "$0")/../../deploy/addons
+check "the package has the addons" diff -r "$addons" "$root/usr/share/quorate/addons"
+check "the tarball has the addons" diff -r "$addons" "$work/share/quorate/addons"
 
 cat >"$work/plan.yaml" <<'PLAN'
 steps:

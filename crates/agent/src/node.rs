@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::net::IpAddr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -14,6 +15,7 @@ use quorate_objects::{node, quantity};
 
 use crate::AgentOptions;
 use crate::error::AgentError;
+use crate::network::floating;
 use crate::runtime::RuntimeInfo;
 
 /// Default pod capacity, as in Kubernetes.
@@ -55,7 +57,7 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo) -> Node {
             allocatable: Some(capacity.clone()),
             capacity: Some(capacity),
             daemon_endpoints: Some(NodeDaemonEndpoints::default()),
-            node_info: Some(info(architecture, runtime)),
+            node_info: Some(info(architecture, runtime, options.node_address)),
             ..Default::default()
         }),
     }
@@ -90,7 +92,8 @@ fn line(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
-fn info(architecture: &str, runtime: &RuntimeInfo) -> NodeSystemInfo {
+fn info(architecture: &str, runtime: &RuntimeInfo, address: IpAddr) -> NodeSystemInfo {
+    let version = format!("quorate-{}", env!("CARGO_PKG_VERSION"));
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let os_image = release
         .lines()
@@ -101,7 +104,13 @@ fn info(architecture: &str, runtime: &RuntimeInfo) -> NodeSystemInfo {
         boot_id: boot_id(),
         container_runtime_version: format!("{}://{}", runtime.name, runtime.version),
         kernel_version: line("/proc/sys/kernel/osrelease"),
-        kubelet_version: format!("quorate-{}", env!("CARGO_PKG_VERSION")),
+        // Tells the leader that this node can announce floating addresses.
+        kube_proxy_version: if floating::is_supported(address) {
+            version.clone()
+        } else {
+            String::new()
+        },
+        kubelet_version: version,
         machine_id: line("/etc/machine-id"),
         operating_system: "linux".to_owned(),
         os_image,
@@ -116,10 +125,8 @@ pub struct NodeProblems {
     pub runtime: Option<String>,
     /// There is no pod network.
     pub network: Option<String>,
-    /// Addresses of services that cannot be served.
+    /// Service addresses, DNS or the pods of other machines cannot be reached.
     pub services: Vec<String>,
-    /// Pods of other machines cannot be reached.
-    pub cut_off: Option<String>,
     /// NetworkPolicies cannot be enforced.
     pub policy: Option<String>,
 }
@@ -131,8 +138,7 @@ pub fn conditions(
     previous: &[NodeCondition],
     now: Timestamp,
 ) -> Vec<NodeCondition> {
-    let services: Vec<_> = problems.services.iter().chain(&problems.cut_off).cloned().collect();
-    let services = (!services.is_empty()).then(|| services.join("; "));
+    let services = (!problems.services.is_empty()).then(|| problems.services.join("; "));
     let rows = [
         (
             node::RUNTIME_READY,

@@ -156,7 +156,9 @@ impl Context {
                  from its /etc/quorate/pki"
             ))
         })?;
-        let options = ClientOptions { timeout: self.timeout(), tls, ..ClientOptions::default() };
+        let on_warning: fn(&str) = |text| eprintln!("Warning: {text}");
+        let options =
+            ClientOptions { timeout: self.timeout(), tls, on_warning, ..ClientOptions::default() };
         let client = Client::from_cluster_file(&file, options)?;
         self.client.get_or_init(|| client.clone());
         Ok(client)

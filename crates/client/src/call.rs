@@ -129,6 +129,8 @@ where
             let outcome = match timeout(attempt_timeout, sent).await {
                 Ok(Some(Ok(response))) => {
                     pool.prefer(index);
+                    let warnings = response.metadata().get_all("warning").into_iter();
+                    warnings.filter_map(|value| value.to_str().ok()).for_each(options.on_warning);
                     return Ok(response.into_inner());
                 }
                 Ok(Some(Err(status))) if !timed_out(&status) => classify(status),

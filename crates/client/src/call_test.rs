@@ -61,7 +61,8 @@ async fn answered(
     first: Duration,
 ) -> Result<usize, ClientError> {
     let minute = Duration::from_secs(60);
-    let options = ClientOptions { timeout: minute, attempt_timeout: minute, tls: None };
+    let options =
+        ClientOptions { timeout: minute, attempt_timeout: minute, ..ClientOptions::default() };
     let sent = AtomicUsize::new(0);
     let send = |_: Channel, _: Request<()>| async {
         let attempt = sent.fetch_add(1, Ordering::Relaxed);

@@ -53,11 +53,18 @@ pub struct ClientOptions {
     pub attempt_timeout: Duration,
     /// Certificates, for https endpoints.
     pub tls: Option<Tls>,
+    /// Called with each warning that a master returns.
+    pub on_warning: fn(&str),
 }
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        Self { timeout: Duration::from_secs(10), attempt_timeout: ATTEMPT_TIMEOUT, tls: None }
+        Self {
+            timeout: Duration::from_secs(10),
+            attempt_timeout: ATTEMPT_TIMEOUT,
+            tls: None,
+            on_warning: |_| {},
+        }
     }
 }
 

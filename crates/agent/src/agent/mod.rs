@@ -32,8 +32,7 @@ use crate::error::AgentError;
 use crate::machine::MachineId;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
-use crate::network::manager::NetworkManager;
-use crate::network::policy::PolicyEnforcer;
+use crate::network::manager::{NetworkInputs, NetworkManager};
 use crate::node::NodeProblems;
 use crate::pods::context::Context;
 use crate::pods::manager::Manager;
@@ -86,7 +85,6 @@ pub(crate) struct Agent {
     reported_problems: Option<NodeProblems>,
     reported_conditions: Vec<NodeCondition>,
     net: NetworkManager,
-    policy: Arc<PolicyEnforcer>,
     /// Tells whoever writes assignments down.
     dirty: Arc<Notify>,
     /// URLs of all masters, for whoever writes them down.
@@ -132,19 +130,14 @@ impl Agent {
         let file = machine.data_dir.as_ref().map(|folder| folder.join(crate::assignments::FILE));
         let kept = file.as_deref().map(kept).transpose()?.unwrap_or_default();
         let shared: SharedAssignments = Arc::new(RwLock::new(kept));
-        let (net, proxy) = NetworkManager::start(
-            machine.network,
+        let inputs = NetworkInputs {
+            options,
             cluster,
-            &options.node_name,
-            options.node_address,
-            &runtime,
-            &cancel,
-            serving,
-        );
-        let policy = Arc::new(PolicyEnforcer::default());
-        if machine.network {
-            policy.start(cluster, options, &runtime, &shared, &cancel);
-        }
+            data_dir: machine.data_dir.as_deref(),
+            runtime: &runtime,
+            assignments: &shared,
+        };
+        let (net, proxy) = NetworkManager::start(machine.network, inputs, &cancel, serving);
         let (internal, internal_receiver) = mpsc::channel(1024);
         let (channel, channel_receiver) = watch::channel(None);
         let (masters, named) = watch::channel(Vec::new());
@@ -163,7 +156,7 @@ impl Agent {
             addresses: IpAllocator::default(),
             data_dir: machine.data_dir,
             network: net.state.clone(),
-            policy: Arc::clone(&policy),
+            policy: Arc::clone(&net.policy),
         });
         background::events(runtime.clone(), internal.clone(), cancel.clone());
         usage::measure(runtime.clone(), internal.clone(), cancel.clone());
@@ -194,7 +187,6 @@ impl Agent {
             reported_problems: None,
             reported_conditions: Vec::new(),
             net,
-            policy,
             dirty,
             masters,
             volume_deletions,
@@ -228,8 +220,6 @@ impl Agent {
         let mut round = tokio::time::interval(ORPHAN_SCAN_INTERVAL);
         let (cancel, outbox) = (self.cancel.clone(), self.outbox.clone());
         let (mut network, mut problems) = (self.net.state.clone(), self.net.problems.clone());
-        let mut cut_off = self.net.cut_off.clone();
-        let mut unenforced = self.policy.problem();
         loop {
             let due = self.due();
             tokio::select! {
@@ -250,16 +240,7 @@ impl Agent {
                     };
                     self.manager.wake_all();
                 }
-                Ok(()) = problems.changed() => {
-                    self.problems.services = problems.borrow_and_update().clone();
-                }
-                Ok(()) = cut_off.changed() => {
-                    self.problems.cut_off = cut_off.borrow_and_update().clone();
-                }
-                Ok(()) = unenforced.changed() => {
-                    self.problems.policy = unenforced.borrow_and_update().clone();
-                    self.manager.wake_all();
-                }
+                () = problems.changed() => problems.copy_to(&mut self.problems),
                 _ = round.tick() => self.scan_for_orphans(),
                 () = tokio::time::sleep_until(due) => {}
             }
@@ -388,9 +369,6 @@ impl Agent {
         }
         if change.volumes {
             self.volume_deletions.notify_one();
-        }
-        if change.pods || change.policies || change.routes || change.node || change.confirmed {
-            self.policy.wake();
         }
         self.net.apply_change(change, &self.shared);
     }

@@ -1,22 +1,40 @@
-//! Network manager: starts the pod bridge, DNS server, VXLAN overlay and Service load
-//! balancing, sends them updated assignments, and exposes their errors to the agent's main loop.
+//! Network manager: starts the parts of the node's network, sends them updated assignments, and
+//! collects their problems for the node's conditions.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddrV4};
+use std::path::Path;
 use std::sync::Arc;
 
+use futures::FutureExt as _;
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::bridge::{self, NetworkState};
-use super::dns::{self, zone, zone::Zone};
+use super::dns::ClusterDns;
+use super::floating::{Assigned, Floating};
+use super::health_check::{self, Checks, HealthChecks};
 use super::overlay::Overlay;
+use super::policy::PolicyEnforcer;
 use super::proxy::Proxy;
 use super::services::table::{self, LocalNode, Table};
 use super::services::{Services, table_name};
+use crate::AgentOptions;
 use crate::assignments::{Change, NodeRoutes, SharedAssignments};
+use crate::node::NodeProblems;
 use crate::runtime::Runtime;
+
+/// What the network is built from.
+#[derive(Clone, Copy)]
+pub struct NetworkInputs<'a> {
+    pub options: &'a AgentOptions,
+    pub cluster: &'a str,
+    pub data_dir: Option<&'a Path>,
+    pub runtime: &'a Arc<dyn Runtime>,
+    pub assignments: &'a SharedAssignments,
+}
 
 /// The node's network. On a hollow node nothing is started and no error is ever reported.
 pub struct NetworkManager {
@@ -26,71 +44,127 @@ pub struct NetworkManager {
     masters: BTreeSet<SocketAddrV4>,
     cidr: watch::Sender<Option<String>>,
     table: watch::Sender<Option<Table>>,
-    zone: watch::Sender<Arc<Zone>>,
     routes: watch::Sender<NodeRoutes>,
+    floating: watch::Sender<Option<Assigned>>,
+    health_checks: watch::Sender<Checks>,
+    dns: ClusterDns,
+    pub policy: Arc<PolicyEnforcer>,
     /// Do pods have a network?
     pub state: watch::Receiver<NetworkState>,
-    /// Addresses of services that are not served.
-    pub problems: watch::Receiver<Vec<String>>,
-    /// Why pods of other machines cannot be reached.
-    pub cut_off: watch::Receiver<Option<String>>,
+    pub problems: NetworkProblems,
+}
+
+/// What the parts of the network currently fail to do.
+#[derive(Clone)]
+pub struct NetworkProblems {
+    addresses: Vec<watch::Receiver<Vec<String>>>,
+    dns: watch::Receiver<Option<String>>,
+    overlay: watch::Receiver<Option<String>>,
+    policy: watch::Receiver<Option<String>>,
+}
+
+impl NetworkProblems {
+    /// Waits until any part's problems change. Parts that do not run never do.
+    pub async fn changed(&mut self) {
+        let lists = self.addresses.iter_mut().map(|part| part.changed().boxed());
+        let others = [&mut self.dns, &mut self.overlay, &mut self.policy];
+        let mut all: FuturesUnordered<_> =
+            lists.chain(others.map(|part| part.changed().boxed())).collect();
+        while let Some(changed) = all.next().await {
+            if changed.is_ok() {
+                return;
+            }
+        }
+        std::future::pending().await
+    }
+
+    pub fn copy_to(&self, node: &mut NodeProblems) {
+        let addresses = self.addresses.iter().flat_map(|part| part.borrow().clone());
+        let others =
+            [&self.overlay, &self.dns].into_iter().filter_map(|part| part.borrow().clone());
+        node.services = addresses.chain(others).collect();
+        node.policy.clone_from(&self.policy.borrow());
+    }
 }
 
 impl NetworkManager {
-    /// Starts all parts, if there `is` a network. The proxy, whose end is to be awaited, ends with
-    /// `serving`, all others with `cancel`.
+    /// Starts all parts, if the network is `enabled`. Those that serve Services end with `serving`,
+    /// the others with `cancel`. The caller awaits the returned task, which removes the proxy's routes.
     pub fn start(
-        is: bool,
-        cluster: &str,
-        node: &str,
-        address: IpAddr,
-        runtime: &Arc<dyn Runtime>,
+        enabled: bool,
+        inputs: NetworkInputs<'_>,
         cancel: &CancellationToken,
         serving: CancellationToken,
     ) -> (Self, Option<JoinHandle<()>>) {
-        let (cidr, range) = watch::channel(None);
+        let NetworkInputs { options, cluster, data_dir, runtime, assignments } = inputs;
         let waiting = || NetworkState::NotReady("the node has no pod CIDR yet".into());
-        let (ready, state) = watch::channel(if is { waiting() } else { NetworkState::Ready });
-        let (table, frontends) = watch::channel(None);
-        let (zone, names) = watch::channel(Arc::default());
-        let (routes, others) = watch::channel(NodeRoutes::new());
-        let (unserved, problems) = watch::channel(Vec::new());
-        let (unreached, cut_off) = watch::channel(None);
-        let proxy = is.then(|| {
-            // Answers pods' questions; nothing but the agent's end ends it.
-            tokio::spawn(dns::run(range.clone(), names, cancel.clone()));
-            let overlay = Overlay {
-                own: address,
-                range: range.clone(),
-                network: state.clone(),
-                routes: others,
-                problem: unreached,
-            };
-            // Leads packets to other machines; what fails is tried again.
-            tokio::spawn(overlay.run(cancel.clone()));
-            bridge::maintain(Arc::clone(runtime), range.clone(), ready, cancel.clone());
-            let (proxy_table, listeners) = watch::channel(Default::default());
-            let (unbound, proxy_problems) = watch::channel(Vec::new());
-            let services = Services {
-                table_name: table_name(cluster, node),
-                node_address: address,
-                pod_cidr: range,
-                table: frontends,
-                proxy_table,
-                proxy_problems,
-                problems: unserved,
-            };
-            // Programs the kernel; what fails is retried.
-            tokio::spawn(services.run(serving.clone()));
-            let proxy = Proxy::new(cluster, listeners, unbound);
-            // Serves services; its last act is to remove routes, so its end is awaited.
-            tokio::spawn(proxy.run(serving))
-        });
-        let (node, masters) = (node.to_owned(), BTreeSet::new());
-        (
-            Self { node, address, masters, cidr, table, zone, routes, state, problems, cut_off },
-            proxy,
-        )
+        let (ready, state) = watch::channel(if enabled { waiting() } else { NetworkState::Ready });
+        let dns = ClusterDns::start(options, data_dir, cluster, assignments, &state, cancel);
+        let policy = Arc::new(PolicyEnforcer::default());
+        let (unreached, overlay) = watch::channel(None);
+        let mut manager = Self {
+            node: options.node_name.clone(),
+            address: options.node_address,
+            masters: BTreeSet::new(),
+            cidr: watch::Sender::default(),
+            table: watch::Sender::default(),
+            routes: watch::Sender::default(),
+            floating: watch::Sender::default(),
+            health_checks: watch::Sender::default(),
+            problems: NetworkProblems {
+                addresses: Vec::new(),
+                dns: dns.problem.clone(),
+                overlay,
+                policy: policy.problem(),
+            },
+            dns,
+            policy,
+            state,
+        };
+        if !enabled {
+            return (manager, None);
+        }
+        bridge::maintain(Arc::clone(runtime), manager.cidr.subscribe(), ready, cancel.clone());
+        manager.policy.start(cluster, options, runtime, assignments, cancel);
+        let overlay = Overlay {
+            own: manager.address,
+            range: manager.cidr.subscribe(),
+            network: manager.state.clone(),
+            routes: manager.routes.subscribe(),
+            problem: unreached,
+        };
+        // Task "overlay": what fails is reported and retried.
+        tokio::spawn(overlay.run(cancel.clone()));
+        let proxy = manager.serve(cluster, serving);
+        (manager, Some(proxy))
+    }
+
+    /// Spawns the tasks that serve Services' addresses. Each reports and retries what fails.
+    fn serve(&mut self, cluster: &str, cancel: CancellationToken) -> JoinHandle<()> {
+        let node_address = self.address;
+        let mut problems = || {
+            let (sender, receiver) = watch::channel(Vec::new());
+            self.problems.addresses.push(receiver);
+            sender
+        };
+        let (proxy_table, listeners) = watch::channel(Default::default());
+        let (unbound, proxy_problems) = watch::channel(Vec::new());
+        let services = Services {
+            table_name: table_name(cluster, &self.node),
+            node_address,
+            pod_cidr: self.cidr.subscribe(),
+            table: self.table.subscribe(),
+            proxy_table,
+            proxy_problems,
+            problems: problems(),
+        };
+        tokio::spawn(services.run(cancel.clone()));
+        let assigned = self.floating.subscribe();
+        tokio::spawn(Floating { node_address, assigned, problems: problems() }.run(cancel.clone()));
+        let checks = self.health_checks.subscribe();
+        let checks = HealthChecks { node_address, checks, problems: problems() };
+        tokio::spawn(checks.run(cancel.clone()));
+        tokio::spawn(Proxy::new(cluster, listeners, unbound).run(cancel))
     }
 
     /// Notes the URLs of the masters that the agent has sessions with.
@@ -111,36 +185,37 @@ impl NetworkManager {
         if self.table.is_closed() {
             return;
         }
-        let (services, slices) = {
+        let (services, slices, confirmed) = {
             let all = shared.read();
-            (all.services(), all.slices())
+            (all.services(), all.slices(), all.is_confirmed())
         };
         let mut table =
             table::build(&services, &slices, LocalNode { name: &self.node, address: self.address });
         table::prefer_connected_masters(&mut table, &self.masters);
         self.table.send_replace(Some(table));
+        publish(&self.floating, Some(Assigned::new(&services, &self.node, confirmed)));
+        publish(&self.health_checks, health_check::build(&services, &slices, &self.node));
     }
 
     /// Sends each component the part of a change that affects it.
     pub fn apply_change(&self, change: &Change, shared: &SharedAssignments) {
-        if change.services {
-            let (services, slices) = {
-                let all = shared.read();
-                (all.services(), all.slices())
-            };
-            self.zone.send_replace(Arc::new(zone::build(&services, &slices)));
+        if change.services || change.confirmed {
             self.update_services(shared);
+        }
+        self.dns.apply_change(change);
+        if change.pods || change.policies || change.node || change.routes || change.confirmed {
+            self.policy.wake();
         }
         if change.routes {
             self.routes.send_replace(shared.read().routes());
         }
         if change.node {
-            let cidr = shared.read().pod_cidr();
-            self.cidr.send_if_modified(|present| {
-                let changed = *present != cidr;
-                *present = cidr;
-                changed
-            });
+            publish(&self.cidr, shared.read().pod_cidr());
         }
     }
+}
+
+/// Wakes the receivers only if the value is new.
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|old| std::mem::replace(old, value) != *old);
 }

@@ -275,6 +275,7 @@ async fn start_container(
     values.pod_ip = sandbox
         .and_then(|r| r.ip)
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
+    let dns_server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let begun = container.clone();
     let target_container = ephemeral_target(pod, &container.name);
     let (shared, pod) = (context.clone(), pod.clone());
@@ -284,8 +285,12 @@ async fn start_container(
     let resolved = tokio::task::spawn_blocking(move || {
         let lookup = SharedLookup(shared.objects.clone());
         let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
-        let volumes =
-            shared.data_dir.as_deref().map(|folder| VolumeInputs { folder, claimed, tokens });
+        let volumes = shared.data_dir.as_deref().map(|folder| VolumeInputs {
+            folder,
+            claimed,
+            tokens,
+            dns_server,
+        });
         resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)
     });
     let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };

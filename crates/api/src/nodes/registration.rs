@@ -155,7 +155,9 @@ fn merged(old: &NodeStatus, given: &NodeStatus) -> NodeStatus {
     for condition in given.conditions.iter().flatten().filter(|c| c.type_ != node::READY) {
         match conditions.iter_mut().find(|c| c.type_ == condition.type_) {
             // The time of a heartbeat alone is no reason to write.
-            Some(c) if c.status == condition.status && c.reason == condition.reason => {}
+            Some(c)
+                if (&c.status, &c.reason, &c.message)
+                    == (&condition.status, &condition.reason, &condition.message) => {}
             Some(present) => *present = condition.clone(),
             None => conditions.push(condition.clone()),
         }

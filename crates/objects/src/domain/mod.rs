@@ -5,6 +5,7 @@ pub mod affinity;
 pub mod bootstrap_token;
 pub mod ingress;
 pub mod job;
+pub mod load_balancer;
 pub mod node;
 pub mod pod;
 pub mod storage;

@@ -1,5 +1,4 @@
-//! NetworkPolicy kind: defaults, validation and table columns. Policies are stored but not
-//! enforced.
+//! NetworkPolicy kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
@@ -8,6 +7,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
+use crate::net::Ipv4Net;
 use crate::validation::{names, pod_spec};
 use crate::values::time;
 
@@ -32,9 +32,6 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for NetworkPolicy {
-    const NO_EFFECT_WARNING: Option<&'static str> =
-        Some("networkpolicies are stored, but not enforced: no traffic is blocked");
-
     fn kind() -> &'static Kind {
         &KIND
     }
@@ -160,6 +157,15 @@ fn validate_peer(peer: &NetworkPolicyPeer, path: &str, errors: &mut Errors) {
                 } else if !is_cidr(cidr) {
                     let text = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
                     errors.invalid(path, cidr, text);
+                }
+            }
+            let outer = block.cidr.parse::<Ipv4Net>().ok();
+            for (index, text) in block.except.iter().flatten().enumerate() {
+                if let (Some(outer), Ok(inner)) = (outer, text.parse::<Ipv4Net>())
+                    && (inner.prefix() <= outer.prefix() || !outer.contains(inner.network()))
+                {
+                    let path = format!("{path}.except[{index}]");
+                    errors.invalid(path, text, "must be a strict subset of `cidr`");
                 }
             }
         }

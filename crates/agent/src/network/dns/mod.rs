@@ -17,6 +17,8 @@ mod zone;
 
 use std::net::Ipv4Addr;
 
+use super::netlink::local_addresses;
+
 pub use self::files::prepare;
 pub use self::process::{DnsOptions, run_dns};
 pub use self::supervisor::ClusterDns;
@@ -37,15 +39,6 @@ enum Transport {
 pub fn address(cidr: &str) -> Option<Ipv4Addr> {
     let network: Ipv4Addr = cidr.split_once('/')?.0.parse().ok()?;
     u32::from(network).checked_add(1).map(Ipv4Addr::from)
-}
-
-/// The machine's IPv4 addresses, each with the name of its interface.
-fn local_addresses() -> nix::Result<Vec<(String, Ipv4Addr)>> {
-    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|found| {
-        let ip = found.address.as_ref()?.as_sockaddr_in()?.ip();
-        Some((found.interface_name, ip))
-    });
-    Ok(addresses.collect())
 }
 
 #[cfg(test)]

@@ -23,8 +23,12 @@ pub struct Compact {}
 impl Compact {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let tls = context.cluster()?.tls().map_err(|error| CliError::local(error.to_string()))?;
-        let options =
-            ClientOptions { timeout: COMPACT_TIMEOUT, attempt_timeout: COMPACT_TIMEOUT, tls };
+        let options = ClientOptions {
+            timeout: COMPACT_TIMEOUT,
+            attempt_timeout: COMPACT_TIMEOUT,
+            tls,
+            ..ClientOptions::default()
+        };
         let (mut revision, mut problems) = (0, Vec::new());
         for master in context.client()?.members().await? {
             let name = master.name;

@@ -116,6 +116,7 @@ fn client(url: &str, tls: Option<&Tls>) -> Result<Client, quorate_client::Client
         timeout: STATUS_TIMEOUT,
         attempt_timeout: STATUS_TIMEOUT,
         tls: tls.cloned(),
+        ..ClientOptions::default()
     };
     Client::new(vec![url.to_owned()], options)
 }
@@ -141,8 +142,12 @@ async fn probe(master: &mut MasterResponse, tls: Option<&Tls>) {
     if master.answer.is_err() {
         return;
     }
-    let options =
-        ClientOptions { timeout: PROBE_TIMEOUT, attempt_timeout: PROBE_TIMEOUT, tls: tls.cloned() };
+    let options = ClientOptions {
+        timeout: PROBE_TIMEOUT,
+        attempt_timeout: PROBE_TIMEOUT,
+        tls: tls.cloned(),
+        ..ClientOptions::default()
+    };
     let probed = async { Client::new(vec![master.entry.url.clone()], options)?.probe().await };
     master.probe = match probed.await {
         Ok(probe) => Some(probe),
