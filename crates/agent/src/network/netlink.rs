@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::{FutureExt as _, TryStreamExt as _};
 use quorate_objects::net::Ipv4Net;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
 use rtnetlink::packet_route::route::{
@@ -32,14 +32,14 @@ where
 {
     let (connection, handle, _) = rtnetlink::new_connection()
         .map_err(|error| format!("failed to open a netlink socket: {error}"))?;
+    // The connection ends as it delivers the last response, so only the operation has the result.
+    let connection = connection.then(|()| std::future::pending::<()>());
     tokio::select! {
-        biased;
         result = operation(handle) => result.map_err(|error| match error {
             Error::NetlinkError(message) => message.to_io().to_string(),
             other => other.to_string(),
         }),
-        () = connection => Err("the netlink socket closed".to_owned()),
-        () = tokio::time::sleep(TIMEOUT) => Err("the netlink request timed out".to_owned()),
+        _ = tokio::time::timeout(TIMEOUT, connection) => Err("the netlink request timed out".to_owned()),
     }
 }
 
