@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use futures::{FutureExt as _, TryStreamExt as _};
+use futures::TryStreamExt as _;
 use quorate_objects::net::Ipv4Net;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
 use rtnetlink::packet_route::route::{
@@ -30,16 +30,16 @@ async fn request<T, F>(operation: impl FnOnce(Handle) -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, Error>>,
 {
-    let (connection, handle, _) = rtnetlink::new_connection()
+    // The connection ends, and cuts responses short, once both of these are dropped.
+    let (connection, handle, _notifications) = rtnetlink::new_connection()
         .map_err(|error| format!("failed to open a netlink socket: {error}"))?;
-    // The connection ends as it delivers the last response, so only the operation has the result.
-    let connection = connection.then(|()| std::future::pending::<()>());
     tokio::select! {
-        result = operation(handle) => result.map_err(|error| match error {
+        result = operation(handle.clone()) => result.map_err(|error| match error {
             Error::NetlinkError(message) => message.to_io().to_string(),
             other => other.to_string(),
         }),
-        _ = tokio::time::timeout(TIMEOUT, connection) => Err("the netlink request timed out".to_owned()),
+        () = connection => Err("the netlink socket closed".to_owned()),
+        () = tokio::time::sleep(TIMEOUT) => Err("the netlink request timed out".to_owned()),
     }
 }
 
