@@ -76,7 +76,8 @@ pub struct Change {
 #[derive(Debug, Clone)]
 struct CachedObject<T> {
     typed: Arc<T>,
-    raw: Value,
+    /// Shared, because every save copies all objects while it holds the lock.
+    raw: Arc<Value>,
 }
 
 /// All objects that concern the node.
@@ -98,10 +99,10 @@ pub struct Assignments {
 
 /// The file.
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct Stored<T> {
     #[serde(flatten)]
     fence: Fence,
-    objects: Vec<Value>,
+    objects: Vec<T>,
     #[serde(default)]
     routes: NodeRoutes,
     #[serde(default)]
@@ -119,7 +120,7 @@ impl Assignments {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(e) => return Err(e),
         };
-        let stored: Stored = serde_json::from_slice(&text)?;
+        let stored: Stored<Value> = serde_json::from_slice(&text)?;
         let mut all = Self { fence: stored.fence, routes: stored.routes, ..Self::default() };
         all.policies = stored.policies.map(Arc::new);
         for object in stored.objects {
@@ -135,7 +136,7 @@ impl Assignments {
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let stored = Stored {
             fence: self.fence.clone(),
-            objects: self.raw().cloned().collect(),
+            objects: self.raw().collect(),
             routes: self.routes.clone(),
             policies: self.policies.as_deref().cloned(),
         };
@@ -228,10 +229,10 @@ impl Assignments {
     /// All objects as they came.
     fn raw(&self) -> impl Iterator<Item = &Value> {
         fn each<T>(map: &BTreeMap<Key, CachedObject<T>>) -> impl Iterator<Item = &Value> {
-            map.values().map(|held| &held.raw)
+            map.values().map(|held| &*held.raw)
         }
         each(&self.pods)
-            .chain(self.node.iter().map(|held| &held.raw))
+            .chain(self.node.iter().map(|held| &*held.raw))
             .chain(each(&self.services))
             .chain(each(&self.slices))
             .chain(each(&self.config_maps))
@@ -287,7 +288,9 @@ impl Assignments {
             };
             let key = (text("namespace"), text("name"));
             match T::deserialize(&raw) {
-                Ok(typed) => Some((key, CachedObject { typed: Arc::new(typed), raw })),
+                Ok(typed) => {
+                    Some((key, CachedObject { typed: Arc::new(typed), raw: Arc::new(raw) }))
+                }
                 Err(error) => {
                     warn!(%error, name = key.1, "failed to decode assigned object");
                     None

@@ -100,9 +100,11 @@ impl Services {
         }
     }
 
+    /// Listing a chain takes over a second with 5,000 Services. A dry run of deleting the sentinel does
+    /// not, and fails with EBUSY for as long as the rule that refers to it exists.
     async fn is_intact(&self) -> bool {
-        let chain = run("nft", &["list", "chain", "ip", &self.table_name, "prerouting"]).await;
-        chain.is_ok_and(|chain| chain.contains("vmap"))
+        let delete = ["--check", "delete", "chain", "ip", &self.table_name, ruleset::SENTINEL];
+        run("nft", &delete).await.is_err_and(|error| error.contains("busy"))
     }
 
     async fn sync(&mut self, applied: &mut Applied) {

@@ -12,6 +12,8 @@ use quorate_objects::net::Ipv4Net;
 use super::table::{Exposure, Frontend, Key, Table};
 use crate::network::iptables::SERVICE_MARK;
 
+/// An empty chain that `prerouting` refers to, until somebody flushes the table.
+pub const SENTINEL: &str = "sentinel";
 /// Bit of the connection mark: replies must come back through this node.
 const MASQUERADE_MARK: &str = "0x8000";
 const DESTINATION: &str = "ip daddr . meta l4proto . th dport";
@@ -68,10 +70,12 @@ impl Ruleset {
             txn.push("add map", &format!("{map} {{ type {DESTINATION_TYPE} : verdict; }}"));
         }
         txn.push("add set", &format!("no-endpoints {{ type {DESTINATION_TYPE}; }}"));
+        txn.chain(SENTINEL, "", &[]);
         // All of these hooks run before Docker's.
         let dispatch = [
             format!("ip saddr {} {DESTINATION} vmap @cluster-ips", self.pod_cidr),
             format!("{DESTINATION} vmap @external"),
+            format!("jump {SENTINEL}"),
         ];
         txn.chain("prerouting", "nat hook prerouting priority -110", &dispatch);
         output_chain(&mut txn);
