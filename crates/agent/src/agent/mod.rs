@@ -32,7 +32,7 @@ use crate::error::AgentError;
 use crate::machine::MachineId;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
-use crate::network::manager::NetworkManager;
+use crate::network::manager::{NetworkInputs, NetworkManager};
 use crate::node::NodeProblems;
 use crate::pods::context::Context;
 use crate::pods::manager::Manager;
@@ -130,15 +130,14 @@ impl Agent {
         let file = machine.data_dir.as_ref().map(|folder| folder.join(crate::assignments::FILE));
         let kept = file.as_deref().map(kept).transpose()?.unwrap_or_default();
         let shared: SharedAssignments = Arc::new(RwLock::new(kept));
-        let (net, proxy) = NetworkManager::start(
-            machine.network,
+        let inputs = NetworkInputs {
+            options,
             cluster,
-            &options.node_name,
-            options.node_address,
-            &runtime,
-            &cancel,
-            serving,
-        );
+            data_dir: machine.data_dir.as_deref(),
+            runtime: &runtime,
+            assignments: &shared,
+        };
+        let (net, proxy) = NetworkManager::start(machine.network, inputs, &cancel, serving);
         let (internal, internal_receiver) = mpsc::channel(1024);
         let (channel, channel_receiver) = watch::channel(None);
         let (masters, named) = watch::channel(Vec::new());
@@ -157,6 +156,7 @@ impl Agent {
             addresses: IpAllocator::default(),
             data_dir: machine.data_dir,
             network: net.state.clone(),
+            policy: Arc::clone(&net.policy),
         });
         background::events(runtime.clone(), internal.clone(), cancel.clone());
         usage::measure(runtime.clone(), internal.clone(), cancel.clone());
@@ -211,6 +211,7 @@ impl Agent {
             services: true,
             node: true,
             routes: true,
+            policies: true,
             confirmed: false,
         });
         for event in early {
@@ -219,7 +220,6 @@ impl Agent {
         let mut round = tokio::time::interval(ORPHAN_SCAN_INTERVAL);
         let (cancel, outbox) = (self.cancel.clone(), self.outbox.clone());
         let (mut network, mut problems) = (self.net.state.clone(), self.net.problems.clone());
-        let mut cut_off = self.net.cut_off.clone();
         loop {
             let due = self.due();
             tokio::select! {
@@ -240,12 +240,7 @@ impl Agent {
                     };
                     self.manager.wake_all();
                 }
-                Ok(()) = problems.changed() => {
-                    self.problems.services = problems.borrow_and_update().clone();
-                }
-                Ok(()) = cut_off.changed() => {
-                    self.problems.cut_off = cut_off.borrow_and_update().clone();
-                }
+                () = problems.changed() => problems.copy_to(&mut self.problems),
                 _ = round.tick() => self.scan_for_orphans(),
                 () = tokio::time::sleep_until(due) => {}
             }
@@ -367,7 +362,9 @@ impl Agent {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             self.manager.assign(&pods);
         }
-        if change.configs || change.volumes || change.confirmed {
+        // A pod may be waiting for a policy that is gone now.
+        let released = change.policies && self.problems.policy.is_some();
+        if change.configs || change.volumes || change.confirmed || released {
             self.manager.wake_all();
         }
         if change.volumes {

@@ -11,7 +11,9 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use quorate_objects::pod::controller_of;
 use tracing::warn;
 
-use super::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, StepError};
+use super::context::{
+    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
+};
 use super::env::NodeValues;
 use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
@@ -263,6 +265,8 @@ async fn start_container(
         let image = container.image.as_deref().unwrap_or_default();
         image_user = context.runtime.image(image).await?.unwrap_or_default().user;
     }
+    let admitted = context.policy.admit(&context.objects, pod).await;
+    admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
     let claimed = claims::mount_sources(context, pod, first).await?;
     let tokens = tokens(context, pod).await?;
@@ -271,6 +275,7 @@ async fn start_container(
     values.pod_ip = sandbox
         .and_then(|r| r.ip)
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
+    let dns_server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let begun = container.clone();
     let target_container = ephemeral_target(pod, &container.name);
     let (shared, pod) = (context.clone(), pod.clone());
@@ -280,8 +285,12 @@ async fn start_container(
     let resolved = tokio::task::spawn_blocking(move || {
         let lookup = SharedLookup(shared.objects.clone());
         let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
-        let volumes =
-            shared.data_dir.as_deref().map(|folder| VolumeInputs { folder, claimed, tokens });
+        let volumes = shared.data_dir.as_deref().map(|folder| VolumeInputs {
+            folder,
+            claimed,
+            tokens,
+            dns_server,
+        });
         resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)
     });
     let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
