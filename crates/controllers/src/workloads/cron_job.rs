@@ -62,12 +62,12 @@ pub(crate) fn due(
     deadline_seconds: Option<i64>,
     now: Timestamp,
 ) -> Due {
-    let next = schedule.next_after(now);
     let since = last.unwrap_or(created);
+    let next = schedule.next_after(since, now);
     if since.duration_since(now) > MAX_CLOCK_SKEW {
         return Due { reset: true, next, ..Due::default() };
     }
-    let Some(latest) = schedule.last_before(now).filter(|latest| *latest > since) else {
+    let Some(latest) = schedule.last_before(since, now).filter(|latest| *latest > since) else {
         return Due { next, ..Due::default() };
     };
     let late =

@@ -53,3 +53,15 @@ fn the_job_of_a_time() {
     assert_eq!(job.metadata.annotations.unwrap()[SCHEDULED_AT], "2026-01-01T01:00:00Z");
     assert_eq!(job.metadata.owner_references.unwrap()[0].uid, "u");
 }
+
+#[test]
+fn an_interval_counts_from_creation_and_then_from_the_last_run() {
+    let schedule = Schedule::parse("@every 1h30m", None).unwrap();
+    let times = |last: Option<&str>, now: &str| {
+        let found = due(&schedule, at("00:10:00"), last.map(at), None, at(now));
+        (found.run, found.next)
+    };
+    assert_eq!(times(None, "01:39:59"), (None, Some(at("01:40:00"))));
+    assert_eq!(times(None, "01:40:00"), (Some(at("01:40:00")), Some(at("03:10:00"))));
+    assert_eq!(times(Some("02:00:00"), "05:05:00"), (Some(at("05:00:00")), Some(at("06:30:00"))));
+}

@@ -40,7 +40,7 @@ impl Typed for ClusterRoleBinding {
     }
 
     fn validate(&self, errors: &mut Errors) {
-        rbac::validate_binding(&self.role_ref, self.subjects.as_deref(), &["ClusterRole"], errors);
+        rbac::validate_binding(&self.role_ref, self.subjects.as_deref(), KIND.namespaced, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {

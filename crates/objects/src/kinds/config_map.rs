@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::names;
+use crate::validation::{names, ratchet};
 use crate::values::time;
 
 /// ConfigMap.
@@ -20,11 +20,7 @@ pub static KIND: Kind = Kind {
     namespaced: true,
     has_status: false,
     selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("DATA"),
-        Column::new("AGE"),
-    ],
+    columns: &[Column::new("NAME"), Column::new("DATA"), Column::new("AGE")],
     ops: Ops::of::<ConfigMap>(),
 };
 
@@ -43,18 +39,25 @@ impl Typed for ConfigMap {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_unique_keys, errors);
+    }
+
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         if old.immutable != Some(true) {
             return;
         }
-        if self.immutable != Some(true) || self.data != old.data || self.binary_data != old.binary_data {
+        let unchanged = self.data.iter().flatten().eq(old.data.iter().flatten())
+            && self.binary_data.iter().flatten().eq(old.binary_data.iter().flatten());
+        if self.immutable != Some(true) || !unchanged {
             let text = "field is immutable when `immutable` is set";
             errors.push(crate::FieldError::forbidden("data", text));
         }
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
-        let size = self.data.as_ref().map_or(0, |data| data.len()) + self.binary_data.as_ref().map_or(0, |data| data.len());
+        let size = self.data.as_ref().map_or(0, |data| data.len())
+            + self.binary_data.as_ref().map_or(0, |data| data.len());
         vec![
             self.metadata.name.clone().unwrap_or_default(),
             size.to_string(),
@@ -62,3 +65,14 @@ impl Typed for ConfigMap {
         ]
     }
 }
+
+fn validate_unique_keys(map: &ConfigMap, errors: &mut Errors) {
+    let (Some(data), Some(binary)) = (&map.data, &map.binary_data) else { return };
+    for key in data.keys().filter(|key| binary.contains_key(*key)) {
+        errors.invalid(format!("data[{key}]"), key, "duplicate of key present in binaryData");
+    }
+}
+
+#[cfg(test)]
+#[path = "config_map_test.rs"]
+mod tests;

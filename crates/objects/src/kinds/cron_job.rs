@@ -47,6 +47,7 @@ impl Typed for CronJob {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         let spec = &mut self.spec;
         pod_spec::default_text(&mut spec.concurrency_policy, "Allow");
         spec.suspend.get_or_insert(false);
@@ -107,8 +108,15 @@ impl Typed for CronJob {
             |o| o.spec.job_template.spec.as_ref()?.template.spec.as_ref(),
             errors,
         );
-        let count = |object: &Self| object.spec.job_template.spec.as_ref().map(crate::domain::job::concurrent_pods);
-        crate::validation::replicas::validate("spec.jobTemplate.spec.parallelism", count(self), old.and_then(count), errors);
+        let count = |object: &Self| {
+            object.spec.job_template.spec.as_ref().map(crate::domain::job::concurrent_pods)
+        };
+        crate::validation::replicas::validate(
+            "spec.jobTemplate.spec.parallelism",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

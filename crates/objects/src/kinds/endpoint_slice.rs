@@ -1,10 +1,14 @@
-//! EndpointSlice kind: validation and table columns.
+//! EndpointSlice kind: defaults, validation and table columns.
+
+use std::net::IpAddr;
 
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 
+use super::endpoints::validate_port_identity;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// EndpointSlice.
@@ -34,6 +38,13 @@ impl Typed for EndpointSlice {
         &KIND
     }
 
+    fn set_defaults(&mut self) {
+        for port in self.ports.iter_mut().flatten() {
+            port.name.get_or_insert_default();
+            pod_spec::default_text(&mut port.protocol, "TCP");
+        }
+    }
+
     fn validate(&self, errors: &mut Errors) {
         const TYPES: [&str; 3] = ["FQDN", "IPv4", "IPv6"];
         if self.address_type.is_empty() {
@@ -43,13 +54,20 @@ impl Typed for EndpointSlice {
         }
         for (index, endpoint) in self.endpoints.iter().flatten().enumerate() {
             if endpoint.addresses.is_empty() {
-                errors.required(format!("endpoints[{index}].addresses"), "must contain at least 1 address");
+                errors.required(
+                    format!("endpoints[{index}].addresses"),
+                    "must contain at least 1 address",
+                );
             }
         }
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         errors.immutable("addressType", &self.address_type, &old.address_type);
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -77,3 +95,27 @@ fn shortened(list: Vec<String>) -> String {
         _ => list.join(","),
     }
 }
+
+/// Rules that stored slices may violate.
+fn validate_ratcheted(slice: &EndpointSlice, errors: &mut Errors) {
+    for (index, port) in slice.ports.iter().flatten().enumerate() {
+        let path = format!("ports[{index}]");
+        validate_port_identity(port.name.as_deref(), port.protocol.as_deref(), &path, errors);
+    }
+    if slice.address_type == "FQDN" {
+        return;
+    }
+    for (endpoint_index, endpoint) in slice.endpoints.iter().flatten().enumerate() {
+        for (index, address) in endpoint.addresses.iter().enumerate() {
+            // Either family passes: the controller mirrors all Endpoints into IPv4 slices.
+            if address.parse::<IpAddr>().is_err() {
+                let path = format!("endpoints[{endpoint_index}].addresses[{index}]");
+                errors.invalid(path, address, "must be a valid IP address, (e.g. 10.9.8.7)");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "endpoint_slice_test.rs"]
+mod tests;

@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{EndpointSubset, Endpoints};
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
 
 /// Endpoints.
@@ -42,6 +42,10 @@ impl Typed for Endpoints {
         for (index, subset) in self.subsets.iter().flatten().enumerate() {
             validate_subset(subset, &format!("subsets[{index}]"), errors);
         }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ports, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -96,3 +100,31 @@ fn validate_subset(subset: &EndpointSubset, path: &str, errors: &mut Errors) {
         pod_spec::validate_port(port.port, format!("{path}.port"), errors);
     }
 }
+
+fn validate_ports(endpoints: &Endpoints, errors: &mut Errors) {
+    for (subset_index, subset) in endpoints.subsets.iter().flatten().enumerate() {
+        for (index, port) in subset.ports.iter().flatten().enumerate() {
+            let path = format!("subsets[{subset_index}].ports[{index}]");
+            validate_port_identity(port.name.as_deref(), port.protocol.as_deref(), &path, errors);
+        }
+    }
+}
+
+/// Checks the name and protocol, by which a Service finds the port.
+pub(super) fn validate_port_identity(
+    name: Option<&str>,
+    protocol: Option<&str>,
+    path: &str,
+    errors: &mut Errors,
+) {
+    if let Some(name) = name.filter(|name| !name.is_empty())
+        && let Err(message) = names::dns1123_label(name)
+    {
+        errors.invalid(format!("{path}.name"), name, message);
+    }
+    errors.one_of(format!("{path}.protocol"), protocol, &["SCTP", "TCP", "UDP"]);
+}
+
+#[cfg(test)]
+#[path = "endpoints_test.rs"]
+mod tests;

@@ -40,6 +40,10 @@ impl Typed for Ingress {
         &KIND
     }
 
+    fn set_defaults(&mut self) {
+        self.status.get_or_insert_default().load_balancer.get_or_insert_default();
+    }
+
     fn validate(&self, errors: &mut Errors) {
         let spec = self.spec.clone().unwrap_or_default();
         let rules = spec.rules.as_deref().unwrap_or_default();
@@ -80,7 +84,8 @@ impl Typed for Ingress {
         ratchet::validate(self, old, validate_ratcheted, errors);
         // As in Kubernetes, an update may let them differ, to migrate between controllers.
         let class = self.spec.as_ref().and_then(|spec| spec.ingress_class_name.as_ref());
-        let annotated = self.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
+        let annotated =
+            self.metadata.annotations.as_ref().and_then(|all| all.get(CLASS_ANNOTATION));
         if let (None, Some(class), Some(annotated)) = (old, class, annotated)
             && class != annotated
         {
@@ -95,8 +100,9 @@ impl Typed for Ingress {
         let hosts = rules.into_iter().filter_map(|rule| rule.host).filter(|host| !host.is_empty());
         let balancer = self.status.as_ref().and_then(|status| status.load_balancer.as_ref());
         let points = balancer.iter().flat_map(|balancer| balancer.ingress.iter().flatten());
-        let addresses: Vec<String> =
-            points.filter_map(|point| point.ip.clone().or_else(|| point.hostname.clone())).collect();
+        let addresses: Vec<String> = points
+            .filter_map(|point| point.ip.clone().or_else(|| point.hostname.clone()))
+            .collect();
         let tls = spec.tls.is_some_and(|tls| !tls.is_empty());
         vec![
             self.metadata.name.clone().unwrap_or_default(),
@@ -128,7 +134,11 @@ fn validate_ratcheted(ingress: &Ingress, errors: &mut Errors) {
             let text = one.path.as_deref().unwrap_or_default();
             for suffix in ["/..", "/."] {
                 if one.path_type != "ImplementationSpecific" && text.ends_with(suffix) {
-                    errors.invalid(format!("{path}.path"), text, format!("cannot end with '{suffix}'"));
+                    errors.invalid(
+                        format!("{path}.path"),
+                        text,
+                        format!("cannot end with '{suffix}'"),
+                    );
                 }
             }
             validate_resource(&one.backend, &format!("{path}.backend"), errors);
@@ -231,7 +241,9 @@ fn validate_backend(backend: &IngressBackend, path: &str, errors: &mut Errors) {
     let port = service.port.clone().unwrap_or_default();
     let name = port.name.as_deref().unwrap_or_default();
     match (name, port.number.unwrap_or(0)) {
-        ("", 0) => errors.required(format!("{path}.service.port"), "port name or number is required"),
+        ("", 0) => {
+            errors.required(format!("{path}.service.port"), "port name or number is required")
+        }
         ("", number) => {
             pod_spec::validate_port(number, format!("{path}.service.port.number"), errors);
         }

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde_json::{Value, json};
 
 use super::KIND;
-use crate::kinds_test::{ready, with, wrong, wrong_update};
+use crate::kinds_test::{object_of, ready, with, wrong, wrong_update};
 
 fn ingress() -> Value {
     json!({
@@ -96,4 +96,10 @@ fn row() {
     assert_eq!(row[..5], ["web", "nginx", "*.example.com", "10.0.0.9", "80"]);
     value["spec"]["tls"] = json!([{"hosts": ["a.example.com"]}]);
     assert_eq!(KIND.row(&value, Timestamp::UNIX_EPOCH)[4], "80, 443");
+}
+
+#[test]
+fn the_status_always_has_a_load_balancer() {
+    let value = object_of(&KIND, json!({}));
+    assert_eq!(ready(value)["status"], json!({"loadBalancer": {}}));
 }

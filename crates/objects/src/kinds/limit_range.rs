@@ -1,6 +1,6 @@
 //! LimitRange kind: defaults, validation and table columns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
@@ -8,6 +8,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::{names, ratchet};
 use crate::values::quantity::Quantity;
 use crate::values::time;
 
@@ -54,6 +55,10 @@ impl Typed for LimitRange {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
+    }
+
     fn cells(&self, _now: Timestamp) -> Vec<String> {
         let created = self.metadata.creation_timestamp.as_ref();
         vec![
@@ -74,15 +79,17 @@ fn fill(map: &mut Option<Quantities>, from: &Quantities) {
 
 fn validate_item(item: &LimitRangeItem, path: &str, errors: &mut Errors) {
     let kind = item.type_.as_str();
-    errors.one_of(
-        format!("{path}.type"),
-        Some(kind),
-        &["Container", "PersistentVolumeClaim", "Pod"],
-    );
+    // A qualified type belongs to a third-party admission plugin.
+    if !kind.contains('/') {
+        let types = ["Container", "PersistentVolumeClaim", "Pod"];
+        errors.one_of(format!("{path}.type"), Some(kind), &types);
+    } else if let Err(message) = names::label_key(kind) {
+        errors.invalid(format!("{path}.type"), kind, message);
+    }
     if kind == "Pod" {
         for (field, set) in [
-            ("default", item.default.is_some()),
-            ("defaultRequest", item.default_request.is_some()),
+            ("default", item.default.iter().any(|map| !map.is_empty())),
+            ("defaultRequest", item.default_request.iter().any(|map| !map.is_empty())),
         ] {
             if set {
                 let text = "may not be specified when `type` is 'Pod'";
@@ -124,3 +131,30 @@ fn validate_item(item: &LimitRangeItem, path: &str, errors: &mut Errors) {
         }
     }
 }
+
+/// Rules that stored LimitRanges may violate.
+fn validate_ratcheted(range: &LimitRange, errors: &mut Errors) {
+    let mut types = BTreeSet::new();
+    for (index, item) in range.spec.iter().flat_map(|spec| &spec.limits).enumerate() {
+        let path = format!("spec.limits[{index}]");
+        if !types.insert(&item.type_) {
+            errors.push(FieldError::duplicate(format!("{path}.type"), &item.type_));
+        }
+        let bounded = item.min.iter().chain(&item.max).any(|map| map.contains_key("storage"));
+        if item.type_ == "PersistentVolumeClaim" && !bounded {
+            let text =
+                "either minimum or maximum storage value is required, but neither was provided";
+            errors.required(format!("{path}.limits"), text);
+        }
+        for (name, ratio) in item.max_limit_request_ratio.iter().flatten() {
+            if Quantity::parse(&ratio.0).is_ok_and(|ratio| ratio < Quantity::from_units(1)) {
+                let text = format!("ratio {} is less than 1", ratio.0);
+                errors.invalid(format!("{path}.maxLimitRequestRatio[{name}]"), &ratio.0, text);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "limit_range_test.rs"]
+mod tests;

@@ -1,12 +1,14 @@
 //! PersistentVolume kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::PersistentVolume;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
+use serde_json::{Map, Value};
 
 use super::persistent_volume_claim::{shown_modes, validate_modes, validate_size};
-use crate::error::Errors;
+use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::semantic;
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// PersistentVolume.
@@ -69,6 +71,24 @@ impl Typed for PersistentVolume {
         errors.one_of("spec.volumeMode", spec.volume_mode.as_deref(), &["Block", "Filesystem"]);
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_source, errors);
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut Errors) {
+        let (Some(new), Some(old)) = (&self.spec, &old.spec) else { return };
+        let old_sources = sources(old);
+        // A stored volume without exactly one source may be repaired.
+        if old_sources.len() == 1 && !semantic::same(&sources(new), &old_sources) {
+            let text = "spec.persistentvolumesource is immutable after creation";
+            errors.push(FieldError::forbidden("spec.persistentvolumesource", text));
+        }
+        errors.immutable("spec.volumeMode", &new.volume_mode, &old.volume_mode);
+        if old.node_affinity.is_some() {
+            errors.immutable("spec.nodeAffinity", &new.node_affinity, &old.node_affinity);
+        }
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();
@@ -93,3 +113,43 @@ impl Typed for PersistentVolume {
         ]
     }
 }
+
+/// The volume sources that are set, by field name.
+fn sources(spec: &PersistentVolumeSpec) -> Map<String, Value> {
+    const OTHER_OBJECTS: [&str; 3] = ["capacity", "claimRef", "nodeAffinity"];
+    let text = serde_json::to_vec(spec).unwrap_or_default();
+    let mut fields: Map<String, Value> = serde_json::from_slice(&text).unwrap_or_default();
+    fields.retain(|name, value| value.is_object() && !OTHER_OBJECTS.contains(&name.as_str()));
+    fields
+}
+
+fn validate_source(volume: &PersistentVolume, errors: &mut Errors) {
+    let Some(spec) = &volume.spec else { return };
+    let sources = sources(spec);
+    if sources.is_empty() {
+        errors.required("spec", "must specify a volume type");
+    }
+    for name in sources.keys().skip(1) {
+        let text = "may not specify more than 1 volume type";
+        errors.push(FieldError::forbidden(format!("spec.{name}"), text));
+    }
+    for (source, field) in [
+        ("csi", "driver"),
+        ("csi", "volumeHandle"),
+        ("hostPath", "path"),
+        ("local", "path"),
+        ("nfs", "path"),
+        ("nfs", "server"),
+    ] {
+        if sources.get(source).is_some_and(|set| set[field].as_str().is_none_or(str::is_empty)) {
+            errors.required(format!("spec.{source}.{field}"), "");
+        }
+    }
+    if spec.local.is_some() && spec.node_affinity.is_none() {
+        errors.required("spec.nodeAffinity", "Local volume requires node affinity");
+    }
+}
+
+#[cfg(test)]
+#[path = "persistent_volume_test.rs"]
+mod tests;

@@ -65,6 +65,8 @@ impl Typed for PersistentVolumeClaim {
         let bound = old.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
         if bound {
             allowed.resources.clone_from(&new.resources);
+            allowed.volume_attributes_class_name.clone_from(&new.volume_attributes_class_name);
+            validate_resize(self, old, errors);
         }
         if !semantic::same(new, &allowed) {
             errors.push(FieldError::forbidden(
@@ -94,6 +96,20 @@ impl Typed for PersistentVolumeClaim {
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             spec.volume_mode.unwrap_or_default(),
         ]
+    }
+}
+
+/// A request may be lowered only to take back an expansion that has not happened.
+fn validate_resize(new: &PersistentVolumeClaim, old: &PersistentVolumeClaim, errors: &mut Errors) {
+    let requested = |claim: &PersistentVolumeClaim| {
+        let requests = claim.spec.as_ref()?.resources.as_ref()?.requests.as_ref()?;
+        Quantity::parse(&requests.get("storage")?.0).ok()
+    };
+    let capacity = old.status.as_ref().and_then(|status| status.capacity.as_ref()?.get("storage"));
+    let capacity = capacity.and_then(|size| Quantity::parse(&size.0).ok());
+    if requested(new) < requested(old) && requested(new) <= capacity {
+        let text = "field can not be less than status.capacity";
+        errors.push(FieldError::forbidden("spec.resources.requests.storage", text));
     }
 }
 
@@ -155,3 +171,7 @@ pub(super) fn shown_modes(modes: &[String]) -> String {
     let shown = short.into_iter().filter(|(mode, _)| has(mode)).map(|(_, short)| short);
     shown.collect::<Vec<_>>().join(",")
 }
+
+#[cfg(test)]
+#[path = "persistent_volume_claim_test.rs"]
+mod tests;

@@ -1,4 +1,4 @@
-//! PodDisruptionBudget kind: validation and table columns.
+//! PodDisruptionBudget kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// PodDisruptionBudget.
@@ -36,11 +36,18 @@ impl Typed for PodDisruptionBudget {
         &KIND
     }
 
+    fn set_defaults(&mut self) {
+        self.spec.get_or_insert_default();
+        // Typed clients fail to decode a status without these.
+        let status = self.status.get_or_insert_default();
+        status.current_healthy.get_or_insert(0);
+        status.desired_healthy.get_or_insert(0);
+        status.disruptions_allowed.get_or_insert(0);
+        status.expected_pods.get_or_insert(0);
+    }
+
     fn validate(&self, errors: &mut Errors) {
-        let Some(spec) = &self.spec else {
-            errors.required("spec", "");
-            return;
-        };
+        let Some(spec) = &self.spec else { return };
         if spec.min_available.is_some() && spec.max_unavailable.is_some() {
             let text = "minAvailable and maxUnavailable cannot be both set";
             errors.invalid("spec", "", text);
@@ -55,6 +62,10 @@ impl Typed for PodDisruptionBudget {
             spec.unhealthy_pod_eviction_policy.as_deref(),
             &["AlwaysAllow", "IfHealthyBudget"],
         );
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_percentages, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -74,3 +85,20 @@ impl Typed for PodDisruptionBudget {
         ]
     }
 }
+
+fn validate_percentages(budget: &PodDisruptionBudget, errors: &mut Errors) {
+    let Some(spec) = &budget.spec else { return };
+    for (path, amount) in
+        [("spec.minAvailable", &spec.min_available), ("spec.maxUnavailable", &spec.max_unavailable)]
+    {
+        if let Some(IntOrString::String(text)) = amount
+            && text.trim_end_matches('%').parse::<u16>().is_ok_and(|percent| percent > 100)
+        {
+            errors.invalid(path, text, "must not be greater than 100%");
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "pod_disruption_budget_test.rs"]
+mod tests;

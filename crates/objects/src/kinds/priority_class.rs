@@ -40,6 +40,7 @@ impl Typed for PriorityClass {
     }
 
     fn set_defaults(&mut self) {
+        self.value.get_or_insert(0);
         pod_spec::default_text(&mut self.preemption_policy, "PreemptLowerPriority");
     }
 
@@ -52,7 +53,8 @@ impl Typed for PriorityClass {
                 errors.push(FieldError::forbidden("metadata.name", text));
             }
         } else if self.value.unwrap_or(0) > MAX_USER_PRIORITY {
-            let text = format!("maximum allowed value of a user defined priority is {MAX_USER_PRIORITY}");
+            let text =
+                format!("maximum allowed value of a user defined priority is {MAX_USER_PRIORITY}");
             errors.push(FieldError::forbidden("value", text));
         }
         errors.one_of(
@@ -63,7 +65,7 @@ impl Typed for PriorityClass {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
-        if self.value != old.value {
+        if self.value.unwrap_or(0) != old.value.unwrap_or(0) {
             let text = "may not be changed in an update";
             errors.push(FieldError::forbidden("value", text));
         }
@@ -80,3 +82,7 @@ impl Typed for PriorityClass {
         ]
     }
 }
+
+#[cfg(test)]
+#[path = "priority_class_test.rs"]
+mod tests;

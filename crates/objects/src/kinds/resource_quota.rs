@@ -1,10 +1,11 @@
-//! ResourceQuota kind: validation and table columns.
+//! ResourceQuota kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ResourceQuota;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::{names, ratchet};
 use crate::values::quantity::Quantity;
 use crate::values::time;
 
@@ -32,6 +33,10 @@ pub static KIND: Kind = Kind {
 impl Typed for ResourceQuota {
     fn kind() -> &'static Kind {
         &KIND
+    }
+
+    fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
     }
 
     fn validate(&self, errors: &mut Errors) {
@@ -71,6 +76,10 @@ impl Typed for ResourceQuota {
         errors.immutable("spec.scopes", &scopes(self), &scopes(old));
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let hard = self.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
         let used = self.status.as_ref().and_then(|status| status.used.clone()).unwrap_or_default();
@@ -92,3 +101,70 @@ impl Typed for ResourceQuota {
         ]
     }
 }
+
+/// Resources without a domain that a quota on pods may limit.
+const POD_RESOURCES: [&str; 7] =
+    ["cpu", "limits.cpu", "limits.memory", "memory", "pods", "requests.cpu", "requests.memory"];
+/// The other resources without a domain, apart from huge pages.
+const OTHER_RESOURCES: [&str; 12] = [
+    "configmaps",
+    "ephemeral-storage",
+    "limits.ephemeral-storage",
+    "persistentvolumeclaims",
+    "replicationcontrollers",
+    "requests.ephemeral-storage",
+    "requests.storage",
+    "resourcequotas",
+    "secrets",
+    "services",
+    "services.loadbalancers",
+    "services.nodeports",
+];
+
+/// Rules that stored quotas may violate.
+fn validate_ratcheted(quota: &ResourceQuota, errors: &mut Errors) {
+    let Some(spec) = &quota.spec else { return };
+    let scopes = spec.scopes.as_deref().unwrap_or_default();
+    let has = |scope: &str| scopes.iter().any(|given| given == scope);
+    for (name, _) in spec.hard.iter().flatten() {
+        let path = format!("spec.hard[{name}]");
+        let name = name.as_str();
+        let huge_pages = name.trim_start_matches("requests.").starts_with("hugepages-");
+        let standard =
+            huge_pages || POD_RESOURCES.contains(&name) || OTHER_RESOURCES.contains(&name);
+        let in_scope = name == "pods" || (POD_RESOURCES.contains(&name) && !has("BestEffort"));
+        if let Err(message) = names::label_key(name) {
+            errors.invalid(path, name, message);
+        } else if !standard && !name.contains('/') {
+            let text =
+                "must be a standard resource for quota; to count objects, use count/RESOURCE.GROUP";
+            errors.invalid(path, name, text);
+        } else if standard && !scopes.is_empty() && !in_scope {
+            errors.invalid(
+                "spec.scopes",
+                scopes,
+                format!("unsupported scope applied to resource {name}"),
+            );
+        }
+    }
+    if (has("BestEffort") && has("NotBestEffort")) || (has("Terminating") && has("NotTerminating"))
+    {
+        errors.invalid("spec.scopes", scopes, "conflicting scopes");
+    }
+    let expressions = spec.scope_selector.iter().flat_map(|s| s.match_expressions.iter().flatten());
+    for (index, one) in expressions.enumerate() {
+        let path = format!("spec.scopeSelector.matchExpressions[{index}]");
+        let needs_values = matches!(one.operator.as_str(), "In" | "NotIn");
+        if one.scope_name != "PriorityClass" && one.operator != "Exists" {
+            let text = format!("must be 'Exists' when scope is {}", one.scope_name);
+            errors.invalid(format!("{path}.operator"), &one.operator, text);
+        } else if needs_values == one.values.as_ref().is_none_or(Vec::is_empty) {
+            let text = "must be specified if, and only if, `operator` is 'In' or 'NotIn'";
+            errors.invalid(format!("{path}.values"), &one.values, text);
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "resource_quota_test.rs"]
+mod tests;

@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::Secret;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::names;
+use crate::validation::{names, ratchet};
 use crate::values::time;
 
 /// Secret.
@@ -21,12 +21,7 @@ pub static KIND: Kind = Kind {
     namespaced: true,
     has_status: false,
     selectable: &["type"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("TYPE"),
-        Column::new("DATA"),
-        Column::new("AGE"),
-    ],
+    columns: &[Column::new("NAME"), Column::new("TYPE"), Column::new("DATA"), Column::new("AGE")],
     ops: Ops::of::<Secret>(),
 };
 
@@ -56,11 +51,17 @@ impl Typed for Secret {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_type, errors);
+    }
+
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
+        errors.immutable("type", &self.type_, &old.type_);
         if old.immutable != Some(true) {
             return;
         }
-        if self.immutable != Some(true) || self.data != old.data {
+        if self.immutable != Some(true) || !self.data.iter().flatten().eq(old.data.iter().flatten())
+        {
             let text = "field is immutable when `immutable` is set";
             errors.push(crate::FieldError::forbidden("data", text));
         }
@@ -76,3 +77,49 @@ impl Typed for Secret {
         ]
     }
 }
+
+/// Checks the keys that the Secret's type requires. Errors never quote the contents.
+fn validate_type(secret: &Secret, errors: &mut Errors) {
+    const ACCOUNT: &str = "kubernetes.io/service-account.name";
+    let get = |key: &str| secret.data.as_ref().and_then(|data| data.get(key));
+    let missing = |key: &str, errors: &mut Errors| errors.required(format!("data[{key}]"), "");
+    let docker_config = |key: &str, errors: &mut Errors| match get(key) {
+        None => missing(key, errors),
+        Some(content) => {
+            let parsed = serde_json::from_slice::<serde_json::Value>(&content.0);
+            if !parsed.is_ok_and(|value| value.is_object() || value.is_null()) {
+                let redacted = "<secret contents redacted>";
+                errors.invalid(format!("data[{key}]"), redacted, "must be a JSON object");
+            }
+        }
+    };
+    match secret.type_.as_deref().unwrap_or_default() {
+        "kubernetes.io/dockercfg" => docker_config(".dockercfg", errors),
+        "kubernetes.io/dockerconfigjson" => docker_config(".dockerconfigjson", errors),
+        "kubernetes.io/tls" => {
+            for key in ["tls.crt", "tls.key"] {
+                if get(key).is_none() {
+                    missing(key, errors);
+                }
+            }
+        }
+        "kubernetes.io/basic-auth" if get("username").is_none() && get("password").is_none() => {
+            missing("username", errors);
+            missing("password", errors);
+        }
+        "kubernetes.io/ssh-auth" if get("ssh-privatekey").is_none_or(|key| key.0.is_empty()) => {
+            missing("ssh-privatekey", errors);
+        }
+        "kubernetes.io/service-account-token" => {
+            let account = secret.metadata.annotations.as_ref().and_then(|all| all.get(ACCOUNT));
+            if account.is_none_or(String::is_empty) {
+                errors.required(format!("metadata.annotations[{ACCOUNT}]"), "");
+            }
+        }
+        _ => {}
+    }
+}
+
+#[cfg(test)]
+#[path = "secret_test.rs"]
+mod tests;

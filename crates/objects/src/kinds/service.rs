@@ -4,13 +4,17 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Service, ServicePort};
+use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec, unsupported};
+use crate::validation::{names, pod_spec, ratchet, unsupported};
 use crate::values::time;
+
+/// Default and maximum of `sessionAffinityConfig.clientIP.timeoutSeconds`.
+const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
+const MAX_AFFINITY_SECONDS: i32 = 86_400;
 
 /// Service.
 pub static KIND: Kind = Kind {
@@ -42,9 +46,17 @@ impl Typed for Service {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default().load_balancer.get_or_insert_default();
         let Some(spec) = &mut self.spec else { return };
         pod_spec::default_text(&mut spec.type_, "ClusterIP");
         pod_spec::default_text(&mut spec.session_affinity, "None");
+        if spec.session_affinity.as_deref() == Some("ClientIP") {
+            let config = spec.session_affinity_config.get_or_insert_default();
+            let client_ip = config.client_ip.get_or_insert_default();
+            client_ip.timeout_seconds.get_or_insert(DEFAULT_AFFINITY_SECONDS);
+        } else {
+            spec.session_affinity_config = None;
+        }
         let external = spec.type_.as_deref() == Some("ExternalName");
         for port in spec.ports.iter_mut().flatten() {
             pod_spec::default_text(&mut port.protocol, "TCP");
@@ -62,8 +74,11 @@ impl Typed for Service {
             spec.ip_families = Some(vec!["IPv4".into()]);
         }
         pod_spec::default_text(&mut spec.ip_family_policy, "SingleStack");
-        if matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer")) {
+        if is_externally_accessible(spec) {
             pod_spec::default_text(&mut spec.external_traffic_policy, "Cluster");
+        }
+        if is_load_balancer(spec) {
+            spec.allocate_load_balancer_node_ports.get_or_insert(true);
         }
     }
 
@@ -92,10 +107,15 @@ impl Typed for Service {
             let text = "may not be set for ExternalName services";
             errors.push(FieldError::forbidden("spec.clusterIPs", text));
         }
-        if let Some(address) = spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty() && *ip != "None")
+        if let Some(address) =
+            spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty() && *ip != "None")
             && address.parse::<IpAddr>().is_err()
         {
-            errors.invalid("spec.clusterIPs[0]", address, "must be a valid IP address, (e.g. 10.9.8.7)");
+            errors.invalid(
+                "spec.clusterIPs[0]",
+                address,
+                "must be a valid IP address, (e.g. 10.9.8.7)",
+            );
         }
         if headless && matches!(spec.type_.as_deref(), Some("NodePort" | "LoadBalancer")) {
             let text = "may not be set to 'None' for NodePort or LoadBalancer services";
@@ -110,9 +130,18 @@ impl Typed for Service {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         unsupported::validate_service(self, old, errors);
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
+        if let (Some(new), Some(old)) = (&self.spec, &old.spec)
+            && is_load_balancer(new)
+            && is_load_balancer(old)
+            && new.load_balancer_class != old.load_balancer_class
+        {
+            let class = &new.load_balancer_class;
+            errors.invalid("spec.loadBalancerClass", class, "may not change once set");
+        }
         let external = |service: &Self| {
             service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("ExternalName")
         };
@@ -144,6 +173,91 @@ impl Typed for Service {
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             or_none(selector),
         ]
+    }
+}
+
+fn is_load_balancer(spec: &ServiceSpec) -> bool {
+    spec.type_.as_deref() == Some("LoadBalancer")
+}
+
+fn is_externally_accessible(spec: &ServiceSpec) -> bool {
+    match spec.type_.as_deref() {
+        Some("NodePort" | "LoadBalancer") => true,
+        Some("ClusterIP") => spec.external_ips.as_ref().is_some_and(|ips| !ips.is_empty()),
+        _ => false,
+    }
+}
+
+/// Rules that stored Services may violate.
+fn validate_ratcheted(service: &Service, errors: &mut Errors) {
+    const POLICIES: [&str; 2] = ["Cluster", "Local"];
+    let Some(spec) = &service.spec else { return };
+    let name = spec.external_name.as_deref().unwrap_or_default();
+    if spec.type_.as_deref() == Some("ExternalName")
+        && !name.is_empty()
+        && let Err(message) = names::dns1123_subdomain(name.strip_suffix('.').unwrap_or(name))
+    {
+        errors.invalid("spec.externalName", name, message);
+    }
+    let internal = spec.internal_traffic_policy.as_deref();
+    errors.one_of("spec.internalTrafficPolicy", internal, &POLICIES);
+    let external = spec.external_traffic_policy.as_deref().filter(|policy| !policy.is_empty());
+    if is_externally_accessible(spec) {
+        errors.one_of("spec.externalTrafficPolicy", external, &POLICIES);
+    } else if external.is_some() {
+        let text = "may only be set for externally-accessible services";
+        errors.invalid("spec.externalTrafficPolicy", external, text);
+    }
+    errors.one_of(
+        "spec.trafficDistribution",
+        spec.traffic_distribution.as_deref(),
+        &["PreferClose", "PreferSameZone", "PreferSameNode"],
+    );
+    let client_ip = spec.session_affinity_config.as_ref().and_then(|c| c.client_ip.as_ref());
+    if let Some(seconds) = client_ip.and_then(|config| config.timeout_seconds)
+        && !(1..=MAX_AFFINITY_SECONDS).contains(&seconds)
+    {
+        let text = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
+        errors.invalid("spec.sessionAffinityConfig.clientIP.timeoutSeconds", seconds, text);
+    }
+    let mut node_ports = BTreeSet::new();
+    for (index, port) in spec.ports.iter().flatten().enumerate() {
+        if let Some(number) = port.node_port.filter(|number| *number != 0)
+            && !node_ports.insert((number, port.protocol.as_deref()))
+        {
+            errors.push(FieldError::duplicate(format!("spec.ports[{index}].nodePort"), number));
+        }
+        if let Some(protocol) = &port.app_protocol
+            && let Err(message) = names::label_key(protocol)
+        {
+            errors.invalid(format!("spec.ports[{index}].appProtocol"), protocol, message);
+        }
+    }
+    validate_load_balancer(spec, errors);
+}
+
+fn validate_load_balancer(spec: &ServiceSpec, errors: &mut Errors) {
+    let ranges = spec.load_balancer_source_ranges.as_deref().unwrap_or_default();
+    for (field, set) in [
+        ("allocateLoadBalancerNodePorts", spec.allocate_load_balancer_node_ports.is_some()),
+        ("loadBalancerClass", spec.load_balancer_class.is_some()),
+        ("loadBalancerSourceRanges", !ranges.is_empty()),
+    ] {
+        if set && !is_load_balancer(spec) {
+            let text = "may only be used when `type` is 'LoadBalancer'";
+            errors.push(FieldError::forbidden(format!("spec.{field}"), text));
+        }
+    }
+    if let Some(class) = &spec.load_balancer_class
+        && let Err(message) = names::label_key(class)
+    {
+        errors.invalid("spec.loadBalancerClass", class, message);
+    }
+    for (index, range) in ranges.iter().enumerate() {
+        if range.trim().parse::<ipnet::IpNet>().is_err() {
+            let text = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
+            errors.invalid(format!("spec.loadBalancerSourceRanges[{index}]"), range, text);
+        }
     }
 }
 
@@ -216,3 +330,7 @@ fn external_address(service: &Service) -> String {
     }
     if addresses.is_empty() { "<none>".into() } else { addresses.join(",") }
 }
+
+#[cfg(test)]
+#[path = "service_test.rs"]
+mod tests;

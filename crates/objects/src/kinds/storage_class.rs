@@ -6,7 +6,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use crate::domain::storage;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
 
 /// StorageClass.
@@ -59,13 +59,17 @@ impl Typed for StorageClass {
         for (field, changed) in [
             ("provisioner", self.provisioner != old.provisioner),
             ("reclaimPolicy", self.reclaim_policy != old.reclaim_policy),
-            ("parameters", self.parameters != old.parameters),
+            ("parameters", !self.parameters.iter().flatten().eq(old.parameters.iter().flatten())),
             ("volumeBindingMode", self.volume_binding_mode != old.volume_binding_mode),
         ] {
             if changed {
                 errors.push(crate::FieldError::forbidden(field, forbidden));
             }
         }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_provisioner, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -81,3 +85,15 @@ impl Typed for StorageClass {
         ]
     }
 }
+
+fn validate_provisioner(class: &StorageClass, errors: &mut Errors) {
+    if !class.provisioner.is_empty()
+        && let Err(message) = names::label_key(&class.provisioner.to_ascii_lowercase())
+    {
+        errors.invalid("provisioner", &class.provisioner, message);
+    }
+}
+
+#[cfg(test)]
+#[path = "storage_class_test.rs"]
+mod tests;

@@ -55,13 +55,14 @@ pub(crate) fn default_binding(role: &mut RoleRef, subjects: Option<&mut Vec<Subj
     }
 }
 
-/// Checks a binding; `roles` are the kinds that it may bind.
+/// Checks a RoleBinding (`namespaced`) or a ClusterRoleBinding.
 pub(crate) fn validate_binding(
     role: &RoleRef,
     subjects: Option<&[Subject]>,
-    roles: &[&str],
+    namespaced: bool,
     errors: &mut Errors,
 ) {
+    let roles: &[&str] = if namespaced { &["Role", "ClusterRole"] } else { &["ClusterRole"] };
     errors.one_of("roleRef.apiGroup", role.api_group.as_deref(), &[GROUP]);
     errors.one_of("roleRef.kind", Some(&role.kind), roles);
     if role.name.is_empty() {
@@ -70,11 +71,11 @@ pub(crate) fn validate_binding(
         errors.invalid("roleRef.name", &role.name, message);
     }
     for (index, subject) in subjects.into_iter().flatten().enumerate() {
-        validate_subject(subject, &format!("subjects[{index}]"), errors);
+        validate_subject(subject, &format!("subjects[{index}]"), namespaced, errors);
     }
 }
 
-fn validate_subject(subject: &Subject, path: &str, errors: &mut Errors) {
+fn validate_subject(subject: &Subject, path: &str, namespaced: bool, errors: &mut Errors) {
     if subject.name.is_empty() {
         errors.required(format!("{path}.name"), "");
     }
@@ -89,7 +90,8 @@ fn validate_subject(subject: &Subject, path: &str, errors: &mut Errors) {
             if !group.is_empty() {
                 errors.push(FieldError::not_supported(format!("{path}.apiGroup"), group, &[""]));
             }
-            if subject.namespace.as_deref().unwrap_or_default().is_empty() {
+            // In a RoleBinding the authorizer uses the binding's namespace.
+            if !namespaced && subject.namespace.as_deref().unwrap_or_default().is_empty() {
                 errors.required(format!("{path}.namespace"), "");
             }
         }

@@ -60,10 +60,6 @@ fn subjects_of_bindings() {
     assert_eq!(bound["roleRef"]["apiGroup"], "rbac.authorization.k8s.io");
     assert_eq!(wrong(user.clone()), Vec::<String>::new());
     for (subject, want) in [
-        (
-            json!({"kind": "ServiceAccount", "name": "robot"}),
-            "subjects[0].namespace: Required value",
-        ),
         (json!({"kind": "User", "name": ""}), "subjects[0].name: Required value"),
         (
             json!({"kind": "Robot", "name": "r"}),
@@ -91,4 +87,14 @@ fn aggregation_needs_selectors() {
         "metadata": {"name": "all"}, "aggregationRule": {},
     });
     assert_eq!(wrong(role).len(), 1);
+}
+
+#[test]
+fn only_a_cluster_role_binding_needs_the_namespace_of_a_service_account() {
+    let mut value = binding(json!({"kind": "ServiceAccount", "name": "robot"}));
+    assert_eq!(wrong(value.clone()), Vec::<String>::new());
+    value["kind"] = json!("ClusterRoleBinding");
+    value["metadata"] = json!({"name": "read"});
+    value["roleRef"]["kind"] = json!("ClusterRole");
+    assert_eq!(wrong(value), ["subjects[0].namespace: Required value"]);
 }

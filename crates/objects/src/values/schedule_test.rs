@@ -4,7 +4,7 @@ use super::*;
 
 fn next(text: &str, zone: Option<&str>, after: &str) -> String {
     let schedule = Schedule::parse(text, zone).unwrap();
-    schedule.next_after(after.parse().unwrap()).unwrap().to_string()
+    schedule.next_after(Timestamp::UNIX_EPOCH, after.parse().unwrap()).unwrap().to_string()
 }
 
 #[test]
@@ -30,7 +30,9 @@ fn time_zones_and_their_clock_changes() {
 #[test]
 fn the_last_time() {
     let schedule = Schedule::parse("0 * * * *", None).unwrap();
-    let last = |now: &str| schedule.last_before(now.parse().unwrap()).unwrap().to_string();
+    let last = |now: &str| {
+        schedule.last_before(Timestamp::UNIX_EPOCH, now.parse().unwrap()).unwrap().to_string()
+    };
     assert_eq!(last("2026-03-01T10:30:00Z"), "2026-03-01T10:00:00Z");
     assert_eq!(last("2026-03-01T10:00:00Z"), "2026-03-01T10:00:00Z");
 }
@@ -41,6 +43,10 @@ fn what_is_no_schedule() {
         ("", None),
         ("* * * *", None),
         ("* * * * * *", None),
+        ("/5 * * * *", None),
+        ("60/5 * * * *", None),
+        ("@every 1d", None),
+        ("@every 2 hours", None),
         ("61 * * * *", None),
         ("TZ=UTC 0 * * * *", None),
         ("0 * * * *", Some("Atlantis/City")),
@@ -48,5 +54,27 @@ fn what_is_no_schedule() {
     ] {
         assert!(Schedule::parse(text, zone).is_err(), "{text:?} in {zone:?}");
     }
-    assert_eq!(Schedule::parse("0 0 30 2 *", None).unwrap_err(), ScheduleError::Never);
+}
+
+#[test]
+fn forms_that_kubernetes_accepts() {
+    // A Sunday.
+    let after = "2026-03-01T10:30:00Z";
+    for (text, want) in [
+        ("5/10 * * * *", "2026-03-01T10:35:00Z"),
+        ("? ? ? ? ?", "2026-03-01T10:31:00Z"),
+        ("@midnight", "2026-03-02T00:00:00Z"),
+        ("0 0 */1 * wed", "2026-03-04T00:00:00Z"),
+    ] {
+        assert_eq!(next(text, None, after), want, "{text}");
+    }
+    // The week ends on Saturday, so the step does not reach Sunday.
+    assert_eq!(next("0 0 * * mon/2", None, "2026-03-07T00:00:00Z"), "2026-03-09T00:00:00Z");
+}
+
+#[test]
+fn an_impossible_date_is_valid_and_never_fires() {
+    let schedule = Schedule::parse("0 0 31 2 *", None).unwrap();
+    let now = Timestamp::UNIX_EPOCH;
+    assert_eq!((schedule.next_after(now, now), schedule.last_before(now, now)), (None, None));
 }

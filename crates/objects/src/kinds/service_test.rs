@@ -1,0 +1,56 @@
+use serde_json::{Value, json};
+
+use super::KIND;
+use crate::kinds_test::{assert_ratcheted, object_of, ready, with, wrong, wrong_update};
+
+fn service(mut spec: Value) -> Value {
+    if spec["ports"].is_null() {
+        spec["ports"] = json!([{"port": 80}]);
+    }
+    object_of(&KIND, json!({"spec": spec}))
+}
+
+#[test]
+fn defaults() {
+    let value = ready(service(json!({"type": "LoadBalancer", "sessionAffinity": "ClientIP"})));
+    assert_eq!(value["status"], json!({"loadBalancer": {}}));
+    assert_eq!(value["spec"]["allocateLoadBalancerNodePorts"], true);
+    assert_eq!(value["spec"]["sessionAffinityConfig"]["clientIP"]["timeoutSeconds"], 10_800);
+    let value = ready(with(value, "/spec/sessionAffinity", json!("None")));
+    assert!(value["spec"]["sessionAffinityConfig"].is_null());
+    let value = ready(service(json!({"externalIPs": ["192.0.2.1"]})));
+    assert_eq!(value["spec"]["externalTrafficPolicy"], "Cluster");
+}
+
+#[test]
+fn ratcheted_rules() {
+    let port = |name: &str, port: u16| json!({"name": name, "port": port, "nodePort": 30080});
+    let timeout = json!({"clientIP": {"timeoutSeconds": 0}});
+    for (spec, path) in [
+        (json!({"type": "ExternalName", "externalName": "http://a"}), "externalName"),
+        (json!({"internalTrafficPolicy": "local"}), "internalTrafficPolicy"),
+        (json!({"externalTrafficPolicy": "Local"}), "externalTrafficPolicy"),
+        (json!({"trafficDistribution": "Near"}), "trafficDistribution"),
+        (json!({"loadBalancerClass": "a"}), "loadBalancerClass"),
+        (json!({"ports": [{"port": 80, "appProtocol": "a b"}]}), "ports[0].appProtocol"),
+        (json!({"type": "NodePort", "ports": [port("a", 1), port("b", 2)]}), "ports[1].nodePort"),
+        (
+            json!({"type": "LoadBalancer", "loadBalancerSourceRanges": ["192.0.2.1"]}),
+            "loadBalancerSourceRanges[0]",
+        ),
+        (
+            json!({"sessionAffinity": "ClientIP", "sessionAffinityConfig": timeout}),
+            "sessionAffinityConfig.clientIP.timeoutSeconds",
+        ),
+    ] {
+        assert_ratcheted(service(spec), &format!("spec.{path}"));
+    }
+    assert!(wrong(service(json!({"type": "ExternalName", "externalName": "a.org."}))).is_empty());
+}
+
+#[test]
+fn the_load_balancer_class_is_immutable() {
+    let of = |class: &str| service(json!({"type": "LoadBalancer", "loadBalancerClass": class}));
+    assert_eq!(wrong_update(of("a"), of("b")).len(), 1);
+    assert!(wrong_update(of("a"), service(json!({}))).is_empty());
+}
