@@ -1,6 +1,6 @@
 //! JSONPath templates: the commonly used subset of kubectl's syntax. Supports literal text,
-//! `{.a.b}`, `{.a[0]}`, `{.a[*]}`, `{.a['x.y']}`, `{.a[?(@.b=="c")]}`, `{range …}…{end}` and
-//! `{"\n"}`.
+//! `{.a.b}`, `{.a[0]}`, `{.a[*]}`, `{.a[1:-1]}`, `{.a['x.y']}`, `{.a[?(@.b=="c")]}`,
+//! `{range …}…{end}` and `{"\n"}`.
 
 use std::cmp::Ordering;
 use std::str::FromStr;
@@ -26,6 +26,12 @@ enum Step {
     Field(String),
     Index(i64),
     All,
+    /// Items from `start` up to `end`; negative bounds count from the end of the list.
+    Slice {
+        start: Option<i64>,
+        end: Option<i64>,
+        stride: usize,
+    },
     /// Items where the value at the path is there and passes.
     Where(Vec<Step>, Option<Comparison>),
 }
@@ -127,6 +133,15 @@ fn advance<'a>(step: &Step, value: &'a Value, beyond: &mut Option<String>) -> Ve
                 });
             }
             found.into_iter().collect()
+        }
+        Step::Slice { start, end, stride } => {
+            let length = items().len();
+            let position = |bound: i64| {
+                let distance = usize::try_from(bound.unsigned_abs()).unwrap_or(usize::MAX);
+                if bound < 0 { length.saturating_sub(distance) } else { distance.min(length) }
+            };
+            let range = start.map_or(0, position)..end.map_or(length, position);
+            items().get(range).unwrap_or_default().iter().step_by(*stride).collect()
         }
         Step::All => match value {
             Value::Object(map) => map.values().collect(),
@@ -321,6 +336,9 @@ fn subscript(inner: &str, depth: usize) -> Result<Step, String> {
     if let Ok(index) = inner.parse() {
         return Ok(Step::Index(index));
     }
+    if let Some(slice) = slice(inner) {
+        return Ok(slice);
+    }
     if let Some(name) = unquote(inner) {
         // To Kubernetes this is a path too, so that dots in names have backslashes.
         return Ok(Step::Field(field(name, &[]).0));
@@ -331,6 +349,18 @@ fn subscript(inner: &str, depth: usize) -> Result<Step, String> {
         .ok_or_else(|| format!("invalid or unsupported jsonpath subscript [{inner}]"))?;
     let (path, comparison) = Comparison::parse(test)?;
     Ok(Step::Where(steps(path, deeper(depth)?)?, comparison))
+}
+
+/// Parses `start:end` or `start:end:stride`; each number is optional.
+fn slice(text: &str) -> Option<Step> {
+    let number = |text: &str| match text.trim() {
+        "" => Some(None),
+        digits => digits.parse::<i64>().ok().map(Some),
+    };
+    let (start, rest) = text.split_once(':')?;
+    let (end, stride) = rest.split_once(':').unwrap_or((rest, ""));
+    let stride = usize::try_from(number(stride)?.unwrap_or(1)).ok().filter(|stride| *stride > 0)?;
+    Some(Step::Slice { start: number(start)?, end: number(end)?, stride })
 }
 
 fn unquote(text: &str) -> Option<&str> {

@@ -75,3 +75,11 @@ fn nesting_is_limited() {
         assert_eq!(error, "jsonpath nests ranges and filters more than 64 levels deep");
     }
 }
+
+#[test]
+fn slices() {
+    for (slice, want) in [("-1:", "2"), (":1", "1"), (":", "1 2"), ("::2", "1"), ("5:1", "")] {
+        assert_eq!(render(&format!("{{.items[{slice}].n}}")), want, "{slice}");
+    }
+    assert!("{.items[::0]}".parse::<JsonPath>().is_err());
+}

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_objects::{Kind, kinds};
@@ -199,4 +200,73 @@ async fn lists_of_custom_kinds_merge_as_their_schema_says() {
     assert_eq!(both["spec"]["rules"], want, "an item of each");
     let conflict = apply("two", "x", 3).await.unwrap_err().to_string();
     assert!(conflict.contains(".spec.rules[id=\"x\"].weight"), "{conflict}");
+}
+
+/// A conversion webhook for which a size in v2 is ten times that in v1. Counts its reviews.
+#[derive(Default)]
+struct Tenfold(AtomicUsize);
+
+#[async_trait::async_trait]
+impl remote::Remote for Tenfold {
+    async fn post_json(
+        &self,
+        _: &remote::Target,
+        body: Vec<u8>,
+        _: Duration,
+    ) -> Result<Vec<u8>, String> {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        let mut review: Value = serde_json::from_slice(&body).unwrap();
+        let mut request = review["request"].take();
+        let desired = request["desiredAPIVersion"].as_str().unwrap().to_owned();
+        for object in request["objects"].as_array_mut().unwrap() {
+            let size = object["spec"]["size"].as_i64().unwrap();
+            let size = if desired.ends_with("/v2") { size * 10 } else { size / 10 };
+            object["spec"]["size"] = size.into();
+            object["apiVersion"] = desired.as_str().into();
+        }
+        review["response"] = json!({
+            "uid": request["uid"], "result": {"status": "Success"},
+            "convertedObjects": request["objects"],
+        });
+        Ok(review.to_string().into_bytes())
+    }
+}
+
+#[tokio::test]
+async fn a_webhook_converts_objects_of_an_earlier_storage_version() {
+    let f = fixture().await;
+    let group = "convert.example.com";
+    f.define(group).await;
+    for name in ["a", "b"] {
+        f.create(custom(group, name, 2)).await.unwrap();
+    }
+    let mut changed = definition(group, "v2");
+    changed["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {
+        "conversionReviewVersions": ["v1"],
+        "clientConfig": {"service": {"namespace": "system", "name": "hook"}},
+    }});
+    let options = WriteOptions::default();
+    f.registry.update(changed, &options).await.unwrap();
+    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    let kind = Kind::by_gvk(&format!("{group}/v2"), "Box").unwrap();
+    let listed = || f.registry.cache().list(kind, None);
+    let error = f.registry.convert_all(listed(), kind).await.unwrap_err().to_string();
+    assert!(error.contains("Service system/hook"), "{error}");
+
+    let webhook = Arc::new(Tenfold::default());
+    f.registry.set_remote(Arc::clone(&webhook) as _);
+    let converted = f.registry.convert_all(listed(), kind).await.unwrap();
+    assert!(converted.iter().all(|object| object.value()["spec"]["size"] == 20));
+    assert_eq!(webhook.0.load(Ordering::Relaxed), 1);
+
+    // An empty patch migrates an object, which then needs no webhook.
+    for name in ["a", "b"] {
+        let (how, part) = (PatchKind::Merge, Subresource::Main);
+        f.registry.patch(kind, "default", name, how, b"{}", part, &options).await.unwrap();
+    }
+    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    let reviews = webhook.0.load(Ordering::Relaxed);
+    let migrated = f.registry.convert_all(listed(), kind).await.unwrap();
+    assert!(migrated.iter().all(|object| object.value()["spec"]["size"] == 20));
+    assert_eq!(webhook.0.load(Ordering::Relaxed), reviews);
 }

@@ -1,5 +1,7 @@
 //! Handlers for `get` and `list`, including `resourceVersion` semantics.
 
+use std::sync::Arc;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_objects::FieldError;
@@ -12,13 +14,18 @@ use super::status::{Result, StatusError};
 
 impl Call {
     pub(super) async fn get(&self) -> Result<Response> {
-        let object = self.load().await?;
+        let object = self.served(self.load_stored().await?).await?;
         let renderer = self.renderer()?;
         renderer.response(StatusCode::OK, renderer.object(&object)?)
     }
 
-    /// The object that the request names.
-    pub(super) async fn load(&self) -> Result<std::sync::Arc<Object>> {
+    /// The object that the request names, in the storage version.
+    pub(super) async fn load(&self) -> Result<Arc<Object>> {
+        Ok(self.rest.registry.convert(self.load_stored().await?, self.kind).await?)
+    }
+
+    /// The object that the request names, in the version in which it was last written.
+    pub(super) async fn load_stored(&self) -> Result<Arc<Object>> {
         let consistency = match revision(&self.query)? {
             None => Consistency::Linearizable,
             Some(wanted) => {
@@ -32,6 +39,7 @@ impl Call {
 
     pub(super) async fn list(&self) -> Result<Response> {
         let (options, consistency) = list_options(&self.query)?;
+        self.check_field_selector()?;
         let namespace = Some(self.request.namespace.as_str());
         if let ListRevision::NotOlderThan(wanted) | ListRevision::Exactly(wanted) = options.at {
             self.reach(wanted).await?;
@@ -46,7 +54,8 @@ impl Call {
             continue_token: list.continue_token,
             remaining: list.remaining,
         };
-        super::list::respond(self.renderer()?, &meta, list.items)
+        let items = self.all_served(list.items).await?;
+        super::list::respond(self.renderer()?, &meta, items)
     }
 
     /// Waits until this master has applied a revision that the client knows.

@@ -1,5 +1,5 @@
 //! API version conversion. Each kind is stored in one version; requests and responses in other
-//! served versions are converted. Versions of a custom resource differ only in `apiVersion`.
+//! served versions are converted. Custom resources need more steps, which are in `conversion.rs`.
 
 use k8s_openapi::api::autoscaling::v1;
 use k8s_openapi::api::events::v1::Event;
@@ -108,7 +108,12 @@ impl Version {
         text.split(',').map(part).collect::<Vec<_>>().join(",")
     }
 
+    /// Converts an object of a built-in kind to the stored version. A custom resource stays as it
+    /// is: it is validated in its own version first.
     pub fn store(&self, value: &mut Value) {
+        if self.kind.is_custom() {
+            return;
+        }
         for (here, there) in self.renamed {
             rename(value, here, there);
         }
@@ -121,6 +126,7 @@ impl Version {
             rename(value, there, here);
         }
         (self.from_stored)(value);
+        custom::prune(self.shown, value);
         value["apiVersion"] = self.api_version().into();
     }
 }

@@ -7,8 +7,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use quorate_objects::{FieldError, FieldSelector};
-use quorate_registry::{Consistency, EventKind, ObjectWatcher, RegistryError, WatchOptions};
+use quorate_objects::{FieldError, FieldSelector, Kind};
+use quorate_registry::{
+    Consistency, EventKind, ObjectWatcher, Registry, RegistryError, WatchOptions,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +25,9 @@ const DEFAULT_WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// A watch on its way to the client.
 struct Stream {
     watcher: ObjectWatcher,
+    registry: Registry,
+    /// The kind in the version that the client watches.
+    requested: &'static Kind,
     renderer: Renderer,
     bookmarks: bool,
     /// The first bookmark ends the initial list.
@@ -45,6 +50,7 @@ enum InitialEvents {
 
 impl Call {
     pub(super) async fn watch(&self) -> Result<Response> {
+        self.check_field_selector()?;
         let (labels, mut fields) = self.query.selectors()?;
         if !self.request.name.is_empty() {
             // A watch of one object.
@@ -71,6 +77,8 @@ impl Call {
         };
         let state = Stream {
             watcher,
+            registry: self.rest.registry.clone(),
+            requested: self.requested_kind(),
             renderer: self.renderer()?,
             bookmarks,
             initial,
@@ -143,7 +151,7 @@ impl Stream {
                 () = tokio::time::sleep_until(self.until) => return None,
                 event = self.watcher.next() => event,
             };
-            let event = match event {
+            let mut event = match event {
                 Ok(event) => event,
                 // The client watches on from its last revision, at another master.
                 Err(RegistryError::Unavailable { .. }) => return None,
@@ -162,6 +170,12 @@ impl Stream {
                 let end = initial == InitialEvents::Announced;
                 let content = self.renderer.bookmark(event.revision, end);
                 return Some((frame("BOOKMARK", &content), Some(self)));
+            }
+            if let Some(object) = event.object.take() {
+                match self.registry.convert(object, self.requested).await {
+                    Ok(object) => event.object = Some(object),
+                    Err(error) => return Some((error_frame(&error.into()), None)),
+                }
             }
             self.renderer.now = quorate_objects::time::timestamp();
             let first = !std::mem::replace(&mut self.begun, true);

@@ -173,3 +173,15 @@ fn patterns_share_a_limit_and_a_stored_crd_above_it_is_served() {
     assert_eq!(with_field("é".repeat(20) + "599"), [""; 0]);
     assert!(with_field("x".into())[0].contains("spec.f599 in body should match"));
 }
+
+#[test]
+fn conversion_webhooks_are_checked() {
+    let converted = |config: Value| {
+        let webhook = json!({"conversionReviewVersions": ["v1"], "clientConfig": config});
+        let conversion = json!({"strategy": "Webhook", "webhook": webhook});
+        with(definition("convert.example.com"), "/spec/conversion", conversion)
+    };
+    assert_eq!(wrong(converted(json!({"service": {"namespace": "a", "name": "b"}}))), [""; 0]);
+    assert!(wrong(converted(json!({})))[0].contains("exactly one of url or service"));
+    assert!(wrong(converted(json!({"url": "http://a"})))[0].contains("must be https://"));
+}

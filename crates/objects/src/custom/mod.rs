@@ -7,9 +7,11 @@
 //! can no longer be looked up by name; the CRD's finalizer ensures that its objects are gone by
 //! then.
 //!
-//! Objects are stored in one version. Other versions differ only in their name, their columns and
-//! the schema published to clients; writes are validated against the storage version's schema.
+//! Objects are written in the storage version. Each other served version is a [`Kind`] of its own,
+//! with its schema and columns, which is found only through [`other_versions`].
 
+mod formats;
+mod go_regex;
 mod pattern;
 mod schema;
 mod structural;
@@ -20,12 +22,13 @@ use std::sync::{Arc, PoisonError, RwLock};
 use jiff::Timestamp;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionVersion,
+    WebhookConversion,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
-use crate::error::{Errors, FieldError};
+use crate::error::{Errors, FieldError, Invalid};
 use crate::jsonpath::JsonPath;
 use crate::kind::{Column, Kind, Ops, ScalePaths};
 use crate::values::time;
@@ -40,6 +43,10 @@ pub(crate) struct Custom {
     scale: Option<ScalePaths>,
     /// Do clients get this version? Objects may be stored in one that they do not.
     pub served: bool,
+    /// Does a webhook convert between the versions?
+    converts: bool,
+    /// The warning for clients of a deprecated version.
+    deprecation: Option<String>,
 }
 
 /// A table column other than the name.
@@ -67,6 +74,8 @@ struct Table {
     /// Those that are served now, in the version that is stored.
     served: Vec<&'static Kind>,
     others: Vec<OtherVersion>,
+    /// Conversion webhooks of served kinds. No part of the identity, because CA bundles rotate.
+    webhooks: Vec<(&'static Kind, Arc<WebhookConversion>)>,
     /// All that ever were, by their head.
     known: Vec<(CrdIdentity, &'static Kind)>,
 }
@@ -75,6 +84,7 @@ impl Table {
     fn forget(&mut self, resource: &str) {
         self.served.retain(|kind| kind.resource() != resource);
         self.others.retain(|other| other.stored.resource() != resource);
+        self.webhooks.retain(|(kind, _)| kind.resource() != resource);
     }
 
     /// The kind that a version of a definition makes, with its schema.
@@ -100,8 +110,12 @@ impl Table {
     }
 }
 
-static TABLE: RwLock<Table> =
-    RwLock::new(Table { served: Vec::new(), others: Vec::new(), known: Vec::new() });
+static TABLE: RwLock<Table> = RwLock::new(Table {
+    served: Vec::new(),
+    others: Vec::new(),
+    webhooks: Vec::new(),
+    known: Vec::new(),
+});
 
 fn leak(text: &str) -> &'static str {
     Box::leak(text.to_owned().into_boxed_str())
@@ -144,7 +158,80 @@ pub fn register(definition: &CustomResourceDefinition) {
         let kind = table.kind(definition, version);
         table.others.push(OtherVersion { kind, stored });
     }
+    if let Some(webhook) = webhook_of(definition) {
+        table.webhooks.push((stored, Arc::new(webhook.clone())));
+    }
     table.served.push(stored);
+}
+
+fn webhook_of(definition: &CustomResourceDefinition) -> Option<&WebhookConversion> {
+    let conversion = definition.spec.conversion.as_ref()?;
+    conversion.webhook.as_ref().filter(|_| conversion.strategy == "Webhook")
+}
+
+fn custom_of(kind: &Kind) -> Option<&Custom> {
+    match &kind.ops {
+        Ops::Typed(_) => None,
+        Ops::Custom(custom) => Some(custom),
+    }
+}
+
+/// Whether the kind's CRD has the conversion strategy `Webhook`.
+#[must_use]
+pub fn converts_by_webhook(kind: &Kind) -> bool {
+    custom_of(kind).is_some_and(|custom| custom.converts)
+}
+
+/// The conversion webhook that the kind's CRD has now.
+#[must_use]
+pub fn conversion_webhook(kind: &Kind) -> Option<Arc<WebhookConversion>> {
+    let table = TABLE.read().unwrap_or_else(PoisonError::into_inner);
+    let found = table.webhooks.iter().find(|(stored, _)| *stored == kind);
+    found.map(|(_, webhook)| Arc::clone(webhook))
+}
+
+/// The warning for requests in this version of a custom kind, if the version is deprecated.
+#[must_use]
+pub fn deprecation_warning(kind: &Kind) -> Option<&str> {
+    custom_of(kind)?.deprecation.as_deref()
+}
+
+/// Removes the fields that this version of a custom kind does not have.
+pub fn prune(kind: &Kind, value: &mut Value) {
+    if let Some(custom) = custom_of(kind) {
+        custom.schema().prune(value);
+    }
+}
+
+/// Checks a new or updated object against this version's schema and rules, but not its metadata.
+///
+/// # Errors
+/// All that is wrong.
+pub fn validate_content(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), Invalid> {
+    let mut errors = Errors::default();
+    if let Some(custom) = custom_of(kind) {
+        custom.schema().validate_change(new, old, &mut errors);
+    }
+    kind.verdict(new, errors.0)
+}
+
+/// Checks the labels and annotations that a conversion webhook has returned.
+#[must_use]
+pub fn validate_converted_metadata(value: &Value) -> Vec<FieldError> {
+    let mut errors = Errors::default();
+    match metadata(value) {
+        Ok(meta) => {
+            let labels = meta.labels.as_ref();
+            crate::validation::meta::validate_labels(labels, "metadata.labels", &mut errors);
+            for key in meta.annotations.iter().flat_map(|all| all.keys()) {
+                if let Err(message) = crate::validation::names::label_key(&key.to_lowercase()) {
+                    errors.invalid("metadata.annotations", key, message);
+                }
+            }
+        }
+        Err(wrong) => return wrong,
+    }
+    errors.0
 }
 
 /// Serves a definition's kind no longer. `name`: `PLURAL.GROUP`, the definition's name.
@@ -177,7 +264,8 @@ fn identity(
     let mut version = version.clone();
     version.schema = None;
     let (spec, names) = (&definition.spec, names(definition));
-    format!("{} {} {names:?} {version:?}", spec.group, spec.scope)
+    let converts = webhook_of(definition).is_some();
+    format!("{} {} {names:?} {version:?} {converts}", spec.group, spec.scope)
 }
 
 fn make(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Kind {
@@ -225,6 +313,15 @@ fn make(definition: &CustomResourceDefinition, version: &CustomResourceDefinitio
             columns: printed,
             scale,
             served: version.served,
+            converts: webhook_of(definition).is_some(),
+            deprecation: (version.deprecated == Some(true)).then(|| {
+                version.deprecation_warning.clone().unwrap_or_else(|| {
+                    format!(
+                        "{}/{} {} is deprecated",
+                        definition.spec.group, version.name, names.kind
+                    )
+                })
+            }),
         })),
     }
 }
@@ -285,9 +382,15 @@ impl Custom {
     }
 
     pub fn validate_update(&self, kind: &Kind, new: &Value, old: &Value) -> Vec<FieldError> {
-        let mut errors = Errors(self.validate(kind, new));
-        if let (Ok(new), Ok(old)) = (metadata(new), metadata(old)) {
-            crate::validation::meta::validate_update(&new, &old, &mut errors);
+        let mut errors = Errors::default();
+        let meta = match metadata(new) {
+            Ok(meta) => meta,
+            Err(wrong) => return wrong,
+        };
+        crate::validation::meta::validate(kind, &meta, &mut errors);
+        self.schema().validate_change(new, Some(old), &mut errors);
+        if let Ok(old) = metadata(old) {
+            crate::validation::meta::validate_update(&meta, &old, &mut errors);
         }
         errors.0
     }

@@ -51,26 +51,27 @@ impl Pattern {
         CACHE.get(text)
     }
 
-    /// Compiles a pattern and caches it.
+    /// Compiles a pattern in Go's syntax and caches it.
     ///
     /// # Errors
     /// Why it is invalid or too large.
     pub fn compile(text: &str) -> Result<Arc<Self>, String> {
         let too_large = || {
-            "it is too large when compiled; use smaller repetitions, and ASCII \
-                            classes such as [A-Za-z0-9_] instead of \\w"
+            "it is too large when compiled; use smaller repetitions, and ASCII classes such as \
+             [A-Za-z] instead of \\pL"
         };
         if text.len() > MAX_TOTAL_BYTES / TEXT_BYTES / 4 {
             return Err(too_large().into());
         }
-        let ast =
-            ast::parse::Parser::new().parse(text).map_err(|e| format!("error: {}", e.kind()))?;
+        let source = super::go_regex::translate(text);
+        let ast = ast::parse::Parser::new().parse(&source);
+        let ast = ast.map_err(|error| format!("error: {}", error.kind()))?;
         let Ok(classes) = ast::visit(&ast, Classes::default());
-        let estimate = OVERHEAD_BYTES + text.len() * TEXT_BYTES + classes;
+        let estimate = OVERHEAD_BYTES + source.len() * TEXT_BYTES + classes;
         if estimate > MAX_TOTAL_BYTES {
             return Err(too_large().into());
         }
-        let hir = hir::translate::Translator::new().translate(text, &ast);
+        let hir = hir::translate::Translator::new().translate(&source, &ast);
         let hir = hir.map_err(|error| format!("error: {}", error.kind()))?;
         let build = |captures| {
             let config = meta::Config::new()
@@ -119,7 +120,7 @@ fn width(hir: &Hir) -> usize {
 /// Estimates what it costs to expand the character classes of a pattern.
 #[derive(Default)]
 struct Classes {
-    /// Such as `\w` and `\pL`.
+    /// Such as `\pL`.
     named: usize,
     /// Classes that `(?i)` folds one character at a time.
     foldable: usize,

@@ -48,8 +48,29 @@ impl Schema {
 
     /// Checks everything but the metadata, which is checked alike for all kinds.
     pub fn validate(&self, object: &Value, errors: &mut Errors) {
-        Validator::default().validate(object, &self.root, "", errors);
+        self.validate_change(object, None, errors);
     }
+
+    /// [`Self::validate`] of what differs from `old`. CEL rules run only on an object that fits the
+    /// schema, whose types they rely on.
+    pub fn validate_change(&self, object: &Value, old: Option<&Value>, errors: &mut Errors) {
+        // An update of the metadata alone, such as the removal of a finalizer, is always possible.
+        if old.is_some_and(|old| content(old).eq(content(object))) {
+            return;
+        }
+        let before = errors.0.len();
+        Validator::default().validate(object, old, &self.root, "", errors);
+        if errors.0.len() == before {
+            for error in crate::cel::validate_rules(&self.root, object, old) {
+                errors.push(error);
+            }
+        }
+    }
+}
+
+fn content(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
+    let fields = object.as_object().into_iter().flatten();
+    fields.filter(|(field, _)| !COMMON_FIELDS.contains(&field.as_str()))
 }
 
 fn prune(value: &mut Value, schema: &Value, depth: usize) {
@@ -62,17 +83,15 @@ fn prune(value: &mut Value, schema: &Value, depth: usize) {
             let embedded = schema["x-kubernetes-embedded-resource"] == true;
             let more = schema.get("additionalProperties");
             let known = |field: &str| schema["properties"].get(field);
+            let common = |field: &str| embedded && COMMON_FIELDS.contains(&field);
             map.retain(|field, value| {
                 let inner = known(field).or(more.filter(|more| more.is_object()));
                 match inner {
                     Some(inner) => !value.is_null() || inner["nullable"] == true,
-                    None => {
-                        keep || more == Some(&Value::Bool(true))
-                            || (embedded && COMMON_FIELDS.contains(&field.as_str()))
-                    }
+                    None => keep || more == Some(&Value::Bool(true)) || common(field),
                 }
             });
-            for (field, value) in map {
+            for (field, value) in map.iter_mut().filter(|(field, _)| !common(field)) {
                 if let Some(inner) = known(field).or(more.filter(|more| more.is_object())) {
                     prune(value, inner, depth + 1);
                 }

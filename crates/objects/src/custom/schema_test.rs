@@ -216,3 +216,29 @@ fn defaults_do_not_multiply_without_bound() {
     schema.default(&mut object);
     assert!((2 << 20..3 << 20).contains(&object.to_string().len()));
 }
+
+#[test]
+fn unchanged_values_are_not_validated() {
+    let old = json!({"spec": {"cron": "daily", "replicas": 1}});
+    let errors = |new: Value| {
+        let mut errors = Errors::default();
+        schema().validate_change(&new, Some(&old), &mut errors);
+        errors.0.len()
+    };
+    assert_eq!(errors(json!({"spec": {"cron": "daily", "replicas": 2}})), 0);
+    assert_eq!(errors(json!({"spec": {"cron": "weekly", "replicas": 1}})), 1);
+}
+
+#[test]
+fn embedded_resources_keep_their_metadata_and_need_a_kind() {
+    let schema = of_spec(json!({
+        "type": "object", "x-kubernetes-embedded-resource": true,
+        "properties": {"metadata": {"type": "object"}},
+    }));
+    let mut object = json!({"spec": {"apiVersion": "v1", "metadata": {"name": "a"}, "x": 1}});
+    schema.prune(&mut object);
+    assert_eq!(object, json!({"spec": {"apiVersion": "v1", "metadata": {"name": "a"}}}));
+    let mut errors = Errors::default();
+    schema.validate(&object, &mut errors);
+    assert_eq!(errors.0[0].path, "spec.kind");
+}

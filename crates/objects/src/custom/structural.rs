@@ -24,7 +24,7 @@ const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "st
 const FORBIDDEN: [&str; 5] =
     ["$ref", "additionalItems", "definitions", "dependencies", "patternProperties"];
 /// What allOf, anyOf, oneOf and not may not say: it would be no longer clear what a field is.
-const NOT_IN_JUNCTORS: [&str; 8] = [
+const NOT_IN_JUNCTORS: [&str; 9] = [
     "additionalProperties",
     "default",
     "description",
@@ -33,6 +33,7 @@ const NOT_IN_JUNCTORS: [&str; 8] = [
     "type",
     "x-kubernetes-preserve-unknown-fields",
     "x-kubernetes-embedded-resource",
+    "x-kubernetes-validations",
 ];
 
 /// Usage of the limits that all versions of one CRD share.
@@ -52,7 +53,8 @@ pub(crate) fn check(root: &Value, place: &str, budget: &mut SchemaBudget, errors
         errors.push(FieldError::new(FieldErrorKind::TooLong, place, None, text));
         return;
     }
-    if root["type"] != "object" {
+    let untyped = !is_set(&root["type"]) && root["x-kubernetes-preserve-unknown-fields"] == true;
+    if root["type"] != "object" && !untyped {
         errors.invalid(format!("{place}.type"), &root["type"], "must be object at the root");
     }
     if root["nullable"] == true {
@@ -103,31 +105,32 @@ impl SchemaChecker<'_> {
                 self.errors.push(FieldError::forbidden(format!("{place}.{field}"), text));
             }
         } else {
-            self.check_type(schema, place, depth);
+            self.check_type(schema, place);
             self.check_list(schema, place);
             self.check_default(schema, place);
+            crate::cel::check_rules(schema, place, &mut self.errors);
         }
         self.visit_inner(schema, place, in_junctor, depth);
     }
 
-    fn check_type(&mut self, schema: &Value, place: &str, depth: usize) {
+    fn check_type(&mut self, schema: &Value, place: &str) {
         let free = schema["x-kubernetes-int-or-string"] == true
-            || (schema["x-kubernetes-preserve-unknown-fields"] == true && depth > 0);
+            || schema["x-kubernetes-preserve-unknown-fields"] == true;
         match schema["type"].as_str().filter(|text| !text.is_empty()) {
             None if free => {}
             None => {
                 let text = "must not be empty for specified object fields";
                 self.errors.required(format!("{place}.type"), text);
             }
-            Some(_) if schema["x-kubernetes-int-or-string"] == true => {
-                let text = "must be empty if x-kubernetes-int-or-string is true";
-                self.errors.invalid(format!("{place}.type"), &schema["type"], text);
-            }
             Some(text) if TYPES.contains(&text) => {}
             Some(other) => {
                 let error = FieldError::not_supported(format!("{place}.type"), other, &TYPES);
                 self.errors.push(error);
             }
+        }
+        if schema["x-kubernetes-embedded-resource"] == true && schema["type"] != "object" {
+            let text = "must be object if x-kubernetes-embedded-resource is true";
+            self.errors.invalid(format!("{place}.type"), &schema["type"], text);
         }
         if schema["type"] == "array" && !schema["items"].is_object() {
             let text = "must be specified";
@@ -173,10 +176,7 @@ impl SchemaChecker<'_> {
             if !known.is_object() {
                 let text = "must be the name of a property of the items";
                 self.errors.invalid(path, key, text);
-            } else if !["boolean", "integer", "number", "string"]
-                .iter()
-                .any(|t| known["type"] == *t)
-            {
+            } else if known["type"] == "array" || known["type"] == "object" {
                 self.errors.invalid(path, key, "the property must be a scalar");
             } else if known.get("default").is_none()
                 && !items["required"].as_array().is_some_and(|all| all.iter().any(|f| f == key))
@@ -189,7 +189,7 @@ impl SchemaChecker<'_> {
     fn check_default(&mut self, schema: &Value, place: &str) {
         if let Some(given) = schema.get("default") {
             let path = format!("{place}.default");
-            self.validator.validate(given, schema, &path, &mut self.errors);
+            self.validator.validate(given, None, schema, &path, &mut self.errors);
         }
     }
 
@@ -214,7 +214,7 @@ impl SchemaChecker<'_> {
         for field in ["allOf", "anyOf", "oneOf"] {
             for (index, inner) in schema[field].as_array().into_iter().flatten().enumerate() {
                 let path = format!("{place}.{field}[{index}]");
-                if in_or && ["integer", "string"].iter().any(|t| inner["type"] == *t) {
+                if in_or && names_int_or_string(inner) {
                     continue;
                 }
                 self.visit(inner, &path, true, depth + 1);
@@ -224,6 +224,12 @@ impl SchemaChecker<'_> {
             self.visit(&schema["not"], &format!("{place}.not"), true, depth + 1);
         }
     }
+}
+
+/// Whether the schema is one of the two types of an int-or-string, or an `anyOf` of them.
+fn names_int_or_string(schema: &Value) -> bool {
+    let is_one = |schema: &Value| schema["type"] == "integer" || schema["type"] == "string";
+    is_one(schema) || schema["anyOf"].as_array().is_some_and(|all| all.iter().all(is_one))
 }
 
 fn is_set(value: &Value) -> bool {
@@ -263,7 +269,7 @@ fn check_patterns(
         if budget.pattern_bytes > MAX_TOTAL_BYTES {
             return Err(error(format!(
                 "the distinct patterns of a CRD may take at most {} MiB when compiled; use \
-                 maxLength instead of counted repetitions, and ASCII classes instead of \\w or \\pL",
+                 maxLength instead of counted repetitions, and ASCII classes instead of \\pL",
                 MAX_TOTAL_BYTES >> 20
             )));
         }

@@ -1,13 +1,14 @@
 //! Validation of custom resources against their schema, with a bound on the work.
 //!
-//! Messages are those of Kubernetes' validator. CEL rules (`x-kubernetes-validations`) are not
-//! evaluated.
+//! Messages are those of Kubernetes' validator. Validation ratchets: a value that an update leaves
+//! unchanged is not checked, so that a stricter schema locks no stored object.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use serde_json::{Map, Value};
 
+use super::formats::is_format;
 use super::pattern::Pattern;
 use super::schema::{COMMON_FIELDS, MAX_DEPTH};
 use crate::error::{Errors, FieldError, FieldErrorKind, MAX_ERRORS};
@@ -27,9 +28,25 @@ pub(super) struct Validator {
 }
 
 impl Validator {
-    /// Checks a value at `path`, or with an empty path a whole object except its metadata.
-    pub fn validate(&self, value: &Value, schema: &Value, path: &str, errors: &mut Errors) {
-        self.check(value, schema, path, errors, usize::from(!path.is_empty()));
+    /// Checks a value at `path`, or with an empty path a whole object, of whose metadata only the
+    /// names are checked. `old`: the value before an update.
+    pub fn validate(
+        &self,
+        value: &Value,
+        old: Option<&Value>,
+        schema: &Value,
+        path: &str,
+        errors: &mut Errors,
+    ) {
+        self.check(value, old, schema, path, errors, usize::from(!path.is_empty()));
+        if path.is_empty() && old.is_none() {
+            for field in ["name", "generateName"] {
+                if let Some(name) = value["metadata"].get(field) {
+                    let inner = &schema["properties"]["metadata"]["properties"][field];
+                    self.check(name, None, inner, &join("metadata", field), errors, 1);
+                }
+            }
+        }
         if !self.spend(0) {
             let text = format!(
                 "validation against the schema takes more than {MAX_STEPS} steps; use shorter \
@@ -50,7 +67,18 @@ impl Validator {
         self.spend(path.len() / TEXT_STEPS)
     }
 
-    fn check(&self, value: &Value, schema: &Value, path: &str, errors: &mut Errors, depth: usize) {
+    fn check(
+        &self,
+        value: &Value,
+        old: Option<&Value>,
+        schema: &Value,
+        path: &str,
+        errors: &mut Errors,
+        depth: usize,
+    ) {
+        if old == Some(value) {
+            return;
+        }
         let size = |value: &Value| match value {
             Value::String(text) => text.len() / TEXT_STEPS,
             Value::Array(items) => items.len(),
@@ -62,7 +90,7 @@ impl Validator {
         if before >= MAX_ERRORS || !self.spend(VALUE_STEPS + path.len() + members * TEXT_STEPS) {
             return;
         }
-        self.check_value(value, schema, path, errors, depth);
+        self.check_value(value, old, schema, path, errors, depth);
         // Errors repeat values and enums. Those below this path have been counted there.
         let own = errors.0[before..].iter().filter(|error| error.path == path);
         let bytes = own.map(|one| one.message.len() + one.value.as_ref().map_or(0, String::len));
@@ -93,6 +121,7 @@ impl Validator {
     fn check_value(
         &self,
         value: &Value,
+        old: Option<&Value>,
         schema: &Value,
         path: &str,
         errors: &mut Errors,
@@ -122,11 +151,18 @@ impl Validator {
                     for (index, item) in
                         items.iter().enumerate().take_while(|_| self.charge_path(path))
                     {
-                        self.check(item, inner, &format!("{path}[{index}]"), errors, depth + 1);
+                        let (old, path) =
+                            (old.and_then(|old| old.get(index)), format!("{path}[{index}]"));
+                        self.check(item, old, inner, &path, errors, depth + 1);
                     }
                 }
             }
-            Value::Object(map) => self.check_object(map, schema, path, errors, depth),
+            Value::Object(map) => {
+                if depth > 0 && schema["x-kubernetes-embedded-resource"] == true {
+                    check_embedded(value, path, errors);
+                }
+                self.check_object(map, old, schema, path, errors, depth);
+            }
             _ => {}
         }
         self.check_combined(value, schema, path, errors, depth);
@@ -175,6 +211,7 @@ impl Validator {
     fn check_object(
         &self,
         map: &Map<String, Value>,
+        old: Option<&Value>,
         schema: &Value,
         path: &str,
         errors: &mut Errors,
@@ -200,7 +237,8 @@ impl Validator {
             let own = schema["properties"].get(field);
             let inner = own.or_else(|| schema.get("additionalProperties"));
             if let Some(inner) = inner.filter(|inner| inner.is_object()) {
-                self.check(value, inner, &join(path, field), errors, depth + 1);
+                let old = old.and_then(|old| old.get(field));
+                self.check(value, old, inner, &join(path, field), errors, depth + 1);
             }
         }
     }
@@ -216,12 +254,12 @@ impl Validator {
     ) {
         let fits = |inner: &Value| {
             let mut inside = Errors::default();
-            self.check(value, inner, path, &mut inside, depth + 1);
+            self.check(value, None, inner, path, &mut inside, depth + 1);
             inside.0.is_empty()
         };
         let list = |field: &str| schema[field].as_array().map(Vec::as_slice).unwrap_or_default();
         for inner in list("allOf") {
-            self.check(value, inner, path, errors, depth + 1);
+            self.check(value, None, inner, path, errors, depth + 1);
         }
         let any = list("anyOf");
         if !any.is_empty() && !any.iter().any(fits) {
@@ -324,27 +362,23 @@ fn type_of(value: &Value) -> &'static str {
     }
 }
 
-/// Formats that Kubernetes checks; others say nothing.
-fn is_format(format: &str, text: &str) -> bool {
-    match format {
-        "date-time" => text.parse::<jiff::Timestamp>().is_ok(),
-        "date" => text.parse::<jiff::civil::Date>().is_ok() && text.len() == 10,
-        "ipv4" => text.parse::<std::net::Ipv4Addr>().is_ok(),
-        "ipv6" => text.parse::<std::net::Ipv6Addr>().is_ok(),
-        "cidr" => text.split_once('/').is_some_and(|(address, length)| {
-            address.parse::<std::net::IpAddr>().is_ok() && length.parse::<u8>().is_ok()
-        }),
-        "uuid" => {
-            let hex = |part: &str| part.bytes().all(|byte| byte.is_ascii_hexdigit());
-            let parts: Vec<&str> = text.split('-').collect();
-            parts.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12]) && parts.iter().all(|p| hex(p))
+/// The fields that every embedded resource has, whatever its schema says.
+fn check_embedded(value: &Value, path: &str, errors: &mut Errors) {
+    for field in ["apiVersion", "kind"] {
+        if value[field].as_str().is_none_or(str::is_empty) {
+            errors.required(join(path, field), "must not be empty");
         }
-        "hostname" => {
-            crate::validation::names::dns1123_subdomain(&text.to_ascii_lowercase()).is_ok()
+    }
+    match super::metadata(value) {
+        Ok(meta) => {
+            let place = join(path, "metadata.labels");
+            crate::validation::meta::validate_labels(meta.labels.as_ref(), &place, errors);
         }
-        "email" => text.split_once('@').is_some_and(|(a, b)| !a.is_empty() && b.contains('.')),
-        "byte" => text.bytes().all(|b| b.is_ascii_alphanumeric() || b"+/=".contains(&b)),
-        _ => true,
+        Err(wrong) => {
+            for error in wrong {
+                errors.push(FieldError { path: join(path, &error.path), ..error });
+            }
+        }
     }
 }
 

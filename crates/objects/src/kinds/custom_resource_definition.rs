@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionVersion,
+    WebhookClientConfig,
 };
 
 use crate::error::{Errors, FieldError, FieldErrorKind};
 use crate::jsonpath::JsonPath;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, rbac};
+use crate::validation::{names, ratchet, rbac};
 
 /// Keeps a definition until its objects are gone.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
@@ -53,6 +54,10 @@ impl Typed for CustomResourceDefinition {
         if conversion.strategy.is_empty() {
             conversion.strategy = "None".into();
         }
+        let config = conversion.webhook.as_mut().and_then(|webhook| webhook.client_config.as_mut());
+        if let Some(service) = config.and_then(|config| config.service.as_mut()) {
+            service.port.get_or_insert(443);
+        }
         if self.metadata.deletion_timestamp.is_none() {
             let finalizers = self.metadata.finalizers.get_or_insert_default();
             if !finalizers.iter().any(|finalizer| finalizer == CLEANUP_FINALIZER) {
@@ -91,7 +96,7 @@ impl Typed for CustomResourceDefinition {
             errors.invalid("spec.preserveUnknownFields", true, text);
         }
         let strategy = spec.conversion.as_ref().map(|conversion| conversion.strategy.as_str());
-        errors.one_of("spec.conversion.strategy", strategy, &["None"]);
+        errors.one_of("spec.conversion.strategy", strategy, &["None", "Webhook"]);
         let want = format!("{}.{}", spec.names.plural, spec.group);
         let name = self.metadata.name.as_deref().unwrap_or_default();
         if name != want {
@@ -103,6 +108,8 @@ impl Typed for CustomResourceDefinition {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_conversion, errors);
+        ratchet::validate(self, old, validate_deprecations, errors);
         let versions = &self.spec.versions;
         let unchanged = old.is_some_and(|old| {
             let stored = old.spec.versions.iter().map(|version| &version.schema);
@@ -138,6 +145,74 @@ fn is_protected(group: &str) -> bool {
     ["k8s.io", "kubernetes.io"].iter().any(|own| {
         group.strip_suffix(own).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
     })
+}
+
+fn validate_conversion(definition: &CustomResourceDefinition, errors: &mut Errors) {
+    let Some(conversion) = &definition.spec.conversion else { return };
+    let path = "spec.conversion.webhook";
+    if conversion.strategy != "Webhook" {
+        if conversion.webhook.as_ref().is_some_and(|webhook| webhook.client_config.is_some()) {
+            let text = "should not be set when strategy is not set to Webhook";
+            errors.push(FieldError::forbidden(format!("{path}.clientConfig"), text));
+        }
+        return;
+    }
+    let Some(webhook) = &conversion.webhook else {
+        errors.required(path, "required when strategy is set to Webhook");
+        return;
+    };
+    let versions = &webhook.conversion_review_versions;
+    if !versions.iter().any(|version| version == "v1" || version == "v1beta1") {
+        let text = "must include at least one of v1, v1beta1";
+        errors.invalid(format!("{path}.conversionReviewVersions"), versions, text);
+    }
+    let path = format!("{path}.clientConfig");
+    match &webhook.client_config {
+        Some(config) => validate_client_config(config, &path, errors),
+        None => errors.required(path, "required when strategy is set to Webhook"),
+    }
+}
+
+fn validate_client_config(config: &WebhookClientConfig, path: &str, errors: &mut Errors) {
+    match (&config.url, &config.service) {
+        (Some(url), None) => {
+            let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
+            if host.is_none_or(|host| host.is_empty() || host.contains('@'))
+                || url.contains(['?', '#', ' '])
+            {
+                let text = "must be https://host[:port][/path], without user, query or fragment";
+                errors.invalid(format!("{path}.url"), url, text);
+            }
+        }
+        (None, Some(service)) => {
+            for (field, text) in [("name", &service.name), ("namespace", &service.namespace)] {
+                if text.is_empty() {
+                    errors.required(format!("{path}.service.{field}"), "");
+                }
+            }
+            if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {
+                let text = "must be between 1 and 65535, inclusive";
+                errors.invalid(format!("{path}.service.port"), port, text);
+            }
+            let given = service.path.as_deref().unwrap_or_default();
+            if !given.is_empty() && !given.starts_with('/') {
+                errors.invalid(format!("{path}.service.path"), given, "must start with a '/'");
+            }
+        }
+        _ => errors.required(path, "exactly one of url or service is required"),
+    }
+}
+
+fn validate_deprecations(definition: &CustomResourceDefinition, errors: &mut Errors) {
+    for (index, version) in definition.spec.versions.iter().enumerate() {
+        let Some(warning) = &version.deprecation_warning else { continue };
+        let path = format!("spec.versions[{index}].deprecationWarning");
+        if version.deprecated != Some(true) {
+            errors.invalid(path, warning, "can only be set for deprecated versions");
+        } else if warning.len() > 256 || warning.contains(char::is_control) {
+            errors.invalid(path, warning, "must be at most 256 bytes of printable characters");
+        }
+    }
 }
 
 fn validate_names(given: &CustomResourceDefinitionNames, errors: &mut Errors) {
@@ -236,7 +311,8 @@ fn validate_subresources(
     let mut check = |field: &str, given: &str, below: &[&str]| {
         let place = format!("{path}.subresources.scale.{field}");
         let plain = |part: &str| {
-            !part.is_empty() && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
+            !part.is_empty()
+                && part.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b))
         };
         if given.is_empty() {
             errors.required(place, "");
