@@ -192,7 +192,7 @@ impl Controller for ApiService {
     }
 }
 
-fn meta(namespace: &str, name: &str) -> ObjectMeta {
+pub(crate) fn meta(namespace: &str, name: &str) -> ObjectMeta {
     ObjectMeta {
         namespace: Some(namespace.to_owned()),
         name: Some(name.to_owned()),
@@ -200,7 +200,7 @@ fn meta(namespace: &str, name: &str) -> ObjectMeta {
     }
 }
 
-fn created<T>(result: Result<T, ControllerError>) -> Result<(), ControllerError> {
+pub(crate) fn created<T>(result: Result<T, ControllerError>) -> Result<(), ControllerError> {
     match result {
         Ok(_) | Err(ControllerError::AlreadyExists(_)) => Ok(()),
         Err(error) => Err(error),

@@ -53,6 +53,15 @@ async fn pods_find_the_masters_and_their_authority() {
         ["default", "kube-system"].iter().all(|ns| data(ns).as_deref() == Some("PEM"))
     })
     .await;
+    until("the front proxy's own CA", &|| {
+        let name = "extension-apiserver-authentication";
+        cache.get(&kinds::CONFIG_MAP, "kube-system", name).is_some_and(|object| {
+            let data = &object.value()["data"];
+            let proxy = data["requestheader-client-ca-file"].as_str().unwrap();
+            data["client-ca-file"] == "PEM" && proxy.starts_with("-----BEGIN CERTIFICATE")
+        })
+    })
+    .await;
     until("the service", &|| {
         let service = cache.get(&kinds::SERVICE, "default", "kubernetes");
         let service = service.and_then(|object| object.typed::<Service>().ok());

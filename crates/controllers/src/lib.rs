@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod api_access;
+mod api_availability;
 mod auth;
 mod autoscaler;
 mod custom_resources;

@@ -15,6 +15,8 @@ use crate::{MASTERS, Tls};
 pub const NODES: &str = "system:nodes";
 /// Names of agents: `system:node:NAME`.
 pub const NODE_PREFIX: &str = "system:node:";
+/// Common name of the certificate with which masters call extension servers.
+pub const FRONT_PROXY: &str = "front-proxy-client";
 
 /// How masters are called on their own machine, where `quorate endpoint` passes connections to
 /// them, and how they are called in pods.
@@ -129,7 +131,11 @@ impl CertificateAuthority {
     /// # Errors
     /// When the system has no randomness.
     pub fn new() -> Result<Self, CertificateError> {
-        let mut params = base("quorate cluster authority", Vec::new())?;
+        Self::named("quorate cluster authority")
+    }
+
+    fn named(common_name: &str) -> Result<Self, CertificateError> {
+        let mut params = base(common_name, Vec::new())?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
@@ -197,6 +203,15 @@ impl CertificateAuthority {
         let request = CertificateSigningRequestParams::from_pem(request)?;
         Ok(profile.params()?.signed_by(&request.public_key, &self.issuer)?.pem())
     }
+}
+
+/// A front-proxy client certificate, issued by a new CA whose key is discarded.
+///
+/// # Errors
+/// When the system has no randomness.
+pub fn front_proxy() -> Result<Tls, CertificateError> {
+    let authority = CertificateAuthority::named("quorate front-proxy authority")?;
+    authority.issue(&Profile::new(FRONT_PROXY, "system:quorate:front-proxy"))
 }
 
 /// A new key, and a request (PKCS #10) for a certificate for it, both in PEM. So the key never leaves

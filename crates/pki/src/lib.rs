@@ -7,5 +7,8 @@
 mod ca;
 mod tls;
 
-pub use ca::{CertificateAuthority, CertificateError, NODE_PREFIX, NODES, Profile, request};
+pub use ca::{
+    CertificateAuthority, CertificateError, FRONT_PROXY, NODE_PREFIX, NODES, Profile, front_proxy,
+    request,
+};
 pub use tls::{MASTERS, Subject, Tls};

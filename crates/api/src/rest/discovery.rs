@@ -1,6 +1,7 @@
 //! API discovery under `/api` and `/apis`, in the legacy and the aggregated format.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
@@ -28,6 +29,17 @@ const PROXY_VERBS: &[&str] = &["create", "delete", "get", "patch", "update"];
 /// What can be done with a kind.
 pub(super) fn verbs(kind: &Kind) -> &'static [&'static str] {
     if *kind == kinds::NAMESPACE { NAMESPACE_VERBS } else { VERBS }
+}
+
+/// A group version that an available extension server serves. Unavailable ones are not listed,
+/// because clients fail on a group version that they cannot discover.
+pub(super) struct RemoteVersion {
+    pub group: String,
+    pub version: String,
+    pub group_priority: i32,
+    pub version_priority: i32,
+    /// In the format of aggregated discovery.
+    pub resources: Vec<Value>,
 }
 
 /// A resource or subresource as listed by discovery.
@@ -184,7 +196,7 @@ fn of_pods() -> Vec<ApiResource> {
 }
 
 /// `v2` comes before `v1`, and that before `v1beta1`.
-fn rank(version: &str) -> (u8, u32, u32) {
+pub(super) fn rank(version: &str) -> (u8, u32, u32) {
     let number = |text: &str| text.parse().unwrap_or(0);
     let rest = version.trim_start_matches('v');
     for (stability, word) in [(1, "beta"), (0, "alpha")] {
@@ -211,9 +223,28 @@ pub(super) fn versions() -> Vec<(&'static str, Vec<&'static str>)> {
     groups
 }
 
+/// Does Quorate serve this group version itself?
+pub(super) fn is_local(group: &str, version: &str) -> bool {
+    served().iter().any(|one| one.group == group && one.version == version)
+}
+
+/// [`versions`], followed by those of extension servers.
+fn all_versions(remote: &[Arc<RemoteVersion>]) -> Vec<(&str, Vec<&str>)> {
+    let mut groups: Vec<(&str, Vec<&str>)> = versions();
+    for one in remote {
+        let (name, version) = (one.group.as_str(), one.version.as_str());
+        match groups.iter_mut().find(|(group, _)| *group == name) {
+            Some((_, versions)) if versions.contains(&version) => {}
+            Some((_, versions)) => versions.push(version),
+            None => groups.push((name, vec![version])),
+        }
+    }
+    groups
+}
+
 pub(super) fn core(headers: &HeaderMap) -> Result<Response> {
     if let Some(version) = aggregated(headers) {
-        return aggregate(version, true);
+        return aggregate(version, true, &[]);
     }
     let value = json!({
         "kind": "APIVersions", "versions": ["v1"],
@@ -222,18 +253,22 @@ pub(super) fn core(headers: &HeaderMap) -> Result<Response> {
     answer(headers, &value)
 }
 
-pub(super) fn groups(headers: &HeaderMap) -> Result<Response> {
+pub(super) fn groups(headers: &HeaderMap, remote: &[Arc<RemoteVersion>]) -> Result<Response> {
     if let Some(version) = aggregated(headers) {
-        return aggregate(version, false);
+        return aggregate(version, false, remote);
     }
-    let groups = versions();
+    let groups = all_versions(remote);
     let groups = groups.iter().filter(|(group, _)| !group.is_empty());
     let groups: Vec<Value> = groups.map(|(group, versions)| group_json(group, versions)).collect();
     answer(headers, &json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": groups}))
 }
 
-pub(super) fn group(headers: &HeaderMap, wanted: &str) -> Result<Response> {
-    let groups = versions();
+pub(super) fn group(
+    headers: &HeaderMap,
+    wanted: &str,
+    remote: &[Arc<RemoteVersion>],
+) -> Result<Response> {
+    let groups = all_versions(remote);
     let found = groups.iter().find(|(group, _)| *group == wanted && !group.is_empty());
     let (group, versions) = found.ok_or_else(StatusError::no_resource)?;
     let mut value = group_json(group, versions);
@@ -284,9 +319,16 @@ fn aggregated(headers: &HeaderMap) -> Option<&'static str> {
     None
 }
 
-fn aggregate(version: &str, core: bool) -> Result<Response> {
+fn aggregate(version: &str, core: bool, remote: &[Arc<RemoteVersion>]) -> Result<Response> {
     let all = served();
-    let groups = versions();
+    let groups = all_versions(remote);
+    let resources = |group: &str, version: &str| match remote
+        .iter()
+        .find(|one| one.group == group && one.version == version)
+    {
+        Some(one) => one.resources.clone(),
+        None => aggregate_resources(&all, group, version),
+    };
     let items: Vec<Value> = groups
         .iter()
         .filter(|(group, _)| group.is_empty() == core)
@@ -296,7 +338,7 @@ fn aggregate(version: &str, core: bool) -> Result<Response> {
                 .map(|version| {
                     json!({
                         "version": version, "freshness": "Current",
-                        "resources": aggregate_resources(&all, group, version),
+                        "resources": resources(group, version),
                     })
                 })
                 .collect();

@@ -5,6 +5,7 @@
 //! kind's definition; only subresources are special-cased here.
 
 mod accept;
+mod aggregation;
 mod body;
 mod delete;
 mod discovery;
@@ -12,6 +13,7 @@ mod health;
 mod list;
 mod metrics;
 mod openapi;
+mod openapi_v2;
 mod path;
 mod pods;
 mod query;
@@ -48,6 +50,7 @@ use render::{IncludeObject, Renderer, respond};
 use status::Result;
 use versions::Version;
 
+pub(crate) use aggregation::Backends;
 pub(crate) use path::{connects, is_public, is_stream};
 pub(crate) use status::StatusError;
 
@@ -55,6 +58,7 @@ use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;
 use crate::limits::REQUEST_TIMEOUT;
 use crate::offload::{Cost, Overloaded};
+use crate::outbound::Outbound;
 use crate::{nodes, ui};
 
 /// The version of Kubernetes whose API this is.
@@ -71,6 +75,10 @@ pub(crate) struct Rest {
     pub nodes: nodes::Shared,
     /// Permits for sessions of exec, attach and port-forward, and for proxied requests.
     pub sessions: Arc<Semaphore>,
+    /// Connections to extension servers.
+    pub outbound: Outbound,
+    /// The extension servers of APIServices.
+    pub backends: Backends,
     /// Ends watches when the master shuts down.
     pub cancel: CancellationToken,
 }
@@ -111,6 +119,9 @@ impl Rest {
         let Some(target) = target else {
             return self.plain(&parts, &query).await;
         };
+        if let Some(backend) = self.backend_for(&target) {
+            return Box::pin(self.aggregate(backend, parts, body)).await;
+        }
         let target = match target {
             Target::Resource(request) => {
                 return Box::pin(self.resource(request, query, parts, body)).await;
@@ -122,8 +133,10 @@ impl Rest {
         }
         match target {
             Target::CoreVersions => discovery::core(&parts.headers),
-            Target::Groups => discovery::groups(&parts.headers),
-            Target::Group(group) => discovery::group(&parts.headers, &group),
+            Target::Groups => discovery::groups(&parts.headers, &self.backends.discovered()),
+            Target::Group(group) => {
+                discovery::group(&parts.headers, &group, &self.backends.discovered())
+            }
             Target::Resources(group, version) => {
                 discovery::resources(&parts.headers, &group, &version)
             }
@@ -167,7 +180,7 @@ impl Rest {
             return openapi::serve(path, &parts.headers);
         }
         match path {
-            "/openapi/v2" => openapi::serve_v2(&parts.headers),
+            "/openapi/v2" => openapi::serve_v2(&parts.headers).await,
             "/version" => self.version(&parts.headers),
             "" if accept::is_browser(&parts.headers) => Ok(ui::redirect("ui/")),
             "" => root(&parts.headers),
@@ -328,7 +341,8 @@ fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
 /// Where one can begin.
 fn root(headers: &HeaderMap) -> Result<Response> {
     let paths = json!({"paths": [
-        "/api", "/api/v1", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version",
+        "/api", "/api/v1", "/apis", "/healthz", "/livez", "/openapi/v2", "/openapi/v3", "/readyz",
+        "/version",
     ]});
     respond(Accept::of(headers)?, StatusCode::OK, paths.to_string().into_bytes())
 }

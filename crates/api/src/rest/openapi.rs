@@ -1,5 +1,5 @@
-//! OpenAPI endpoints: `/openapi/v3` with one document per group version, and an empty `/openapi/v2`
-//! for old clients.
+//! OpenAPI endpoints: `/openapi/v3` with one document per group version, and `/openapi/v2` with
+//! the definitions of all kinds.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
@@ -14,10 +14,14 @@ use serde_json::{Map, Value, json};
 
 use super::accept::{Accept, MediaType};
 use super::discovery::{verbs, versions};
+use super::openapi_v2;
 use super::render::respond;
 use super::status::{Result, StatusError};
 use super::versions::Version;
+use crate::offload::Cost;
 
+/// Clients find the schema of a kind by this field, not by its name.
+const GVK_EXTENSION: &str = "x-kubernetes-group-version-kind";
 /// What kubectl before 1.28 asks for; it goes on when nothing is described.
 const V2: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 /// The same in an answer: an at sign is not allowed there, and refused by Go.
@@ -38,17 +42,15 @@ pub(super) fn serve(path: &str, headers: &HeaderMap) -> Result<Response> {
     respond(accept, StatusCode::OK, value.to_string().into_bytes())
 }
 
-/// `/openapi/v2`: an empty document.
-pub(super) fn serve_v2(headers: &HeaderMap) -> Result<Response> {
+/// `/openapi/v2`. The protobuf variant is empty, which leaves validation to the server.
+pub(super) async fn serve_v2(headers: &HeaderMap) -> Result<Response> {
     let protobuf =
         MediaType::accepted(headers).iter().any(|entry| [V2, V2_ANSWER].contains(&entry.essence));
     if !protobuf {
-        let value = json!({
-            "swagger": "2.0", "info": {"title": "Quorate", "version": "v1"}, "paths": {},
-            "definitions": {},
-        });
         let accept = Accept::of(headers)?;
-        return respond(accept, StatusCode::OK, value.to_string().into_bytes());
+        let render =
+            async { respond(accept, StatusCode::OK, document_v2().to_string().into_bytes()) };
+        return Cost::MIN_EXPENSIVE.run(render).await?;
     }
     let mut response = Response::new(Body::from(V2_DOCUMENT));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(V2_ANSWER));
@@ -110,8 +112,7 @@ fn document(group: &str, version: &str) -> Result<Value> {
         let reference = schema.get("$ref").and_then(Value::as_str).unwrap_or_default();
         let name = reference.rsplit('/').next().unwrap_or_default();
         if let Some(definition) = schemas.get_mut(name) {
-            // By this, and not by its name, clients find the schema of a kind.
-            definition["x-kubernetes-group-version-kind"] = json!([gvk((group, version), kind)]);
+            definition[GVK_EXTENSION] = json!([gvk((group, version), kind)]);
         }
     }
     Ok(json!({
@@ -120,6 +121,37 @@ fn document(group: &str, version: &str) -> Result<Value> {
         "paths": paths,
         "components": {"schemas": schemas},
     }))
+}
+
+fn document_v2() -> Value {
+    let mut generator = SchemaSettings::openapi3().into_generator();
+    let mut named = Vec::new();
+    for (group, versions) in versions() {
+        for version in versions {
+            for (kind, other) in of_version(group, version) {
+                let schema = match other {
+                    Some(other) => other.schema(&mut generator),
+                    None => kind.schema(&mut generator),
+                };
+                named.push((gvk((group, version), kind), schema));
+            }
+        }
+    }
+    // The generator's transforms would wrap references in `allOf`, which Terraform does not follow.
+    let mut definitions = openapi_v2::definitions(&generator.take_definitions(false));
+    for (gvk, schema) in named {
+        let reference = schema.get("$ref").and_then(Value::as_str).unwrap_or_default();
+        let name = reference.rsplit('/').next().unwrap_or_default();
+        if let Some(definition) = definitions.get_mut(name) {
+            definition[GVK_EXTENSION] = json!([gvk]);
+        }
+    }
+    json!({
+        "swagger": "2.0",
+        "info": {"title": "Quorate", "version": env!("CARGO_PKG_VERSION")},
+        "paths": {},
+        "definitions": definitions,
+    })
 }
 
 fn gvk((group, version): (&str, &str), kind: &Kind) -> Value {

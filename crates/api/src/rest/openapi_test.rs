@@ -47,3 +47,36 @@ fn schemas_are_described_and_complete() {
         assert!(schemas.contains_key(name), "{name}");
     }
 }
+
+#[test]
+fn swagger_2_defines_every_kind() {
+    let document = document_v2();
+    let definitions = document["definitions"].as_object().unwrap();
+    for kind in quorate_objects::kinds::builtin() {
+        let wanted = gvk((kind.group, kind.version), kind);
+        assert!(definitions.values().any(|one| one[GVK_EXTENSION][0] == wanted), "{kind}");
+    }
+    let metadata = &definitions["io.k8s.api.core.v1.ConfigMap"]["properties"]["metadata"];
+    assert_eq!(metadata["$ref"], "#/definitions/io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta");
+    let port = &definitions["io.k8s.apimachinery.pkg.util.intstr.IntOrString"];
+    assert_eq!(port["format"], "int-or-string");
+    for part in document.to_string().split("\"$ref\":\"#/definitions/").skip(1) {
+        let name = part.split('"').next().unwrap();
+        assert!(definitions.contains_key(name), "{name}");
+    }
+}
+
+#[test]
+fn swagger_2_drops_what_it_cannot_express() {
+    let schemas = json!({"a": {"type": "object", "required": ["free", "maybe"], "properties": {
+        "maybe": {"type": "string", "nullable": true},
+        "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {}},
+        "oneOf": {"type": "integer", "oneOf": [{"minimum": 1}]},
+    }}});
+    let expected = json!({"type": "object", "required": ["free"], "properties": {
+        "maybe": {},
+        "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true},
+        "oneOf": {"type": "integer"},
+    }});
+    assert_eq!(openapi_v2::definitions(schemas.as_object().unwrap())["a"], expected);
+}

@@ -131,3 +131,15 @@ fn no_target_is_scaled_beyond_the_replica_limit() {
     assert_eq!(limited.replicas, quorate_objects::MAX_REPLICAS);
     assert_eq!(limited.why.unwrap().0, "TooManyReplicas");
 }
+
+#[test]
+fn adapter_metrics_scale_by_their_total() {
+    let list =
+        json!({"items": [{"value": "1500m", "describedObject": {"name": "a"}}, {"value": 2}]});
+    assert_eq!(adapter::parse(&list).unwrap(), [("a".to_owned(), 1500), (String::new(), 2000)]);
+    assert!(adapter::parse(&json!({"items": []})).is_err());
+    assert!(adapter::parse(&json!({"items": [{"value": "many"}]})).is_err());
+    assert_eq!(proposal::propose_total(3, 70, 30, 3, TOLERANCE), 7);
+    assert_eq!(proposal::propose_total(3, 31, 30, 3, TOLERANCE), 3);
+    assert_eq!(proposal::propose_total(3, -5, 30, 3, TOLERANCE), 0);
+}

@@ -1,6 +1,7 @@
 //! HorizontalPodAutoscaler (HPA) controller: scales workloads by the CPU and memory usage of their
-//! pods.
+//! pods, and by the metrics of an adapter.
 
+mod adapter;
 mod behavior;
 mod proposal;
 
@@ -27,11 +28,14 @@ use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
+use adapter::{Adapter, Measured};
 use behavior::ScalingHistory;
 use proposal::{Proposal, Sample, Target};
 
 /// Differences below this share are left alone (Kubernetes' default).
 const TOLERANCE: f64 = 0.1;
+/// Time for reading all metrics of one HPA.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
 /// The controller of HorizontalPodAutoscalers.
@@ -40,6 +44,8 @@ pub struct Autoscalers {
     interval: Duration,
     memory: Mutex<HashMap<Key, ScalingHistory>>,
 }
+
+type PodWithUsage = (Arc<Pod>, Option<PodUsage>);
 
 /// The object that an HPA scales.
 struct ScaleTarget {
@@ -53,7 +59,8 @@ struct ScaleTarget {
 struct MetricsReading {
     proposal: Option<i32>,
     statuses: Vec<MetricStatus>,
-    failure: Option<String>,
+    /// Reason and message of the first metric that could not be read.
+    failure: Option<(String, String)>,
 }
 
 impl Autoscalers {
@@ -85,7 +92,7 @@ impl Autoscalers {
     }
 
     /// The pods of the target that count, with what they use.
-    fn pods(&self, scaled: &ScaleTarget) -> Vec<(Arc<Pod>, Option<PodUsage>)> {
+    fn pods(&self, scaled: &ScaleTarget) -> Vec<PodWithUsage> {
         let registry = self.context.registry();
         let namespace = scaled.object.namespace();
         let all = registry.cache().list(&kinds::POD, Some(namespace));
@@ -103,18 +110,34 @@ impl Autoscalers {
         with_usage.collect()
     }
 
-    fn read(&self, autoscaler: &HorizontalPodAutoscaler, scaled: &ScaleTarget) -> MetricsReading {
+    async fn read(
+        &self,
+        autoscaler: &HorizontalPodAutoscaler,
+        scaled: &ScaleTarget,
+    ) -> MetricsReading {
         let pods = self.pods(scaled);
+        let adapter = Adapter {
+            registry: self.context.registry(),
+            namespace: scaled.object.namespace(),
+            selector: &scaled.selector,
+            replicas: scaled.replicas,
+            pods: &pods,
+        };
+        let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
         let mut reading = MetricsReading { proposal: None, statuses: Vec::new(), failure: None };
-        for metric in autoscaler.spec.metrics.iter().flatten() {
-            match one(metric, scaled.replicas, &pods) {
-                Ok(proposal) => {
-                    reading.statuses.push(status_of(metric, proposal));
-                    let highest = reading.proposal.unwrap_or(i32::MIN).max(proposal.replicas);
-                    reading.proposal = Some(highest);
+        for metric in autoscaler.spec.metrics.as_deref().unwrap_or_default() {
+            let measured = tokio::time::timeout_at(deadline, measure(metric, &adapter)).await;
+            match measured.unwrap_or_else(|_| Err("the metrics adapter timed out".into())) {
+                Ok((replicas, status)) => {
+                    reading.statuses.push(MetricStatus { type_: metric.type_.clone(), ..status });
+                    reading.proposal = reading.proposal.max(Some(replicas));
                 }
                 Err(error) => {
-                    reading.failure.get_or_insert(error);
+                    // Clients match statuses to metrics by position.
+                    reading.statuses.push(MetricStatus::default());
+                    let reason = format!("FailedGet{}Metric", metric.type_);
+                    self.context.event(autoscaler, EventType::Warning, &reason, &error);
+                    reading.failure.get_or_insert((reason, error));
                 }
             }
         }
@@ -167,13 +190,11 @@ impl Autoscalers {
             status.desired_replicas = 0;
             return Ok(status);
         }
-        let reading = self.read(autoscaler, &scaled);
+        let reading = self.read(autoscaler, &scaled).await;
         status.current_metrics = Some(reading.statuses);
         match (&reading.failure, reading.proposal) {
-            (Some(error), None) => {
+            (Some((reason, error)), None) => {
                 let text = format!("the HPA was unable to compute the replica count: {error}");
-                let reason = "FailedGetResourceMetric";
-                self.context.event(autoscaler, EventType::Warning, reason, &text);
                 set(&mut status, "ScalingActive", "False", reason, &text, now);
             }
             _ => {
@@ -223,20 +244,31 @@ fn no_limit(status: &mut HorizontalPodAutoscalerStatus, now: Timestamp) {
     set(status, "ScalingLimited", "False", "DesiredWithinRange", text, now);
 }
 
-/// What one metric asks for.
-fn one(
-    metric: &MetricSpec,
-    current: i32,
-    pods: &[(Arc<Pod>, Option<PodUsage>)],
-) -> Result<Proposal, String> {
+async fn measure(metric: &MetricSpec, adapter: &Adapter<'_>) -> Measured {
+    match (metric.type_.as_str(), &metric.pods, &metric.object, &metric.external) {
+        ("Pods", Some(source), ..) => adapter.pods_metric(source).await,
+        ("Object", _, Some(source), _) => adapter.object_metric(source).await,
+        ("External", .., Some(source)) => adapter.external_metric(source).await,
+        _ => {
+            let proposal = one(metric, adapter.replicas, adapter.pods)?;
+            Ok((proposal.replicas, status_of(metric, proposal)))
+        }
+    }
+}
+
+/// What a Resource or ContainerResource metric asks for.
+fn one(metric: &MetricSpec, current: i32, pods: &[PodWithUsage]) -> Result<Proposal, String> {
     let (name, target, container) = source(metric).ok_or("unknown metric source")?;
     let memory = name == "memory";
+    if !memory && name != "cpu" {
+        return Err(format!("failed to get {name} utilization: only cpu and memory are measured"));
+    }
     let figure = |usage: Usage| {
         let value =
             if memory { usage.memory_bytes } else { usage.cpu_nanocores.div_ceil(NANOS_PER_MILLI) };
         i64::try_from(value).unwrap_or(i64::MAX)
     };
-    let sample = |(object, usage): &(Arc<Pod>, Option<PodUsage>)| {
+    let sample = |(object, usage): &PodWithUsage| {
         let used = usage.as_ref().and_then(|usage| {
             let wanted = |name: &str| container.is_none_or(|wanted| wanted == name);
             let figures: Vec<i64> = usage
@@ -296,7 +328,7 @@ fn status_of(metric: &MetricSpec, proposal: Proposal) -> MetricStatus {
         average_value: Some(average),
         value: None,
     };
-    let mut status = MetricStatus { type_: metric.type_.clone(), ..MetricStatus::default() };
+    let mut status = MetricStatus::default();
     match &metric.container_resource {
         Some(source) => {
             let container = source.container.clone();

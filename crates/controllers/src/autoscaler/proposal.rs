@@ -130,3 +130,12 @@ pub(super) fn propose(
     let against = (second < 1.0 && replicas > current) || (second > 1.0 && replicas < current);
     proposal(if against { current } else { replicas })
 }
+
+/// The replicas at which `total`, which `pods` pods cause or work off together, would meet `goal`.
+pub(super) fn propose_total(current: i32, total: i64, goal: i64, pods: i64, tolerance: f64) -> i32 {
+    let goal = to_f64(goal.max(1));
+    if (to_f64(total) / goal - 1.0).abs() <= tolerance {
+        return current;
+    }
+    ceil(to_f64(total) * to_f64(pods) / goal)
+}

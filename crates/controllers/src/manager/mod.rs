@@ -18,8 +18,10 @@ use tracing::Instrument as _;
 
 pub use self::options::LeaderOptions;
 use crate::api_access::{ApiService, RootCa};
+use crate::api_availability::ApiAvailability;
 use crate::auth::account_tokens::AccountTokens;
 use crate::auth::bootstrap_tokens::BootstrapTokens;
+use crate::auth::front_proxy::FrontProxy;
 use crate::auth::service_accounts::ServiceAccounts;
 use crate::autoscaler::Autoscalers;
 use crate::custom_resources::CustomResources;
@@ -236,6 +238,8 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     if let Some(access) = &options.api {
         add("root-ca-publisher", &|c| Arc::new(RootCa::new(c, access)));
         add("api-service-controller", &|c| Arc::new(ApiService::new(c, access.clone())));
+        add("front-proxy-publisher", &|c| Arc::new(FrontProxy::new(c, access)));
+        add("api-availability-controller", &|c| Arc::new(ApiAvailability::new(c)));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
     }
     if options.rebalance.max_moves > 0 {

@@ -2,13 +2,13 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
-    HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler, MetricSpec, MetricTarget,
-    MetricValueStatus, ResourceMetricSource,
+    HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler, MetricIdentifier, MetricSpec,
+    MetricStatus, MetricTarget, MetricValueStatus, ResourceMetricSource,
 };
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{names, pod_spec};
 use crate::values::quantity::Quantity;
 use crate::values::time;
 
@@ -102,7 +102,12 @@ impl Typed for HorizontalPodAutoscaler {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         let count = |object: &Self| object.spec.min_replicas;
-        crate::validation::replicas::validate("spec.minReplicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate(
+            "spec.minReplicas",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -135,53 +140,87 @@ fn default_rules(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
 }
 
 fn validate_metric(metric: &MetricSpec, path: &str, errors: &mut Errors) {
-    let (field, name, target) = match metric.type_.as_str() {
-        "Resource" => {
-            let source = metric.resource.as_ref();
-            ("resource", source.map(|s| s.name.as_str()), source.map(|s| &s.target))
-        }
+    let (field, target) = match metric.type_.as_str() {
+        "Resource" => ("resource", metric.resource.as_ref().map(|s| &s.target)),
         "ContainerResource" => {
-            let source = metric.container_resource.as_ref();
-            if source.is_some_and(|source| source.container.is_empty()) {
-                errors.required(format!("{path}.containerResource.container"), "");
-            }
-            ("containerResource", source.map(|s| s.name.as_str()), source.map(|s| &s.target))
+            ("containerResource", metric.container_resource.as_ref().map(|s| &s.target))
         }
+        "Pods" => ("pods", metric.pods.as_ref().map(|s| &s.target)),
+        "Object" => ("object", metric.object.as_ref().map(|s| &s.target)),
+        "External" => ("external", metric.external.as_ref().map(|s| &s.target)),
         "" => return errors.required(format!("{path}.type"), "must specify a metric source type"),
         other => {
-            // Figures that agents report are of pods' processor and memory; there is nobody to
-            // ask for others.
-            let known = ["ContainerResource", "Resource"];
-            let path = format!("{path}.type");
-            return errors.push(FieldError::not_supported(path, other, &known));
+            let known = ["ContainerResource", "External", "Object", "Pods", "Resource"];
+            return errors.push(FieldError::not_supported(format!("{path}.type"), other, &known));
         }
-    };
-    let (Some(name), Some(target)) = (name, target) else {
-        let text = format!("must populate information for the given metric source: {field}");
-        return errors.required(format!("{path}.{field}"), &text);
     };
     let path = format!("{path}.{field}");
-    errors.one_of(format!("{path}.name"), Some(name), &["cpu", "memory"]);
-    match (target.type_.as_str(), target.average_utilization, &target.average_value) {
-        ("Utilization", Some(percent), None) if percent >= 1 => {}
-        ("AverageValue", None, Some(value)) => {
-            let parsed = Quantity::parse(&value.0);
-            if parsed.is_err() || parsed.is_ok_and(|value| value <= Quantity::default()) {
-                errors.invalid(format!("{path}.target.averageValue"), &value.0, "must be positive");
-            }
+    let Some(target) = target else {
+        let text = format!("must populate information for the given metric source: {field}");
+        return errors.required(path, &text);
+    };
+    for (name, value) in names_of(metric, field) {
+        if value.is_empty() {
+            errors.required(format!("{path}.{name}"), "");
+        } else if let (true, Err(message)) = (name.contains('.'), names::path_segment(value)) {
+            // Metric and object names become part of a URL.
+            errors.invalid(format!("{path}.{name}"), value, message);
         }
-        ("Utilization", Some(percent), None) => {
-            let text = "must be greater than 0";
-            errors.invalid(format!("{path}.target.averageUtilization"), percent, text);
+    }
+    validate_target(target, field, &format!("{path}.target"), errors);
+}
+
+/// The required names of the metric source in `field`, with their paths.
+fn names_of<'a>(metric: &'a MetricSpec, field: &str) -> Vec<(&'static str, &'a str)> {
+    let named = |metric: &'a MetricIdentifier| ("metric.name", metric.name.as_str());
+    let all = match field {
+        "resource" => metric.resource.as_ref().map(|s| vec![("name", s.name.as_str())]),
+        "containerResource" => metric
+            .container_resource
+            .as_ref()
+            .map(|s| vec![("name", s.name.as_str()), ("container", s.container.as_str())]),
+        "pods" => metric.pods.as_ref().map(|s| vec![named(&s.metric)]),
+        "external" => metric.external.as_ref().map(|s| vec![named(&s.metric)]),
+        _ => metric.object.as_ref().map(|s| {
+            vec![
+                named(&s.metric),
+                ("describedObject.kind", s.described_object.kind.as_str()),
+                ("describedObject.name", s.described_object.name.as_str()),
+            ]
+        }),
+    };
+    all.unwrap_or_default()
+}
+
+fn validate_target(target: &MetricTarget, source: &str, path: &str, errors: &mut Errors) {
+    let known = ["AverageValue", "Utilization", "Value"];
+    if !known.contains(&target.type_.as_str()) {
+        errors.push(FieldError::not_supported(format!("{path}.type"), &target.type_, &known));
+    }
+    // Resource metrics do not use `value`, and stored ones may hold any.
+    let value = target.value.as_ref().filter(|_| matches!(source, "pods" | "object" | "external"));
+    for (field, quantity) in [("value", value), ("averageValue", target.average_value.as_ref())] {
+        if let Some(quantity) = quantity
+            && !Quantity::parse(&quantity.0).is_ok_and(|parsed| parsed > Quantity::default())
+        {
+            errors.invalid(format!("{path}.{field}"), &quantity.0, "must be positive");
         }
-        ("Utilization" | "AverageValue", ..) => errors.required(
-            format!("{path}.target"),
-            "must set either averageUtilization or averageValue, matching the target type",
+    }
+    if let Some(percent) = target.average_utilization.filter(|percent| *percent < 1) {
+        errors.invalid(format!("{path}.averageUtilization"), percent, "must be greater than 0");
+    }
+    let average = target.average_value.is_some();
+    let (valid, rule) = match source {
+        "pods" => (average, "must set averageValue"),
+        "object" => (average || value.is_some(), "must set value or averageValue"),
+        "external" => (average != value.is_some(), "must set either value or averageValue"),
+        _ => (
+            average != target.average_utilization.is_some(),
+            "must set either averageUtilization or averageValue",
         ),
-        (other, ..) => {
-            let known = ["Utilization", "AverageValue"];
-            errors.push(FieldError::not_supported(format!("{path}.target.type"), other, &known));
-        }
+    };
+    if !valid {
+        errors.required(path, rule);
     }
 }
 
@@ -229,7 +268,7 @@ fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
                 let value = status.and_then(|s| s.container_resource.as_ref()).map(|r| &r.current);
                 (source.name.as_str(), &source.target, value)
             }
-            (None, None) => return "<unknown type>".to_owned(),
+            (None, None) => return shown_adapter_metric(metric, status),
         };
         format!("{name}: {}", shown_target(target, value))
     };
@@ -240,6 +279,30 @@ fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
             format!("{} + {} more...", shown[..MAX_SHOWN].join(", "), count - MAX_SHOWN)
         }
         _ => shown.join(", "),
+    }
+}
+
+/// `3/5` for a Pods, Object or External metric, with ` (avg)` where a total is divided among pods.
+fn shown_adapter_metric(metric: &MetricSpec, status: Option<&MetricStatus>) -> String {
+    let (target, current) = match (&metric.pods, &metric.object, &metric.external) {
+        (Some(source), ..) => {
+            let current = status.and_then(|s| s.pods.as_ref()).map(|s| &s.current);
+            return shown_target(&source.target, current);
+        }
+        (_, Some(source), _) => {
+            (&source.target, status.and_then(|s| s.object.as_ref()).map(|s| &s.current))
+        }
+        (.., Some(source)) => {
+            (&source.target, status.and_then(|s| s.external.as_ref()).map(|s| &s.current))
+        }
+        _ => return "<unknown type>".to_owned(),
+    };
+    match (&target.average_value, &target.value) {
+        (None, Some(value)) => {
+            let now = current.and_then(|c| c.value.as_ref());
+            format!("{}/{}", now.map_or("<unknown>", |now| now.0.as_str()), value.0)
+        }
+        _ => format!("{} (avg)", shown_target(target, current)),
     }
 }
 

@@ -1,0 +1,125 @@
+//! APIService kind: defaults, validation and table columns.
+
+use jiff::Timestamp;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceSpec};
+
+use crate::error::Errors;
+use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::names;
+use crate::values::time;
+
+const DEFAULT_PORT: i32 = 443;
+
+/// APIService.
+pub static KIND: Kind = Kind {
+    group: "apiregistration.k8s.io",
+    version: "v1",
+    kind: "APIService",
+    plural: "apiservices",
+    singular: "apiservice",
+    short_names: &[],
+    categories: &["api-extensions"],
+    namespaced: false,
+    has_status: true,
+    selectable: &[],
+    columns: &[
+        Column::new("NAME"),
+        Column::new("SERVICE"),
+        Column::new("AVAILABLE"),
+        Column::new("AGE"),
+    ],
+    ops: Ops::of::<APIService>(),
+};
+
+impl Typed for APIService {
+    fn kind() -> &'static Kind {
+        &KIND
+    }
+
+    fn set_defaults(&mut self) {
+        if let Some(service) = self.spec.as_mut().and_then(|spec| spec.service.as_mut()) {
+            service.port.get_or_insert(DEFAULT_PORT);
+        }
+    }
+
+    fn validate(&self, errors: &mut Errors) {
+        let spec = self.spec.clone().unwrap_or_default();
+        let group = spec.group.as_deref().unwrap_or_default();
+        let version = spec.version.as_deref().unwrap_or_default();
+        let name = self.metadata.name.as_deref().unwrap_or_default();
+        let expected = format!("{version}.{group}");
+        if name != expected {
+            let text = format!("must be `spec.version+\".\"+spec.group`: {expected:?}");
+            errors.invalid("metadata.name", name, text);
+        }
+        if group.is_empty() {
+            errors.required("spec.group", "");
+        } else if let Err(message) = names::dns1123_subdomain(group) {
+            errors.invalid("spec.group", group, message);
+        }
+        if let Err(message) = names::dns1035_label(version) {
+            errors.invalid("spec.version", version, message);
+        }
+        for (path, value, max) in [
+            ("spec.groupPriorityMinimum", spec.group_priority_minimum, 20_000),
+            ("spec.versionPriority", spec.version_priority, 1000),
+        ] {
+            if !(1..=max).contains(&value) {
+                errors.invalid(path, value, format!("must be between 1 and {max}, inclusive"));
+            }
+        }
+        validate_backend(&spec, errors);
+    }
+
+    fn cells(&self, now: Timestamp) -> Vec<String> {
+        let service = self.spec.as_ref().and_then(|spec| spec.service.clone());
+        let service = service.map_or_else(
+            || "Local".to_owned(),
+            |to| format!("{}/{}", to.namespace.unwrap_or_default(), to.name.unwrap_or_default()),
+        );
+        let mut conditions =
+            self.status.iter().flat_map(|status| status.conditions.iter().flatten());
+        let available = match conditions.find(|condition| condition.type_ == "Available") {
+            None => "Unknown".to_owned(),
+            Some(condition) => match &condition.reason {
+                Some(reason) if condition.status != "True" => {
+                    format!("{} ({reason})", condition.status)
+                }
+                _ => condition.status.clone(),
+            },
+        };
+        vec![
+            self.metadata.name.clone().unwrap_or_default(),
+            service,
+            available,
+            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
+        ]
+    }
+}
+
+fn validate_backend(spec: &APIServiceSpec, errors: &mut Errors) {
+    let has_bundle = spec.ca_bundle.as_ref().is_some_and(|bundle| !bundle.0.is_empty());
+    let insecure = spec.insecure_skip_tls_verify == Some(true);
+    let Some(service) = &spec.service else {
+        if has_bundle {
+            errors.invalid("spec.caBundle", "", "may not be set without spec.service");
+        }
+        if insecure {
+            let text = "may not be true without spec.service";
+            errors.invalid("spec.insecureSkipTLSVerify", true, text);
+        }
+        return;
+    };
+    for (field, value) in [("namespace", &service.namespace), ("name", &service.name)] {
+        if value.as_deref().is_none_or(str::is_empty) {
+            errors.required(format!("spec.service.{field}"), "");
+        }
+    }
+    if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {
+        errors.invalid("spec.service.port", port, "must be between 1 and 65535, inclusive");
+    }
+    if insecure && has_bundle {
+        let text = "may not be true if caBundle is present";
+        errors.invalid("spec.insecureSkipTLSVerify", true, text);
+    }
+}
