@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
-use axum::http::HeaderValue;
-use axum::http::header::WARNING;
 use axum::response::Response;
 use quorate_objects::{FieldError, Kind, custom, decode_with};
-use quorate_registry::{Object, RegistryError, Subresource};
+use quorate_registry::{Object, RegistryError, Subresource, Warnings};
 use serde_json::Value;
 
 use super::Call;
 use super::status::{Result, StatusError};
+use super::write::with_warnings;
 
 impl Call {
     /// The version of the request, if it is one of a custom kind other than the storage version.
@@ -132,13 +131,12 @@ impl Call {
     }
 
     /// Adds the warning of a deprecated version.
-    pub(super) fn warn_if_deprecated(&self, mut response: Response) -> Response {
-        if let Some(warning) = custom::deprecation_warning(self.requested_kind()) {
-            let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
-            if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
-                response.headers_mut().append(WARNING, value);
-            }
-        }
-        response
+    pub(super) fn warn_if_deprecated(&self, response: Response) -> Response {
+        let Some(text) = custom::deprecation_warning(self.requested_kind()) else {
+            return response;
+        };
+        let warnings = Warnings::collecting();
+        warnings.add(text);
+        with_warnings(response, &warnings)
     }
 }
