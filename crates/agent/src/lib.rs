@@ -135,7 +135,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     options.check()?;
     let (docker, name) = (options.docker.clone(), options.node_name.clone());
     // Bound to no cluster: to describe the node, and to be told at once when there is none.
-    let info = Docker::connect(&docker, "", &name).await?.info().await?;
+    let info = Docker::connect(&docker, "", &name).await?.describe().await?;
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
     let id = Arc::new(MachineId::open(&data_dir, &node::boot_id())?);

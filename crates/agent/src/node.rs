@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use quorate_objects::{node, quantity};
+use quorate_objects::{names, node, quantity, runtime_handler};
 
 use crate::AgentOptions;
 use crate::error::AgentError;
@@ -36,6 +36,9 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo) -> Node {
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();
+    // A RuntimeClass can name only handlers that are DNS labels.
+    let handlers = runtime.handlers.iter().filter(|name| names::dns1123_label(name).is_ok());
+    labels.extend(handlers.map(|name| runtime_handler::label(name)));
     labels.extend(options.labels.clone());
     let capacity = capacity(options);
     let address = |kind: &str, value: String| NodeAddress { type_: kind.into(), address: value };

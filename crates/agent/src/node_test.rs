@@ -37,3 +37,13 @@ fn the_node_has_what_was_said_or_what_is_there() {
     assert!(quantity::bytes(&capacity["memory"]) > 1 << 26);
     assert_eq!(node.metadata.labels.unwrap()["kubernetes.io/hostname"], "n");
 }
+
+#[test]
+fn runtimes_become_labels() {
+    let options = AgentOptions::new("n", vec![], "/tmp".into(), "127.0.1.1".parse().unwrap());
+    let handlers = vec!["runsc".to_owned(), "io.containerd.runc.v2".to_owned()];
+    let node = object(&options, &RuntimeInfo { handlers, ..RuntimeInfo::default() });
+    let labels = node.metadata.labels.unwrap();
+    let found: Vec<&str> = labels.keys().filter_map(|key| runtime_handler::of_label(key)).collect();
+    assert_eq!(found, ["runsc"]);
+}

@@ -15,7 +15,7 @@ use quorate_controllers::{ApiAccess, LeaderOptions, RebalanceOptions, lead};
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{CertificateAuthority, Tls};
 use quorate_raftstore::{AutoCompaction, InitialMember, Options, RaftStore};
-use quorate_registry::{Registry, RegistryOptions};
+use quorate_registry::{PodSecurityDefaults, Registry, RegistryOptions};
 use quorate_scheduler::score::Weights;
 use quorate_scheduler::{Explainer, Policy, SchedulerOptions};
 use quorate_store::SharedStore;
@@ -109,6 +109,10 @@ pub struct MasterArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().default_unreachable_seconds,
           value_parser = clap::value_parser!(u64).range(..=86_400))]
     default_unreachable_toleration_seconds: u64,
+    /// Pod Security level (privileged, baseline or restricted) that is enforced in namespaces without
+    /// an enforce label, except kube-system; the same on all masters
+    #[arg(long, value_name = "LEVEL", default_value = "privileged")]
+    pod_security_default: PodSecurityDefaults,
     #[command(flatten)]
     pub log: crate::logging::LogArgs,
 }
@@ -351,6 +355,7 @@ fn registry_options(args: &MasterArgs) -> RegistryOptions {
     RegistryOptions {
         service_cidr: args.service_cidr,
         request_timeout: REGISTRY_TIMEOUT,
+        pod_security: args.pod_security_default.clone(),
         ..RegistryOptions::default()
     }
 }

@@ -124,7 +124,7 @@ impl Runtime for Fake {
             std::future::pending::<()>().await;
         }
         self.check()?;
-        Ok(RuntimeInfo { name: "fake".into(), version: "1".into() })
+        Ok(RuntimeInfo { name: "fake".into(), version: "1".into(), handlers: Vec::new() })
     }
 
     async fn ensure_network(&self, _cidr: &str) -> Result<(), RuntimeError> {

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityContext, Volume};
-use quorate_objects::quantity;
+use quorate_objects::{quantity, runtime_handler};
 
 use super::env::{NodeValues, expand, variables};
 use super::volumes::{self, safe_path, service_account};
@@ -39,6 +39,15 @@ pub fn grace(pod: &Pod) -> u32 {
     deleting.or(own).and_then(|s| u32::try_from(s).ok()).unwrap_or(DEFAULT_GRACE_SECONDS)
 }
 
+/// The OCI runtime that the pod's RuntimeClass selects.
+///
+/// # Errors
+/// If the pod has a class whose handler is unknown. It must not get a sandbox then.
+pub fn handler(pod: &Pod) -> Result<Option<String>, String> {
+    let Some(spec) = &pod.spec else { return Ok(None) };
+    Ok(runtime_handler::of_pod(spec)?.map(str::to_owned))
+}
+
 /// The pod's sandbox. `server` is the node's name server for the cluster's names.
 #[must_use]
 pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr>) -> SandboxSpec {
@@ -63,6 +72,7 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
     SandboxSpec {
         pod: pod_ref(pod),
         attempt,
+        handler: handler(pod).unwrap_or_default(),
         hostname: etc_files::hostname(pod),
         host_network,
         address: None,
@@ -160,6 +170,9 @@ pub fn container(
         failures: params.failures,
         sandbox: params.sandbox.to_owned(),
         host_network: pod_spec.host_network == Some(true),
+        // An unknown handler prevents new sandboxes, so this one is an older agent's, and has the
+        // default runtime.
+        handler: handler(pod).unwrap_or_default(),
         pid: match (pod_spec.host_pid, pod_spec.share_process_namespace) {
             (Some(true), _) => PidNamespace::Host,
             (_, Some(true)) => PidNamespace::Of(params.sandbox.to_owned()),

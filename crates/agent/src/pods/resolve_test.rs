@@ -140,3 +140,17 @@ fn what_the_node_writes_itself_no_container_writes() {
     let read_only: Vec<bool> = binds.iter().map(|bind| bind.read_only).collect();
     assert_eq!(read_only, [true, true, true, true, true, false, false]);
 }
+
+#[test]
+fn a_runtime_class_needs_exactly_one_handler() {
+    let of = |class: Option<&str>, selector: serde_json::Value| {
+        let spec = json!({"containers": [], "runtimeClassName": class, "nodeSelector": selector});
+        handler(&parse(json!({"spec": spec})))
+    };
+    let one = json!({"runtime.quorate.dev/runsc": "true"});
+    let two = json!({"runtime.quorate.dev/runsc": "true", "runtime.quorate.dev/runc": "true"});
+    assert_eq!(of(None, one.clone()), Ok(None));
+    assert_eq!(of(Some("gvisor"), one), Ok(Some("runsc".to_owned())));
+    assert!(of(Some("gvisor"), two).is_err());
+    assert!(of(Some("gvisor"), json!({})).is_err());
+}

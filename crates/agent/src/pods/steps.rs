@@ -161,6 +161,7 @@ async fn start_sandbox(
     attempt: u32,
 ) -> Result<(), StepError> {
     let failed = |message| StepError::Failed { reason: "CreatePodSandboxError", message };
+    resolve::handler(pod).map_err(failed)?;
     let server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let mut spec = resolve::sandbox(pod, attempt, context.node_address, server);
     if let NetworkState::NotReady(why) = context.network.borrow().clone()

@@ -233,7 +233,11 @@ impl Runtime for Hollow {
     }
 
     async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
-        Ok(RuntimeInfo { name: "hollow".into(), version: env!("CARGO_PKG_VERSION").into() })
+        Ok(RuntimeInfo {
+            name: "hollow".into(),
+            version: env!("CARGO_PKG_VERSION").into(),
+            handlers: Vec::new(),
+        })
     }
 
     async fn ensure_network(&self, _cidr: &str) -> Result<(), RuntimeError> {

@@ -223,6 +223,8 @@ pub struct RuntimeInfo {
     pub name: String,
     /// Its version.
     pub version: String,
+    /// The OCI runtimes that it offers. Read only at startup, so [`Runtime::info`] leaves it empty.
+    pub handlers: Vec<String>,
 }
 
 /// How a container's log is read.

@@ -26,6 +26,8 @@ pub struct SandboxSpec {
     pub pod: PodRef,
     /// 0, 1, …
     pub attempt: u32,
+    /// The engine's OCI runtime to use; none: its default.
+    pub handler: Option<String>,
     /// Host name in the pod.
     pub hostname: String,
     /// Share the node's network instead of an own address.
@@ -119,6 +121,8 @@ pub struct ContainerSpec {
     pub sandbox: String,
     /// Share the node's network.
     pub host_network: bool,
+    /// The engine's OCI runtime to use; none: its default.
+    pub handler: Option<String>,
     /// Whose processes it sees.
     pub pid: PidNamespace,
     /// Seconds to stop.

@@ -1,13 +1,14 @@
-//! Bootstrap: starts the registry and its background tasks, and creates the system namespaces, the
-//! default StorageClass and the default RBAC policy.
+//! Bootstrap: starts the registry and its background tasks, and creates the built-in objects and
+//! the default RBAC policy.
 
+mod objects;
 mod roles;
 
 use std::sync::Arc;
 
-use quorate_objects::storage;
+use quorate_objects::rbac;
 use quorate_store::{SharedStore, Term};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::locks::NamespaceLocks;
@@ -21,7 +22,6 @@ use crate::options::{RegistryOptions, WriteOptions};
 use crate::placement::PlacementChannel;
 use crate::registry::{Inner, Registry};
 use crate::txn::proposer::Proposer;
-use crate::write::delete::SYSTEM_NAMESPACES;
 use crate::write::{events, kind_of};
 
 impl Registry {
@@ -60,31 +60,46 @@ impl Registry {
         registry
     }
 
-    /// Creates the namespaces `default` and `kube-system` and the storage class `local` when they
-    /// are missing. A new leader calls it.
+    /// Creates the system namespaces and PriorityClasses, the StorageClass `local` and the Role for
+    /// extension API servers when they are missing. A new leader calls it.
     ///
     /// # Errors
     /// Those of [`Registry::create`].
     pub async fn ensure_system_objects(&self, fence: Option<Term>) -> Result<(), RegistryError> {
         let options = WriteOptions { fence, ..WriteOptions::default() };
-        let namespace =
-            |name| json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
-        // Whoever wants another default takes the annotation away; the class stays.
-        let class = json!({
-            "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass",
-            "metadata": {
-                "name": storage::LOCAL_CLASS, "annotations": {(storage::DEFAULT_CLASS): "true"},
-            },
-            "provisioner": storage::PROVISIONER,
-            "volumeBindingMode": "WaitForFirstConsumer",
-        });
-        for object in SYSTEM_NAMESPACES.map(namespace).into_iter().chain([class]) {
-            match self.create(object, &options).await {
-                Ok(_) | Err(RegistryError::AlreadyExists { .. }) => {}
-                Err(error) => return Err(error),
+        for object in objects::required() {
+            self.create_if_missing(object, &options).await?;
+        }
+        for object in objects::optional() {
+            match self.create_if_missing(object, &options).await {
+                Ok(()) => {}
+                Err(
+                    error @ (RegistryError::Fenced(_)
+                    | RegistryError::Timeout(_)
+                    | RegistryError::OutcomeUnknown(_)),
+                ) => return Err(error),
+                // A full store or a quota must not keep the controllers from starting. The next
+                // leader tries again.
+                Err(error) => tracing::warn!(%error, "failed to create a built-in object"),
             }
         }
         Ok(())
+    }
+
+    async fn create_if_missing(
+        &self,
+        object: Value,
+        options: &WriteOptions,
+    ) -> Result<(), RegistryError> {
+        let name = object["metadata"]["name"].as_str().unwrap_or_default();
+        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+        if self.cache().get(kind_of(&object)?, namespace, name).is_some() {
+            return Ok(());
+        }
+        match self.create(object, options).await {
+            Ok(_) | Err(RegistryError::AlreadyExists { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Creates the roles and bindings that every cluster has when they are missing, and puts
@@ -126,5 +141,8 @@ fn differs(found: &Value, wanted: &Value) -> bool {
         let empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         found[field] == wanted[field] || (empty(&found[field]) && empty(&wanted[field]))
     };
-    !same("rules") || !same("aggregationRule")
+    // The aggregation controller maintains the rules of a role that it has filled in.
+    let filled = wanted["aggregationRule"].is_object()
+        && found["metadata"]["annotations"][rbac::AGGREGATED_ANNOTATION].is_string();
+    !((filled || same("rules")) && same("aggregationRule"))
 }

@@ -94,7 +94,14 @@ impl Adapter {
     /// Version, and proof that it answers.
     pub async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
         let version = self.call(CALL_TIMEOUT, "version", self.docker.version()).await?;
-        Ok(RuntimeInfo { name: "docker".into(), version: version.version.unwrap_or_default() })
+        let version = version.version.unwrap_or_default();
+        Ok(RuntimeInfo { name: "docker".into(), version, handlers: Vec::new() })
+    }
+
+    /// The names of the engine's OCI runtimes.
+    pub async fn runtimes(&self) -> Result<Vec<String>, RuntimeError> {
+        let info = self.call(CALL_TIMEOUT, "info", self.docker.info()).await?;
+        Ok(info.runtimes.unwrap_or_default().into_keys().collect())
     }
 
     /// The engine's architecture, in Docker's words ("amd64").

@@ -79,6 +79,20 @@ impl Docker {
         })
     }
 
+    /// [`Runtime::info`] with the engine's OCI runtimes, which are too slow to read in every health
+    /// check.
+    ///
+    /// # Errors
+    /// When the engine does not answer.
+    pub async fn describe(&self) -> Result<RuntimeInfo, RuntimeError> {
+        let mut info = self.adapter.info().await?;
+        match Box::pin(self.adapter.runtimes()).await {
+            Ok(handlers) => info.handlers = handlers,
+            Err(error) => warn!(%error, "failed to list runtimes; no RuntimeClass can be used"),
+        }
+        Ok(info)
+    }
+
     /// Builds the sandbox image unless it is there, from nothing but bytes that we carry along.
     async fn build_pause(&self) -> Result<(), RuntimeError> {
         // Whoever waited for another one's finds it.

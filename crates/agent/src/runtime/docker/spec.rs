@@ -212,6 +212,7 @@ pub fn sandbox(owner: &Owner, spec: &SandboxSpec) -> ContainerCreateBody {
         sysctls: (!spec.sysctls.is_empty()).then(|| spec.sysctls.clone().into_iter().collect()),
         ipc_mode: Some("shareable".into()),
         log_config: Some(log_config()),
+        runtime: spec.handler.clone(),
         ..Default::default()
     };
     let endpoint = |address: Ipv4Addr| EndpointSettings {
@@ -298,6 +299,7 @@ pub fn container(owner: &Owner, spec: &ContainerSpec) -> ContainerCreateBody {
         cap_add: none_if_empty(security.cap_add.clone()),
         cap_drop: none_if_empty(security.cap_drop.clone()),
         log_config: Some(log_config()),
+        runtime: spec.handler.clone(),
         ..Default::default()
     };
     ContainerCreateBody {

@@ -23,6 +23,7 @@ pub(crate) fn container_spec() -> ContainerSpec {
         failures: 1,
         sandbox: "sb".into(),
         host_network: false,
+        handler: None,
         pid: PidNamespace::Own,
         grace: 7,
         image: "img:1".into(),
@@ -54,6 +55,7 @@ pub(crate) fn sandbox_spec() -> SandboxSpec {
     SandboxSpec {
         pod: pod(),
         attempt: 0,
+        handler: None,
         hostname: "web".into(),
         host_network: false,
         address: None,
@@ -154,5 +156,15 @@ fn docker_hub_has_an_address_of_its_own() {
         let (username, password) = ("u".to_owned(), "p".to_owned());
         let of = credentials(&Credentials { registry: registry.into(), username, password });
         assert_eq!(of.serveraddress.as_deref(), Some(address));
+    }
+}
+
+#[test]
+fn the_handler_selects_the_runtime() {
+    let handler = Some("runsc".to_owned());
+    let first = sandbox(&owner(), &SandboxSpec { handler: handler.clone(), ..sandbox_spec() });
+    let second = ContainerSpec { handler: handler.clone(), ..container_spec() };
+    for body in [first, container(&owner(), &second)] {
+        assert_eq!(body.host_config.unwrap().runtime, handler);
     }
 }

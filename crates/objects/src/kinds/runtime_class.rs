@@ -1,0 +1,78 @@
+//! RuntimeClass kind: validation and table columns.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Toleration;
+use k8s_openapi::api::node::v1::RuntimeClass;
+
+use crate::error::Errors;
+use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::{meta, names};
+use crate::values::quantity::Quantity;
+use crate::values::time;
+
+/// RuntimeClass.
+pub static KIND: Kind = Kind {
+    group: "node.k8s.io",
+    version: "v1",
+    kind: "RuntimeClass",
+    plural: "runtimeclasses",
+    singular: "runtimeclass",
+    short_names: &[],
+    categories: &[],
+    namespaced: false,
+    has_status: false,
+    selectable: &[],
+    columns: &[Column::new("NAME"), Column::new("HANDLER"), Column::new("AGE")],
+    ops: Ops::of::<RuntimeClass>(),
+};
+
+impl Typed for RuntimeClass {
+    fn kind() -> &'static Kind {
+        &KIND
+    }
+
+    fn validate(&self, errors: &mut Errors) {
+        if let Err(message) = names::dns1123_label(&self.handler) {
+            errors.invalid("handler", &self.handler, message);
+        }
+        for (name, amount) in self.overhead.iter().flat_map(|all| all.pod_fixed.iter().flatten()) {
+            let path = format!("overhead.podFixed[{name}]");
+            match Quantity::parse(&amount.0) {
+                Ok(parsed) if parsed.is_negative() => {
+                    errors.invalid(path, &amount.0, "must be greater than or equal to 0");
+                }
+                Ok(_) => {}
+                Err(error) => errors.invalid(path, &amount.0, error.to_string()),
+            }
+        }
+        let Some(scheduling) = &self.scheduling else { return };
+        meta::validate_labels(scheduling.node_selector.as_ref(), "scheduling.nodeSelector", errors);
+        for (index, toleration) in scheduling.tolerations.iter().flatten().enumerate() {
+            validate_toleration(toleration, &format!("scheduling.tolerations[{index}]"), errors);
+        }
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut Errors) {
+        errors.immutable("handler", &self.handler, &old.handler);
+    }
+
+    fn cells(&self, now: Timestamp) -> Vec<String> {
+        vec![
+            self.metadata.name.clone().unwrap_or_default(),
+            self.handler.clone(),
+            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
+        ]
+    }
+}
+
+fn validate_toleration(toleration: &Toleration, path: &str, errors: &mut Errors) {
+    let operator = toleration.operator.as_deref().filter(|text| !text.is_empty());
+    errors.one_of(format!("{path}.operator"), operator, &["Equal", "Exists"]);
+    let effect = toleration.effect.as_deref().filter(|text| !text.is_empty());
+    let effects = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
+    errors.one_of(format!("{path}.effect"), effect, &effects);
+    if toleration.key.as_deref().is_none_or(str::is_empty) && operator != Some("Exists") {
+        let text = "operator must be Exists when `key` is empty";
+        errors.invalid(format!("{path}.operator"), operator, text);
+    }
+}

@@ -1,0 +1,119 @@
+//! RuntimeClass admission: refuses a pod whose class does not exist, and merges the class's
+//! handler, overhead and scheduling constraints into the pod.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::node::v1::RuntimeClass;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use quorate_objects::quantity::{Quantity, parsed};
+use quorate_objects::{kinds, runtime_handler};
+use serde_json::{Map, Value, json};
+
+use super::request::{AdmissionRequest, Operation};
+use crate::cache::Cache;
+use crate::error::RegistryError;
+
+/// Applies a new pod's RuntimeClass. It is idempotent, and leaves fields of the wrong type for
+/// validation to report.
+///
+/// # Errors
+/// [`RegistryError::Forbidden`] if the class does not exist or the pod conflicts with it.
+pub(crate) fn mutate(
+    cache: &Cache,
+    request: &AdmissionRequest<'_>,
+    object: &mut Value,
+) -> Result<(), RegistryError> {
+    if *request.kind != kinds::POD || request.operation != Operation::Create {
+        return Ok(());
+    }
+    let class = object["spec"]["runtimeClassName"].as_str().filter(|name| !name.is_empty());
+    let Some(class) = class else { return Ok(()) };
+    let merged = match cache.get(&kinds::RUNTIME_CLASS, "", class) {
+        Some(found) => merge(&mut object["spec"], &*found.typed::<RuntimeClass>()?),
+        None => Err(format!("pod rejected: RuntimeClass \"{class}\" not found")),
+    };
+    merged.map_err(|problem| {
+        let metadata = &object["metadata"];
+        let name = metadata["name"].as_str().or(metadata["generateName"].as_str());
+        let name = name.unwrap_or_default();
+        RegistryError::Forbidden(format!("pods \"{name}\" is forbidden: {problem}"))
+    })
+}
+
+/// `spec` is an object.
+fn merge(spec: &mut Value, class: &RuntimeClass) -> Result<(), String> {
+    let fixed = class.overhead.as_ref().and_then(|overhead| overhead.pod_fixed.as_ref());
+    merge_overhead(spec, fixed)?;
+    let scheduling = class.scheduling.clone().unwrap_or_default();
+    if spec["nodeSelector"].is_null() {
+        spec["nodeSelector"] = json!({});
+    }
+    if let Some(selector) = spec["nodeSelector"].as_object_mut() {
+        merge_selector(selector, scheduling.node_selector.unwrap_or_default(), &class.handler)?;
+    }
+    for toleration in scheduling.tolerations.iter().flatten() {
+        if spec["tolerations"].is_null() {
+            spec["tolerations"] = json!([]);
+        }
+        let toleration = json!(toleration);
+        if let Some(list) = spec["tolerations"].as_array_mut()
+            && !list.contains(&toleration)
+        {
+            list.push(toleration);
+        }
+    }
+    Ok(())
+}
+
+fn merge_overhead(
+    spec: &mut Value,
+    fixed: Option<&BTreeMap<String, ApiQuantity>>,
+) -> Result<(), String> {
+    let given = spec["overhead"].as_object().filter(|given| !given.is_empty());
+    let Some(fixed) = fixed else {
+        let text = "pod rejected: Pod Overhead set without corresponding RuntimeClass defined \
+                    Overhead";
+        return if given.is_some() { Err(text.to_owned()) } else { Ok(()) };
+    };
+    let same = |(name, value): (&String, &Value)| {
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        Quantity::parse(&text).is_ok_and(|amount| fixed.get(name).map(parsed) == Some(amount))
+    };
+    if given.is_some_and(|given| given.len() != fixed.len() || !given.iter().all(same)) {
+        let text = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
+        return Err(text.to_owned());
+    }
+    spec["overhead"] = json!(fixed);
+    Ok(())
+}
+
+fn merge_selector(
+    selector: &mut Map<String, Value>,
+    mut wanted: BTreeMap<String, String>,
+    handler: &str,
+) -> Result<(), String> {
+    let (key, value) = runtime_handler::label(handler);
+    wanted.insert(key, value);
+    for (key, value) in wanted {
+        if let Some(given) = selector.get(&key).and_then(Value::as_str)
+            && given != value
+        {
+            return Err(format!(
+                "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {value}; \
+                 pod.spec.nodeSelector[{key}] = {given}"
+            ));
+        }
+        selector.insert(key, value.into());
+    }
+    let other = |key: &&String| runtime_handler::of_label(key).is_some_and(|one| one != handler);
+    match selector.keys().find(other) {
+        Some(key) => Err(format!(
+            "conflict: runtimeClass.handler = {handler}; remove {key} from the nodeSelector"
+        )),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+#[path = "runtime_class_test.rs"]
+mod tests;

@@ -1,0 +1,53 @@
+#![allow(clippy::unwrap_used)]
+
+use k8s_openapi::api::node::v1::RuntimeClass;
+use serde_json::json;
+
+use super::merge;
+use crate::registry_test::fixture;
+use crate::{Code, WriteOptions};
+
+fn class() -> RuntimeClass {
+    let class = json!({
+        "metadata": {"name": "gvisor"}, "handler": "runsc", "overhead": {"podFixed": {"cpu": "1"}},
+        "scheduling": {"nodeSelector": {"pool": "a"}, "tolerations": [{"operator": "Exists"}]},
+    });
+    serde_json::from_value(class).unwrap()
+}
+
+#[test]
+fn a_class_is_merged_once() {
+    let mut spec = json!({"nodeSelector": {"zone": "z"}, "overhead": {"cpu": "1000m"}});
+    let wanted = json!({
+        "nodeSelector": {"zone": "z", "pool": "a", "runtime.quorate.dev/runsc": "true"},
+        "overhead": {"cpu": "1"}, "tolerations": [{"operator": "Exists"}],
+    });
+    for _ in 0..2 {
+        merge(&mut spec, &class()).unwrap();
+        assert_eq!(spec, wanted);
+    }
+}
+
+#[test]
+fn conflicts_are_refused() {
+    for (mut spec, wanted) in [
+        (json!({"overhead": {"cpu": "2"}}), "doesn't match"),
+        (json!({"nodeSelector": {"pool": "b"}}), "pod.spec.nodeSelector[pool] = b"),
+        (json!({"nodeSelector": {"runtime.quorate.dev/runc": "true"}}), "handler = runsc"),
+    ] {
+        let error = merge(&mut spec, &class()).unwrap_err();
+        assert!(error.contains(wanted), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn an_unknown_class_is_refused() {
+    let fixture = fixture().await;
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "default"},
+        "spec": {"runtimeClassName": "none", "containers": [{"name": "c", "image": "i:1"}]},
+    });
+    let error = fixture.registry.create(pod, &WriteOptions::default()).await.unwrap_err();
+    assert_eq!(error.code(), Code::Forbidden);
+    assert!(error.to_string().contains("RuntimeClass \"none\" not found"), "{error}");
+}
