@@ -93,6 +93,16 @@ pub enum RegistryError {
     /// Not allowed as things are (a terminating namespace).
     #[error("{0}")]
     Forbidden(String),
+    /// An admission plugin rejected the request, or failed. REST clients get exactly this `Status`.
+    #[error("{message}")]
+    Denied {
+        /// The HTTP status code.
+        code: u16,
+        /// `Status.reason`; may be empty.
+        reason: String,
+        /// `Status.message`
+        message: String,
+    },
     /// The writer's term is over: nothing was written.
     #[error("{0}")]
     Fenced(String),
@@ -147,7 +157,11 @@ impl RegistryError {
             Self::Invalid(_) => Code::Invalid,
             Self::Gone { .. } => Code::Gone,
             Self::TooLarge { .. } => Code::TooLarge,
-            Self::Forbidden(_) | Self::Fenced(_) => Code::Forbidden,
+            Self::Denied { code: 400 | 422, .. } => Code::BadRequest,
+            Self::Denied { code: 429, .. } => Code::TooManyRequests,
+            Self::Denied { code: 500.., .. } => Code::Internal,
+            // A webhook's 404 or 409 says nothing about the stored object.
+            Self::Forbidden(_) | Self::Fenced(_) | Self::Denied { .. } => Code::Forbidden,
             Self::Unavailable { .. } => Code::Unavailable,
             Self::OutcomeUnknown(_) => Code::OutcomeUnknown,
             Self::Timeout(_) => Code::Timeout,

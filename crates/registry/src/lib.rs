@@ -15,11 +15,13 @@ mod options;
 mod patch;
 mod placement;
 mod registry;
+pub mod remote;
 mod txn;
 mod warnings;
 mod write;
 
-pub use admission::{DEFAULT_SERVICE_ACCOUNT, quota};
+pub use admission::pod_security::PodSecurityDefaults;
+pub use admission::{AdmissionRequest, DEFAULT_SERVICE_ACCOUNT, Operation, quota};
 pub use cache::Cache;
 pub use cache::indexer::View;
 pub use cache::watcher::{EventKind, ObjectEvent, ObjectWatcher, WatchOptions};

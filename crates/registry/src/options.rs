@@ -6,11 +6,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{FieldSelector, FieldValidation, Kind, Selector};
 use quorate_store::Term;
 use serde_json::Value;
 
+use crate::admission::pod_security::PodSecurityDefaults;
 use crate::error::RegistryError;
 use crate::warnings::Warnings;
 
@@ -28,6 +30,8 @@ pub struct RegistryOptions {
     pub request_timeout: Duration,
     /// An idle watcher hears a bookmark this often.
     pub bookmark_interval: Duration,
+    /// Pod Security levels of namespaces without labels.
+    pub pod_security: PodSecurityDefaults,
 }
 
 impl Default for RegistryOptions {
@@ -38,6 +42,7 @@ impl Default for RegistryOptions {
             watch_ring: 16 * 1024,
             request_timeout: Duration::from_secs(10),
             bookmark_interval: Duration::from_secs(10),
+            pod_security: PodSecurityDefaults::default(),
         }
     }
 }
@@ -60,6 +65,11 @@ pub struct WriteOptions {
     pub admission: Option<Admission>,
     /// Receives the warnings for the client.
     pub warnings: Warnings,
+    /// The authenticated client; `None`: the control plane itself.
+    pub user: Option<Arc<UserInfo>>,
+    /// Bypasses webhooks, policies and Pod Security: for writes that must not depend on a webhook,
+    /// and for those that are part of a request that has been admitted.
+    pub skip_plugins: bool,
 }
 
 type Check = dyn Fn(&Value) -> Result<(), RegistryError> + Send + Sync;
@@ -123,6 +133,12 @@ pub struct DeleteOptions {
     pub fence: Option<Term>,
     /// Check everything, delete nothing.
     pub dry_run: bool,
+    /// As in [`WriteOptions`].
+    pub warnings: Warnings,
+    /// As in [`WriteOptions`].
+    pub user: Option<Arc<UserInfo>>,
+    /// As in [`WriteOptions`].
+    pub skip_plugins: bool,
 }
 
 /// The revision that a list is served at.
@@ -213,7 +229,7 @@ pub enum Write {
         /// The node.
         node: String,
     },
-    /// Deletes an object. The fence of the options is that of the batch.
+    /// Deletes an object, bypassing webhooks and policies. The fence is that of the batch.
     Delete {
         /// The kind.
         kind: &'static Kind,

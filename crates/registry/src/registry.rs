@@ -11,6 +11,7 @@ use quorate_objects::{FieldSelector, Kind, Selector, kinds};
 use quorate_store::{Consistency, MemberId, SharedStore, Term};
 use tokio::sync::mpsc;
 
+use crate::admission::chain::{Chain, Plugins, Requester, Subject};
 use crate::admission::locks::NamespaceLocks;
 use crate::cache::Cache;
 use crate::cache::pending_writes::PendingWrites;
@@ -24,6 +25,7 @@ use crate::object::partial_decode::ScannedObject;
 use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::{ListOptions, ListRevision, RegistryOptions};
 use crate::placement::{NewPod, PlacementChannel};
+use crate::remote::Remote;
 use crate::txn::proposer::Proposer;
 use crate::txn::{Loaded, Outcome, TxnBuilder, read_object};
 
@@ -45,6 +47,7 @@ pub(crate) struct Inner {
     pub pending_writes: Arc<PendingWrites>,
     pub placements: PlacementChannel,
     pub cidrs: Cidrs,
+    pub plugins: Plugins,
 }
 
 /// The answer to a list.
@@ -117,6 +120,33 @@ impl Registry {
     #[must_use]
     pub fn options(&self) -> &RegistryOptions {
         &self.inner.options
+    }
+
+    /// Sets the client that webhooks are called with.
+    pub fn set_remote(&self, remote: Arc<dyn Remote>) {
+        self.inner.plugins.webhooks.set_remote(remote);
+    }
+
+    /// The client that webhooks are called with, once it is set.
+    #[must_use]
+    pub fn remote(&self) -> Option<Arc<dyn Remote>> {
+        self.inner.plugins.webhooks.remote()
+    }
+
+    /// Whether any admission webhook is configured, so that writes may wait for remote servers.
+    #[must_use]
+    pub fn has_webhooks(&self) -> bool {
+        let configurations =
+            [&kinds::MUTATING_WEBHOOK_CONFIGURATION, &kinds::VALIDATING_WEBHOOK_CONFIGURATION];
+        self.inner.cache.read(|view| {
+            configurations.into_iter().any(|kind| view.iter(kind, None).next().is_some())
+        })
+    }
+
+    /// The admission plugins that apply to a request.
+    pub(crate) fn chain<'a>(&'a self, subject: Subject<'a>, requester: Requester<'a>) -> Chain<'a> {
+        let Inner { cache, plugins, options, .. } = &*self.inner;
+        Chain::new(cache, plugins, &options.pod_security, subject, requester)
     }
 
     /// The cluster's pod CIDR. It becomes `configured` if the cluster has none yet.

@@ -24,7 +24,7 @@ use crate::grpc::convert::{
     consistency, field_validation, fields, json, kind, labels, object, some, some_revision,
 };
 use crate::grpc::objects_list;
-use crate::limits::{Effect, within};
+use crate::limits::{Effect, admission_timeout, within, within_limit};
 use crate::offload::Cost;
 
 pub(crate) struct ObjectsService {
@@ -99,12 +99,13 @@ impl Objects for ObjectsService {
             let kind = self.require_write(caller.as_deref(), "create", &value, "")?;
             let options = WriteOptions {
                 admission: self.admission(caller.as_ref(), kind).await?,
+                user: caller.as_deref().map(User::admission_info),
                 ..write_options(r.dry_run, r.field_validation(), 0)
             };
             written(self.registry.create(value, &options).await, &options.warnings)
         };
         let write = limited(self.cost_of_object(&r.json), write);
-        within(&metadata, Effect::Write, write).await
+        within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write).await
     }
 
     async fn update(
@@ -119,6 +120,7 @@ impl Objects for ObjectsService {
             let part = subresource(&r.subresource)?;
             let options = WriteOptions {
                 admission: self.admission(caller.as_ref(), kind).await?,
+                user: caller.as_deref().map(User::admission_info),
                 ..write_options(r.dry_run, r.field_validation(), 0)
             };
             let updated = if part == Subresource::Status {
@@ -129,7 +131,7 @@ impl Objects for ObjectsService {
             written(updated, &options.warnings)
         };
         let write = limited(self.cost_of_object(&r.json), write);
-        within(&metadata, Effect::Write, write).await
+        within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write).await
     }
 
     async fn patch(
@@ -147,6 +149,7 @@ impl Objects for ObjectsService {
         let write = async {
             let options = WriteOptions {
                 admission: self.admission(caller.as_ref(), kind).await?,
+                user: caller.as_deref().map(User::admission_info),
                 ..write_options(r.dry_run, v1::FieldValidation::Strict, r.revision)
             };
             let write = registry.patch(kind, &r.namespace, &r.name, how, &r.patch, part, &options);
@@ -154,7 +157,7 @@ impl Objects for ObjectsService {
         };
         let cost = Cost::of_write(registry, kind, &r.namespace, &r.name, r.patch.len());
         let write = limited(cost, write);
-        within(&metadata, Effect::Write, write).await
+        within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write).await
     }
 
     async fn delete(
@@ -171,8 +174,10 @@ impl Objects for ObjectsService {
             revision: some_revision(r.revision),
             grace_seconds: r.grace_seconds,
             propagation: propagation(&r.propagation)?,
-            fence: None,
             dry_run: r.dry_run,
+            user: caller.as_deref().map(User::admission_info),
+            warnings: Warnings::collecting(),
+            ..DeleteOptions::default()
         };
         if r.evict && *kind != kinds::POD {
             return Err(bad_request(format!("only pods can be evicted, not {}", kind.plural)));
@@ -186,9 +191,11 @@ impl Objects for ObjectsService {
             deleted.map_err(registry_status)
         };
         let write = limited(Cost::of_write(&self.registry, kind, &r.namespace, &r.name, 0), write);
-        let deleted = within(&metadata, Effect::Write, write).await?;
+        let deleted =
+            within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write)
+                .await?;
         let object = Some(object(&deleted.object));
-        Ok(Response::new(v1::DeleteResponse { object, gone: deleted.gone }))
+        Ok(with_warnings(v1::DeleteResponse { object, gone: deleted.gone }, &options.warnings))
     }
 }
 
@@ -285,19 +292,24 @@ fn write_options(dry_run: bool, validation: v1::FieldValidation, revision: u64) 
     }
 }
 
-/// The response to a write, with one `warning` metadata entry for each warning.
+/// The response to a write.
 fn written(
     result: Result<Arc<Object>, RegistryError>,
     warnings: &Warnings,
 ) -> Result<Response<v1::Object>, Status> {
     let stored = result.map_err(registry_status)?;
-    let mut response = Response::new(object(&stored));
+    Ok(with_warnings(object(&stored), warnings))
+}
+
+/// A response with one `warning` metadata entry for each warning.
+fn with_warnings<T>(message: T, warnings: &Warnings) -> Response<T> {
+    let mut response = Response::new(message);
     for warning in warnings.take() {
         if let Ok(value) = warning.parse::<AsciiMetadataValue>() {
             response.metadata_mut().append("warning", value);
         }
     }
-    Ok(response)
+    response
 }
 
 fn subresource(name: &str) -> Result<Subresource, Status> {

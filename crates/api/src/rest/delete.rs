@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures::StreamExt as _;
 use quorate_objects::{FieldError, kinds};
-use quorate_registry::{Consistency, DeleteOptions, ListOptions, Object, Propagation};
+use quorate_registry::{Consistency, DeleteOptions, ListOptions, Object, Propagation, Warnings};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -15,6 +15,7 @@ use super::list::ListMeta;
 use super::query::dry_run;
 use super::render::respond;
 use super::status::{Result, StatusError};
+use super::write::with_warnings;
 
 /// Deletions of a collection that are under way at once.
 const CONCURRENCY: usize = 64;
@@ -25,11 +26,13 @@ impl Call {
         let options = self.delete_options(body)?;
         let (namespace, name) = (&self.request.namespace, &self.request.name);
         let deleted = self.rest.registry.delete(self.kind, namespace, name, &options).await?;
-        if deleted.gone && !returns_object(self.kind) {
-            return self.success(&deleted.object);
-        }
-        let renderer = self.renderer()?;
-        renderer.response(StatusCode::OK, renderer.object(&deleted.object)?)
+        let response = if deleted.gone && !returns_object(self.kind) {
+            self.success(&deleted.object)?
+        } else {
+            let renderer = self.renderer()?;
+            renderer.response(StatusCode::OK, renderer.object(&deleted.object)?)?
+        };
+        Ok(with_warnings(response, &options.warnings))
     }
 
     pub(super) async fn delete_collection(&self, body: &[u8]) -> Result<Response> {
@@ -57,7 +60,8 @@ impl Call {
             }
         }
         let meta = ListMeta { revision: list.revision, ..ListMeta::default() };
-        super::list::respond(self.renderer()?, &meta, deleted)
+        let response = super::list::respond(self.renderer()?, &meta, deleted)?;
+        Ok(with_warnings(response, &options.warnings))
     }
 
     /// From the body, or else from the query.
@@ -74,6 +78,7 @@ impl Call {
             options.propagation = Propagation::Orphan;
         }
         options.dry_run |= self.query.dry_run(OPTIONS)?;
+        options.user = Some(self.user.admission_info());
         Ok(options)
     }
 
@@ -133,8 +138,9 @@ pub(super) fn parse_options(value: &Value) -> Result<DeleteOptions> {
         revision,
         grace_seconds,
         propagation,
-        fence: None,
         dry_run: dry_run(OPTIONS, &dry)?,
+        warnings: Warnings::collecting(),
+        ..DeleteOptions::default()
     })
 }
 

@@ -15,15 +15,18 @@ use super::delete::parse_options;
 use super::query::Validation;
 use super::render::respond;
 use super::status::{Result, StatusError};
+use super::write::with_warnings;
 
 const CREATE_OPTIONS: &str = "CreateOptions.meta.k8s.io";
 
 impl Call {
     pub(super) async fn connect(&self, parts: &mut Parts) -> Result<Response> {
-        match self.request.subresource.as_str() {
-            "portforward" => self.port_forward(parts).await,
-            _ => self.remote(parts).await,
-        }
+        let options = self.client_options();
+        let response = match self.request.subresource.as_str() {
+            "portforward" => self.port_forward(parts, &options).await?,
+            _ => self.remote(parts, &options).await?,
+        };
+        Ok(with_warnings(response, &options.warnings))
     }
 
     pub(super) async fn read_pod(&self) -> Result<Response> {
@@ -59,22 +62,21 @@ impl Call {
             return Err(StatusError::invalid("Binding", &self.request.name, error));
         }
         let uid = binding["metadata"]["uid"].as_str().unwrap_or_default();
-        let options = WriteOptions {
-            dry_run: self.query.dry_run(CREATE_OPTIONS)?,
-            ..WriteOptions::default()
-        };
+        let options =
+            WriteOptions { dry_run: self.query.dry_run(CREATE_OPTIONS)?, ..self.client_options() };
         let key = ObjectKey::new(&kinds::POD, &self.request.namespace, &self.request.name);
         self.rest.registry.bind(&key, uid, node, &options).await?;
-        self.done(StatusCode::CREATED)
+        Ok(with_warnings(self.done(StatusCode::CREATED)?, &options.warnings))
     }
 
     async fn evict(&self, body: &Bytes) -> Result<Response> {
         let eviction = decode(media_type(&self.headers), body, Validation::Ignore)?;
         let mut options = parse_options(&eviction["deleteOptions"])?;
         options.dry_run |= self.query.dry_run(CREATE_OPTIONS)?;
+        options.user = Some(self.user.admission_info());
         let (namespace, name) = (&self.request.namespace, &self.request.name);
         self.rest.registry.evict(namespace, name, &options).await?;
-        self.done(StatusCode::CREATED)
+        Ok(with_warnings(self.done(StatusCode::CREATED)?, &options.warnings))
     }
 
     fn done(&self, code: StatusCode) -> Result<Response> {

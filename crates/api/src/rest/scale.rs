@@ -5,7 +5,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use quorate_objects::{FieldError, ScalePaths, Selector};
-use quorate_registry::{Object, PatchKind, Subresource, apply_patch};
+use quorate_registry::{Object, PatchKind, Subresource, WriteOptions, apply_patch};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -13,19 +13,45 @@ use super::body::{decode, media_type};
 use super::query::Validation;
 use super::render::respond;
 use super::status::{Result, StatusError};
+use super::write::with_warnings;
 
 const KIND: &str = "Scale.autoscaling";
+/// Attempts of one update when the object changes during admission.
+const MAX_ATTEMPTS: usize = 32;
 
 impl Call {
     pub(super) async fn scale(&self, body: &Bytes) -> Result<Response> {
         let paths = self.kind.scale().ok_or_else(StatusError::no_resource)?;
-        let object = self.load().await?;
-        let scale = match self.request.verb {
-            "get" => scale_of(&object, paths),
-            "update" => {
-                let new = decode(media_type(&self.headers), body, Validation::Ignore)?;
-                self.set_scale(&object, paths, &new).await?
+        let mut object = self.load().await?;
+        let accept = self.renderer()?.accept;
+        let response =
+            |scale: Value| respond(accept, StatusCode::OK, scale.to_string().into_bytes());
+        if self.request.verb == "get" {
+            return response(scale_of(&object, paths));
+        }
+        let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
+        let mut left = MAX_ATTEMPTS;
+        loop {
+            left -= 1;
+            let wanted = self.wanted_scale(&object, paths, body)?;
+            match self.set_scale(&object, paths, &wanted, &options).await {
+                Ok(scale) => return Ok(with_warnings(response(scale)?, &options.warnings)),
+                Err(error) if error.code == StatusCode::CONFLICT && left > 0 => {
+                    let newer = self.load().await?;
+                    if newer.revision == object.revision {
+                        return Err(error);
+                    }
+                    object = newer;
+                }
+                Err(error) => return Err(error),
             }
+        }
+    }
+
+    /// The Scale that the client asks for. It has a resourceVersion only if the client gave one.
+    fn wanted_scale(&self, object: &Object, paths: ScalePaths, body: &Bytes) -> Result<Value> {
+        match self.request.verb {
+            "update" => decode(media_type(&self.headers), body, Validation::Ignore),
             "patch" => {
                 let patch: Value = serde_json::from_slice(body).map_err(|error| {
                     StatusError::bad_request(format!("the patch is not valid JSON: {error}"))
@@ -35,40 +61,41 @@ impl Call {
                     PatchKind::Strategic => PatchKind::Merge,
                     other => other,
                 };
-                let old = scale_of(&object, paths);
-                let mut new = apply_patch(&object.key(), how, &patch, old)?;
+                let mut new = apply_patch(&object.key(), how, &patch, scale_of(object, paths))?;
                 if patch["metadata"]["resourceVersion"].is_null() {
-                    // Not a precondition: the client did not name it.
                     new["metadata"]["resourceVersion"] = Value::Null;
                 }
-                self.set_scale(&object, paths, &new).await?
+                Ok(new)
             }
-            _ => return Err(StatusError::method_not_allowed()),
-        };
-        let accept = self.renderer()?.accept;
-        respond(accept, StatusCode::OK, scale.to_string().into_bytes())
+            _ => Err(StatusError::method_not_allowed()),
+        }
     }
 
-    async fn set_scale(&self, object: &Object, paths: ScalePaths, new: &Value) -> Result<Value> {
-        let replicas = &new["spec"]["replicas"];
-        let replicas = match replicas.as_i64() {
-            None if replicas.is_null() => 0,
-            Some(number) if number >= 0 => number,
-            _ => {
-                let text = "must be greater than or equal to 0";
-                let error = FieldError::invalid("spec.replicas", replicas, text);
-                return Err(StatusError::invalid(KIND, object.name(), error));
-            }
-        };
-        let mut patch = nested(paths.spec_replicas, replicas.into());
-        let revision = &new["metadata"]["resourceVersion"];
+    async fn set_scale(
+        &self,
+        object: &Object,
+        paths: ScalePaths,
+        wanted: &Value,
+        options: &WriteOptions,
+    ) -> Result<Value> {
+        let registry = &self.rest.registry;
+        let old = scale_of(object, paths);
+        let mut new = old.clone();
+        new["spec"]["replicas"] = replicas_of(wanted, object.name())?.into();
+        let reviewed = registry.admit_scale(&object.key(), &old, &mut new, options).await?;
+        let mut patch = nested(paths.spec_replicas, replicas_of(&new, object.name())?.into());
+        let revision = &wanted["metadata"]["resourceVersion"];
         if revision.as_str().is_some_and(|text| !text.is_empty()) {
             patch["metadata"] = json!({"resourceVersion": revision});
         }
-        let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
+        // As in Kubernetes, plugins see the Scale and not also the object.
+        let options = WriteOptions {
+            revision: reviewed.then_some(object.revision),
+            skip_plugins: true,
+            ..options.clone()
+        };
         let (namespace, name) = (object.namespace(), object.name());
         let (body, part) = (patch.to_string(), Subresource::Main);
-        let registry = &self.rest.registry;
         let write = registry.patch(
             self.kind,
             namespace,
@@ -79,6 +106,19 @@ impl Call {
             &options,
         );
         Ok(scale_of(&*write.await?, paths))
+    }
+}
+
+fn replicas_of(scale: &Value, name: &str) -> Result<i64> {
+    let replicas = &scale["spec"]["replicas"];
+    match replicas.as_i64() {
+        None if replicas.is_null() => Ok(0),
+        Some(number) if number >= 0 => Ok(number),
+        _ => {
+            let text = "must be greater than or equal to 0";
+            let error = FieldError::invalid("spec.replicas", replicas, text);
+            Err(StatusError::invalid(KIND, name, error))
+        }
     }
 }
 

@@ -130,6 +130,11 @@ impl IntoResponse for StatusError {
 
 impl From<RegistryError> for StatusError {
     fn from(error: RegistryError) -> Self {
+        if let RegistryError::Denied { code, reason, message } = error {
+            let code = StatusCode::from_u16(code).ok();
+            let code = code.filter(|code| code.is_client_error() || code.is_server_error());
+            return Self::new(code.unwrap_or(StatusCode::BAD_REQUEST), reason, message);
+        }
         let text = error.to_string();
         let code = match error.code() {
             Code::NotFound => StatusCode::NOT_FOUND,

@@ -6,10 +6,10 @@ use axum::http::header::{USER_AGENT, WARNING};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use quorate_objects::{FieldErrorKind, FieldValidation, decode_with, manifest};
+use quorate_objects::{FieldErrorKind, FieldValidation, Kind, decode_with, manifest, rbac};
 use quorate_registry::{
-    ApplyOptions, Object, PatchKind, Subresource, Warnings, WriteOptions, apply_patch,
-    check_manager,
+    ApplyOptions, Object, PatchKind, RegistryError, Subresource, Warnings, WriteOptions,
+    apply_patch, check_manager,
 };
 use serde_json::Value;
 
@@ -43,8 +43,27 @@ impl Call {
         self.check_name(&mut value)?;
         let unknown = self.unknown_fields(&value)?;
         let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
-        let updated = self.rest.registry.replace(value, part, &options).await?;
-        self.written(StatusCode::OK, &updated, &options.warnings, &unknown)
+        let creates = part == Subresource::Main && may_create_on_update(self.kind, &value);
+        let new = creates.then(|| value.clone());
+        let (code, object) = match (self.rest.registry.replace(value, part, &options).await, new) {
+            (Err(RegistryError::NotFound { resource, .. }), Some(new))
+                if resource == self.kind.resource() =>
+            {
+                (StatusCode::CREATED, Box::pin(self.create_on_update(new, &options)).await?)
+            }
+            (updated, _) => (StatusCode::OK, updated?),
+        };
+        self.written(code, &object, &options.warnings, &unknown)
+    }
+
+    /// Creates the object of a PUT, which needs the `create` permission as well.
+    async fn create_on_update(&self, value: Value, options: &WriteOptions) -> Result<Arc<Object>> {
+        let mut wanted = self.request.attributes(&self.query);
+        wanted.verb = "create".to_owned();
+        self.rest.auth.require(&self.user, &wanted).map_err(|text| {
+            StatusError::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
+        })?;
+        Ok(self.rest.registry.create(value, options).await?)
     }
 
     pub(super) async fn patch(&self, body: &Bytes, part: Subresource) -> Result<Response> {
@@ -229,9 +248,17 @@ impl Call {
             field_validation: self.query.validation()?.of_registry(),
             field_manager: Some(self.field_manager()?),
             admission: self.rest.auth.admission(&self.user, self.kind).await?,
+            ..self.client_options()
+        })
+    }
+
+    /// Options that identify the client to admission, and collect warnings for it.
+    pub(super) fn client_options(&self) -> WriteOptions {
+        WriteOptions {
+            user: Some(self.user.admission_info()),
             warnings: Warnings::collecting(),
             ..WriteOptions::default()
-        })
+        }
     }
 
     /// The response to a write, with its warnings and then those about `unknown` fields.
@@ -243,18 +270,34 @@ impl Call {
         unknown: &[String],
     ) -> Result<Response> {
         let renderer = self.renderer()?;
-        let mut response = renderer.response(code, renderer.object(object)?)?;
+        let response = renderer.response(code, renderer.object(object)?)?;
         for text in unknown {
             warnings.add(text);
         }
-        for warning in warnings.take() {
-            let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
-            if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
-                response.headers_mut().append(WARNING, value);
-            }
-        }
-        Ok(response)
+        Ok(with_warnings(response, warnings))
     }
+}
+
+/// Adds a `Warning` header for each warning.
+pub(super) fn with_warnings(mut response: Response, warnings: &Warnings) -> Response {
+    for warning in warnings.take() {
+        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
+            response.headers_mut().append(WARNING, value);
+        }
+    }
+    response
+}
+
+/// Whether a PUT creates this object if it does not exist. One with a uid or resourceVersion refers
+/// to an object that has been deleted.
+fn may_create_on_update(kind: &Kind, value: &Value) -> bool {
+    const KINDS: [&str; 5] = ["Endpoints", "Event", "Lease", "LimitRange", "Service"];
+    let unset = |field: &str| value["metadata"][field].as_str().is_none_or(str::is_empty);
+    !kind.is_custom()
+        && (kind.group == rbac::GROUP || KINDS.contains(&kind.kind))
+        && unset("uid")
+        && unset("resourceVersion")
 }
 
 /// A patch of an object as clients of this version see it, applied. What it makes is of the

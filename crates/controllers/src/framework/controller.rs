@@ -6,14 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::FutureExt as _;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use quorate_registry::ObjectEvent;
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 use crate::framework::queue::{Key, WorkQueue};
+
+/// A reconciliation that takes longer may be waiting for an admission webhook.
+const SLOW_AFTER: Duration = Duration::from_millis(250);
+/// Reconciliations that one worker keeps in flight while they are slow.
+const MAX_IN_FLIGHT: usize = 64;
 
 /// What to do with a key after it was reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,54 +63,85 @@ pub trait Controller: Send + Sync + 'static {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError>;
 }
 
-/// Works on the keys of one controller until cancelled.
+/// Works on the keys of one controller until cancelled, one at a time.
 ///
-/// Invariant: a panic over one object is that object's failure, and ends no other work. The next
-/// leader would meet the same object.
+/// In a cluster with admission webhooks, the worker takes the next key while a slow reconciliation
+/// continues, so that objects behind a hanging webhook cannot occupy all workers. Controllers that
+/// set their own number of workers rely on that bound, and keep it.
 pub(crate) async fn work(
     controller: Arc<dyn Controller>,
     queue: Arc<WorkQueue>,
     context: Arc<Context>,
     cancel: CancellationToken,
 ) {
+    let mut running = FuturesUnordered::new();
+    let mut latest = 0_u64;
+    // When the latest reconciliation counts as slow; `None` once it does, or has ended.
+    let mut slow_at: Option<Instant> = None;
+    let mut overlap = false;
     loop {
-        let key = tokio::select! {
+        let free =
+            running.is_empty() || (overlap && slow_at.is_none() && running.len() < MAX_IN_FLIGHT);
+        let deadline = slow_at.unwrap_or_else(Instant::now);
+        tokio::select! {
+            biased;
             () = cancel.cancelled() => return,
-            key = queue.next() => key,
-        };
-        let attempt = AssertUnwindSafe(async {
-            context.caught_up().await?;
-            controller.reconcile(&key).await
-        });
-        let result = tokio::select! {
-            () = cancel.cancelled() => return,
-            result = attempt.catch_unwind() => result,
-        };
-        let Ok(result) = result else {
-            // Where and why is in the log already, as of every panic.
-            tracing::error!(controller = controller.name(), %key, "reconcile panicked; requeueing");
-            queue.failed(&key);
-            continue;
-        };
-        match result {
-            Ok(Requeue::Done) => queue.done(&key, None),
-            Ok(Requeue::After(wait)) => queue.done(&key, Some(wait)),
-            Err(error) => {
-                let controller = controller.name();
-                if let ControllerError::Fenced(_) = error {
-                    tracing::info!(controller, %key, %error, "write fenced; stopping controllers");
-                    cancel.cancel();
-                    return;
+            Some(number) = running.next() => {
+                if number == latest {
+                    slow_at = None;
                 }
-                if error.is_benign() {
-                    tracing::debug!(controller, %key, %error, "failed to reconcile");
-                } else {
-                    tracing::warn!(controller, %key, %error, "failed to reconcile");
-                }
-                queue.failed(&key);
+            }
+            () = tokio::time::sleep_until(deadline), if slow_at.is_some() => slow_at = None,
+            key = queue.next(), if free => {
+                latest += 1;
+                overlap = controller.workers().is_none() && context.registry().has_webhooks();
+                slow_at = overlap.then(|| Instant::now() + SLOW_AFTER);
+                running.push(process(&*controller, &queue, &context, &cancel, key, latest));
             }
         }
     }
+}
+
+/// Reconciles one key and gives it back to the queue. Returns `number`.
+///
+/// Invariant: a panic over one object is that object's failure, and ends no other work. The next
+/// leader would meet the same object.
+async fn process(
+    controller: &dyn Controller,
+    queue: &WorkQueue,
+    context: &Context,
+    cancel: &CancellationToken,
+    key: Key,
+    number: u64,
+) -> u64 {
+    let attempt = AssertUnwindSafe(async {
+        context.caught_up().await?;
+        controller.reconcile(&key).await
+    });
+    let result = attempt.catch_unwind().await;
+    let name = controller.name();
+    match result {
+        Ok(Ok(Requeue::Done)) => queue.done(&key, None),
+        Ok(Ok(Requeue::After(wait))) => queue.done(&key, Some(wait)),
+        Ok(Err(error @ ControllerError::Fenced(_))) => {
+            tracing::info!(controller = name, %key, %error, "write fenced; stopping controllers");
+            cancel.cancel();
+        }
+        Ok(Err(error)) => {
+            if error.is_benign() {
+                tracing::debug!(controller = name, %key, %error, "failed to reconcile");
+            } else {
+                tracing::warn!(controller = name, %key, %error, "failed to reconcile");
+            }
+            queue.failed(&key);
+        }
+        Err(_) => {
+            // Where and why is in the log already, as of every panic.
+            tracing::error!(controller = name, %key, "reconcile panicked; requeueing");
+            queue.failed(&key);
+        }
+    }
+    number
 }
 
 /// Enqueues all keys immediately and then periodically, until cancelled. `turns` limits how many

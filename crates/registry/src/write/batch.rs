@@ -10,7 +10,9 @@ use futures::StreamExt;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::{kinds, pod};
 use quorate_store::Term;
+use serde_json::json;
 
+use crate::admission::Operation;
 use crate::error::RegistryError;
 use crate::object::pod_status_patch::{Edited, PodStatusPatch};
 use crate::object::precondition::uid_mismatch;
@@ -53,7 +55,7 @@ impl Registry {
                 self.bind(&key, &uid, &node, &options).await
             }
             Write::Delete { kind, namespace, name, options } => {
-                let options = DeleteOptions { fence, ..options };
+                let options = DeleteOptions { fence, skip_plugins: true, ..options };
                 Ok(self.delete(kind, &namespace, &name, &options).await?.object)
             }
         }
@@ -89,6 +91,14 @@ impl Registry {
         node: &str,
         options: &WriteOptions,
     ) -> Result<Arc<Object>, RegistryError> {
+        if let Some(chain) = self.active_chain(Operation::Create, key, "binding", options.into()) {
+            let binding = json!({
+                "apiVersion": "v1", "kind": "Binding",
+                "metadata": {"namespace": key.namespace, "name": key.name},
+                "target": {"kind": "Node", "name": node},
+            });
+            Box::pin(chain.admit_action(&key.name, &binding)).await?;
+        }
         self.edit(key, Subresource::Bind, options, &mut |old| {
             if !uid.is_empty() {
                 check_uid(key, old, uid)?;

@@ -7,6 +7,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
+use crate::admission::Operation;
 use crate::error::RegistryError;
 use crate::object::precondition::uid_mismatch;
 use crate::object::{Object, ObjectKey, metadata_mut};
@@ -40,7 +41,7 @@ impl Registry {
     ///
     /// # Errors
     /// [`RegistryError::NotFound`]; [`RegistryError::Conflict`] for the preconditions;
-    /// [`RegistryError::Forbidden`] for system namespaces.
+    /// [`RegistryError::Forbidden`] for system namespaces; [`RegistryError::Denied`].
     pub async fn delete(
         &self,
         kind: &'static Kind,
@@ -54,7 +55,8 @@ impl Registry {
                 "namespaces \"{name}\" is forbidden: this namespace may not be deleted"
             )));
         }
-        let mut base = self.load(&key).await?;
+        let chain = self.active_chain(Operation::Delete, &key, "", options.into());
+        let mut base = self.load_for(&key, chain.as_ref()).await?;
         for _ in 0..MAX_ATTEMPTS {
             if let Err(error) = check_preconditions(&key, &base.object, options) {
                 if base.verified {
@@ -64,6 +66,15 @@ impl Registry {
                 continue;
             }
             let old = base.object.value();
+            if let Some(chain) = &chain
+                && let Err(error) = Box::pin(chain.admit_delete(name, &old)).await
+            {
+                if base.verified {
+                    return Err(error);
+                }
+                base = self.reload(&key).await?;
+                continue;
+            }
             let new = marked(kind, &old, options);
             let gone = can_delete(kind, &new);
             if new == old && !gone {

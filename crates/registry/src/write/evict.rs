@@ -8,7 +8,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use quorate_objects::pod::DISRUPTION_TARGET;
 use quorate_objects::{Selector, Typed, kinds, pod, time};
 use quorate_store::Consistency;
+use serde_json::{Value, json};
 
+use crate::admission::Operation;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::options::{DeleteOptions, WriteOptions};
@@ -45,6 +47,12 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<Deleted, RegistryError> {
         let key = ObjectKey::new(&kinds::POD, namespace, name);
+        if let Some(chain) = self.active_chain(Operation::Create, &key, "eviction", options.into())
+        {
+            Box::pin(chain.admit_action(name, &eviction(&key, options))).await?;
+        }
+        // As in Kubernetes, plugins see an eviction and not also a deletion.
+        let options = &DeleteOptions { skip_plugins: true, ..options.clone() };
         for _ in 0..MAX_ATTEMPTS {
             // What another master wrote a moment ago counts: that the pod is ready, or a budget.
             self.sync_cache(Consistency::Linearizable).await?;
@@ -155,6 +163,25 @@ impl Registry {
         })
         .await
     }
+}
+
+/// The Eviction that admission plugins see.
+fn eviction(key: &ObjectKey, options: &DeleteOptions) -> Value {
+    let mut delete = json!({});
+    if let Some(seconds) = options.grace_seconds {
+        delete["gracePeriodSeconds"] = seconds.into();
+    }
+    if let Some(uid) = &options.uid {
+        delete["preconditions"] = json!({"uid": uid});
+    }
+    if options.dry_run {
+        delete["dryRun"] = json!(["All"]);
+    }
+    json!({
+        "apiVersion": "policy/v1", "kind": "Eviction",
+        "metadata": {"namespace": key.namespace, "name": key.name},
+        "deleteOptions": delete,
+    })
 }
 
 /// Whether evicting the pod is subject to a budget. Pending, finished and terminating pods are

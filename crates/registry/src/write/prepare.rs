@@ -48,7 +48,18 @@ pub(crate) fn prepare_update(
         // neither copied nor compared.
         return Ok(take_part(&mut old, &mut new, subresource).then_some(old));
     }
-    let managed = managed_fields(&new, &old);
+    finish_update(kind, merge_update(kind, new, &old, subresource, manager)?, &old, subresource)
+}
+
+/// `new` with its defaults and field owners, and with what may not change taken from `old`.
+pub(super) fn merge_update(
+    kind: &'static Kind,
+    mut new: Value,
+    old: &Value,
+    subresource: Subresource,
+    manager: Option<&str>,
+) -> Result<Value, RegistryError> {
+    let managed = managed_fields(&new, old);
     match subresource {
         Subresource::Status | Subresource::Bind => {
             let mut whole = old.clone();
@@ -56,7 +67,7 @@ pub(crate) fn prepare_update(
             new = whole;
         }
         Subresource::EphemeralContainers => {
-            new = add_ephemeral(kind, &new, &old)?;
+            new = add_ephemeral(kind, &new, old)?;
             kind.default(&mut new)?;
         }
         Subresource::Finalize => {
@@ -68,33 +79,43 @@ pub(crate) fn prepare_update(
             if kind.has_status {
                 set_or_remove(&mut new, "status", old.get("status").cloned());
             }
-            keep_metadata(&mut new, &old);
+            keep_metadata(&mut new, old);
             kind.default(&mut new)?;
             if kind == &kinds::NAMESPACE {
                 // They are changed by `finalize` only.
                 new["spec"]["finalizers"] = old["spec"]["finalizers"].clone();
             }
-            crate::write::allocation::keep(kind, &mut new, &old);
+            crate::write::allocation::keep(kind, &mut new, old);
         }
     }
     if let Some(meta) = new.get_mut("metadata") {
         set_or_remove(meta, "managedFields", managed);
     }
     if let Some(manager) = manager {
-        crate::patch::apply::record(kind, &mut new, &old, manager, subresource);
+        crate::patch::apply::record(kind, &mut new, old, manager, subresource);
     }
+    Ok(new)
+}
+
+/// Sets the generation of a merged update and validates it; `None` when nothing is different.
+pub(super) fn finish_update(
+    kind: &'static Kind,
+    mut new: Value,
+    old: &Value,
+    subresource: Subresource,
+) -> Result<Option<Value>, RegistryError> {
     let old_meta = &old["metadata"];
     let generation = old_meta["generation"].as_i64().unwrap_or(1);
-    let changed = content(kind, &new) != content(kind, &old);
+    let changed = content(kind, &new) != content(kind, old);
     let bump = i64::from(subresource == Subresource::Main && changed);
     let meta = metadata_mut(&mut new);
     meta.insert("generation".into(), (generation + bump).into());
     meta.insert("resourceVersion".into(), old_meta["resourceVersion"].clone());
-    if new == old {
+    if new == *old {
         return Ok(None);
     }
     match subresource {
-        Subresource::Main => kind.validate_update(&new, &old)?,
+        Subresource::Main => kind.validate_update(&new, old)?,
         // To the rules of updates the whole change would be forbidden, and those of creation may
         // reject what the stored pod already has.
         Subresource::EphemeralContainers => kind.validate_update(&new, &new)?,
@@ -170,7 +191,7 @@ fn managed_fields(new: &Value, old: &Value) -> Option<Value> {
 }
 
 /// The system's fields of the metadata cannot be written by users.
-fn keep_metadata(new: &mut Value, old: &Value) {
+pub(super) fn keep_metadata(new: &mut Value, old: &Value) {
     let meta = metadata_mut(new);
     for field in [
         "name",
@@ -190,7 +211,7 @@ fn keep_metadata(new: &mut Value, old: &Value) {
     }
 }
 
-fn set_or_remove(value: &mut Value, field: &str, content: Option<Value>) {
+pub(super) fn set_or_remove(value: &mut Value, field: &str, content: Option<Value>) {
     if let Some(object) = value.as_object_mut() {
         match content {
             Some(content) => object.insert(field.into(), content),

@@ -16,15 +16,19 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
-use quorate_objects::FieldError;
+use quorate_objects::{FieldError, kinds};
 use quorate_proto::v1;
 use quorate_proto::v1::output::Data as Output;
 use quorate_proto::v1::stream_request::Kind as StreamKind;
+use quorate_registry::{ObjectKey, WriteOptions};
+use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::Call;
 use super::status::{Result, StatusError};
+use super::write::with_warnings;
+use crate::nodes::connect;
 use crate::nodes::streams::{self, PodStream};
 use remote::StdioOptions;
 use upgrade::{Upgrade, websocket};
@@ -136,7 +140,11 @@ impl Call {
     }
 
     /// exec or attach.
-    pub(super) async fn remote(&self, parts: &mut Parts) -> Result<Response> {
+    pub(super) async fn remote(
+        &self,
+        parts: &mut Parts,
+        options: &WriteOptions,
+    ) -> Result<Response> {
         let (query, attach) = (&self.query, self.request.subresource == "attach");
         let wanted = StdioOptions {
             stdin: query.flag("stdin")?,
@@ -158,6 +166,8 @@ impl Call {
             let command = query.all("command").map(str::to_owned).collect();
             StreamKind::Exec(v1::ExecOptions { container, command, stdin, stdout, stderr, tty })
         };
+        let (namespace, name) = (&self.request.namespace, &self.request.name);
+        connect::admit(&self.rest.registry, namespace, name, &kind, options).await?;
         let upgrade =
             Upgrade::of(parts, REMOTE_COMMAND_PROTOCOLS, &REMOTE_COMMAND_PROTOCOLS[1..]).await?;
         let permit = self.session_permit()?;
@@ -173,9 +183,32 @@ impl Call {
         }
     }
 
-    pub(super) async fn port_forward(&self, parts: &mut Parts) -> Result<Response> {
+    /// Passes a request for the `proxy` subresource through admission, and then forwards it.
+    pub(super) async fn admitted_proxy(&self, parts: Parts, body: Body) -> Result<Response> {
+        let options = self.client_options();
+        if [&kinds::POD, &kinds::SERVICE].contains(&self.kind) {
+            // What follows `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy/`.
+            let path = parts.uri.path().splitn(9, '/').nth(8).unwrap_or_default();
+            let connection = json!({
+                "apiVersion": "v1", "kind": format!("{}ProxyOptions", self.kind.kind),
+                "path": format!("/{path}"),
+            });
+            let key = ObjectKey::new(self.kind, &self.request.namespace, &self.request.name);
+            self.rest.registry.admit_connect(&key, "proxy", &connection, &options).await?;
+        }
+        Ok(with_warnings(Box::pin(self.proxy(parts, body)).await?, &options.warnings))
+    }
+
+    pub(super) async fn port_forward(
+        &self,
+        parts: &mut Parts,
+        options: &WriteOptions,
+    ) -> Result<Response> {
         // Before anything is upgraded: errors are answers then.
-        self.load().await?;
+        let key = self.load().await?.key();
+        let ports: Vec<u32> = self.ports().unwrap_or_default().into_iter().map(u32::from).collect();
+        let connection = connect::port_forward_options(&ports);
+        self.rest.registry.admit_connect(&key, "portforward", &connection, options).await?;
         let upgrade = Upgrade::of(
             parts,
             &[SPDY_TUNNEL_PROTOCOL, WEBSOCKET_FORWARD_PROTOCOL],

@@ -1,0 +1,156 @@
+//! Tests of the admission chain, against an in-memory store and an in-process webhook server.
+#![allow(clippy::unwrap_used)]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::authentication::v1::UserInfo;
+use parking_lot::Mutex;
+use quorate_objects::kinds;
+use quorate_store::{Consistency, MemoryStore};
+use serde_json::{Value, json};
+use tokio::sync::Notify;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::remote::{Remote, Target};
+use crate::{DeleteOptions, Registry, RegistryOptions, WriteOptions};
+
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Records requests and answers with `patch`. Never answers for an object named `hang`.
+#[derive(Default)]
+struct Server {
+    patch: Value,
+    requests: Mutex<Vec<Value>>,
+    hanging: Notify,
+}
+
+#[async_trait]
+impl Remote for Server {
+    async fn post_json(&self, _: &Target, body: Vec<u8>, _: Duration) -> Result<Vec<u8>, String> {
+        let mut review: Value = serde_json::from_slice(&body).unwrap();
+        let request = review["request"].take();
+        self.requests.lock().push(request.clone());
+        if request["name"] == "hang" {
+            self.hanging.notify_one();
+            std::future::pending::<()>().await;
+        }
+        review["response"] = json!({"uid": request["uid"], "allowed": true});
+        if !self.patch.is_null() {
+            review["response"]["patchType"] = "JSONPatch".into();
+            review["response"]["patch"] = json!(ByteString(self.patch.to_string().into_bytes()));
+        }
+        Ok(review.to_string().into_bytes())
+    }
+}
+
+/// A registry with one mutating webhook for pods and all their subresources.
+async fn start(patch: Value) -> (Registry, Arc<Server>, DropGuard) {
+    let cancel = CancellationToken::new();
+    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
+    registry.wait_synced(TIMEOUT).await.unwrap();
+    registry.ensure_system_objects(None).await.unwrap();
+    let server = Arc::new(Server { patch, ..Server::default() });
+    registry.set_remote(server.clone());
+    let configuration = json!({
+        "apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration",
+        "metadata": {"name": "test"},
+        "webhooks": [{
+            "name": "test.example.com", "clientConfig": {"url": "https://webhook.invalid/"},
+            "sideEffects": "None", "admissionReviewVersions": ["v1"], "timeoutSeconds": 30,
+            "rules": [{
+                "apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"],
+                "resources": ["pods", "pods/status", "pods/binding", "pods/eviction"],
+            }],
+        }],
+    });
+    add(&registry, configuration).await;
+    (registry, server, cancel.drop_guard())
+}
+
+async fn add(registry: &Registry, object: Value) {
+    registry.create(object, &WriteOptions::default()).await.unwrap();
+    registry.sync_cache(Consistency::Linearizable).await.unwrap();
+}
+
+fn pod(name: &str) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "default", "name": name},
+        "spec": {"containers": [{"name": "main", "image": "busybox"}]},
+    })
+}
+
+#[tokio::test]
+async fn a_mutated_pod_is_defaulted_again() {
+    let sidecar =
+        json!({"name": "sidecar", "image": "proxy:1", "resources": {"requests": {"cpu": "1"}}});
+    let (registry, server, _stop) =
+        start(json!([{"op": "add", "path": "/spec/containers/-", "value": sidecar}])).await;
+    let mut given = pod("");
+    given["metadata"] = json!({"namespace": "default", "generateName": "web-"});
+    let created = registry.create(given, &WriteOptions::default()).await.unwrap();
+    assert!(created.name().starts_with("web-"));
+    let value = created.value();
+    assert_eq!(value["spec"]["containers"][1]["imagePullPolicy"], "IfNotPresent");
+    assert_eq!(value["status"]["qosClass"], "Burstable");
+    let request = server.requests.lock()[0].clone();
+    assert!(request["object"]["metadata"]["name"].is_null());
+    let user = "system:serviceaccount:kube-system:quorate-controller";
+    assert_eq!(request["userInfo"]["username"], user);
+}
+
+#[tokio::test]
+async fn bad_mutations_are_rejected() {
+    for (path, value, expected) in [
+        ("/metadata/name", "other", "name"),
+        ("/metadata/namespace", "kube-system", "namespace"),
+        ("/spec/containers/0/name", "Not Valid", "spec.containers[0].name"),
+    ] {
+        let (registry, _, _stop) =
+            start(json!([{"op": "replace", "path": path, "value": value}])).await;
+        let error = registry.create(pod("web"), &WriteOptions::default()).await.unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_control_planes_status_writes_and_bindings_are_exempt() {
+    let (registry, server, _stop) = start(Value::Null).await;
+    let internal = WriteOptions::default();
+    let key = registry.create(pod("web"), &internal).await.unwrap().key();
+    let mut value = registry.bind(&key, "", "node", &internal).await.unwrap().value();
+    value["status"]["message"] = "internal".into();
+    let mut value = registry.update_status(value, &internal).await.unwrap().value();
+    let user = Some(Arc::new(UserInfo { username: Some("alice".into()), ..UserInfo::default() }));
+    value["status"]["message"] = "client".into();
+    let client = WriteOptions { user: user.clone(), ..WriteOptions::default() };
+    registry.update_status(value, &client).await.unwrap();
+    let client = DeleteOptions { user, ..DeleteOptions::default() };
+    registry.evict("default", "web", &client).await.unwrap();
+    registry.delete(&kinds::POD, "default", "web", &client).await.unwrap();
+    let describe = |request: &Value| {
+        let text = |field: &str| request[field].as_str().unwrap_or_default().to_owned();
+        format!("{}/{}", text("operation"), text("subResource"))
+    };
+    let seen: Vec<String> = server.requests.lock().iter().map(describe).collect();
+    assert_eq!(seen, ["CREATE/", "UPDATE/status", "CREATE/eviction", "DELETE/"]);
+}
+
+#[tokio::test]
+async fn a_hanging_webhook_does_not_hold_the_quota_lock() {
+    let (registry, server, _stop) = start(Value::Null).await;
+    let quota = json!({
+        "apiVersion": "v1", "kind": "ResourceQuota",
+        "metadata": {"namespace": "default", "name": "pods"}, "spec": {"hard": {"pods": "5"}},
+    });
+    add(&registry, quota).await;
+    let other = registry.clone();
+    let hanging =
+        tokio::spawn(async move { other.create(pod("hang"), &WriteOptions::default()).await });
+    tokio::time::timeout(TIMEOUT, server.hanging.notified()).await.unwrap();
+    registry.create(pod("web"), &WriteOptions::default()).await.unwrap();
+    assert!(!hanging.is_finished());
+    hanging.abort();
+}

@@ -1,0 +1,58 @@
+//! Admission request: what every plugin is told about a write or a connection.
+
+use k8s_openapi::api::authentication::v1::UserInfo;
+use quorate_objects::Kind;
+use serde_json::Value;
+
+use crate::warnings::Warnings;
+
+/// What a request does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// Creates an object, an eviction or a binding.
+    Create,
+    /// Updates, patches or applies to an existing object.
+    Update,
+    /// Deletes an object.
+    Delete,
+    /// Opens an exec, attach, port-forward or proxy connection.
+    Connect,
+}
+
+impl Operation {
+    /// The name in rules and AdmissionReviews.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Create => "CREATE",
+            Self::Update => "UPDATE",
+            Self::Delete => "DELETE",
+            Self::Connect => "CONNECT",
+        }
+    }
+}
+
+/// The attributes of a request under admission. The new object is passed separately.
+#[derive(Clone, Copy)]
+pub struct AdmissionRequest<'a> {
+    /// What the request does.
+    pub operation: Operation,
+    /// The kind of the resource; for a subresource, that of its parent.
+    pub kind: &'static Kind,
+    /// Empty, or `status`, `scale`, `exec`, `eviction`, `ephemeralcontainers`…
+    pub subresource: &'a str,
+    /// Empty for cluster-scoped kinds.
+    pub namespace: &'a str,
+    /// Empty in the mutating phase if the name is generated.
+    pub name: &'a str,
+    /// Who makes the request.
+    pub user: &'a UserInfo,
+    /// Whether the control plane itself makes the request.
+    pub internal: bool,
+    /// Whether nothing will be stored.
+    pub dry_run: bool,
+    /// The stored object, for updates and deletions.
+    pub old: Option<&'a Value>,
+    /// Receives warnings for the client.
+    pub warnings: &'a Warnings,
+}

@@ -1,0 +1,357 @@
+//! Object creation: admission, and then allocations, quota and the transaction.
+
+use std::sync::Arc;
+
+use quorate_objects::{
+    Decoded, Defaulted, FieldValidation, Kind, Typed, decode_complete, decode_with, kinds,
+};
+use quorate_store::KeyValue;
+use serde_json::Value;
+
+use super::allocation::Allocations;
+use super::prepare::{keep_metadata, prepare_create, set_or_remove};
+use super::{MAX_ATTEMPTS, kind_of, to_value};
+use crate::admission::Operation;
+use crate::admission::chain::{Chain, Subject, bad_mutation};
+use crate::error::RegistryError;
+use crate::object::{Object, ObjectKey, metadata_mut};
+use crate::options::{Subresource, WriteOptions};
+use crate::placement::as_pod;
+use crate::registry::Registry;
+use crate::txn::{Outcome, TxnBuilder, check_size, decode_kv, encode};
+
+const NAME_SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+
+/// A new object that has passed all of admission but quota.
+struct Admitted {
+    key: ObjectKey,
+    value: Value,
+    /// `value` as its type, if that is at hand.
+    decoded: Option<Decoded>,
+    /// The cached revision of the namespace (0: not cached), if its labels select plugins.
+    namespace_revision: Option<u64>,
+}
+
+/// The result of one transaction.
+enum Attempt {
+    Created(Arc<Object>),
+    /// The namespace, a quota or an allocation changed meanwhile.
+    Conflict,
+    /// Admission saw an earlier revision of the namespace than this one.
+    NamespaceChanged(u64),
+}
+
+impl Registry {
+    /// Creates an object. Sets name (from generateName), uid, creationTimestamp, generation.
+    ///
+    /// # Errors
+    /// [`RegistryError::AlreadyExists`], [`RegistryError::Invalid`], [`RegistryError::NotFound`]
+    /// or [`RegistryError::Forbidden`] for its namespace, and those of every write.
+    pub async fn create(
+        &self,
+        mut value: Value,
+        options: &WriteOptions,
+    ) -> Result<Arc<Object>, RegistryError> {
+        let kind = kind_of(&value)?;
+        check_size(&mut value)?;
+        if !value["metadata"].is_object() || (kind.has_status && !value["status"].is_null()) {
+            // What is to be set or left out is looked at before.
+            value = decode_with(value, kind, options.field_validation)?;
+        }
+        let prefix = prepare_create(kind, &mut value);
+        for _ in 0..MAX_ATTEMPTS {
+            if let Some(prefix) = &prefix {
+                value["metadata"]["name"] = format!("{prefix}{}", random_suffix()).into();
+            }
+            let admitted = self.admit_create(kind, &mut value, prefix.is_some(), options).await?;
+            match self.commit_create(admitted, options).await {
+                Ok(Attempt::Created(object)) => {
+                    self.admitter().warn(&object, &options.warnings);
+                    return Ok(object);
+                }
+                Ok(Attempt::NamespaceChanged(revision)) => {
+                    self.inner.cache.wait(revision, self.inner.options.request_timeout).await?;
+                }
+                Ok(Attempt::Conflict) => break,
+                Err(RegistryError::AlreadyExists { .. }) if prefix.is_some() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Err(RegistryError::contended())
+    }
+
+    /// Creates an object from its type.
+    ///
+    /// # Errors
+    /// As [`Self::create`].
+    pub async fn create_typed<T: Typed>(
+        &self,
+        object: &T,
+        options: &WriteOptions,
+    ) -> Result<Arc<Object>, RegistryError> {
+        self.create(to_value(object)?, options).await
+    }
+
+    /// Defaults, mutates and validates a new object. Holds no lock, because it may call webhooks.
+    /// `given` already has its name, `generated` or not: some defaults derive from it.
+    async fn admit_create(
+        &self,
+        kind: &'static Kind,
+        given: &mut Value,
+        generated: bool,
+        options: &WriteOptions,
+    ) -> Result<Admitted, RegistryError> {
+        let text = |field: &str| given["metadata"][field].as_str().unwrap_or_default();
+        let key = ObjectKey::new(kind, text("namespace"), text("name"));
+        // Read before the plugins read it, so that a concurrent change is noticed.
+        let namespace = self.inner.cache.get(&kinds::NAMESPACE, "", &key.namespace);
+        let subject = Subject {
+            operation: Operation::Create,
+            kind,
+            subresource: "",
+            namespace: &key.namespace,
+        };
+        let chain = self.chain(subject, options.into());
+        let selects = kind.namespaced && (chain.is_active() || *kind == kinds::POD);
+        let namespace_revision = selects.then(|| namespace.map_or(0, |found| found.revision));
+        // The manager must not own what admission fills in, so its fields are recorded first.
+        let filled = options.field_manager.is_none() && self.admitter().admit_first(kind, given)?;
+        let Defaulted { mut value, verdict, mut decoded } =
+            decode_complete(given, kind, options.field_validation)?;
+        let complete = self.admitter().is_admitted(kind, &value, filled)
+            && !chain.has_webhooks()
+            && !chain.uses_runtime_class(&value);
+        if let Some(manager) = options.field_manager.as_deref() {
+            metadata_mut(&mut value).remove("managedFields");
+            crate::patch::apply::record(kind, &mut value, &Value::Null, manager, Subresource::Main);
+            decoded = None;
+        }
+        if complete {
+            verdict?;
+        } else {
+            decoded = None;
+            self.admitter().mutate(kind, &mut value)?;
+            chain.apply_runtime_class(&key.name, &mut value)?;
+            if chain.has_webhooks() {
+                Box::pin(self.mutate_create(&chain, &key, generated, &mut value)).await?;
+            }
+            self.admitter().validate(kind, &value)?;
+            kind.validate(&value)?;
+        }
+        options.admit(&value)?;
+        if chain.is_active() {
+            Box::pin(chain.validate(&key.name, None, Some(&value))).await?;
+        }
+        Ok(Admitted { key, value, decoded, namespace_revision })
+    }
+
+    /// Calls the mutating webhooks, and completes what they return like a client's object.
+    async fn mutate_create(
+        &self,
+        chain: &Chain<'_>,
+        key: &ObjectKey,
+        generated: bool,
+        value: &mut Value,
+    ) -> Result<(), RegistryError> {
+        let (kind, mut mutated) = (key.kind, value.clone());
+        if generated {
+            metadata_mut(&mut mutated).remove("name");
+        }
+        let name = if generated { "" } else { key.name.as_str() };
+        if !chain.mutate(name, None, &mut mutated).await? {
+            return Ok(());
+        }
+        check_size(&mut mutated)?;
+        keep_metadata(&mut mutated, value);
+        let managed = value["metadata"].get("managedFields").cloned();
+        set_or_remove(&mut mutated["metadata"], "managedFields", managed);
+        if kind.has_status {
+            // The initial status derives from the spec: a pod's QoS class, for example.
+            set_or_remove(&mut mutated, "status", None);
+        }
+        *value = decode_complete(&mutated, kind, FieldValidation::Ignore)
+            .map_err(|error| bad_mutation(&format!("returned a malformed object: {error}")))?
+            .value;
+        self.admitter().mutate(kind, value)?;
+        chain.apply_runtime_class(&key.name, value)
+    }
+
+    /// Charges the quotas and stores the object, under the namespace's quota lock. Retries
+    /// conflicts without admitting the object again.
+    async fn commit_create(
+        &self,
+        mut new: Admitted,
+        options: &WriteOptions,
+    ) -> Result<Attempt, RegistryError> {
+        if new.key.kind == &kinds::SERVICE {
+            self.service_cidr().await?;
+        }
+        let namespace = new.key.namespace.as_str();
+        let lock =
+            self.quotas().has_quotas(namespace).then(|| self.inner.quota_locks.of(namespace));
+        let _guard = match &lock {
+            Some(lock) => Some(lock.lock().await),
+            None => None,
+        };
+        for round in 0..MAX_ATTEMPTS {
+            // An attempt fills in allocations, which the next one has to choose again.
+            let unallocated = (new.key.kind == &kinds::SERVICE).then(|| new.value.clone());
+            match self.create_once(&mut new, round > 0, options).await? {
+                Attempt::Conflict => {}
+                settled => return Ok(settled),
+            }
+            if let Some(value) = unallocated {
+                new.value = value;
+            }
+        }
+        Ok(Attempt::Conflict)
+    }
+
+    async fn create_once(
+        &self,
+        new: &mut Admitted,
+        bypass_cache: bool,
+        options: &WriteOptions,
+    ) -> Result<Attempt, RegistryError> {
+        let (key, value, kind) = (&new.key, &mut new.value, new.key.kind);
+        let allocations = Allocations::for_create(self, kind, value)?;
+        if kind == &kinds::SERVICE {
+            kind.validate(value)?;
+        }
+        let mut txn = TxnBuilder::default();
+        txn.essential = options.fence.is_some();
+        txn.expect(key.store_key(), 0);
+        if kind.namespaced {
+            let (ns_key, revision) = self.namespace_revision(key, bypass_cache).await?;
+            if new.namespace_revision.is_some_and(|admitted| admitted != revision) {
+                return Ok(Attempt::NamespaceChanged(revision));
+            }
+            txn.expect(ns_key.store_key(), revision);
+        }
+        allocations.add_to(&mut txn, key);
+        // After the allocations: what is found there is looked at by its place.
+        self.quotas().count(key, value, bypass_cache).await?.add_to(&mut txn)?;
+        // Last: nobody looks at what is found there.
+        if let Some((definition, revision)) = self.definition_revision(key, bypass_cache).await? {
+            txn.expect(definition.store_key(), revision);
+        }
+        let mut pod = as_pod(kind, value, new.decoded.take());
+        let unbound_status = pod.as_ref().and_then(|_| value.get("status").cloned());
+        // Last, when nobody else has anything to say against the pod. Who tries again leaves it to
+        // the scheduler's own queue.
+        let placement = match &mut pod {
+            Some(pod) if !bypass_cache => self.inner.placements.place(value, pod, options).await,
+            _ => None,
+        };
+        let stored = encode(value)?;
+        if placement.is_some() {
+            // A retry writes the pod unbound.
+            set_or_remove(value, "status", unbound_status);
+            set_or_remove(&mut value["spec"], "nodeName", None);
+        }
+        txn.put(key.store_key(), stored.clone());
+        if options.dry_run {
+            if self.load(key).await.is_ok() {
+                return Err(already_exists(key));
+            }
+            return Ok(Attempt::Created(Arc::new(Object::decode(kind, &stored, 0)?)));
+        }
+        let fence = options.fence.or(placement.as_ref().map(|placement| placement.fence));
+        let written = self.commit_object(key, txn, &stored, pod, fence).await;
+        if let Some(placement) = placement {
+            placement.report_outcome(&written);
+        }
+        let (outcome, seen) = match written {
+            // It is the placement's term that is over.
+            Err(RegistryError::Fenced(_)) if options.fence.is_none() => {
+                return Ok(Attempt::Conflict);
+            }
+            written => written?,
+        };
+        match outcome {
+            Outcome::Done(revision) => {
+                Ok(Attempt::Created(Arc::new(Object::of_stored(kind, seen, &stored, revision)?)))
+            }
+            Outcome::Failed(found) => {
+                if found.first().is_some_and(Option::is_some) {
+                    return Err(already_exists(key));
+                }
+                let skip = 1 + usize::from(kind.namespaced);
+                allocations.check_conflicts(kind, key, found.get(skip..).unwrap_or_default())?;
+                // The cache's idea of the namespace may be old: look at the store's.
+                if let Some(namespace) = found.get(1).filter(|_| kind.namespaced) {
+                    check_namespace(key, namespace.as_ref())?;
+                }
+                Ok(Attempt::Conflict)
+            }
+        }
+    }
+
+    /// The namespace that the object will be in must exist and stay.
+    async fn namespace_revision(
+        &self,
+        key: &ObjectKey,
+        bypass_cache: bool,
+    ) -> Result<(ObjectKey, u64), RegistryError> {
+        let ns_key = ObjectKey::new(&kinds::NAMESPACE, "", &key.namespace);
+        let cached = self.inner.cache.get(&kinds::NAMESPACE, "", &key.namespace);
+        let namespace = match cached.filter(|namespace| !bypass_cache && !namespace.is_deleting()) {
+            Some(namespace) => namespace,
+            None => self.reload(&ns_key).await?.object,
+        };
+        if namespace.is_deleting() {
+            return Err(terminating(key));
+        }
+        Ok((ns_key, namespace.revision))
+    }
+
+    /// The definition of the object's kind, when it has one, must stay as well.
+    async fn definition_revision(
+        &self,
+        key: &ObjectKey,
+        bypass_cache: bool,
+    ) -> Result<Option<(ObjectKey, u64)>, RegistryError> {
+        if !key.kind.is_custom() {
+            return Ok(None);
+        }
+        let kind = &kinds::CUSTOM_RESOURCE_DEFINITION;
+        let definition = ObjectKey::new(kind, "", &key.kind.resource());
+        let cached = self.inner.cache.get(kind, "", &definition.name).filter(|_| !bypass_cache);
+        let found = match cached {
+            Some(found) => found,
+            None => self.reload(&definition).await?.object,
+        };
+        if found.is_deleting() {
+            let text = "create not allowed while custom resource definition is terminating";
+            return Err(RegistryError::Forbidden(text.into()));
+        }
+        Ok(Some((definition, found.revision)))
+    }
+}
+
+fn random_suffix() -> String {
+    (0..5)
+        .map(|_| {
+            char::from(NAME_SUFFIX_ALPHABET[rand::random_range(0..NAME_SUFFIX_ALPHABET.len())])
+        })
+        .collect()
+}
+
+fn check_namespace(key: &ObjectKey, found: Option<&KeyValue>) -> Result<(), RegistryError> {
+    let ns_key = ObjectKey::new(&kinds::NAMESPACE, "", &key.namespace);
+    let namespace = decode_kv(&ns_key, found)?.ok_or_else(|| ns_key.not_found())?;
+    if namespace.is_deleting() { Err(terminating(key)) } else { Ok(()) }
+}
+
+fn terminating(key: &ObjectKey) -> RegistryError {
+    let ObjectKey { kind, namespace, name } = key;
+    RegistryError::Forbidden(format!(
+        "{} \"{name}\" is forbidden: unable to create new content in namespace {namespace} \
+         because it is being terminated",
+        kind.resource()
+    ))
+}
+
+fn already_exists(key: &ObjectKey) -> RegistryError {
+    RegistryError::AlreadyExists { resource: key.kind.resource(), name: key.name.clone() }
+}
