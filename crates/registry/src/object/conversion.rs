@@ -108,12 +108,7 @@ impl Registry {
         let Some((target, version)) = webhook.as_deref().and_then(target_of) else {
             return Err(failed("", "the CRD has changed; repeat the request"));
         };
-        let named = match &target.destination {
-            Destination::Url(url) => format!(" ({url})"),
-            Destination::Service { namespace, name, port, .. } => {
-                format!(" (Service {namespace}/{name}, port {port})")
-            }
-        };
+        let named = format!(" ({})", target.destination);
         let Some(remote) = self.remote() else {
             return Err(failed(&named, "this master is still starting; repeat the request"));
         };
