@@ -1,0 +1,130 @@
+#![allow(clippy::unwrap_used)]
+
+use serde_json::{Value, json};
+
+use super::{check_rules, compile, unenforced_rules, validate_rules};
+use crate::error::Errors;
+
+fn run(expression: &str) -> Result<Value, String> {
+    let object = json!({
+        "name": "wéb", "namespace": "a", "x-y": 1, "labels": {"b": "2", "a": "1"},
+        "ports": [{"port": 80}, {"port": 443, "tls": true}],
+    });
+    compile(expression)?.evaluate(&[("self", &object)])
+}
+
+#[test]
+fn evaluates_the_language_and_the_libraries() {
+    for expression in [
+        "self.ports.all(a, self.ports.exists_one(b, a.port == b.port))",
+        "self.ports.filter(p, has(p.tls)).map(p, p.port) == [443]",
+        "self.ports.exists(p, p.tls) && (self.missing || true)",
+        "self.labels.map(k, k) == ['a', 'b'] && self.labels.all(k, v, k != v) && 'a' in self.labels",
+        "self.?missing.deeper.orValue(1) == 1 && self.labels[?'a'].optMap(v, int(v)).value() == 1",
+        "self.__namespace__ == 'a' && self.x__dash__y == 1 && size(self.name) == 3",
+        "type(self.name) == string && type(1) != double && !!true && string(true) == 'true'",
+        r#"'/a'.matches(r"""^[/a'"]+\.?$""") && size('\"') == 1 // it's a comment"#,
+        "duration('90s') > duration('1m') && quantity('1Gi').isGreaterThan(quantity('1G'))",
+        "isIP('10.0.0.1') && cidr('10.0.0.0/8').containsIP('10.0.0.1') && isSemver('1.2.3')",
+        "'a,b'.split(',').join('-') == 'a-b' && sets.contains([1, 2], [2]) && [1, 2].sum() == 3",
+        "!format.dns1123Label().validate('web').hasValue() && '%d'.format([1]) == '1'",
+    ] {
+        assert_eq!(run(expression), Ok(json!(true)), "{expression}");
+    }
+    assert_eq!(run("self.missing"), Err("no such key: missing".into()));
+    assert!(run("self.ports.all(p, p.tls)").is_err());
+    assert!(run("quantity('1e200').isLessThan(quantity('1'))").is_err());
+}
+
+#[test]
+fn refuses_what_it_cannot_evaluate() {
+    let brackets = format!("{}1{}", "(".repeat(40), ")".repeat(40));
+    let (chain, long) = (format!("1{}", "+1".repeat(200)), "1".repeat(20_000));
+    for expression in [
+        "",
+        "1 +",
+        "'open",
+        "self.unknown()",
+        "authorizer.path('/')",
+        "T{a: 1}",
+        "'a'.matches('(')",
+        "timestamp('2020-01-01T00:00:00Z').getHours('UTC')",
+        &brackets,
+        &chain,
+        &long,
+    ] {
+        assert!(compile(expression).is_err(), "{expression}");
+    }
+}
+
+#[test]
+fn stops_at_the_cost_limit() {
+    for expression in [
+        "lists.range(9000000000).size() > 0".to_owned(),
+        "[lists.range(2000)].all(l, l.all(a, l.all(b, true))) || true".to_owned(),
+        format!("['ab']{}", ".map(s, s + s)".repeat(40)),
+        format!("[1]{}", ".map(x, [x, x])".repeat(40)),
+    ] {
+        assert!(run(&expression).unwrap_err().contains("cost limit"), "{expression}");
+    }
+}
+
+fn schema() -> Value {
+    json!({"type": "object", "properties": {"spec": {
+        "type": "object",
+        "x-kubernetes-validations": [{
+            "rule": "self.size < 3", "fieldPath": ".size", "reason": "FieldValueForbidden",
+            "messageExpression": "'too large: ' + string(self.size)",
+        }],
+        "properties": {
+            "size": {"type": "integer"},
+            "wait": {"type": "string", "format": "duration", "x-kubernetes-validations": [
+                {"rule": "oldSelf.hasValue() || self < duration('1m')", "optionalOldSelf": true},
+            ]},
+            "disks": {
+                "type": "array", "x-kubernetes-list-map-keys": ["name"],
+                "items": {"type": "object", "x-kubernetes-validations": [
+                    {"rule": "self.size >= oldSelf.size", "message": "cannot shrink"},
+                ]},
+            },
+        },
+    }}})
+}
+
+fn violations(new: Value, old: Option<Value>) -> Vec<String> {
+    let old = old.map(|spec| json!({"spec": spec}));
+    let errors = validate_rules(&schema(), &json!({"spec": new}), old.as_ref());
+    errors.iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn rules_are_enforced_on_what_changes() {
+    let large = json!({"size": 5});
+    assert_eq!(violations(large.clone(), None), ["spec.size: Forbidden: too large: 5"]);
+    assert!(violations(large.clone(), Some(large.clone())).is_empty());
+    assert_eq!(violations(json!({"size": 6}), Some(large)).len(), 1);
+}
+
+#[test]
+fn transition_rules_see_the_matching_old_value() {
+    let wait = |wait: &str| json!({"size": 1, "wait": wait});
+    assert!(violations(wait("5s"), None).is_empty());
+    assert_eq!(violations(wait("5m"), None).len(), 1);
+    assert!(violations(wait("5m"), Some(wait("5s"))).is_empty());
+    let old = json!({"size": 1, "disks": [{"name": "a", "size": 2}]});
+    let new = json!({"size": 1, "disks": [{"name": "b", "size": 0}, {"name": "a", "size": 1}]});
+    let expected = "spec.disks[1]: Invalid value: \"object\": cannot shrink";
+    assert_eq!(violations(new, Some(old)), [expected]);
+}
+
+#[test]
+fn a_broken_rule_is_refused_or_warned_of() {
+    let mut errors = Errors::default();
+    check_rules(&schema()["properties"]["spec"], "schema", &mut errors);
+    assert!(errors.0.is_empty(), "{errors:?}");
+    let broken = json!({"x-kubernetes-validations": [{"rule": "other > 1", "fieldPath": ".x"}]});
+    check_rules(&broken, "schema", &mut errors);
+    assert_eq!(errors.0.len(), 2);
+    assert!(validate_rules(&broken, &json!({}), None).is_empty());
+    assert_eq!(unenforced_rules(&broken, &json!({})).len(), 1);
+}

@@ -1,0 +1,130 @@
+//! Tests of ValidatingAdmissionPolicies, against an in-memory store.
+#![allow(clippy::unwrap_used)]
+
+use std::time::Duration;
+
+use k8s_openapi::api::authentication::v1::UserInfo;
+use quorate_objects::kinds;
+use quorate_store::{Consistency, MemoryStore};
+use serde_json::{Value, json};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::Policies;
+use crate::{
+    AdmissionRequest, ListOptions, Operation, Registry, RegistryError, RegistryOptions, Warnings,
+    WriteOptions,
+};
+
+const API_VERSION: &str = "admissionregistration.k8s.io/v1";
+
+fn policy(expression: &str, failure_policy: &str) -> Value {
+    json!({
+        "apiVersion": API_VERSION, "kind": "ValidatingAdmissionPolicy", "metadata": {"name": "p"},
+        "spec": {
+            "failurePolicy": failure_policy,
+            "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
+            "matchConstraints": {"resourceRules": [{
+                "apiGroups": ["apps"], "apiVersions": ["v1"], "operations": ["CREATE"],
+                "resources": ["deployments"],
+            }]},
+            "matchConditions": [{"name": "covered", "expression": "request.name != 'exempt'"}],
+            "variables": [{"name": "most", "expression": "int(params.data.most)"}],
+            "validations": [{
+                "expression": expression,
+                "messageExpression": "'at most ' + string(variables.most)",
+            }],
+        },
+    })
+}
+
+async fn start(failure_policy: &str, action: &str) -> (Registry, DropGuard) {
+    let cancel = CancellationToken::new();
+    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
+    registry.wait_synced(Duration::from_secs(20)).await.unwrap();
+    registry.ensure_system_objects(Some(1)).await.unwrap();
+    let params = json!({
+        "apiVersion": "v1", "kind": "ConfigMap",
+        "metadata": {"name": "limits", "namespace": "default"}, "data": {"most": "3"},
+    });
+    let binding = json!({
+        "apiVersion": API_VERSION, "kind": "ValidatingAdmissionPolicyBinding",
+        "metadata": {"name": "b"},
+        "spec": {
+            "policyName": "p", "validationActions": [action],
+            "paramRef": {"name": "limits", "parameterNotFoundAction": "Deny"},
+        },
+    });
+    for value in [params, policy("object.spec.replicas <= variables.most", failure_policy), binding]
+    {
+        registry.create(value, &WriteOptions::default()).await.unwrap();
+    }
+    // A linearizable read waits for the cache.
+    let all = ListOptions::default();
+    registry.list(&kinds::POD, None, &all, Consistency::Linearizable).await.unwrap();
+    (registry, cancel.drop_guard())
+}
+
+/// The denial's message, if any, and the warnings.
+fn admit(
+    registry: &Registry,
+    namespace: &str,
+    name: &str,
+    spec: Value,
+) -> (Option<String>, Vec<String>) {
+    let (user, warnings) = (UserInfo::default(), Warnings::collecting());
+    let request = AdmissionRequest {
+        operation: Operation::Create,
+        kind: &kinds::DEPLOYMENT,
+        subresource: "",
+        namespace,
+        name,
+        user: &user,
+        internal: false,
+        dry_run: false,
+        old: None,
+        warnings: &warnings,
+    };
+    let object = json!({"metadata": {"name": name, "namespace": namespace}, "spec": spec});
+    let denial = match Policies::default().validate(registry.cache(), &request, Some(&object)) {
+        Ok(()) => None,
+        Err(RegistryError::Denied { code: 422, message, .. }) => Some(message),
+        Err(other) => panic!("{other}"),
+    };
+    (denial, warnings.take())
+}
+
+#[tokio::test]
+async fn denies_what_fails_and_what_cannot_be_evaluated() {
+    let (registry, _stop) = start("Fail", "Deny").await;
+    let denial =
+        |namespace: &str, name: &str, spec: Value| admit(&registry, namespace, name, spec).0;
+    assert_eq!(denial("default", "web", json!({"replicas": 3})), None);
+    assert_eq!(denial("default", "exempt", json!({"replicas": 4})), None);
+    assert_eq!(
+        denial("default", "web", json!({"replicas": 4})).unwrap(),
+        "deployments.apps \"web\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'b' \
+         denied request: at most 3"
+    );
+    assert!(denial("default", "web", json!({})).unwrap().contains("no such key: replicas"));
+    assert!(denial("kube-system", "web", json!({})).unwrap().contains("no params found"));
+    assert!(!Policies::default().is_active(registry.cache(), &kinds::POD, ""));
+}
+
+#[tokio::test]
+async fn warns_and_ignores_errors_if_asked_to() {
+    let (registry, _stop) = start("Ignore", "Warn").await;
+    let warning = "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': at most 3";
+    let expected = (None, vec![warning.to_owned()]);
+    assert_eq!(admit(&registry, "default", "web", json!({"replicas": 4})), expected);
+    assert_eq!(admit(&registry, "default", "web", json!({})), (None, Vec::new()));
+}
+
+#[test]
+fn a_policy_that_does_not_compile_is_invalid() {
+    let kind = &kinds::VALIDATING_ADMISSION_POLICY;
+    assert!(kind.validate(&policy("true", "Fail")).is_ok());
+    for expression in ["1 +", "variables.other", "authorizer.path('/').check('get').allowed()"] {
+        let error = kind.validate(&policy(expression, "Fail")).unwrap_err().to_string();
+        assert!(error.contains("spec.validations[0].expression"), "{error}");
+    }
+}
