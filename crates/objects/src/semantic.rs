@@ -2,9 +2,9 @@
 //! notation.
 //!
 //! Go clients re-serialise what they read: quantities become canonical (`0.5` becomes `500m`),
-//! fields with zero values are dropped, and structs that Go cannot omit are added. Objects are not
-//! normalised on write, because a leader running an older version would see that as a change and
-//! replace pods.
+//! fields with zero values are dropped, and structs that Go cannot omit are added. Defaulting
+//! makes quantities canonical too, so a stored object may differ from its next version in notation
+//! alone. That must never replace a pod.
 
 use serde::Serialize;
 use serde_json::Value;

@@ -123,6 +123,8 @@ async fn create<T: Typed>(
                 name: Some(format!("{}-{hash}", meta.name.as_deref().unwrap_or_default())),
                 namespace: meta.namespace.clone(),
                 labels: Some(labels),
+                // `rollout history` reads the change cause from them.
+                annotations: meta.annotations.clone(),
                 owner_references: Some(vec![pod::controller_reference(owner)]),
                 ..ObjectMeta::default()
             },

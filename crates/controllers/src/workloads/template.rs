@@ -40,3 +40,7 @@ pub(crate) fn template_hash(template: &PodTemplateSpec, collisions: i32) -> Stri
         })
         .collect()
 }
+
+#[cfg(test)]
+#[path = "template_test.rs"]
+mod tests;

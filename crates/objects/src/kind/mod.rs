@@ -242,6 +242,27 @@ impl Kind {
         self.verdict(value, errors)
     }
 
+    /// Checks an object that a controller creates from its owner's pod template. That template may
+    /// have been stored before a ratcheted rule existed, so those rules do not apply. Callers must
+    /// decide by the identity of the writer: anybody can set an owner reference.
+    ///
+    /// # Errors
+    /// All that is wrong.
+    pub fn validate_derived(&self, value: &Value) -> Result<(), Invalid> {
+        self.validate_update(value, value)
+    }
+
+    /// [`Self::validate`] for an object that admission has mutated. It may keep the `inherited`
+    /// errors, which [`Self::validate_derived`] has excused.
+    ///
+    /// # Errors
+    /// All other errors.
+    pub fn validate_except(&self, value: &Value, inherited: &[FieldError]) -> Result<(), Invalid> {
+        let Err(mut invalid) = self.validate(value) else { return Ok(()) };
+        crate::validation::ratchet::remove_known(&mut invalid.errors, inherited);
+        self.verdict(value, invalid.errors)
+    }
+
     /// Checks a change from `old` to `new`, and `new` itself.
     ///
     /// # Errors

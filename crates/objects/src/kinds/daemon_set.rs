@@ -8,7 +8,6 @@ use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// DaemonSet.
@@ -45,6 +44,8 @@ impl Typed for DaemonSet {
     }
 
     fn set_defaults(&mut self) {
+        // Typed clients read the required counters without checking for a status.
+        self.status.get_or_insert_default();
         let spec = &mut self.spec;
         spec.revision_history_limit.get_or_insert(10);
         let strategy = spec.update_strategy.get_or_insert_default();
@@ -71,8 +72,13 @@ impl Typed for DaemonSet {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        let path = "spec.template.spec";
-        validate_host_ports(self, old, path, |o| o.spec.template.spec.as_ref(), errors);
+        pod_spec::validate_template_rules(
+            self,
+            old,
+            pod_spec::Owner::LongRunning,
+            |o| Some(&o.spec.template),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

@@ -8,7 +8,6 @@ use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// Deployment.
@@ -44,6 +43,7 @@ impl Typed for Deployment {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         let spec = &mut self.spec;
         spec.replicas.get_or_insert(1);
         spec.revision_history_limit.get_or_insert(10);
@@ -80,10 +80,20 @@ impl Typed for Deployment {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        let path = "spec.template.spec";
-        validate_host_ports(self, old, path, |o| o.spec.template.spec.as_ref(), errors);
+        pod_spec::validate_template_rules(
+            self,
+            old,
+            pod_spec::Owner::LongRunning,
+            |o| Some(&o.spec.template),
+            errors,
+        );
         let count = |object: &Self| object.spec.replicas;
-        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate(
+            "spec.replicas",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

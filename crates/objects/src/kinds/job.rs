@@ -11,7 +11,6 @@ use crate::domain::job;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// Indexes are written down one by one in the status, so there is a limit (Kubernetes').
@@ -48,6 +47,7 @@ impl Typed for Job {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         let spec = self.spec.get_or_insert_default();
         default_spec(spec);
         let name = self.metadata.name.clone().unwrap_or_default();
@@ -122,10 +122,20 @@ impl Typed for Job {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        let path = "spec.template.spec";
-        validate_host_ports(self, old, path, |o| o.spec.as_ref()?.template.spec.as_ref(), errors);
+        pod_spec::validate_template_rules(
+            self,
+            old,
+            pod_spec::Owner::Job,
+            |o| Some(&o.spec.as_ref()?.template),
+            errors,
+        );
         let count = |object: &Self| object.spec.as_ref().map(job::concurrent_pods);
-        crate::validation::replicas::validate("spec.parallelism", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate(
+            "spec.parallelism",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -346,7 +356,8 @@ fn validate_success_policy(
         match rule.succeeded_count {
             Some(count) if count <= 0 => errors.invalid(path, count, "must be greater than 0"),
             Some(count) if count > most.0 => {
-                let text = format!("must be less than or equal to {} (the number of {})", most.0, most.1);
+                let text =
+                    format!("must be less than or equal to {} (the number of {})", most.0, most.1);
                 errors.invalid(path, count, text);
             }
             _ => {}

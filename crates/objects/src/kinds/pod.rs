@@ -12,7 +12,6 @@ use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::semantic;
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// Pod.
@@ -26,7 +25,17 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     has_status: true,
-    selectable: &["spec.nodeName", "status.phase", "spec.restartPolicy", "spec.schedulerName", "spec.serviceAccountName", "spec.hostNetwork", "status.podIP", "status.podIPs", "status.nominatedNodeName"],
+    selectable: &[
+        "spec.nodeName",
+        "status.phase",
+        "spec.restartPolicy",
+        "spec.schedulerName",
+        "spec.serviceAccountName",
+        "spec.hostNetwork",
+        "status.podIP",
+        "status.podIPs",
+        "status.nominatedNodeName",
+    ],
     columns: &[
         Column::new("NAME"),
         Column::new("READY"),
@@ -99,6 +108,7 @@ impl Typed for Pod {
         if old.scheduling_gates.as_ref().is_some_and(|gates| !gates.is_empty()) {
             allow_narrowing(&mut allowed, new);
         }
+        validate_deadline_update(new.active_deadline_seconds, old.active_deadline_seconds, errors);
         allowed.active_deadline_seconds = new.active_deadline_seconds;
         if !semantic::same(new, &allowed) {
             errors.push(FieldError::forbidden(
@@ -113,7 +123,7 @@ impl Typed for Pod {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        validate_host_ports(self, old, "spec", |o| o.spec.as_ref(), errors);
+        pod_spec::validate_pod_rules(self, old, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -135,6 +145,16 @@ impl Typed for Pod {
             none(),
         ]
     }
+}
+
+/// A pod's deadline may be set or shortened, but not extended or removed.
+fn validate_deadline_update(new: Option<i64>, old: Option<i64>, errors: &mut Errors) {
+    let text = match (new, old.filter(|old| *old > 0)) {
+        (Some(new), Some(old)) if new > old => "must be less than or equal to previous value",
+        (None, Some(_)) => "must not update from a positive integer to nil value",
+        _ => return,
+    };
+    errors.invalid("spec.activeDeadlineSeconds", new, text);
 }
 
 fn fit<T>(list: &mut Option<Vec<T>>) {
@@ -210,7 +230,8 @@ fn shown_status(this: &Pod) -> String {
         .filter(|reason| !reason.is_empty())
         .unwrap_or_else(|| pod::phase(this).to_owned());
     let filled = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    let init: Vec<_> = status.iter().flat_map(|s| s.init_container_statuses.iter().flatten()).collect();
+    let init: Vec<_> =
+        status.iter().flat_map(|s| s.init_container_statuses.iter().flatten()).collect();
     let total = this.spec.as_ref().and_then(|s| s.init_containers.as_ref()).map_or(0, Vec::len);
     let unfinished = init.iter().position(|one| {
         let ended = one.state.as_ref().and_then(|s| s.terminated.as_ref());

@@ -50,6 +50,16 @@ impl Typed for PodTemplate {
         }
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        pod_spec::validate_template_rules(
+            self,
+            old,
+            pod_spec::Owner::PodTemplate,
+            |o| o.template.as_ref(),
+            errors,
+        );
+    }
+
     fn cells(&self, _now: Timestamp) -> Vec<String> {
         let template = self.template.clone().unwrap_or_default();
         let labels = template.metadata.and_then(|meta| meta.labels).unwrap_or_default();

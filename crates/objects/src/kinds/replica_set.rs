@@ -7,7 +7,6 @@ use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// ReplicaSet.
@@ -43,6 +42,8 @@ impl Typed for ReplicaSet {
     }
 
     fn set_defaults(&mut self) {
+        // Typed clients read the required counters without checking for a status.
+        self.status.get_or_insert_default();
         let spec = &mut self.spec;
         spec.replicas.get_or_insert(1);
         if let Some(template) = &mut spec.template {
@@ -65,10 +66,20 @@ impl Typed for ReplicaSet {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        let path = "spec.template.spec";
-        validate_host_ports(self, old, path, |o| o.spec.template.as_ref()?.spec.as_ref(), errors);
+        pod_spec::validate_template_rules(
+            self,
+            old,
+            pod_spec::Owner::LongRunning,
+            |o| o.spec.template.as_ref(),
+            errors,
+        );
         let count = |object: &Self| object.spec.replicas;
-        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate(
+            "spec.replicas",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

@@ -48,6 +48,7 @@ impl Typed for ReplicationController {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         let spec = self.spec.get_or_insert_default();
         spec.replicas.get_or_insert(1);
         let Some(template) = &mut spec.template else { return };
@@ -72,8 +73,20 @@ impl Typed for ReplicationController {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        pod_spec::validate_template_rules(
+            self,
+            old,
+            pod_spec::Owner::LongRunning,
+            |o| o.spec.as_ref()?.template.as_ref(),
+            errors,
+        );
         let count = |object: &Self| object.spec.as_ref()?.replicas;
-        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate(
+            "spec.replicas",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

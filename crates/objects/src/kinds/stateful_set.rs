@@ -7,7 +7,6 @@ use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
 use crate::semantic;
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::time;
 
 /// StatefulSet.
@@ -40,6 +39,8 @@ impl Typed for StatefulSet {
     }
 
     fn set_defaults(&mut self) {
+        // Typed clients read the required counters without checking for a status.
+        self.status.get_or_insert_default();
         let spec = &mut self.spec;
         spec.replicas.get_or_insert(1);
         spec.revision_history_limit.get_or_insert(10);
@@ -84,7 +85,7 @@ impl Typed for StatefulSet {
         for (index, claim) in claims.iter().enumerate() {
             let path = format!("spec.volumeClaimTemplates[{index}]");
             let name = claim.metadata.name.as_deref().unwrap_or_default();
-            pod_spec::label_name(name, &format!("{path}.metadata.name"), errors);
+            pod_spec::label_name(name, format!("{path}.metadata.name"), errors);
             if !name.is_empty() && !names.insert(name.to_owned()) {
                 errors.push(FieldError::duplicate(format!("{path}.metadata.name"), name));
             }
@@ -116,10 +117,20 @@ impl Typed for StatefulSet {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        let path = "spec.template.spec";
-        validate_host_ports(self, old, path, |o| o.spec.template.spec.as_ref(), errors);
+        pod_spec::validate_template_rules(
+            self,
+            old,
+            pod_spec::Owner::LongRunning,
+            |o| Some(&o.spec.template),
+            errors,
+        );
         let count = |object: &Self| object.spec.replicas;
-        crate::validation::replicas::validate("spec.replicas", count(self), old.and_then(count), errors);
+        crate::validation::replicas::validate(
+            "spec.replicas",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

@@ -4,8 +4,7 @@ use std::collections::HashSet;
 
 use crate::error::{Errors, FieldError};
 
-/// Reports the errors that `check` finds in `new` but not in `old`. List indices are ignored, so
-/// that an item may move; an error must therefore identify its item by its value or message.
+/// Reports the errors that `check` finds in `new` but not in `old`.
 pub(crate) fn validate<T>(
     new: &T,
     old: Option<&T>,
@@ -17,9 +16,19 @@ pub(crate) fn validate<T>(
         check(object, &mut found);
         found.0
     };
+    let mut current = found(new);
+    if let Some(old) = old.filter(|_| !current.is_empty()) {
+        remove_known(&mut current, &found(old));
+    }
+    errors.0.extend(current);
+}
+
+/// Removes the errors that are also in `known`. List indices are ignored, so that an item may
+/// move; an error must therefore identify its item by its value or message.
+pub(crate) fn remove_known(errors: &mut Vec<FieldError>, known: &[FieldError]) {
     let key = |error: &FieldError| {
         (error.path.replace(|c: char| c.is_ascii_digit(), ""), error.description())
     };
-    let known: HashSet<_> = old.map(found).unwrap_or_default().iter().map(key).collect();
-    errors.0.extend(found(new).into_iter().filter(|error| !known.contains(&key(error))));
+    let known: HashSet<_> = known.iter().map(key).collect();
+    errors.retain(|error| !known.contains(&key(error)));
 }

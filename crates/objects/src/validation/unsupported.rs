@@ -1,13 +1,11 @@
-//! Rejection of network settings that nodes cannot serve: SCTP and IPv6. Values that the stored
+//! Rejection of Service settings that nodes cannot serve: SCTP and IPv6. Values that the stored
 //! object already has are accepted.
 
 use std::net::IpAddr;
 
-use k8s_openapi::api::core::v1::{PodSpec, Service};
+use k8s_openapi::api::core::v1::Service;
 
-use crate::domain::pod::controller_of;
 use crate::error::Errors;
-use crate::kind::Typed;
 use crate::validation::ratchet;
 
 const IPV4_ONLY: &str = "this cluster supports only IPv4";
@@ -65,50 +63,6 @@ fn reject_ipv6(path: String, address: &str, errors: &mut Errors) {
             address,
             format!("{IPV4_ONLY}; use an IPv4 address, or remove this one"),
         );
-    }
-}
-
-/// Checks the host ports of the pod spec at `path`, which `spec_of` selects.
-pub(crate) fn validate_host_ports<T: Typed>(
-    new: &T,
-    old: Option<&T>,
-    path: &str,
-    spec_of: fn(&T) -> Option<&PodSpec>,
-    errors: &mut Errors,
-) {
-    // The owner's template was checked. A workload that was stored with such a port must still be
-    // able to replace its pods.
-    let owner = controller_of(new.metadata());
-    if owner.is_some_and(|owner| matches!(owner.api_version.as_str(), "apps/v1" | "batch/v1")) {
-        return;
-    }
-    let check = |object: &T, errors: &mut Errors| {
-        // On the host network nothing is forwarded.
-        if let Some(spec) = spec_of(object).filter(|spec| spec.host_network != Some(true)) {
-            check_host_ports(spec, path, errors);
-        }
-    };
-    ratchet::validate(new, old, check, errors);
-}
-
-fn check_host_ports(spec: &PodSpec, path: &str, errors: &mut Errors) {
-    let init = spec.init_containers.as_deref().unwrap_or_default();
-    for (field, containers) in
-        [("containers", spec.containers.as_slice()), ("initContainers", init)]
-    {
-        for (index, container) in containers.iter().enumerate() {
-            for (port_index, port) in container.ports.iter().flatten().enumerate() {
-                let host_port = port.host_port.unwrap_or(0);
-                if host_port != 0 && port.protocol.as_deref() == Some("SCTP") {
-                    let path = format!("{path}.{field}[{index}].ports[{port_index}].protocol");
-                    let text = format!(
-                        "SCTP is not supported for host port {host_port}; use TCP or UDP, or set \
-                         `hostNetwork: true`"
-                    );
-                    errors.invalid(path, "SCTP", text);
-                }
-            }
-        }
     }
 }
 

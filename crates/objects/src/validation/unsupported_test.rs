@@ -64,7 +64,7 @@ fn prefer_dual_stack_yields_ipv4() {
 }
 
 #[test]
-fn sctp_host_ports_are_rejected_except_in_the_pods_of_a_workload() {
+fn sctp_host_ports_are_rejected_in_pods_unless_already_stored() {
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "namespace": "default"},
         "spec": pod_spec(),
@@ -76,7 +76,7 @@ fn sctp_host_ports_are_rejected_except_in_the_pods_of_a_workload() {
     let owner = json!({
         "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "web", "uid": "u", "controller": true,
     });
-    assert_eq!(wrong(with(pod, "/metadata/ownerReferences", json!([owner]))), NONE);
+    assert_eq!(wrong(with(pod, "/metadata/ownerReferences", json!([owner]))), errors);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 //! rounds up.
 
 use std::cmp::Ordering;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -112,6 +113,48 @@ pub fn from_bytes(bytes: i64) -> ApiQuantity {
         }
     }
     ApiQuantity(bytes.to_string())
+}
+
+/// Rewrites a quantity in Kubernetes' canonical form: `0.5` becomes `500m`, `1024Mi` becomes `1Gi`.
+/// The value and the family of its suffix are kept. Invalid text is left for validation to report.
+pub fn canonicalize(quantity: &mut ApiQuantity) {
+    if let Some(text) = canonical(&quantity.0) {
+        quantity.0 = text;
+    }
+}
+
+/// Applies [`canonicalize`] to every quantity of a ResourceList.
+pub fn canonicalize_list(list: &mut Option<BTreeMap<String, ApiQuantity>>) {
+    list.iter_mut().flat_map(BTreeMap::values_mut).for_each(canonicalize);
+}
+
+/// The canonical text; `None` if the quantity is invalid or out of range.
+pub(crate) fn canonical(text: &str) -> Option<String> {
+    const BINARY: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
+    const DECIMAL: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
+    let nanos = parse(text).filter(|nanos| nanos.abs() < MAX)?;
+    if nanos == 0 {
+        return Some("0".to_owned());
+    }
+    let factor_out = |mut mantissa: i128, base: i128| {
+        let mut steps = 0_u8;
+        while mantissa % base == 0 {
+            mantissa /= base;
+            steps += 1;
+        }
+        (mantissa, steps)
+    };
+    if text.ends_with('i') && nanos % NANO == 0 && nanos.abs() >= 1024 * NANO {
+        let (mantissa, steps) = factor_out(nanos / NANO, 1024);
+        return Some(format!("{mantissa}{}", BINARY.get(usize::from(steps))?));
+    }
+    let (mantissa, steps) = factor_out(nanos, 1000);
+    let exponent = i32::from(steps) * 3 - 9;
+    let scientific = text.contains(['e', 'E']) && text.ends_with(|c: char| c.is_ascii_digit());
+    if scientific && exponent != 0 {
+        return Some(format!("{mantissa}e{exponent}"));
+    }
+    Some(format!("{mantissa}{}", DECIMAL.get(usize::from(steps))?))
 }
 
 fn capped(value: i128) -> i64 {

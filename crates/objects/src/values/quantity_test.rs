@@ -92,3 +92,29 @@ proptest! {
         prop_assert_eq!(parse(a).cmp(&parse(b)), a.cmp(&b));
     }
 }
+
+#[test]
+fn the_canonical_form_keeps_the_value() {
+    for (text, want) in [
+        ("0.5", "500m"),
+        ("1000m", "1"),
+        ("1000", "1k"),
+        ("1500", "1500"),
+        ("1024Mi", "1Gi"),
+        ("1.5Gi", "1536Mi"),
+        ("0.5Ki", "512"),
+        ("0.1Ki", "102400m"),
+        ("0Gi", "0"),
+        ("-0.5", "-500m"),
+        ("1e4", "10e3"),
+        ("1e0", "1"),
+        ("1000P", "1E"),
+        ("0.0001", "100u"),
+    ] {
+        assert_eq!(canonical(text).as_deref(), Some(want), "{text}");
+        assert_eq!(canonical(want).as_deref(), Some(want), "{want}");
+        assert_eq!(Quantity::parse(text), Quantity::parse(want));
+    }
+    assert_eq!(canonical("lots"), None);
+    assert_eq!(canonical("1e99"), None);
+}

@@ -1,0 +1,29 @@
+//! Pod spec defaulting and validation, shared by Pods and all kinds with a pod template.
+//!
+//! The rules in `structure` and `template` hold for every stored object. All others are ratcheted,
+//! and `rules` is their entry point.
+
+mod containers;
+mod defaults;
+mod env;
+mod network;
+mod path;
+mod probes;
+mod resources;
+mod rules;
+mod scheduling;
+mod security;
+mod structure;
+mod template;
+mod volumes;
+
+pub(crate) use defaults::{default_spec, default_template, default_text, request_limits};
+pub(crate) use rules::{Owner, validate_pod_rules, validate_template_rules};
+pub(crate) use structure::{label_name, validate_port, validate_spec};
+pub(crate) use template::{
+    shown_containers, validate_amount, validate_pod_template, validate_selector, validate_template,
+    validate_template_with,
+};
+
+#[cfg(test)]
+mod rules_test;
