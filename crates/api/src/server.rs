@@ -35,6 +35,7 @@ use crate::grpc::scheduler::{Explain, SchedulerService};
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
 use crate::middleware::RequestFilterLayer;
 use crate::nodes::NodesService;
+use crate::outbound::Outbound;
 use crate::prometheus;
 use crate::rest::Rest;
 
@@ -178,6 +179,7 @@ impl Server {
             store: Arc::clone(&self.store),
             version: self.options.version.clone(),
             nodes: nodes.shared(),
+            outbound: Outbound::start(&self.registry, nodes.shared()),
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
             cancel: cancel.clone(),
         }

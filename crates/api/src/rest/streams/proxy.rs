@@ -10,23 +10,18 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
 use axum::response::{IntoResponse as _, Response};
-use bytes::BytesMut;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use k8s_openapi::api::core::v1::{Endpoints, Pod, Service};
+use k8s_openapi::api::core::v1::{Pod, Service};
 use quorate_objects::kinds;
-use quorate_proto::v1::input::Data as Input;
-use quorate_proto::v1::output::Data as Output;
 use quorate_registry::Consistency;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
-use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::forward::PodTarget;
 use super::hold;
-use super::remote::{MAX_INPUT, to_pod_input};
 use crate::auth::Peer;
 use crate::nodes::streams::PodStream;
+use crate::outbound::{Endpoint, Tunnel, ready_endpoints};
 use crate::response_body;
 use crate::rest::status::{Result, StatusError};
 use crate::rest::{Call, within};
@@ -124,18 +119,12 @@ impl Call {
             unavailable(format!("no service port {port:?} found for service {name:?}"))
         })?;
         let wanted = wanted.name.as_deref().unwrap_or_default();
-        let endpoints = registry.cache().get(&kinds::ENDPOINTS, namespace, name);
-        let endpoints = endpoints.map(|object| object.typed::<Endpoints>()).transpose()?;
-        let mut ready = Vec::new();
-        for subset in endpoints.iter().flat_map(|all| all.subsets.iter().flatten()) {
-            let mut ports = subset.ports.iter().flatten();
-            let port = ports.find(|port| port.name.as_deref().unwrap_or_default() == wanted);
-            let Some(port) = port.and_then(|port| u16::try_from(port.port).ok()) else { continue };
-            let references =
-                subset.addresses.iter().flatten().filter_map(|a| a.target_ref.as_ref());
-            let pods = references.filter(|reference| reference.kind.as_deref() == Some("Pod"));
-            ready.extend(pods.filter_map(|pod| Some((pod.name.clone()?, port))));
-        }
+        let endpoints = ready_endpoints(registry.cache(), namespace, name, wanted);
+        let pods = endpoints.into_iter().filter_map(|endpoint| match endpoint {
+            Endpoint::Pod { name, port, .. } => Some((name, port)),
+            Endpoint::Host { .. } => None,
+        });
+        let mut ready: Vec<(String, u16)> = pods.collect();
         if ready.is_empty() {
             return Err(unavailable(format!("no endpoints available for service {name:?}")));
         }
@@ -146,12 +135,12 @@ impl Call {
     async fn forward_request(&self, request: Request<Body>, base: &str) -> Result<Response> {
         let (permit, cancel) = (self.session_permit()?, self.rest.cancel.clone());
         let pod = within("nothing was changed", self.pod_port()).await?;
-        let (near, far) = tokio::io::duplex(MAX_INPUT);
-        let (reason, mut failed) = oneshot::channel();
-        let (mut sender, connection) =
-            http1::handshake::<_, Body>(TokioIo::new(near)).await.map_err(StatusError::internal)?;
+        let (tunnel, mut failed) = Tunnel::new(pod);
+        let (mut sender, connection) = http1::handshake::<_, Body>(TokioIo::new(tunnel))
+            .await
+            .map_err(StatusError::internal)?;
         let serve = async move {
-            let _ = tokio::join!(connection, carry(pod, far, reason));
+            let _ = connection.await;
         };
         // Task "proxied request": ends with the answer, or with whoever waits for it.
         let task = AbortOnDropHandle::new(tokio::spawn(hold(permit, cancel, serve)));
@@ -228,43 +217,6 @@ fn rewrite_location(headers: &mut HeaderMap, base: &str) {
     let path = location.filter(|text| text.starts_with('/') && !text.starts_with("//"));
     if let Some(here) = path.and_then(|path| HeaderValue::from_str(&format!("{base}{path}")).ok()) {
         headers.insert(LOCATION, here);
-    }
-}
-
-/// Carries bytes between a pipe and a port of a pod, until either is closed. `failed` hears why the
-/// port could not be reached.
-async fn carry(pod: PodStream, pipe: DuplexStream, failed: oneshot::Sender<String>) {
-    let PodStream { input, mut output } = pod;
-    let (mut reader, mut writer) = tokio::io::split(pipe);
-    let send = async {
-        let mut buffer = BytesMut::with_capacity(MAX_INPUT);
-        while let Ok(1..) = reader.read_buf(&mut buffer).await {
-            let piece = Input::Stdin(buffer.split().freeze());
-            if to_pod_input(&input, piece).await.is_err() {
-                return;
-            }
-            buffer.reserve(MAX_INPUT);
-        }
-    };
-    let receive = async {
-        loop {
-            match output.next().await {
-                Some(Ok(Output::Stdout(bytes) | Output::Stderr(bytes))) => {
-                    if writer.write_all(&bytes).await.is_err() {
-                        return;
-                    }
-                }
-                Some(Ok(Output::Exit(_))) | None => return,
-                Some(Err(status)) => {
-                    let _ = failed.send(status.message().to_owned());
-                    return;
-                }
-            }
-        }
-    };
-    tokio::select! {
-        () = send => {}
-        () = receive => {}
     }
 }
 

@@ -1,0 +1,60 @@
+//! ValidatingWebhookConfiguration kind: defaults, validation and table columns.
+
+use jiff::Timestamp;
+use k8s_openapi::api::admissionregistration::v1::{
+    MutatingWebhook, ValidatingWebhookConfiguration,
+};
+
+use crate::error::Errors;
+use crate::kind::{Kind, Ops, Typed};
+use crate::validation::webhook;
+
+/// ValidatingWebhookConfiguration.
+pub static KIND: Kind = Kind {
+    group: "admissionregistration.k8s.io",
+    version: "v1",
+    kind: "ValidatingWebhookConfiguration",
+    plural: "validatingwebhookconfigurations",
+    singular: "validatingwebhookconfiguration",
+    short_names: &[],
+    categories: &["api-extensions"],
+    namespaced: false,
+    has_status: false,
+    selectable: &[],
+    columns: webhook::COLUMNS,
+    ops: Ops::of::<ValidatingWebhookConfiguration>(),
+};
+
+impl Typed for ValidatingWebhookConfiguration {
+    fn kind() -> &'static Kind {
+        &KIND
+    }
+
+    fn set_defaults(&mut self) {
+        for hook in self.webhooks.iter_mut().flatten() {
+            webhook::set_defaults!(hook);
+        }
+    }
+
+    fn validate(&self, errors: &mut Errors) {
+        let hooks = self.webhooks.iter().flatten().cloned().map(|hook| MutatingWebhook {
+            admission_review_versions: hook.admission_review_versions,
+            client_config: hook.client_config,
+            failure_policy: hook.failure_policy,
+            match_conditions: hook.match_conditions,
+            match_policy: hook.match_policy,
+            name: hook.name,
+            namespace_selector: hook.namespace_selector,
+            object_selector: hook.object_selector,
+            rules: hook.rules,
+            side_effects: hook.side_effects,
+            timeout_seconds: hook.timeout_seconds,
+            reinvocation_policy: None,
+        });
+        webhook::validate(&hooks.collect::<Vec<_>>(), errors);
+    }
+
+    fn cells(&self, now: Timestamp) -> Vec<String> {
+        webhook::cells(&self.metadata, self.webhooks.as_ref().map_or(0, Vec::len), now)
+    }
+}

@@ -1,0 +1,159 @@
+//! Request matching for webhooks and admission policies: rules, selectors, and the request as JSON.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::admissionregistration::v1::RuleWithOperations;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use quorate_objects::{Kind, Selector, custom, kinds};
+use serde_json::{Value, json};
+
+use super::request::{AdmissionRequest, Operation};
+use crate::cache::Cache;
+
+/// Does the rule select the request? With `equivalent` it may name any served version of the
+/// resource, otherwise it must name the stored one.
+pub(crate) fn rule_matches(
+    rule: &RuleWithOperations,
+    request: &AdmissionRequest<'_>,
+    equivalent: bool,
+) -> bool {
+    let AdmissionRequest { kind, subresource, operation, .. } = *request;
+    lists(rule.operations.as_deref(), operation.as_str())
+        && rule_covers(rule, kind, subresource)
+        && (equivalent || names_version(rule, kind.group, kind.version))
+}
+
+/// Does the rule select the resource, in any version and for any operation?
+pub(crate) fn rule_covers(rule: &RuleWithOperations, kind: &Kind, subresource: &str) -> bool {
+    let in_scope = match rule.scope.as_deref() {
+        Some("Namespaced") => kind.namespaced,
+        Some("Cluster") => !kind.namespaced,
+        _ => true,
+    };
+    let names_resource = |pattern: &String| {
+        let (resource, sub) = pattern.split_once('/').unwrap_or((pattern.as_str(), ""));
+        (resource == "*" || resource == kind.plural) && (sub == "*" || sub == subresource)
+    };
+    in_scope
+        && rule.resources.iter().flatten().any(names_resource)
+        && (names_version(rule, kind.group, kind.version) || other_version(rule, kind).is_some())
+}
+
+/// A served version of the kind that the rule names, other than the stored one.
+pub(crate) fn other_version(rule: &RuleWithOperations, kind: &Kind) -> Option<&'static str> {
+    let served: Vec<(&'static str, &'static str)> = if *kind == kinds::EVENT {
+        vec![("events.k8s.io", "v1")]
+    } else if *kind == kinds::HORIZONTAL_POD_AUTOSCALER {
+        vec![("autoscaling", "v1")]
+    } else if kind.is_custom() {
+        let own = custom::other_versions().into_iter().filter(|other| other.stored == kind);
+        own.map(|other| (other.kind.group, other.kind.version)).collect()
+    } else {
+        Vec::new()
+    };
+    let named = served.into_iter().find(|(group, version)| names_version(rule, group, version));
+    named.map(|(_, version)| version)
+}
+
+fn names_version(rule: &RuleWithOperations, group: &str, version: &str) -> bool {
+    lists(rule.api_groups.as_deref(), group) && lists(rule.api_versions.as_deref(), version)
+}
+
+fn lists(patterns: Option<&[String]>, value: &str) -> bool {
+    patterns.unwrap_or_default().iter().any(|pattern| pattern == "*" || pattern == value)
+}
+
+/// Do both selectors select the request? The object selector needs the old or the new object.
+pub(crate) fn selectors_match(
+    cache: &Cache,
+    namespace: Option<&LabelSelector>,
+    object_selector: Option<&LabelSelector>,
+    request: &AdmissionRequest<'_>,
+    object: Option<&Value>,
+) -> bool {
+    let selects_object = |selector: Selector| {
+        let labelled = object.into_iter().chain(request.old);
+        labelled
+            .filter(|value| value["metadata"].is_object())
+            .any(|value| selector.matches(&labels(&value["metadata"])))
+    };
+    restriction(object_selector).is_none_or(selects_object)
+        && restriction(namespace).is_none_or(|it| selects_namespace(cache, &it, request, object))
+}
+
+/// `None` if it selects everything. So does a broken one, which must not disable a check.
+fn restriction(selector: Option<&LabelSelector>) -> Option<Selector> {
+    Selector::from_label_selector(selector?).ok().filter(|selector| !selector.is_everything())
+}
+
+fn selects_namespace(
+    cache: &Cache,
+    selector: &Selector,
+    request: &AdmissionRequest<'_>,
+    object: Option<&Value>,
+) -> bool {
+    if *request.kind == kinds::NAMESPACE {
+        let namespace = object.or(request.old);
+        return namespace.is_none_or(|value| selector.matches(&labels(&value["metadata"])));
+    }
+    if !request.kind.namespaced {
+        return true;
+    }
+    // A namespace that the cache lacks matches, so that a lagging master skips no check.
+    let namespace = cache.get(&kinds::NAMESPACE, "", request.namespace);
+    namespace.is_none_or(|namespace| selector.matches(namespace.labels()))
+}
+
+/// The labels in an object's or a template's metadata.
+pub(crate) fn labels(metadata: &Value) -> BTreeMap<String, String> {
+    let all = metadata["labels"].as_object().into_iter().flatten();
+    all.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+}
+
+/// An `AdmissionRequest` of `admission.k8s.io` without `uid`, `object` and `oldObject`.
+pub(crate) fn request_json(request: &AdmissionRequest<'_>) -> Value {
+    let own = request.kind;
+    let (group, version, kind) = match request.subresource {
+        "scale" => ("autoscaling", "v1", "Scale"),
+        "eviction" => ("policy", "v1", "Eviction"),
+        "binding" => ("", "v1", "Binding"),
+        "exec" => ("", "v1", "PodExecOptions"),
+        "attach" => ("", "v1", "PodAttachOptions"),
+        "portforward" => ("", "v1", "PodPortForwardOptions"),
+        "proxy" if *own == kinds::POD => ("", "v1", "PodProxyOptions"),
+        "proxy" => ("", "v1", "ServiceProxyOptions"),
+        _ => (own.group, own.version, own.kind),
+    };
+    let kind = json!({"group": group, "version": version, "kind": kind});
+    let resource = json!({"group": own.group, "version": own.version, "resource": own.plural});
+    // Kubernetes treats a Namespace as being in itself.
+    let namespace = if *own == kinds::NAMESPACE { request.name } else { request.namespace };
+    json!({
+        "kind": kind,
+        "requestKind": kind,
+        "resource": resource,
+        "requestResource": resource,
+        "subResource": request.subresource,
+        "requestSubResource": request.subresource,
+        "name": request.name,
+        "namespace": namespace,
+        "operation": request.operation.as_str(),
+        "userInfo": request.user,
+        "dryRun": request.dry_run,
+        "options": options_json(request),
+    })
+}
+
+fn options_json(request: &AdmissionRequest<'_>) -> Value {
+    let kind = match request.operation {
+        Operation::Create => "CreateOptions",
+        Operation::Update => "UpdateOptions",
+        Operation::Delete => "DeleteOptions",
+        Operation::Connect => return Value::Null,
+    };
+    let mut options = json!({"apiVersion": "meta.k8s.io/v1", "kind": kind});
+    if request.dry_run {
+        options["dryRun"] = json!(["All"]);
+    }
+    options
+}

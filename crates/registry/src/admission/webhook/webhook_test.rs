@@ -1,0 +1,177 @@
+//! Tests of webhook calls through the registry, with a fake [`Remote`].
+#![allow(clippy::unwrap_used)]
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::ByteString;
+use parking_lot::Mutex;
+use quorate_objects::kinds;
+use quorate_store::{Consistency, MemoryStore};
+use serde_json::{Value, json};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::breaker::{Breaker, PAUSE};
+use crate::remote::{Destination, Remote, Target};
+use crate::{ListOptions, Registry, RegistryOptions, Warnings, WriteOptions};
+
+/// Behaves as the path says, and records the paths.
+#[derive(Default)]
+struct Fake(Mutex<Vec<String>>);
+
+#[async_trait::async_trait]
+impl Remote for Fake {
+    async fn post_json(&self, to: &Target, body: Vec<u8>, _: Duration) -> Result<Vec<u8>, String> {
+        let Destination::Service { path, .. } = &to.destination else { unreachable!() };
+        self.0.lock().push(path.clone());
+        let mut review: Value = serde_json::from_slice(&body).unwrap();
+        let mut response = json!({"uid": review["request"]["uid"], "allowed": true});
+        match path.as_str() {
+            "/down" => return Err("connection refused".to_owned()),
+            "/wrong-uid" => response["uid"] = "other".into(),
+            "/warn" => response["warnings"] = json!(["careful"]),
+            "/deny" => {
+                response["allowed"] = false.into();
+                response["status"] = json!({"code": 403, "message": "no"});
+            }
+            key => {
+                let patch = json!([{"op": "add", "path": format!("/data{key}"), "value": "set"}]);
+                response["patch"] = json!(ByteString(patch.to_string().into_bytes()));
+                response["patchType"] = "JSONPatch".into();
+            }
+        }
+        review["response"] = response;
+        Ok(review.to_string().into_bytes())
+    }
+}
+
+struct Fixture {
+    registry: Registry,
+    fake: Arc<Fake>,
+    _stop: DropGuard,
+}
+
+impl Fixture {
+    async fn start() -> Self {
+        let cancel = CancellationToken::new();
+        let options = RegistryOptions::default();
+        let registry = Registry::start(MemoryStore::new(), options, cancel.clone());
+        registry.wait_synced(Duration::from_secs(20)).await.unwrap();
+        registry.ensure_system_objects(Some(1)).await.unwrap();
+        let fake = Arc::new(Fake::default());
+        registry.set_remote(fake.clone());
+        Self { registry, fake, _stop: cancel.drop_guard() }
+    }
+
+    /// Returns the stored object and its warnings, once the cache has it.
+    async fn create(&self, value: Value) -> Result<(Value, String), String> {
+        let options = WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() };
+        let created = Box::pin(self.registry.create(value, &options)).await;
+        let created = created.map_err(|error| error.to_string())?;
+        let all = ListOptions::default();
+        self.registry.list(&kinds::NODE, None, &all, Consistency::Linearizable).await.unwrap();
+        Ok((created.value(), options.warnings.take().join("\n")))
+    }
+
+    /// Adds a configuration with one webhook for everything, with `fields` beyond the required ones.
+    async fn add(&self, kind: &str, path: &str, mut fields: Value) {
+        let all = ["*"];
+        fields["name"] = format!("{path}.example.com").into();
+        fields["admissionReviewVersions"] = json!(["v1"]);
+        fields["sideEffects"] = "None".into();
+        fields["rules"] =
+            json!([{"apiGroups": all, "apiVersions": all, "operations": all, "resources": all}]);
+        fields["clientConfig"]["service"] =
+            json!({"namespace": "default", "name": "hook", "path": format!("/{path}")});
+        let configuration = json!({
+            "apiVersion": "admissionregistration.k8s.io/v1",
+            "kind": format!("{kind}WebhookConfiguration"),
+            "metadata": {"name": path},
+            "webhooks": [fields],
+        });
+        self.create(configuration).await.unwrap();
+    }
+}
+
+fn object(kind: &str, name: &str, app: &str) -> Value {
+    let metadata = json!({"name": name, "namespace": "default", "labels": {"app": app}});
+    let mut object = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata});
+    match kind {
+        "Pod" => object["spec"] = json!({"containers": [{"name": "main", "image": "web"}]}),
+        "Service" => object["spec"] = json!({"selector": {"app": app}, "ports": [{"port": 443}]}),
+        _ => object["data"] = json!({"own": "set"}),
+    }
+    object
+}
+
+#[tokio::test]
+async fn mutating_webhooks_run_in_order_and_are_reinvoked_once() {
+    let fixture = Fixture::start().await;
+    fixture.add("Mutating", "b", json!({"reinvocationPolicy": "IfNeeded"})).await;
+    fixture.add("Mutating", "a", json!({"reinvocationPolicy": "IfNeeded"})).await;
+    fixture.add("Validating", "warn", json!({})).await;
+    let (stored, warnings) = fixture.create(object("ConfigMap", "one", "web")).await.unwrap();
+    assert_eq!(stored["data"], json!({"a": "set", "b": "set", "own": "set"}));
+    assert_eq!(warnings, "careful");
+    assert_eq!(*fixture.fake.0.lock(), ["/a", "/b", "/a", "/warn"]);
+}
+
+#[tokio::test]
+async fn selectors_and_conditions_limit_what_is_denied() {
+    let fixture = Fixture::start().await;
+    let fields = json!({
+        "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "default"}},
+        "objectSelector": {"matchLabels": {"app": "web"}},
+        "matchConditions": [{"name": "named", "expression": "request.name != 'exempt'"}],
+    });
+    fixture.add("Validating", "deny", fields).await;
+    let mut elsewhere = object("ConfigMap", "one", "web");
+    elsewhere["metadata"]["namespace"] = "kube-system".into();
+    fixture.create(elsewhere).await.unwrap();
+    fixture.create(object("ConfigMap", "other", "db")).await.unwrap();
+    fixture.create(object("ConfigMap", "exempt", "web")).await.unwrap();
+    let error = fixture.create(object("ConfigMap", "one", "web")).await.unwrap_err();
+    assert_eq!(error, "admission webhook \"deny.example.com\" denied the request: no");
+}
+
+#[tokio::test]
+async fn the_failure_policy_decides_about_failed_calls() {
+    let fixture = Fixture::start().await;
+    fixture.add("Validating", "down", json!({"failurePolicy": "Ignore"})).await;
+    fixture.create(object("ConfigMap", "one", "web")).await.unwrap();
+    fixture.add("Validating", "wrong-uid", json!({})).await;
+    let error = fixture.create(object("ConfigMap", "two", "web")).await.unwrap_err();
+    for part in ["\"wrong-uid.example.com\"", "Service default/hook:443", "response.uid"] {
+        assert!(error.contains(part), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_dead_webhook_admits_only_its_own_repair() {
+    let fixture = Fixture::start().await;
+    fixture.add("Mutating", "down", json!({})).await;
+    for repair in [object("Service", "hook", "hook"), object("Pod", "hook", "hook")] {
+        let (_, warnings) = fixture.create(repair).await.unwrap();
+        assert!(warnings.contains("has no ready endpoint"), "{warnings}");
+    }
+    let mut elsewhere = object("Pod", "hook", "hook");
+    elsewhere["metadata"]["namespace"] = "kube-system".into();
+    for other in [object("Service", "web", "hook"), object("Pod", "web", "web"), elsewhere] {
+        assert!(fixture.create(other).await.unwrap_err().contains("connection refused"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn repeated_timeouts_suspend_calls_until_a_trial_succeeds() {
+    let breaker = Breaker::default();
+    breaker.record("slow", true);
+    assert!(breaker.allows("slow"));
+    breaker.record("slow", true);
+    assert!(!breaker.allows("slow"));
+    assert!(breaker.allows("other"));
+    tokio::time::advance(PAUSE).await;
+    assert!(breaker.allows("slow"));
+    assert!(!breaker.allows("slow"), "only one trial at a time");
+    breaker.record("slow", false);
+    assert!(breaker.allows("slow"));
+}

@@ -1,0 +1,62 @@
+//! Outbound HTTPS interface: how a master calls a webhook by URL or by Service. The API server
+//! implements it, because only it can reach pods.
+
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+
+/// Where an HTTPS server is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Destination {
+    /// An `https://` URL.
+    Url(String),
+    /// A ready endpoint of a Service. Its certificate must name `NAME.NAMESPACE.svc`.
+    Service {
+        /// The Service's namespace.
+        namespace: String,
+        /// The Service's name.
+        name: String,
+        /// A port of the Service, not of its pods.
+        port: u16,
+        /// The request path; empty means `/`.
+        path: String,
+    },
+}
+
+impl fmt::Display for Destination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Url(url) => write!(f, "URL {url}"),
+            Self::Service { namespace, name, port, path } => {
+                write!(f, "Service {namespace}/{name}:{port}{path}")
+            }
+        }
+    }
+}
+
+/// An HTTPS server, and how to verify it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Target {
+    /// Where it is.
+    pub destination: Destination,
+    /// Trusted certificates in PEM; if empty, those of the master's host.
+    pub ca_bundle: Vec<u8>,
+    /// Accept any certificate.
+    pub insecure_skip_verify: bool,
+}
+
+/// An HTTPS client.
+#[async_trait]
+pub trait Remote: Send + Sync {
+    /// Posts a JSON body, and returns the body of a 2xx response.
+    ///
+    /// # Errors
+    /// Why there is no such response within `timeout`.
+    async fn post_json(
+        &self,
+        target: &Target,
+        body: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, String>;
+}
