@@ -19,7 +19,7 @@ use super::matching;
 use super::request::AdmissionRequest;
 use crate::cache::Cache;
 use crate::error::RegistryError;
-use crate::object::convert_value;
+use crate::object::conversion::convert_value;
 use crate::remote::Remote;
 
 /// Objects of this group are never sent to webhooks, so a broken webhook can always be removed.
