@@ -12,6 +12,7 @@ mod limits;
 mod middleware;
 mod nodes;
 mod offload;
+mod outbound;
 mod pod_references;
 mod prometheus;
 pub mod protobuf;

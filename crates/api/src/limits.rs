@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::TryFutureExt as _;
 use nix::sys::resource::{Resource, getrlimit};
+use quorate_registry::Registry;
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use crate::error::status;
@@ -13,6 +14,9 @@ pub const MAX_REQUEST_BYTES: usize = 2 << 20;
 /// Every request but watches, sessions and logs is over after this long, or after the
 /// client's own deadline when that is shorter.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Replaces [`REQUEST_TIMEOUT`] for requests that pass admission while webhooks are configured: one
+/// call may take 30 seconds, and its failure policy applies only afterwards.
+const WEBHOOK_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Requests carried out at once, of those that have a deadline.
 pub(crate) const MAX_IN_FLIGHT: usize = 1024;
 /// Watches, sessions and logs open at once.
@@ -39,6 +43,11 @@ fn connections_among(files: usize) -> usize {
     (files - RESERVED_FDS.min(files / 2)).min(MAX_CONNECTIONS)
 }
 
+/// The time limit of a request that passes admission.
+pub(crate) fn admission_timeout(registry: &Registry) -> Duration {
+    if registry.has_webhooks() { WEBHOOK_REQUEST_TIMEOUT } else { REQUEST_TIMEOUT }
+}
+
 /// What a request that ran out of time may have done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
@@ -54,17 +63,35 @@ pub(crate) fn deadline<T>(
     metadata: &MetadataMap,
     work: impl Future<Output = T>,
 ) -> impl Future<Output = Result<T, Duration>> {
-    let limit = client_timeout(metadata).map_or(REQUEST_TIMEOUT, |t| t.min(REQUEST_TIMEOUT));
+    deadline_at_most(metadata, REQUEST_TIMEOUT, work)
+}
+
+fn deadline_at_most<T>(
+    metadata: &MetadataMap,
+    longest: Duration,
+    work: impl Future<Output = T>,
+) -> impl Future<Output = Result<T, Duration>> {
+    let limit = client_timeout(metadata).map_or(longest, |t| t.min(longest));
     tokio::time::timeout(limit, work).map_err(move |_| limit)
 }
 
 /// The same with a status of ours.
-pub(crate) async fn within<T>(
+pub(crate) fn within<T>(
     metadata: &MetadataMap,
     effect: Effect,
     work: impl Future<Output = Result<T, Status>>,
+) -> impl Future<Output = Result<T, Status>> {
+    within_limit(metadata, REQUEST_TIMEOUT, effect, work)
+}
+
+/// [`within`] with another limit than [`REQUEST_TIMEOUT`].
+pub(crate) async fn within_limit<T>(
+    metadata: &MetadataMap,
+    longest: Duration,
+    effect: Effect,
+    work: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {
-    deadline(metadata, work).await.unwrap_or_else(|limit| {
+    deadline_at_most(metadata, longest, work).await.unwrap_or_else(|limit| {
         Err(match effect {
             Effect::Read => status(
                 Code::DeadlineExceeded,

@@ -37,7 +37,7 @@ use crate::middleware::RequestFilterLayer;
 use crate::nodes::NodesService;
 use crate::outbound::Outbound;
 use crate::prometheus;
-use crate::rest::Rest;
+use crate::rest::{Backends, Rest};
 
 /// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
 const BACKLOG: i32 = 4096;
@@ -121,6 +121,7 @@ impl Server {
         let auth = Arc::new(Auth::new(self.registry.clone()));
         let nodes = self.nodes(&auth, &cancel);
         let rest = Arc::new(self.rest(&nodes, &auth, &cancel));
+        let _probes = rest.start_aggregation();
         let etcd = self.etcd(&auth, &cancel).await?;
         let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
         let (store, registry) = (Arc::clone(&self.store), self.registry.clone());
@@ -180,6 +181,7 @@ impl Server {
             version: self.options.version.clone(),
             nodes: nodes.shared(),
             outbound: Outbound::start(&self.registry, nodes.shared()),
+            backends: Backends::default(),
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
             cancel: cancel.clone(),
         }

@@ -300,7 +300,7 @@ fn validation_speaks_kubernetes() {
         (with(service(), "/spec/ports", json!([])), "spec.ports: Required value"),
         (
             with(pod(), "/spec/overhead", json!({"cpu": "-10"})),
-            "spec.overhead.cpu: Invalid value: \"-10\": must be greater than or equal to 0",
+            "spec.overhead[cpu]: Invalid value: \"-10\": must be greater than or equal to 0",
         ),
     ] {
         assert_eq!(wrong(value), [want]);
@@ -481,4 +481,21 @@ fn rows_of_pods() {
 #[test]
 fn pods_get_no_tolerations_of_failing_nodes_by_default() {
     assert!(ready(pod())["spec"].get("tolerations").is_none());
+}
+
+/// An object of `kind` with these top-level fields.
+pub(crate) fn object_of(kind: &Kind, mut fields: Value) -> Value {
+    fields["apiVersion"] = json!(kind.api_version());
+    fields["kind"] = json!(kind.kind);
+    fields["metadata"] = json!({"name": "web", "namespace": kind.namespaced.then_some("default")});
+    fields
+}
+
+/// Asserts that creating the object fails at `path`, and that it stays updatable once stored.
+pub(crate) fn assert_ratcheted(value: Value, path: &str) {
+    let errors = wrong(value.clone());
+    let start = format!("{path}: ");
+    assert!(errors.first().is_some_and(|error| error.starts_with(&start)), "{path}: {errors:?}");
+    let labelled = with(value.clone(), "/metadata/labels", json!({"a": "b"}));
+    assert_eq!(wrong_update(labelled, value), Vec::<String>::new(), "{path}");
 }

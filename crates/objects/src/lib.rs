@@ -2,6 +2,7 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+pub mod cel;
 pub mod custom;
 mod decode;
 mod domain;
@@ -17,6 +18,7 @@ mod validation;
 mod values;
 
 pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_with};
+pub use domain::runtime_handler;
 pub use domain::{affinity, bootstrap_token, ingress, job, load_balancer, node, pod, storage};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};

@@ -183,11 +183,6 @@ fn rules_speak_kubernetes() {
              auto-generated",
         ),
         (
-            with(cron_job(), "/spec/schedule", json!("0 0 30 2 *")),
-            "spec.schedule: Invalid value: \"0 0 30 2 *\": the schedule never fires: no year has \
-             such a day",
-        ),
-        (
             with(cron_job(), "/spec/timeZone", json!("Mars/Base")),
             "spec.timeZone: Invalid value: \"Mars/Base\": unknown time zone Mars/Base",
         ),

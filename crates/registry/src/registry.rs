@@ -1,7 +1,7 @@
 //! [`Registry`] handle: its shared state, the read path (get, list, watch), and the load and commit
 //! steps that all writes use.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,7 +25,7 @@ use crate::object::partial_decode::ScannedObject;
 use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::{ListOptions, ListRevision, RegistryOptions};
 use crate::placement::{NewPod, PlacementChannel};
-use crate::remote::Remote;
+use crate::remote::{Aggregator, Remote};
 use crate::txn::proposer::Proposer;
 use crate::txn::{Loaded, Outcome, TxnBuilder, read_object};
 
@@ -47,6 +47,8 @@ pub(crate) struct Inner {
     pub pending_writes: Arc<PendingWrites>,
     pub placements: PlacementChannel,
     pub cidrs: Cidrs,
+    /// Weak, because the aggregator holds a registry.
+    pub aggregator: parking_lot::Mutex<Option<Weak<dyn Aggregator>>>,
     pub plugins: Plugins,
 }
 
@@ -147,6 +149,17 @@ impl Registry {
     pub(crate) fn chain<'a>(&'a self, subject: Subject<'a>, requester: Requester<'a>) -> Chain<'a> {
         let Inner { cache, plugins, options, .. } = &*self.inner;
         Chain::new(cache, plugins, &options.pod_security, subject, requester)
+    }
+
+    /// Sets how controllers reach extension servers.
+    pub fn set_aggregator(&self, aggregator: Weak<dyn Aggregator>) {
+        *self.inner.aggregator.lock() = Some(aggregator);
+    }
+
+    /// Access to extension servers, while the API server runs.
+    #[must_use]
+    pub fn aggregator(&self) -> Option<Arc<dyn Aggregator>> {
+        self.inner.aggregator.lock().as_ref().and_then(Weak::upgrade)
     }
 
     /// The cluster's pod CIDR. It becomes `configured` if the cluster has none yet.

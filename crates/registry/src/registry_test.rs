@@ -108,7 +108,7 @@ async fn create_sets_what_the_system_sets() {
     assert_eq!(made.meta.resource_version, Some(made.revision.to_string()));
     let typed = made.typed::<Deployment>().unwrap();
     assert_eq!(typed.spec.replicas, Some(1));
-    assert_eq!(typed.status, None);
+    assert_eq!(typed.status, Some(Default::default()));
     let read = f.get(&kinds::DEPLOYMENT, "web").await.unwrap();
     assert_eq!(read, made);
     let again = f.create(deployment("web")).await.unwrap_err();

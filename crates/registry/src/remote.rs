@@ -5,6 +5,10 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+
+/// Namespace and name of the Secret with the client certificate for extension servers.
+pub const FRONT_PROXY_SECRET: (&str, &str) = ("kube-system", "front-proxy-client");
 
 /// Where an HTTPS server is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,4 +63,34 @@ pub trait Remote: Send + Sync {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<Vec<u8>, String>;
+}
+
+/// The `Available` condition of an APIService.
+#[derive(Clone, Debug)]
+pub struct Availability {
+    /// The condition's status.
+    pub available: bool,
+    /// The condition's reason.
+    pub reason: &'static str,
+    /// The condition's message.
+    pub message: String,
+}
+
+/// Access to the extension servers of APIServices.
+#[async_trait]
+pub trait Aggregator: Send + Sync {
+    /// What this master found; `None` until it has probed the current spec.
+    fn availability(&self, service: &APIService) -> Option<Availability>;
+
+    /// Reads `/apis/GROUP/VERSION/PATH` in the group's preferred available version. Empty query
+    /// parameters are left out.
+    ///
+    /// # Errors
+    /// Why there is no successful response.
+    async fn get(
+        &self,
+        group: &str,
+        path: &[&str],
+        query: &[(&str, String)],
+    ) -> Result<serde_json::Value, String>;
 }

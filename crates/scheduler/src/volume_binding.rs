@@ -50,7 +50,8 @@ async fn keep(
 ) -> Result<(), RegistryError> {
     let found = registry.cache().get(&kinds::PERSISTENT_VOLUME_CLAIM, namespace, claim);
     let claim = found.ok_or_else(|| gone(claim))?.typed::<PersistentVolumeClaim>()?;
-    let (kind, options) = (&kinds::PERSISTENT_VOLUME, WriteOptions::fenced(term));
+    let kind = &kinds::PERSISTENT_VOLUME;
+    let options = WriteOptions { skip_plugins: true, ..WriteOptions::fenced(term) };
     let mut free = false;
     let take = |object: &mut PersistentVolume| {
         free = storage::is_free_for(object, &claim);
@@ -82,7 +83,11 @@ async fn select_one(
         let claim = found.ok_or_else(|| gone(name))?;
         let mut value = claim.value();
         value["metadata"]["annotations"][SELECTED_NODE] = node.into();
-        let options = WriteOptions { revision: Some(claim.revision), ..WriteOptions::fenced(term) };
+        let options = WriteOptions {
+            revision: Some(claim.revision),
+            skip_plugins: true,
+            ..WriteOptions::fenced(term)
+        };
         match registry.update(value, &options).await {
             Ok(_) => return Ok(()),
             Err(error) if error.code() == Code::Conflict => {

@@ -21,6 +21,7 @@ mod peer;
 mod rbac;
 mod review;
 mod token;
+mod user_info;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

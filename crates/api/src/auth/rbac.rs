@@ -123,7 +123,7 @@ fn visit_role(
 }
 
 /// A cluster role's own rules, and those of the roles that it aggregates: they are looked up when
-/// they are asked for, so no controller has to copy them.
+/// they are asked for, so a change takes effect before the controller has copied it.
 fn visit_cluster_role(
     view: &View,
     name: &str,
@@ -137,7 +137,7 @@ fn visit_cluster_role(
         return ControlFlow::Continue(());
     };
     let Ok(role) = object.typed::<ClusterRole>() else { return ControlFlow::Continue(()) };
-    role.rules.iter().flatten().try_for_each(&mut *take)?;
+    quorate_objects::rbac::own_rules(&role).iter().try_for_each(&mut *take)?;
     let selectors = role.aggregation_rule.iter().flat_map(|a| a.cluster_role_selectors.iter());
     for selector in selectors.flatten() {
         let Ok(selector) = Selector::from_label_selector(selector) else { continue };

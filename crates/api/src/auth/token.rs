@@ -426,7 +426,9 @@ impl Tokens {
             "metadata": {"name": KEY_SECRET, "namespace": KEY_NAMESPACE},
             "data": {KEY_FIELD: data},
         });
-        match self.registry.create(secret, &WriteOptions::default()).await {
+        // The signing key is never sent to a webhook.
+        let options = WriteOptions { skip_plugins: true, ..WriteOptions::default() };
+        match self.registry.create(secret, &options).await {
             Ok(object) => self.parse(&object),
             Err(RegistryError::AlreadyExists { .. }) => {
                 let object = self.existing(&kinds::SECRET, KEY_NAMESPACE, KEY_SECRET).await?;

@@ -4,6 +4,7 @@
 mod admission;
 mod assignments;
 mod claim;
+pub(crate) mod connect;
 mod feeds;
 mod policy;
 mod registration;

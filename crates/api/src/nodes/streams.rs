@@ -16,7 +16,7 @@ use quorate_proto::v1::agent_frame::Frame;
 use quorate_proto::v1::input::Data;
 use quorate_proto::v1::master_message::Message as ToAgent;
 use quorate_proto::v1::stream_request::Kind;
-use quorate_registry::Consistency;
+use quorate_registry::{Consistency, WriteOptions};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
@@ -219,6 +219,10 @@ pub(crate) async fn serve<R: Request>(
         return Err(bad_request("the first message must be a start message with options"));
     };
     shared.require_pod(caller.as_deref(), &namespace, &pod, &kind)?;
+    let user = caller.as_deref().map(User::admission_info);
+    let options = WriteOptions { user, ..WriteOptions::default() };
+    let admitted = super::connect::admit(&shared.registry, &namespace, &pod, &kind, &options);
+    admitted.await.map_err(registry_status)?;
     let PodStream { input, output } = open(shared, &namespace, &pod, kind).await?;
     // Task "stream input": ends with the caller's messages, or with the answer below.
     let pump = AbortOnDropHandle::new(tokio::spawn(pump(requests, input)));

@@ -29,14 +29,16 @@ impl Call {
         let response = if deleted.gone && !returns_object(self.kind) {
             self.success(&deleted.object)?
         } else {
+            let object = self.served(deleted.object).await?;
             let renderer = self.renderer()?;
-            renderer.response(StatusCode::OK, renderer.object(&deleted.object)?)?
+            renderer.response(StatusCode::OK, renderer.object(&object)?)?
         };
         Ok(with_warnings(response, &options.warnings))
     }
 
     pub(super) async fn delete_collection(&self, body: &[u8]) -> Result<Response> {
         let options = &self.delete_options(body)?;
+        self.check_field_selector()?;
         let (labels, fields) = self.query.selectors()?;
         let selection = ListOptions { labels, fields, ..ListOptions::default() };
         let registry = &self.rest.registry;
@@ -59,6 +61,7 @@ impl Call {
                 Err(error) => return Err(error.into()),
             }
         }
+        let deleted = self.all_served(deleted).await?;
         let meta = ListMeta { revision: list.revision, ..ListMeta::default() };
         let response = super::list::respond(self.renderer()?, &meta, deleted)?;
         Ok(with_warnings(response, &options.warnings))

@@ -25,11 +25,13 @@ async fn rest(store: SharedStore) -> Rest {
     let nodes =
         NodesService::new(registry.clone(), own, others, "test".into(), beat, cancel.clone());
     Rest {
+        outbound: crate::outbound::Outbound::start(&registry, nodes.shared()),
         registry,
         auth,
         store,
         version: "0.0.0".into(),
         nodes: nodes.shared(),
+        backends: crate::rest::Backends::default(),
         sessions: Arc::new(Semaphore::new(1)),
         cancel,
     }

@@ -7,6 +7,7 @@
 mod accept;
 mod aggregation;
 mod body;
+mod conversion;
 mod delete;
 mod discovery;
 mod health;
@@ -28,6 +29,7 @@ mod watch;
 mod write;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -56,7 +58,7 @@ pub(crate) use status::StatusError;
 
 use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;
-use crate::limits::REQUEST_TIMEOUT;
+use crate::limits::{REQUEST_TIMEOUT, admission_timeout};
 use crate::offload::{Cost, Overloaded};
 use crate::outbound::Outbound;
 use crate::{nodes, ui};
@@ -245,27 +247,42 @@ impl Rest {
             return within("nothing was changed", call.measure()).await;
         }
         if call.request.subresource == path::PROXY {
-            return call.proxy(parts, body).await;
+            return call.admitted_proxy(parts, body).await;
         }
         if connects {
-            return within("nothing was changed", call.connect(&mut parts)).await;
+            let limit = admission_timeout(&call.rest.registry);
+            return within_limit(limit, "nothing was changed", call.connect(&mut parts)).await;
         }
         if reads {
-            return within("nothing was changed", call.read()).await;
+            let response = within("nothing was changed", call.read()).await?;
+            return Ok(call.warn_if_deprecated(response));
         }
         let work = async {
             let body = body::read(body).await?;
             call.cost(&body).run(call.write(&body)).await?
         };
-        within("the write may or may not take effect", work).await
+        let limit = admission_timeout(&call.rest.registry);
+        let within = |effect, work| within_limit(limit, effect, work);
+        let response = within("the write may or may not take effect", work).await?;
+        Ok(call.warn_if_deprecated(response))
     }
 }
 
 /// Carries out `work` in the time that a request has.
-async fn within<T>(effect: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::time::timeout(REQUEST_TIMEOUT, work).await.unwrap_or_else(|_| {
-        let text =
-            format!("Timeout: request did not complete within {REQUEST_TIMEOUT:?}; {effect}");
+fn within<T>(
+    effect: &str,
+    work: impl Future<Output = Result<T>>,
+) -> impl Future<Output = Result<T>> {
+    within_limit(REQUEST_TIMEOUT, effect, work)
+}
+
+async fn within_limit<T>(
+    limit: Duration,
+    effect: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+        let text = format!("Timeout: request did not complete within {limit:?}; {effect}");
         Err(StatusError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text))
     })
 }

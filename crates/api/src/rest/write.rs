@@ -32,8 +32,10 @@ impl Call {
         let mut value = self.object(body)?;
         self.set_namespace(&mut value)?;
         let unknown = self.unknown_fields(&value)?;
+        let value = self.for_storage(value, None).await?;
         let options = self.write_options("CreateOptions.meta.k8s.io").await?;
         let created = self.rest.registry.create(value, &options).await?;
+        let created = self.served(created).await?;
         self.written(StatusCode::CREATED, &created, &options.warnings, &unknown)
     }
 
@@ -42,6 +44,8 @@ impl Call {
         self.set_namespace(&mut value)?;
         self.check_name(&mut value)?;
         let unknown = self.unknown_fields(&value)?;
+        self.require_resource_version(&value).await?;
+        let value = self.for_storage(value, Some(part)).await?;
         let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
         let creates = part == Subresource::Main && may_create_on_update(self.kind, &value);
         let new = creates.then(|| value.clone());
@@ -53,6 +57,7 @@ impl Call {
             }
             (updated, _) => (StatusCode::OK, updated?),
         };
+        let object = self.served(object).await?;
         self.written(code, &object, &options.warnings, &unknown)
     }
 
@@ -74,6 +79,7 @@ impl Call {
         let options = self.write_options("PatchOptions.meta.k8s.io").await?;
         if let Some(version) = &self.version {
             let patched = self.patch_version(version, body, how, part, &options).await?;
+            let patched = self.served(patched).await?;
             return self.written(StatusCode::OK, &patched, &options.warnings, &[]);
         }
         let (namespace, name) = (&self.request.namespace, &self.request.name);
@@ -95,14 +101,19 @@ impl Call {
             StatusError::bad_request(format!("the patch is not valid JSON: {error}"))
         })?;
         let registry = &self.rest.registry;
-        let mut old = self.load().await?;
+        let mut old = self.load_stored().await?;
         let mut left = MAX_PATCH_ATTEMPTS;
         loop {
             left -= 1;
-            let value = patched(version, &old, how, &patch)?;
+            let current = self.served(Arc::clone(&old)).await?;
+            let mut value = patched(version, &current, how, &patch)?;
+            // The patch must not redirect the write to another object.
+            self.set_namespace(&mut value)?;
+            self.check_name(&mut value)?;
+            let value = self.for_storage(value, Some(part)).await?;
             match registry.replace(value, part, options).await {
                 Err(error) if error.is_conflict() && left > 0 => {
-                    let newer = self.load().await?;
+                    let newer = self.load_stored().await?;
                     if newer.revision == old.revision {
                         // No other writer: it is the patch that does not fit.
                         return Err(error.into());
@@ -123,6 +134,7 @@ impl Call {
         }
         let applied = self.stored(applied)?;
         let unknown = self.unknown_fields(&applied)?;
+        let applied = self.applied_for_storage(applied).await?;
         let options = ApplyOptions {
             manager: self.query.get("fieldManager").unwrap_or_default().to_owned(),
             force: self.query.flag("force")?,
@@ -166,7 +178,7 @@ impl Call {
         self.stored(decode(media_type(&self.headers), body, validation)?)
     }
 
-    /// What a client sends, with apiVersion and kind, in the version that is stored.
+    /// What a client sends, with apiVersion and kind; a built-in kind in the stored version.
     fn stored(&self, mut value: Value) -> Result<Value> {
         let api_version =
             self.version.as_ref().map_or_else(|| self.kind.api_version(), Version::api_version);
@@ -224,7 +236,8 @@ impl Call {
         if self.query.validation()? != Validation::Warn {
             return Ok(Vec::new());
         }
-        let unknown = match decode_with(value.clone(), self.kind, FieldValidation::Strict) {
+        let kind = self.requested_kind();
+        let unknown = match decode_with(value.clone(), kind, FieldValidation::Strict) {
             Ok(_) => Vec::new(),
             Err(invalid) => invalid.errors,
         };

@@ -4,4 +4,5 @@
 pub(crate) mod account_tokens;
 pub(crate) mod bootstrap_tokens;
 pub(crate) mod front_proxy;
+pub(crate) mod role_aggregation;
 pub(crate) mod service_accounts;

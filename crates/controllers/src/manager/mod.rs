@@ -22,6 +22,7 @@ use crate::api_availability::ApiAvailability;
 use crate::auth::account_tokens::AccountTokens;
 use crate::auth::bootstrap_tokens::BootstrapTokens;
 use crate::auth::front_proxy::FrontProxy;
+use crate::auth::role_aggregation::RoleAggregation;
 use crate::auth::service_accounts::ServiceAccounts;
 use crate::autoscaler::Autoscalers;
 use crate::custom_resources::CustomResources;
@@ -231,6 +232,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("disruption-controller", &|c| Arc::new(DisruptionBudgets::new(c)));
     add("resourcequota-controller", &|c| Arc::new(Quotas::new(c)));
     add("serviceaccount-controller", &|c| Arc::new(ServiceAccounts::new(c)));
+    add("clusterrole-aggregation-controller", &|c| Arc::new(RoleAggregation::new(c)));
     add("token-cleaner", &|c| Arc::new(BootstrapTokens::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(PvcBinder::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));

@@ -12,7 +12,7 @@
 
 mod formats;
 mod go_regex;
-mod pattern;
+pub(crate) mod pattern;
 mod schema;
 mod structural;
 mod validator;

@@ -37,7 +37,7 @@ impl Weighter<String, Arc<Pattern>> for BySize {
 }
 
 /// A compiled pattern.
-pub(super) struct Pattern {
+pub(crate) struct Pattern {
     regex: meta::Regex,
     /// What it takes to compile and to keep.
     pub bytes: usize,

@@ -8,4 +8,5 @@ pub mod job;
 pub mod load_balancer;
 pub mod node;
 pub mod pod;
+pub mod runtime_handler;
 pub mod storage;

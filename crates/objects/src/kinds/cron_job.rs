@@ -7,7 +7,6 @@ use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::schedule::Schedule;
 use crate::values::time;
 
@@ -101,11 +100,11 @@ impl Typed for CronJob {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        validate_host_ports(
+        pod_spec::validate_template_rules(
             self,
             old,
-            "spec.jobTemplate.spec.template.spec",
-            |o| o.spec.job_template.spec.as_ref()?.template.spec.as_ref(),
+            pod_spec::Owner::CronJob,
+            |o| Some(&o.spec.job_template.spec.as_ref()?.template),
             errors,
         );
         let count = |object: &Self| {

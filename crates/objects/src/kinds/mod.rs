@@ -35,6 +35,7 @@ kinds! {
     persistent_volume => PERSISTENT_VOLUME,
     storage_class => STORAGE_CLASS,
     priority_class => PRIORITY_CLASS,
+    runtime_class => RUNTIME_CLASS,
     endpoints => ENDPOINTS,
     endpoint_slice => ENDPOINT_SLICE,
     replication_controller => REPLICATION_CONTROLLER,
@@ -47,6 +48,11 @@ kinds! {
     cluster_role => CLUSTER_ROLE,
     cluster_role_binding => CLUSTER_ROLE_BINDING,
     lease => LEASE,
+    api_service => API_SERVICE,
+    validating_admission_policy => VALIDATING_ADMISSION_POLICY,
+    validating_admission_policy_binding => VALIDATING_ADMISSION_POLICY_BINDING,
+    mutating_webhook_configuration => MUTATING_WEBHOOK_CONFIGURATION,
+    validating_webhook_configuration => VALIDATING_WEBHOOK_CONFIGURATION,
     custom_resource_definition => CUSTOM_RESOURCE_DEFINITION,
 }
 

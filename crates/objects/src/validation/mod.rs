@@ -7,3 +7,4 @@ pub(crate) mod ratchet;
 pub mod rbac;
 pub(crate) mod replicas;
 pub(crate) mod unsupported;
+pub(crate) mod webhook;

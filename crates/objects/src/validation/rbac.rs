@@ -1,7 +1,7 @@
 //! RBAC defaulting, validation and table cells, shared by Roles, ClusterRoles and their bindings.
 
 use jiff::Timestamp;
-use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
+use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule, RoleRef, Subject};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::error::{Errors, FieldError};
@@ -10,6 +10,18 @@ use crate::values::time;
 
 /// The group of roles and of the names of users and groups.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
+
+/// Marks a ClusterRole whose rules the aggregation controller has copied from other roles.
+pub const AGGREGATED_ANNOTATION: &str = "quorate.dev/rules-aggregated";
+
+/// A ClusterRole's rules, unless they are copies of the rules that it aggregates.
+#[must_use]
+pub fn own_rules(role: &ClusterRole) -> &[PolicyRule] {
+    let annotations = role.metadata.annotations.as_ref();
+    let copied = role.aggregation_rule.is_some()
+        && annotations.is_some_and(|all| all.contains_key(AGGREGATED_ANNOTATION));
+    if copied { &[] } else { role.rules.as_deref().unwrap_or_default() }
+}
 
 fn empty(list: Option<&Vec<String>>) -> bool {
     list.is_none_or(Vec::is_empty)

@@ -108,7 +108,7 @@ fn validate_versions(versions: &[String], path: &str, errors: &mut Errors) {
     }
 }
 
-fn validate_rule(rule: &RuleWithOperations, path: &str, errors: &mut Errors) {
+pub(crate) fn validate_rule(rule: &RuleWithOperations, path: &str, errors: &mut Errors) {
     for (field, list) in [
         ("operations", &rule.operations),
         ("apiGroups", &rule.api_groups),

@@ -310,7 +310,7 @@ async fn no_overhead_gives_anything_back_to_a_quota() {
     let mut greedy = pod_of("greedy", json!({"requests": {"cpu": "10"}}));
     greedy["spec"]["overhead"] = json!({"cpu": "-10"});
     let error = f.create(greedy).await.unwrap_err();
-    assert_eq!(error.fields()[0].path, "spec.overhead.cpu", "{error}");
+    assert_eq!(error.fields()[0].path, "spec.overhead[cpu]", "{error}");
 }
 
 #[tokio::test]

@@ -117,6 +117,11 @@ impl Admitter<'_> {
         if let Some(text) = object.kind.no_effect_warning() {
             warnings.add(text);
         }
+        if let Some(schema) = object.kind.structure() {
+            for text in quorate_objects::cel::unenforced_rules(&schema, &object.value()) {
+                warnings.add(&text);
+            }
+        }
         network::warn(self.cache, object, warnings);
     }
 

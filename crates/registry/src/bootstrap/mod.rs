@@ -52,6 +52,8 @@ impl Registry {
                 pending_writes,
                 placements: PlacementChannel::default(),
                 cidrs: Cidrs::default(),
+                aggregator: parking_lot::Mutex::default(),
+                plugins: crate::admission::chain::Plugins::default(),
             }),
         };
         // Task "event recorder": ends with `cancel` only; an event that cannot be written is
@@ -66,7 +68,7 @@ impl Registry {
     /// # Errors
     /// Those of [`Registry::create`].
     pub async fn ensure_system_objects(&self, fence: Option<Term>) -> Result<(), RegistryError> {
-        let options = WriteOptions { fence, ..WriteOptions::default() };
+        let options = WriteOptions { fence, skip_plugins: true, ..WriteOptions::default() };
         for object in objects::required() {
             self.create_if_missing(object, &options).await?;
         }
@@ -110,7 +112,7 @@ impl Registry {
     /// # Errors
     /// Those of [`Registry::create`] and [`Registry::update`].
     pub async fn ensure_system_roles(&self, fence: Option<Term>) -> Result<(), RegistryError> {
-        let options = WriteOptions { fence, ..WriteOptions::default() };
+        let options = WriteOptions { fence, skip_plugins: true, ..WriteOptions::default() };
         for wanted in roles::all() {
             let kind = kind_of(&wanted)?;
             let name = wanted["metadata"]["name"].as_str().unwrap_or_default();

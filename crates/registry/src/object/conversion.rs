@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{Object, metadata_mut};
 use crate::error::RegistryError;
 use crate::registry::Registry;
-use crate::remote::{Destination, Target};
+use crate::remote::{Destination, Remote, Target};
 
 /// Of one review. Shorter than a request's timeout, so that the error names the webhook.
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -34,7 +34,7 @@ impl Registry {
         if !object.needs_conversion(to) {
             return Ok(object);
         }
-        let value = Box::pin(self.review_one(object.stored_value(), to)).await?;
+        let value = Box::pin(review_one(self.remote(), object.stored_value(), to)).await?;
         Ok(Arc::new(Object::from_value(to, value, object.revision)?))
     }
 
@@ -61,7 +61,7 @@ impl Registry {
             if places.is_empty() {
                 break;
             }
-            let converted = Box::pin(self.review_conversion(values, to)).await?;
+            let converted = Box::pin(review_conversion(self.remote(), values, to)).await?;
             for (place, value) in places.into_iter().zip(converted) {
                 objects[place] = Arc::new(Object::from_value(to, value, objects[place].revision)?);
             }
@@ -76,57 +76,70 @@ impl Registry {
     /// As [`Self::convert`].
     pub async fn convert_value(
         &self,
-        mut value: Value,
+        value: Value,
         to: &'static Kind,
     ) -> Result<Value, RegistryError> {
-        if custom::converts_by_webhook(to) {
-            return self.review_one(value, to).await;
-        }
-        value["apiVersion"] = to.api_version().into();
-        custom::prune(to, &mut value);
-        Ok(value)
+        convert_value(self.remote(), value, to).await
     }
+}
 
-    async fn review_one(&self, value: Value, to: &'static Kind) -> Result<Value, RegistryError> {
-        Ok(self.review_conversion(vec![value], to).await?.pop().unwrap_or_default())
+/// [`Registry::convert_value`] for callers that have only the HTTPS client.
+pub(crate) async fn convert_value(
+    remote: Option<Arc<dyn Remote>>,
+    mut value: Value,
+    to: &'static Kind,
+) -> Result<Value, RegistryError> {
+    if custom::converts_by_webhook(to) {
+        return review_one(remote, value, to).await;
     }
+    value["apiVersion"] = to.api_version().into();
+    custom::prune(to, &mut value);
+    Ok(value)
+}
 
-    /// Sends one ConversionReview. Returns as many objects as were sent, in the same order.
-    async fn review_conversion(
-        &self,
-        objects: Vec<Value>,
-        to: &'static Kind,
-    ) -> Result<Vec<Value>, RegistryError> {
-        let failed = |webhook: &str, reason: &str| {
-            RegistryError::Internal(format!(
-                "conversion webhook for {}{webhook} failed to convert to {}: {reason}",
-                to.resource(),
-                to.version
-            ))
-        };
-        let webhook = custom::conversion_webhook(to);
-        let Some((target, version)) = webhook.as_deref().and_then(target_of) else {
-            return Err(failed("", "the CRD has changed; repeat the request"));
-        };
-        let named = format!(" ({})", target.destination);
-        let Some(remote) = self.remote() else {
-            return Err(failed(&named, "this master is still starting; repeat the request"));
-        };
-        let mut review = json!({
-            "apiVersion": format!("apiextensions.k8s.io/{version}"), "kind": "ConversionReview",
-            "request": {
-                "uid": uuid::Uuid::new_v4().to_string(), "desiredAPIVersion": to.api_version(),
-            },
-        });
-        review["request"]["objects"] = Value::Array(objects);
-        let body = remote.post_json(&target, review.to_string().into_bytes(), TIMEOUT).await;
-        let converted = body.and_then(|body| converted_objects(&review, &body));
-        let mut converted = converted.map_err(|reason| failed(&named, &reason))?;
-        for object in &mut converted {
-            custom::prune(to, object);
-        }
-        Ok(converted)
+async fn review_one(
+    remote: Option<Arc<dyn Remote>>,
+    value: Value,
+    to: &'static Kind,
+) -> Result<Value, RegistryError> {
+    Ok(review_conversion(remote, vec![value], to).await?.pop().unwrap_or_default())
+}
+
+/// Sends one ConversionReview. Returns as many objects as were sent, in the same order.
+async fn review_conversion(
+    remote: Option<Arc<dyn Remote>>,
+    objects: Vec<Value>,
+    to: &'static Kind,
+) -> Result<Vec<Value>, RegistryError> {
+    let failed = |webhook: &str, reason: &str| {
+        RegistryError::Internal(format!(
+            "conversion webhook for {}{webhook} failed to convert to {}: {reason}",
+            to.resource(),
+            to.version
+        ))
+    };
+    let webhook = custom::conversion_webhook(to);
+    let Some((target, version)) = webhook.as_deref().and_then(target_of) else {
+        return Err(failed("", "the CRD has changed; repeat the request"));
+    };
+    let named = format!(" ({})", target.destination);
+    let Some(remote) = remote else {
+        return Err(failed(&named, "this master is still starting; repeat the request"));
+    };
+    let mut review = json!({
+        "apiVersion": format!("apiextensions.k8s.io/{version}"), "kind": "ConversionReview",
+        "request": {
+            "uid": uuid::Uuid::new_v4().to_string(), "desiredAPIVersion": to.api_version(),
+        },
+    });
+    review["request"]["objects"] = Value::Array(objects);
+    let body = remote.post_json(&target, review.to_string().into_bytes(), TIMEOUT).await;
+    let converted = body.and_then(|body| converted_objects(&review, &body));
+    let mut converted = converted.map_err(|reason| failed(&named, &reason))?;
+    for object in &mut converted {
+        custom::prune(to, object);
     }
+    Ok(converted)
 }
 
 /// Where the webhook is, and the version of ConversionReview that it prefers.

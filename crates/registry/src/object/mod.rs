@@ -1,6 +1,7 @@
 //! API object representation: [`Object`], an immutable JSON document at one revision, and
 //! [`ObjectKey`], which maps it to a store key.
 
+pub(crate) mod conversion;
 pub(crate) mod partial_decode;
 pub(crate) mod pod_status_patch;
 pub(crate) mod precondition;
@@ -14,7 +15,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
-use quorate_objects::{FieldSelector, Kind, Typed};
+use quorate_objects::{FieldSelector, Kind, Typed, custom};
 use serde_json::{Map, Value};
 
 use self::partial_decode::{FieldOffsets, Fields, ScannedObject};
@@ -98,6 +99,8 @@ pub struct Object {
     /// Fields that selectors and indexes ask for.
     fields: Fields,
     typed: LazyTyped,
+    /// The apiVersion in the store, if this is a custom resource of an earlier storage version.
+    stored_as: Option<Box<str>>,
 }
 
 impl Object {
@@ -110,11 +113,15 @@ impl Object {
         mut value: Value,
         revision: u64,
     ) -> Result<Self, RegistryError> {
-        if kind.is_custom() {
-            // It may have been written before another version became the one that is stored.
-            value["apiVersion"] = kind.api_version().into();
+        let mut stored_as = None;
+        if kind.is_custom() && value["apiVersion"] != kind.api_version() {
+            stored_as = value["apiVersion"].as_str().map(Box::<str>::from);
+            // Without a webhook, conversion changes nothing else.
+            if !custom::converts_by_webhook(kind) {
+                value["apiVersion"] = kind.api_version().into();
+            }
         }
-        Self::of_text(kind, &without_revision(&mut value), revision)
+        Ok(Self { stored_as, ..Self::of_text(kind, &without_revision(&mut value), revision)? })
     }
 
     /// From the bytes in the store, which have no resourceVersion.
@@ -180,7 +187,7 @@ impl Object {
         meta.resource_version = Some(number);
         let typed = LazyTyped::new(json.len());
         let json = json.freeze();
-        Self { kind, meta, revision, json, inside, behind, offsets, fields, typed }
+        Self { kind, meta, revision, json, inside, behind, offsets, fields, typed, stored_as: None }
     }
 
     /// The same object with another revision: events of deletion carry the deletion's.
@@ -189,7 +196,9 @@ impl Object {
         let (meta, fields) = (self.meta.clone(), self.fields.clone());
         // Of what is deleted no part is written any more.
         let offsets = FieldOffsets::default();
-        Self::assemble(self.kind, meta, fields, offsets, (&text, self.inside), revision)
+        let object =
+            Self::assemble(self.kind, meta, fields, offsets, (&text, self.inside), revision);
+        Self { stored_as: self.stored_as.clone(), ..object }
     }
 
     /// The text of the status, when it is where it is expected.
@@ -200,7 +209,25 @@ impl Object {
 
     /// The same object after its kind has changed: the definition of a custom kind was.
     pub(crate) fn as_kind(&self, kind: &'static Kind) -> Result<Self, RegistryError> {
-        Self::from_value(kind, self.value(), self.revision)
+        Self::from_value(kind, self.stored_value(), self.revision)
+    }
+
+    /// The complete JSON, with the apiVersion that it has in the store.
+    fn stored_value(&self) -> Value {
+        let mut value = self.value();
+        if let Some(api_version) = self.stored_as.as_deref() {
+            value["apiVersion"] = api_version.into();
+        }
+        value
+    }
+
+    /// Whether it takes a conversion webhook to get the object in the version `to`.
+    pub(crate) fn needs_conversion(&self, to: &Kind) -> bool {
+        let differs = || match self.stored_as.as_deref() {
+            Some(api_version) => api_version != to.api_version(),
+            None => self.kind.version != to.version,
+        };
+        (custom::converts_by_webhook(self.kind) || custom::converts_by_webhook(to)) && differs()
     }
 
     /// The name.

@@ -156,12 +156,15 @@ impl Allocations {
         let mut used = used_ports(registry);
         used.append(&mut node_ports(new));
         used.extend(health_port(new));
+        let only_requested = new["spec"]["type"] == "LoadBalancer"
+            && new["spec"]["allocateLoadBalancerNodePorts"] == false;
         let Some(ports) = new["spec"]["ports"].as_array_mut() else { return Ok(()) };
         for (index, port) in ports.iter_mut().enumerate() {
             let protocol = port["protocol"].as_str().unwrap_or("TCP").to_owned();
             let asked = node_port(port);
             let number = match asked {
                 Some(number) => number,
+                None if only_requested => continue,
                 None => {
                     let free = free_port(&range, &used).ok_or_else(|| exhausted("a NodePort"))?;
                     used.insert(free);
@@ -268,8 +271,13 @@ fn drop_useless(new: &mut Value, old: &Value) {
     if !needs_health_port(new) {
         fields.push(HEALTH_PORT);
     }
+    if new["spec"]["type"] != "LoadBalancer" {
+        fields.extend(["allocateLoadBalancerNodePorts", "loadBalancerClass"]);
+    }
     if !has_node_ports(new) {
-        fields.push("externalTrafficPolicy");
+        if is_external(new) || new["spec"]["externalIPs"][0].is_null() {
+            fields.push("externalTrafficPolicy");
+        }
         let known = node_ports(old);
         if node_ports(new).is_subset(&known) {
             for port in ports_mut(new).filter_map(Value::as_object_mut) {

@@ -100,3 +100,18 @@ async fn a_local_load_balancer_holds_a_health_check_port() {
     assert_eq!(cluster.get("healthCheckNodePort"), None);
     f.registry.create(other, &options).await.unwrap();
 }
+
+#[tokio::test]
+async fn load_balancer_settings_are_honoured_and_go_with_the_type() {
+    let f = fixture().await;
+    let spec = json!({
+        "type": "LoadBalancer", "loadBalancerClass": "a", "allocateLoadBalancerNodePorts": false,
+        "externalIPs": ["192.0.2.1"], "ports": [{"port": 80}],
+    });
+    let made = f.registry.create(service("web", spec), &WriteOptions::default()).await.unwrap();
+    assert_eq!(made.value()["spec"]["ports"][0].get("nodePort"), None);
+    assert_eq!(made.value()["status"], json!({"loadBalancer": {}}));
+    let inner = patch(&f.registry, json!({"type": "ClusterIP"})).await.unwrap();
+    assert_eq!(inner.get("loadBalancerClass"), None);
+    assert_eq!(inner["externalTrafficPolicy"], "Cluster", "it has external IPs");
+}

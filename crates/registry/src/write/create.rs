@@ -22,6 +22,12 @@ use crate::txn::{Outcome, TxnBuilder, check_size, decode_kv, encode};
 
 const NAME_SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
+/// Whether a controller creates the object from a stored pod template. Only the leader's own writes
+/// carry a fence, so a client cannot claim this.
+fn is_derived(kind: &Kind, options: &WriteOptions) -> bool {
+    options.fence.is_some() && [&kinds::POD, &kinds::REPLICA_SET, &kinds::JOB].contains(&kind)
+}
+
 /// A new object that has passed all of admission but quota.
 struct Admitted {
     key: ObjectKey,
@@ -126,9 +132,15 @@ impl Registry {
             crate::patch::apply::record(kind, &mut value, &Value::Null, manager, Subresource::Main);
             decoded = None;
         }
-        if complete {
-            verdict?;
-        } else {
+        let inherited = match verdict {
+            Err(invalid) if is_derived(kind, options) => {
+                kind.validate_derived(&value)?;
+                invalid.errors
+            }
+            Err(invalid) if complete => return Err(invalid.into()),
+            _ => Vec::new(),
+        };
+        if !complete {
             decoded = None;
             self.admitter().mutate(kind, &mut value)?;
             chain.apply_runtime_class(&key.name, &mut value)?;
@@ -136,7 +148,7 @@ impl Registry {
                 Box::pin(self.mutate_create(&chain, &key, generated, &mut value)).await?;
             }
             self.admitter().validate(kind, &value)?;
-            kind.validate(&value)?;
+            kind.validate_except(&value, &inherited)?;
         }
         options.admit(&value)?;
         if chain.is_active() {

@@ -18,7 +18,7 @@ use crate::write::allocation::Allocations;
 use crate::write::prepare::can_delete;
 
 /// Namespaces that always exist and cannot be deleted.
-pub(crate) const SYSTEM_NAMESPACES: [&str; 2] = ["default", "kube-system"];
+const SYSTEM_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-system"];
 
 const MAX_ATTEMPTS: usize = 32;
 /// The finalizer that keeps a namespace until its contents are deleted.

@@ -165,6 +165,10 @@ impl Registry {
                 base = self.reload(key).await?;
                 continue;
             }
+            let migrates = base.object.needs_conversion(key.kind);
+            if migrates {
+                base.object = Box::pin(self.convert(Arc::clone(&base.object), key.kind)).await?;
+            }
             let edited = match edit(&base.object) {
                 Ok(Some(edited)) => edited,
                 Ok(None) => return Ok(done(base.object)),
@@ -184,6 +188,8 @@ impl Registry {
             };
             let new = match new {
                 Ok(Some(new)) => new,
+                // Storage migration relies on a write without changes to store the new version.
+                Ok(None) if migrates => Replacement::Object(base.object.value()),
                 Ok(None) if base.verified => return Ok(done(base.object)),
                 Err(error) if base.verified => return Err(error),
                 _ => {

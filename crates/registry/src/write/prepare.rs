@@ -92,6 +92,13 @@ pub(super) fn merge_update(
         set_or_remove(meta, "managedFields", managed);
     }
     if let Some(manager) = manager {
+        // A manager must not take over a field that only defaulting has changed, such as a stored
+        // quantity that becomes canonical: its owner's next apply would conflict.
+        let mut defaulted = None;
+        if !kind.is_custom() && new["spec"] != old["spec"] {
+            kind.default(defaulted.insert(old.clone()))?;
+        }
+        let old = defaulted.as_ref().unwrap_or(old);
         crate::patch::apply::record(kind, &mut new, old, manager, subresource);
     }
     Ok(new)
@@ -120,7 +127,7 @@ pub(super) fn finish_update(
         // reject what the stored pod already has.
         Subresource::EphemeralContainers => kind.validate_update(&new, &new)?,
         // Typed ones were checked when they were decoded, custom ones only their schema can check.
-        Subresource::Status if kind.is_custom() => kind.validate(&new)?,
+        Subresource::Status if kind.is_custom() => kind.validate_update(&new, old)?,
         Subresource::Status | Subresource::Finalize | Subresource::Bind => {}
     }
     Ok(Some(new))
