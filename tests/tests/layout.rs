@@ -20,7 +20,13 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-scheduler", &["quorate-registry", "quorate-objects", "quorate-store"]),
     (
         "quorate-controllers",
-        &["quorate-registry", "quorate-objects", "quorate-scheduler", "quorate-store"],
+        &[
+            "quorate-registry",
+            "quorate-objects",
+            "quorate-pki",
+            "quorate-scheduler",
+            "quorate-store",
+        ],
     ),
     (
         "quorate-api",

@@ -125,12 +125,9 @@ impl<T: Typed> Workload<'_, T> {
     /// # Errors
     /// When that exceeds the limit, which only objects stored by an earlier version can.
     pub fn check_size(&self, wanted: i32) -> Result<(), ControllerError> {
-        if wanted <= MAX_REPLICAS {
-            return Ok(());
-        }
-        let message = format!("{wanted} pods exceed the limit of {MAX_REPLICAS}; scale down");
-        self.event(EventType::Warning, "FailedCreate", &format!("Error creating: {message}"));
-        Err(ControllerError::Other(message))
+        check_replica_limit(wanted).inspect_err(|error| {
+            self.event(EventType::Warning, "FailedCreate", &format!("Error creating: {error}"));
+        })
     }
 
     /// Creates pods, at first a few and then more and more at once.
@@ -184,6 +181,15 @@ impl<T: Typed> Workload<'_, T> {
     pub fn event(&self, event_type: EventType, reason: &str, message: &str) {
         self.context.event(self.owner, event_type, reason, message);
     }
+}
+
+/// The API exempts controllers' objects from the limit, as from every ratcheted rule.
+pub(crate) fn check_replica_limit(wanted: i32) -> Result<(), ControllerError> {
+    if wanted <= MAX_REPLICAS {
+        return Ok(());
+    }
+    let message = format!("{wanted} pods exceed the limit of {MAX_REPLICAS}; scale down");
+    Err(ControllerError::Other(message))
 }
 
 /// The keys of a kind of owners that an event concerns: the owner itself, the controller of a

@@ -81,7 +81,7 @@ async fn the_same_amount_in_other_words_rolls_out_nothing() {
     }
     cluster.until("all run", |c| c.ready() == 3).await;
     for (kind, name) in [(&kinds::DEPLOYMENT, "web"), (&kinds::DAEMON_SET, "log")] {
-        cluster.change(kind, name, |owner| resize(owner, "1Gi")).await;
+        cluster.change(kind, name, |owner| resize(owner, "1073741824")).await;
         let status = |c: &Cluster| c.get(kind, name).unwrap()["status"].clone();
         cluster.until("it is seen", |c| status(c)["observedGeneration"] == json!(2)).await;
     }

@@ -96,9 +96,13 @@ impl Deployments {
         new: &ReplicaSet,
     ) -> Result<(), ControllerError> {
         let name = new.metadata.name.as_deref().unwrap_or_default();
-        match self.context.create(new).await {
-            Ok(_) => {
-                let replicas = crate::workloads::replica_set::replicas(new);
+        let replicas = crate::workloads::replica_set::replicas(new);
+        let created = match crate::workloads::pod_control::check_replica_limit(replicas) {
+            Ok(()) => self.context.create(new).await.map(drop),
+            Err(error) => Err(error),
+        };
+        match created {
+            Ok(()) => {
                 let message = format!("Scaled up replica set {name} from 0 to {replicas}");
                 self.context.event(deployment, EventType::Normal, "ScalingReplicaSet", &message);
                 Ok(())
