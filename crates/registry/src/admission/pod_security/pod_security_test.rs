@@ -141,6 +141,8 @@ async fn a_label_refuses_new_pods_and_warns_about_the_rest() {
 
     let template = json!({"apiVersion": "v1", "kind": "PodTemplate",
         "metadata": privileged["metadata"], "template": {"spec": privileged["spec"]}});
+    // Only clients' workloads are checked.
+    let options = WriteOptions { user: Some(Default::default()), ..options };
     registry.create(template, &options).await.unwrap();
     let warnings = options.warnings.take().join("\n");
     assert!(warnings.contains(r#"would violate PodSecurity "baseline:latest""#), "{warnings}");
