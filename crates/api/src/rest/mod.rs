@@ -5,13 +5,16 @@
 //! kind's definition; only subresources are special-cased here.
 
 mod accept;
+mod aggregation;
 mod body;
+mod conversion;
 mod delete;
 mod discovery;
 mod health;
 mod list;
 mod metrics;
 mod openapi;
+mod openapi_v2;
 mod path;
 mod pods;
 mod query;
@@ -26,6 +29,7 @@ mod watch;
 mod write;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -48,13 +52,15 @@ use render::{IncludeObject, Renderer, respond};
 use status::Result;
 use versions::Version;
 
+pub(crate) use aggregation::Backends;
 pub(crate) use path::{connects, is_public, is_stream};
 pub(crate) use status::StatusError;
 
 use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;
-use crate::limits::REQUEST_TIMEOUT;
+use crate::limits::{REQUEST_TIMEOUT, admission_timeout};
 use crate::offload::{Cost, Overloaded};
+use crate::outbound::Outbound;
 use crate::{nodes, ui};
 
 /// The version of Kubernetes whose API this is.
@@ -71,6 +77,10 @@ pub(crate) struct Rest {
     pub nodes: nodes::Shared,
     /// Permits for sessions of exec, attach and port-forward, and for proxied requests.
     pub sessions: Arc<Semaphore>,
+    /// Connections to extension servers.
+    pub outbound: Outbound,
+    /// The extension servers of APIServices.
+    pub backends: Backends,
     /// Ends watches when the master shuts down.
     pub cancel: CancellationToken,
 }
@@ -111,6 +121,9 @@ impl Rest {
         let Some(target) = target else {
             return self.plain(&parts, &query).await;
         };
+        if let Some(backend) = self.backend_for(&target) {
+            return Box::pin(self.aggregate(backend, parts, body)).await;
+        }
         let target = match target {
             Target::Resource(request) => {
                 return Box::pin(self.resource(request, query, parts, body)).await;
@@ -122,8 +135,10 @@ impl Rest {
         }
         match target {
             Target::CoreVersions => discovery::core(&parts.headers),
-            Target::Groups => discovery::groups(&parts.headers),
-            Target::Group(group) => discovery::group(&parts.headers, &group),
+            Target::Groups => discovery::groups(&parts.headers, &self.backends.discovered()),
+            Target::Group(group) => {
+                discovery::group(&parts.headers, &group, &self.backends.discovered())
+            }
             Target::Resources(group, version) => {
                 discovery::resources(&parts.headers, &group, &version)
             }
@@ -167,7 +182,7 @@ impl Rest {
             return openapi::serve(path, &parts.headers);
         }
         match path {
-            "/openapi/v2" => openapi::serve_v2(&parts.headers),
+            "/openapi/v2" => openapi::serve_v2(&parts.headers).await,
             "/version" => self.version(&parts.headers),
             "" if accept::is_browser(&parts.headers) => Ok(ui::redirect("ui/")),
             "" => root(&parts.headers),
@@ -232,27 +247,42 @@ impl Rest {
             return within("nothing was changed", call.measure()).await;
         }
         if call.request.subresource == path::PROXY {
-            return call.proxy(parts, body).await;
+            return call.admitted_proxy(parts, body).await;
         }
         if connects {
-            return within("nothing was changed", call.connect(&mut parts)).await;
+            let limit = admission_timeout(&call.rest.registry);
+            return within_limit(limit, "nothing was changed", call.connect(&mut parts)).await;
         }
         if reads {
-            return within("nothing was changed", call.read()).await;
+            let response = within("nothing was changed", call.read()).await?;
+            return Ok(call.warn_if_deprecated(response));
         }
         let work = async {
             let body = body::read(body).await?;
             call.cost(&body).run(call.write(&body)).await?
         };
-        within("the write may or may not take effect", work).await
+        let limit = admission_timeout(&call.rest.registry);
+        let within = |effect, work| within_limit(limit, effect, work);
+        let response = within("the write may or may not take effect", work).await?;
+        Ok(call.warn_if_deprecated(response))
     }
 }
 
 /// Carries out `work` in the time that a request has.
-async fn within<T>(effect: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::time::timeout(REQUEST_TIMEOUT, work).await.unwrap_or_else(|_| {
-        let text =
-            format!("Timeout: request did not complete within {REQUEST_TIMEOUT:?}; {effect}");
+fn within<T>(
+    effect: &str,
+    work: impl Future<Output = Result<T>>,
+) -> impl Future<Output = Result<T>> {
+    within_limit(REQUEST_TIMEOUT, effect, work)
+}
+
+async fn within_limit<T>(
+    limit: Duration,
+    effect: &str,
+    work: impl Future<Output = Result<T>>,
+) -> Result<T> {
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_| {
+        let text = format!("Timeout: request did not complete within {limit:?}; {effect}");
         Err(StatusError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text))
     })
 }
@@ -328,7 +358,8 @@ fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
 /// Where one can begin.
 fn root(headers: &HeaderMap) -> Result<Response> {
     let paths = json!({"paths": [
-        "/api", "/api/v1", "/apis", "/healthz", "/livez", "/openapi/v3", "/readyz", "/version",
+        "/api", "/api/v1", "/apis", "/healthz", "/livez", "/openapi/v2", "/openapi/v3", "/readyz",
+        "/version",
     ]});
     respond(Accept::of(headers)?, StatusCode::OK, paths.to_string().into_bytes())
 }

@@ -6,10 +6,10 @@ use axum::http::header::{USER_AGENT, WARNING};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
-use quorate_objects::{FieldErrorKind, FieldValidation, decode_with, manifest};
+use quorate_objects::{FieldErrorKind, FieldValidation, Kind, decode_with, manifest, rbac};
 use quorate_registry::{
-    ApplyOptions, Object, PatchKind, Subresource, Warnings, WriteOptions, apply_patch,
-    check_manager,
+    ApplyOptions, Object, PatchKind, RegistryError, Subresource, Warnings, WriteOptions,
+    apply_patch, check_manager,
 };
 use serde_json::Value;
 
@@ -32,8 +32,10 @@ impl Call {
         let mut value = self.object(body)?;
         self.set_namespace(&mut value)?;
         let unknown = self.unknown_fields(&value)?;
+        let value = self.for_storage(value, None).await?;
         let options = self.write_options("CreateOptions.meta.k8s.io").await?;
         let created = self.rest.registry.create(value, &options).await?;
+        let created = self.served(created).await?;
         self.written(StatusCode::CREATED, &created, &options.warnings, &unknown)
     }
 
@@ -42,9 +44,31 @@ impl Call {
         self.set_namespace(&mut value)?;
         self.check_name(&mut value)?;
         let unknown = self.unknown_fields(&value)?;
+        self.require_resource_version(&value).await?;
+        let value = self.for_storage(value, Some(part)).await?;
         let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
-        let updated = self.rest.registry.replace(value, part, &options).await?;
-        self.written(StatusCode::OK, &updated, &options.warnings, &unknown)
+        let creates = part == Subresource::Main && may_create_on_update(self.kind, &value);
+        let new = creates.then(|| value.clone());
+        let (code, object) = match (self.rest.registry.replace(value, part, &options).await, new) {
+            (Err(RegistryError::NotFound { resource, .. }), Some(new))
+                if resource == self.kind.resource() =>
+            {
+                (StatusCode::CREATED, Box::pin(self.create_on_update(new, &options)).await?)
+            }
+            (updated, _) => (StatusCode::OK, updated?),
+        };
+        let object = self.served(object).await?;
+        self.written(code, &object, &options.warnings, &unknown)
+    }
+
+    /// Creates the object of a PUT, which needs the `create` permission as well.
+    async fn create_on_update(&self, value: Value, options: &WriteOptions) -> Result<Arc<Object>> {
+        let mut wanted = self.request.attributes(&self.query);
+        wanted.verb = "create".to_owned();
+        self.rest.auth.require(&self.user, &wanted).map_err(|text| {
+            StatusError::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
+        })?;
+        Ok(self.rest.registry.create(value, options).await?)
     }
 
     pub(super) async fn patch(&self, body: &Bytes, part: Subresource) -> Result<Response> {
@@ -55,6 +79,7 @@ impl Call {
         let options = self.write_options("PatchOptions.meta.k8s.io").await?;
         if let Some(version) = &self.version {
             let patched = self.patch_version(version, body, how, part, &options).await?;
+            let patched = self.served(patched).await?;
             return self.written(StatusCode::OK, &patched, &options.warnings, &[]);
         }
         let (namespace, name) = (&self.request.namespace, &self.request.name);
@@ -76,14 +101,19 @@ impl Call {
             StatusError::bad_request(format!("the patch is not valid JSON: {error}"))
         })?;
         let registry = &self.rest.registry;
-        let mut old = self.load().await?;
+        let mut old = self.load_stored().await?;
         let mut left = MAX_PATCH_ATTEMPTS;
         loop {
             left -= 1;
-            let value = patched(version, &old, how, &patch)?;
+            let current = self.served(Arc::clone(&old)).await?;
+            let mut value = patched(version, &current, how, &patch)?;
+            // The patch must not redirect the write to another object.
+            self.set_namespace(&mut value)?;
+            self.check_name(&mut value)?;
+            let value = self.for_storage(value, Some(part)).await?;
             match registry.replace(value, part, options).await {
                 Err(error) if error.is_conflict() && left > 0 => {
-                    let newer = self.load().await?;
+                    let newer = self.load_stored().await?;
                     if newer.revision == old.revision {
                         // No other writer: it is the patch that does not fit.
                         return Err(error.into());
@@ -104,6 +134,7 @@ impl Call {
         }
         let applied = self.stored(applied)?;
         let unknown = self.unknown_fields(&applied)?;
+        let applied = self.applied_for_storage(applied).await?;
         let options = ApplyOptions {
             manager: self.query.get("fieldManager").unwrap_or_default().to_owned(),
             force: self.query.flag("force")?,
@@ -147,7 +178,7 @@ impl Call {
         self.stored(decode(media_type(&self.headers), body, validation)?)
     }
 
-    /// What a client sends, with apiVersion and kind, in the version that is stored.
+    /// What a client sends, with apiVersion and kind; a built-in kind in the stored version.
     fn stored(&self, mut value: Value) -> Result<Value> {
         let api_version =
             self.version.as_ref().map_or_else(|| self.kind.api_version(), Version::api_version);
@@ -205,7 +236,8 @@ impl Call {
         if self.query.validation()? != Validation::Warn {
             return Ok(Vec::new());
         }
-        let unknown = match decode_with(value.clone(), self.kind, FieldValidation::Strict) {
+        let kind = self.requested_kind();
+        let unknown = match decode_with(value.clone(), kind, FieldValidation::Strict) {
             Ok(_) => Vec::new(),
             Err(invalid) => invalid.errors,
         };
@@ -229,9 +261,17 @@ impl Call {
             field_validation: self.query.validation()?.of_registry(),
             field_manager: Some(self.field_manager()?),
             admission: self.rest.auth.admission(&self.user, self.kind).await?,
+            ..self.client_options()
+        })
+    }
+
+    /// Options that identify the client to admission, and collect warnings for it.
+    pub(super) fn client_options(&self) -> WriteOptions {
+        WriteOptions {
+            user: Some(self.user.admission_info()),
             warnings: Warnings::collecting(),
             ..WriteOptions::default()
-        })
+        }
     }
 
     /// The response to a write, with its warnings and then those about `unknown` fields.
@@ -243,18 +283,34 @@ impl Call {
         unknown: &[String],
     ) -> Result<Response> {
         let renderer = self.renderer()?;
-        let mut response = renderer.response(code, renderer.object(object)?)?;
+        let response = renderer.response(code, renderer.object(object)?)?;
         for text in unknown {
             warnings.add(text);
         }
-        for warning in warnings.take() {
-            let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
-            if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
-                response.headers_mut().append(WARNING, value);
-            }
-        }
-        Ok(response)
+        Ok(with_warnings(response, warnings))
     }
+}
+
+/// Adds a `Warning` header for each warning.
+pub(super) fn with_warnings(mut response: Response, warnings: &Warnings) -> Response {
+    for warning in warnings.take() {
+        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
+            response.headers_mut().append(WARNING, value);
+        }
+    }
+    response
+}
+
+/// Whether a PUT creates this object if it does not exist. One with a uid or resourceVersion refers
+/// to an object that has been deleted.
+fn may_create_on_update(kind: &Kind, value: &Value) -> bool {
+    const KINDS: [&str; 5] = ["Endpoints", "Event", "Lease", "LimitRange", "Service"];
+    let unset = |field: &str| value["metadata"][field].as_str().is_none_or(str::is_empty);
+    !kind.is_custom()
+        && (kind.group == rbac::GROUP || KINDS.contains(&kind.kind))
+        && unset("uid")
+        && unset("resourceVersion")
 }
 
 /// A patch of an object as clients of this version see it, applied. What it makes is of the

@@ -7,7 +7,6 @@ use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::pod_spec;
-use crate::validation::unsupported::validate_host_ports;
 use crate::values::schedule::Schedule;
 use crate::values::time;
 
@@ -47,6 +46,7 @@ impl Typed for CronJob {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         let spec = &mut self.spec;
         pod_spec::default_text(&mut spec.concurrency_policy, "Allow");
         spec.suspend.get_or_insert(false);
@@ -100,15 +100,22 @@ impl Typed for CronJob {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        validate_host_ports(
+        pod_spec::validate_template_rules(
             self,
             old,
-            "spec.jobTemplate.spec.template.spec",
-            |o| o.spec.job_template.spec.as_ref()?.template.spec.as_ref(),
+            pod_spec::Owner::CronJob,
+            |o| Some(&o.spec.job_template.spec.as_ref()?.template),
             errors,
         );
-        let count = |object: &Self| object.spec.job_template.spec.as_ref().map(crate::domain::job::concurrent_pods);
-        crate::validation::replicas::validate("spec.jobTemplate.spec.parallelism", count(self), old.and_then(count), errors);
+        let count = |object: &Self| {
+            object.spec.job_template.spec.as_ref().map(crate::domain::job::concurrent_pods)
+        };
+        crate::validation::replicas::validate(
+            "spec.jobTemplate.spec.parallelism",
+            count(self),
+            old.and_then(count),
+            errors,
+        );
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {

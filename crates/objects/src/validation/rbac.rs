@@ -1,7 +1,7 @@
 //! RBAC defaulting, validation and table cells, shared by Roles, ClusterRoles and their bindings.
 
 use jiff::Timestamp;
-use k8s_openapi::api::rbac::v1::{PolicyRule, RoleRef, Subject};
+use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule, RoleRef, Subject};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::error::{Errors, FieldError};
@@ -10,6 +10,18 @@ use crate::values::time;
 
 /// The group of roles and of the names of users and groups.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
+
+/// Marks a ClusterRole whose rules the aggregation controller has copied from other roles.
+pub const AGGREGATED_ANNOTATION: &str = "quorate.dev/rules-aggregated";
+
+/// A ClusterRole's rules, unless they are copies of the rules that it aggregates.
+#[must_use]
+pub fn own_rules(role: &ClusterRole) -> &[PolicyRule] {
+    let annotations = role.metadata.annotations.as_ref();
+    let copied = role.aggregation_rule.is_some()
+        && annotations.is_some_and(|all| all.contains_key(AGGREGATED_ANNOTATION));
+    if copied { &[] } else { role.rules.as_deref().unwrap_or_default() }
+}
 
 fn empty(list: Option<&Vec<String>>) -> bool {
     list.is_none_or(Vec::is_empty)
@@ -55,13 +67,14 @@ pub(crate) fn default_binding(role: &mut RoleRef, subjects: Option<&mut Vec<Subj
     }
 }
 
-/// Checks a binding; `roles` are the kinds that it may bind.
+/// Checks a RoleBinding (`namespaced`) or a ClusterRoleBinding.
 pub(crate) fn validate_binding(
     role: &RoleRef,
     subjects: Option<&[Subject]>,
-    roles: &[&str],
+    namespaced: bool,
     errors: &mut Errors,
 ) {
+    let roles: &[&str] = if namespaced { &["Role", "ClusterRole"] } else { &["ClusterRole"] };
     errors.one_of("roleRef.apiGroup", role.api_group.as_deref(), &[GROUP]);
     errors.one_of("roleRef.kind", Some(&role.kind), roles);
     if role.name.is_empty() {
@@ -70,11 +83,11 @@ pub(crate) fn validate_binding(
         errors.invalid("roleRef.name", &role.name, message);
     }
     for (index, subject) in subjects.into_iter().flatten().enumerate() {
-        validate_subject(subject, &format!("subjects[{index}]"), errors);
+        validate_subject(subject, &format!("subjects[{index}]"), namespaced, errors);
     }
 }
 
-fn validate_subject(subject: &Subject, path: &str, errors: &mut Errors) {
+fn validate_subject(subject: &Subject, path: &str, namespaced: bool, errors: &mut Errors) {
     if subject.name.is_empty() {
         errors.required(format!("{path}.name"), "");
     }
@@ -89,7 +102,8 @@ fn validate_subject(subject: &Subject, path: &str, errors: &mut Errors) {
             if !group.is_empty() {
                 errors.push(FieldError::not_supported(format!("{path}.apiGroup"), group, &[""]));
             }
-            if subject.namespace.as_deref().unwrap_or_default().is_empty() {
+            // In a RoleBinding the authorizer uses the binding's namespace.
+            if !namespaced && subject.namespace.as_deref().unwrap_or_default().is_empty() {
                 errors.required(format!("{path}.namespace"), "");
             }
         }
