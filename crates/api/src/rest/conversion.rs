@@ -13,7 +13,7 @@ use super::status::{Result, StatusError};
 use super::write::with_warnings;
 
 impl Call {
-    /// The version of the request, if it is one of a custom kind other than the storage version.
+    /// The version of the request, if it is a custom resource version other than the storage version.
     fn custom_version(&self) -> Option<&'static Kind> {
         self.version.map(|version| version.shown).filter(|kind| kind.is_custom())
     }

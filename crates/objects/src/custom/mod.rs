@@ -190,13 +190,13 @@ pub fn conversion_webhook(kind: &Kind) -> Option<Arc<WebhookConversion>> {
     found.map(|(_, webhook)| Arc::clone(webhook))
 }
 
-/// The warning for requests in this version of a custom kind, if the version is deprecated.
+/// The warning for requests in this version of a custom resource, if the version is deprecated.
 #[must_use]
 pub fn deprecation_warning(kind: &Kind) -> Option<&str> {
     custom_of(kind)?.deprecation.as_deref()
 }
 
-/// Removes the fields that this version of a custom kind does not have.
+/// Removes the fields that this version of a custom resource does not have.
 pub fn prune(kind: &Kind, value: &mut Value) {
     if let Some(custom) = custom_of(kind) {
         custom.schema().prune(value);
