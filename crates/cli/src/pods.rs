@@ -53,8 +53,10 @@ async fn named(context: &Context, client: &Client, what: &str) -> Result<(&'stat
 
 /// Pods of a deployment, replica set, job or service.
 async fn of(client: &Client, kind: &Kind, owner: &Object) -> Result<Vec<Object>> {
-    let pointer =
-        if kind.kind == "Service" { "/spec/selector" } else { "/spec/selector/matchLabels" };
+    let pointer = match kind.kind {
+        "Service" | "ReplicationController" => "/spec/selector",
+        _ => "/spec/selector/matchLabels",
+    };
     let labels = json::pairs(&owner.value, pointer, "=").join(",");
     if labels.is_empty() {
         return Err(CliError::local(format!("cannot find pods of a {}", kind.singular)));

@@ -1,5 +1,7 @@
 //! Handler for the `scale` subresource, shared by all scalable kinds.
 
+use std::collections::BTreeMap;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
@@ -156,7 +158,14 @@ fn selector_text(selector: &Value) -> Option<String> {
     if let Some(text) = selector.as_str() {
         return Some(text.to_owned());
     }
-    let selector: LabelSelector = serde_json::from_str(&selector.to_string()).ok()?;
+    let json = selector.to_string();
+    // A ReplicationController's selector is a plain map. No field of a label selector is a string.
+    if let Ok(labels) = serde_json::from_str::<BTreeMap<String, String>>(&json)
+        && !labels.is_empty()
+    {
+        return Some(Selector::from_map(&labels).to_string());
+    }
+    let selector: LabelSelector = serde_json::from_str(&json).ok()?;
     Some(Selector::from_label_selector(&selector).ok()?.to_string())
 }
 

@@ -297,7 +297,7 @@ async fn unknown_fields_are_refused_warned_about_or_dropped() {
 }
 
 #[tokio::test]
-async fn who_writes_what_nothing_acts_on_is_told_so() {
+async fn a_replication_controller_has_a_scale() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let template = json!({
@@ -306,17 +306,14 @@ async fn who_writes_what_nothing_acts_on_is_told_so() {
     });
     let body = json!({"metadata": {"name": "a"}, "spec": {"template": template}}).to_string();
     let all = "/api/v1/namespaces/default/replicationcontrollers";
-    let merge = [("content-type", "application/merge-patch+json")];
-    for request in [
-        http.request(Method::POST, all, &[], &body),
-        http.request(Method::PATCH, &format!("{all}/a"), &merge, &body),
-    ] {
-        let response = http.client.request(request).await.unwrap();
-        assert!(response.status().is_success(), "{response:?}");
-        let text = "299 - \"replicationcontrollers are stored, but not acted on: no pods are \
-                    created; use a Deployment\"";
-        assert_eq!(response.headers()["warning"], text);
-    }
+    let response = http.client.request(http.request(Method::POST, all, &[], &body)).await.unwrap();
+    assert_eq!(response.status(), StatusCode::CREATED);
+    assert_eq!(response.headers().get("warning"), None);
+    let (path, merge) = (format!("{all}/a/scale"), "application/merge-patch+json");
+    let (code, scale) = http.patch(&path, merge, &json!({"spec": {"replicas": 4}})).await;
+    assert_eq!(code, StatusCode::OK, "{scale}");
+    assert_eq!(scale["status"]["selector"], "app=a");
+    assert_eq!(http.get(&format!("{all}/a")).await.1["spec"]["replicas"], 4);
 }
 
 #[tokio::test]

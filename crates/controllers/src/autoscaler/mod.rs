@@ -74,7 +74,12 @@ impl Autoscalers {
         let reference = &autoscaler.spec.scale_target_ref;
         let namespace = autoscaler.metadata.namespace.as_deref().unwrap_or_default();
         let api_version = reference.api_version.as_deref().unwrap_or_default();
-        let scalable = [&kinds::DEPLOYMENT, &kinds::REPLICA_SET, &kinds::STATEFUL_SET];
+        let scalable = [
+            &kinds::DEPLOYMENT,
+            &kinds::REPLICA_SET,
+            &kinds::REPLICATION_CONTROLLER,
+            &kinds::STATEFUL_SET,
+        ];
         let kind = Kind::by_gvk(api_version, &reference.kind);
         let kind = kind
             .filter(|kind| scalable.contains(kind))
@@ -83,7 +88,11 @@ impl Autoscalers {
         let object =
             found.ok_or_else(|| format!("{} \"{}\" not found", kind.resource(), reference.name))?;
         let value = object.value();
-        let selector: LabelSelector = serde_json::from_str(&value["spec"]["selector"].to_string())
+        let mut selector = value["spec"]["selector"].clone();
+        if *kind == kinds::REPLICATION_CONTROLLER {
+            selector = serde_json::json!({"matchLabels": selector});
+        }
+        let selector: LabelSelector = serde_json::from_str(&selector.to_string())
             .map_err(|error| format!("invalid spec.selector: {error}"))?;
         let selector = Selector::from_label_selector(&selector).map_err(|e| e.to_string())?;
         let replicas = value["spec"]["replicas"].as_i64().unwrap_or(1);

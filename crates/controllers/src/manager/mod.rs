@@ -7,6 +7,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use k8s_openapi::api::apps::v1::ReplicaSet;
+use k8s_openapi::api::core::v1::ReplicationController;
 use quorate_objects::Selector;
 use quorate_registry::{Consistency, ListOptions, Registry, RegistryError};
 use quorate_scheduler::Standby;
@@ -43,7 +45,7 @@ use crate::workloads::cron_job::CronJobs;
 use crate::workloads::daemon_set::DaemonSets;
 use crate::workloads::deployment::Deployments;
 use crate::workloads::job::Jobs;
-use crate::workloads::replica_set::ReplicaSets;
+use crate::workloads::replica_set::Replicas;
 use crate::workloads::stateful_set::StatefulSets;
 
 /// Delay before retrying a failed startup or an interrupted watch.
@@ -221,7 +223,8 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         all.push((make(Arc::clone(&context)), context));
     };
     add("deployment-controller", &|c| Arc::new(Deployments::new(c)));
-    add("replicaset-controller", &|c| Arc::new(ReplicaSets::new(c)));
+    add("replicaset-controller", &|c| Arc::new(Replicas::<ReplicaSet>::new(c)));
+    add("replication-controller", &|c| Arc::new(Replicas::<ReplicationController>::new(c)));
     add("statefulset-controller", &|c| Arc::new(StatefulSets::new(c)));
     add("daemonset-controller", &|c| Arc::new(DaemonSets::new(c)));
     add("job-controller", &|c| Arc::new(Jobs::new(c, options.job_back_off)));

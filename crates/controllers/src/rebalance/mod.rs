@@ -68,13 +68,10 @@ impl Rebalance {
     /// Pods that are on their way: going, or not yet ready where they came to.
     fn moving(&self) -> usize {
         let pods = self.context.list::<Pod>(None);
-        let replaced = |object: &&Arc<Pod>| {
-            pod::controller_of(&object.metadata).is_some_and(|owner| owner.kind == "ReplicaSet")
-        };
         let on_the_way = |object: &&Arc<Pod>| {
             !pod::is_terminal(object) && (pod::is_deleting(object) || !pod::is_ready(object))
         };
-        pods.iter().filter(replaced).filter(on_the_way).count()
+        pods.iter().filter(|object| plan::is_replicated(object)).filter(on_the_way).count()
     }
 
     /// Says whether the pod goes.

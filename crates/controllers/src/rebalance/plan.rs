@@ -38,14 +38,19 @@ fn owner_of(object: &Pod) -> Option<&str> {
     pod::controller_of(&object.metadata).map(|owner| owner.uid.as_str())
 }
 
-/// Only pods that a ReplicaSet replaces, and that lose nothing by it.
+/// Whether a ReplicaSet or a ReplicationController replaces the pod.
+pub(super) fn is_replicated(object: &Pod) -> bool {
+    pod::controller_of(&object.metadata)
+        .is_some_and(|owner| matches!(owner.kind.as_str(), "ReplicaSet" | "ReplicationController"))
+}
+
+/// Only pods that are replaced, and that lose nothing by it.
 fn may_move(object: &Pod) -> bool {
-    let replaced = pod::controller_of(&object.metadata).is_some_and(|o| o.kind == "ReplicaSet");
     let annotations = object.metadata.annotations.as_ref();
     let allowed = annotations.and_then(|a| a.get(ANNOTATION)).is_none_or(|value| value != "false");
     let mut volumes = object.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let free = volumes.all(|v| v.persistent_volume_claim.is_none() && v.host_path.is_none());
-    replaced && allowed && free && pod::is_ready(object)
+    is_replicated(object) && allowed && free && pod::is_ready(object)
 }
 
 fn accepts(node: &Node, object: &Pod) -> bool {

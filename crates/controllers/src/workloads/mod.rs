@@ -1,5 +1,5 @@
-//! Workload controllers (Deployment, ReplicaSet, StatefulSet, DaemonSet, Job and CronJob) and the
-//! helpers that they share.
+//! Workload controllers (Deployment, ReplicaSet, ReplicationController, StatefulSet, DaemonSet, Job
+//! and CronJob) and the helpers that they share.
 
 pub(crate) mod cron_job;
 pub(crate) mod daemon_set;
@@ -7,6 +7,7 @@ pub(crate) mod deployment;
 pub(crate) mod job;
 pub(crate) mod pod_control;
 pub(crate) mod replica_set;
+pub(crate) mod replicated;
 pub(crate) mod revisions;
 pub(crate) mod stateful_set;
 pub(crate) mod template;

@@ -1,15 +1,18 @@
-//! ReplicaSet controller: creates and deletes pods to match `spec.replicas`.
+//! ReplicaSet and ReplicationController controller: creates and deletes pods to match
+//! `spec.replicas`.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use jiff::Timestamp;
-use k8s_openapi::api::apps::v1::{ReplicaSet, ReplicaSetCondition, ReplicaSetStatus};
+use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quorate_objects::{Selector, kinds, pod};
+use quorate_objects::{Selector, pod};
 use quorate_registry::ObjectEvent;
 
 use crate::framework::context::Context;
@@ -17,20 +20,22 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 use crate::workloads::pod_control::{self, BURST, Workload, count, until_available};
+use crate::workloads::replicated::Replicated;
 
 /// The condition of a set whose pods cannot be made or deleted.
 pub(crate) const REPLICA_FAILURE: &str = "ReplicaFailure";
 
-/// The controller of ReplicaSets.
-pub struct ReplicaSets {
+/// The controller of ReplicaSets or of ReplicationControllers.
+pub struct Replicas<T> {
     context: Arc<Context>,
+    kind: PhantomData<T>,
 }
 
-impl ReplicaSets {
+impl<T> Replicas<T> {
     /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
+        Self { context, kind: PhantomData }
     }
 }
 
@@ -47,13 +52,13 @@ pub struct Plan {
 
 /// Works out what has to be done with the set's pods.
 #[must_use]
-pub fn plan(set: &ReplicaSet, owned: Vec<Arc<Pod>>) -> Plan {
+pub fn plan<T: Replicated>(set: &T, owned: Vec<Arc<Pod>>) -> Plan {
     let active: Vec<_> = owned.into_iter().filter(|object| pod::is_active(object)).collect();
     let mut plan = Plan { active, ..Plan::default() };
-    if set.metadata.deletion_timestamp.is_some() {
+    if set.metadata().deletion_timestamp.is_some() {
         return plan;
     }
-    let wanted = usize::try_from(replicas(set)).unwrap_or_default();
+    let wanted = usize::try_from(set.replicas()).unwrap_or_default();
     plan.create = wanted.saturating_sub(plan.active.len());
     if plan.active.len() > wanted {
         let mut ranked = rank(&plan.active);
@@ -61,12 +66,6 @@ pub fn plan(set: &ReplicaSet, owned: Vec<Arc<Pod>>) -> Plan {
         plan.delete = ranked;
     }
     plan
-}
-
-/// `spec.replicas`, 1 when missing.
-#[must_use]
-pub fn replicas(set: &ReplicaSet) -> i32 {
-    set.spec.replicas.unwrap_or(1).max(0)
 }
 
 /// The pods, those first that are missed least: without a node, not running, not ready, on a
@@ -101,18 +100,18 @@ fn rank(active: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
 /// The status that the pods give, and when to look again for pods that become available by
 /// mere passing of time.
 #[must_use]
-pub fn status(
-    set: &ReplicaSet,
+pub fn status<T: Replicated>(
+    set: &T,
     active: &[Arc<Pod>],
     now: Timestamp,
 ) -> (ReplicaSetStatus, Option<Duration>) {
-    let min_ready = set.spec.min_ready_seconds;
-    let template = set.spec.template.as_ref();
+    let min_ready = set.min_ready_seconds();
+    let template = set.template();
     let labels = template.and_then(|t| t.metadata.as_ref()).and_then(|m| m.labels.clone());
     let fully_labeled = Selector::from_map(&labels.unwrap_or_default());
     let waits: Vec<Duration> =
         active.iter().filter_map(|p| until_available(p, min_ready, now)).collect();
-    let old = set.status.clone().unwrap_or_default();
+    let old = set.status().map(Cow::into_owned).unwrap_or_default();
     let status = ReplicaSetStatus {
         replicas: count(active.len()),
         fully_labeled_replicas: Some(count(
@@ -123,7 +122,7 @@ pub fn status(
         )),
         ready_replicas: Some(count(waits.len())),
         available_replicas: Some(count(waits.iter().filter(|w| w.is_zero()).count())),
-        observed_generation: set.metadata.generation,
+        observed_generation: set.metadata().generation,
         ..old
     };
     let next = waits.into_iter().filter(|wait| !wait.is_zero()).min();
@@ -156,47 +155,47 @@ fn set_failure(
 }
 
 /// A new pod of a set.
-fn new_pod(set: &ReplicaSet) -> Option<Pod> {
-    let template = set.spec.template.as_ref()?;
+fn new_pod<T: Replicated>(set: &T) -> Option<Pod> {
+    let template = set.template()?;
     let mut object = pod::from_template(template);
-    let name = set.metadata.name.as_deref().unwrap_or_default();
+    let name = set.metadata().name.as_deref().unwrap_or_default();
     object.metadata.generate_name = Some(format!("{name}-"));
-    object.metadata.namespace.clone_from(&set.metadata.namespace);
+    object.metadata.namespace.clone_from(&set.metadata().namespace);
     object.metadata.owner_references = Some(vec![pod::controller_reference(set)]);
     Some(object)
 }
 
 #[async_trait]
-impl Controller for ReplicaSets {
+impl<T: Replicated> Controller for Replicas<T> {
     fn name(&self) -> &'static str {
-        "replicaset"
+        T::CONTROLLER
     }
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
-        pod_control::keys_for_event::<ReplicaSet>(&self.context, event, selector_of)
+        pod_control::keys_for_event::<T>(&self.context, event, T::selector)
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        self.context.keys(&kinds::REPLICA_SET)
+        self.context.keys(T::kind())
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(set) = self.context.get::<ReplicaSet>(&key.namespace, &key.name) else {
+        let Some(set) = self.context.get::<T>(&key.namespace, &key.name) else {
             return Ok(Requeue::Done);
         };
-        let Some(selector) = selector_of(&set) else {
+        let Some(selector) = set.selector() else {
             return Err(ControllerError::Other("invalid spec.selector".into()));
         };
         let workload = Workload { context: &self.context, owner: &*set, selector };
-        let plan = plan(&set, workload.claim(|_| true).await?);
+        let plan = plan(&*set, workload.claim(|_| true).await?);
         let again = plan.create > BURST || plan.delete.len() > BURST;
         let scaled = scale(&workload, &plan).await;
         let now = quorate_objects::time::timestamp();
-        let (mut status, wait) = status(&set, &plan.active, now);
+        let (mut status, wait) = status(&*set, &plan.active, now);
         set_failure(&mut status, &scaled, plan.create > 0, now);
-        if set.status.as_ref() != Some(&status) {
-            let mut updated = ReplicaSet::clone(&set);
-            updated.status = Some(status);
+        if set.status().as_deref() != Some(&status) {
+            let mut updated = T::clone(&set);
+            updated.set_status(status);
             self.context.update_status(&updated).await?;
         }
         scaled?;
@@ -208,17 +207,16 @@ impl Controller for ReplicaSets {
     }
 }
 
-async fn scale(workload: &Workload<'_, ReplicaSet>, plan: &Plan) -> Result<(), ControllerError> {
+async fn scale<T: Replicated>(
+    workload: &Workload<'_, T>,
+    plan: &Plan,
+) -> Result<(), ControllerError> {
     if plan.create > 0 {
-        workload.check_size(replicas(workload.owner))?;
+        workload.check_size(workload.owner.replicas())?;
         let Some(template) = new_pod(workload.owner) else { return Ok(()) };
         return workload.create(&vec![template; plan.create.min(BURST)]).await;
     }
     workload.delete(&plan.delete[..plan.delete.len().min(BURST)]).await
-}
-
-fn selector_of(set: &ReplicaSet) -> Option<Selector> {
-    Selector::from_label_selector(&set.spec.selector).ok()
 }
 
 #[cfg(test)]

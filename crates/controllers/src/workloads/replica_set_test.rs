@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
+use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::{Value, json};
 
 use super::*;
@@ -28,7 +29,7 @@ fn pod(name: &str, owner: &str, change: impl FnOnce(&mut Value)) -> Arc<Pod> {
 
 fn planned(replicas: i32, pods: Vec<Arc<Pod>>) -> Plan {
     let set = set(replicas);
-    let claim = pod_control::claim(&set, &selector_of(&set).unwrap(), pods, |_| true);
+    let claim = pod_control::claim(&set, &set.selector().unwrap(), pods, |_| true);
     plan(&set, claim.owned)
 }
 
@@ -42,7 +43,7 @@ fn what_counts() {
         |v: &mut Value| v["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     let claim = pod_control::claim(
         &set(5),
-        &selector_of(&set(5)).unwrap(),
+        &set(5).selector().unwrap(),
         vec![
             pod("ours", "mine", |_| {}),
             pod("orphan", "", |_| {}),
@@ -82,7 +83,7 @@ fn the_least_missed_go_first() {
 fn a_set_that_is_being_deleted_does_nothing() {
     let mut set = set(3);
     set.metadata.deletion_timestamp = Some(quorate_objects::time::now());
-    let selector = selector_of(&set).unwrap();
+    let selector = set.selector().unwrap();
     let claim = pod_control::claim(&set, &selector, vec![pod("orphan", "", |_| {})], |_| true);
     assert!(claim.adopt.is_empty() && claim.owned.is_empty());
     let plan = plan(&set, claim.owned);

@@ -1,7 +1,4 @@
 //! ReplicationController kind: defaults, validation and table columns.
-//!
-//! Objects are stored and served, because `kubectl get all` lists them, but no controller acts on
-//! them. ReplicaSets supersede them.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ReplicationController;
@@ -9,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
 use crate::validation::pod_spec;
 use crate::values::time;
 
@@ -39,9 +36,7 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for ReplicationController {
-    const NO_EFFECT_WARNING: Option<&'static str> = Some(
-        "replicationcontrollers are stored, but not acted on: no pods are created; use a Deployment",
-    );
+    const SCALE: Option<ScalePaths> = Some(ScalePaths::APPS);
 
     fn kind() -> &'static Kind {
         &KIND

@@ -43,7 +43,9 @@ impl Autoscale {
         let client = context.client()?;
         for target in resource::parse(&self.what)? {
             let kind = target.kind;
-            if !["Deployment", "ReplicaSet", "StatefulSet"].contains(&kind.kind) {
+            if !["Deployment", "ReplicaSet", "ReplicationController", "StatefulSet"]
+                .contains(&kind.kind)
+            {
                 return Err(CliError::local(format!("cannot autoscale a {}", kind.singular)));
             }
             let Some(name) = target.name else {

@@ -1,4 +1,4 @@
-//! The `scale` command: sets the replica count of a Deployment, ReplicaSet or StatefulSet.
+//! The `scale` command: sets the replica count of a workload.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -43,7 +43,9 @@ impl Scale {
         let client = context.client()?;
         for target in resource::parse(&self.what)? {
             let kind = target.kind;
-            if !["Deployment", "ReplicaSet", "StatefulSet"].contains(&kind.kind) {
+            if !["Deployment", "ReplicaSet", "ReplicationController", "StatefulSet"]
+                .contains(&kind.kind)
+            {
                 return Err(CliError::local(format!("cannot scale a {}", kind.singular)));
             }
             let namespace = context.namespace_for(kind);

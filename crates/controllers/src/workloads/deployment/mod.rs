@@ -17,6 +17,7 @@ use crate::framework::context::{Context, controller_key, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
+use crate::workloads::replicated::Replicated as _;
 #[cfg(test)]
 pub(crate) use plan::REVISION as TEST_REVISION;
 use plan::{Plan, REVISION, Rollout};
@@ -96,7 +97,7 @@ impl Deployments {
         new: &ReplicaSet,
     ) -> Result<(), ControllerError> {
         let name = new.metadata.name.as_deref().unwrap_or_default();
-        let replicas = crate::workloads::replica_set::replicas(new);
+        let replicas = new.replicas();
         let created = match crate::workloads::pod_control::check_replica_limit(replicas) {
             Ok(()) => self.context.create(new).await.map(drop),
             Err(error) => Err(error),

@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_objects::{MAX_REPLICAS, pod};
 
 use crate::workloads::pod_control::share;
-use crate::workloads::replica_set;
+use crate::workloads::replicated::Replicated;
 use crate::workloads::template::{TEMPLATE_HASH, is_same, template_hash};
 
 /// The annotation that numbers the templates of a Deployment.
@@ -165,7 +165,7 @@ pub(super) fn written(pods: i64) -> i32 {
 
 /// Pods that a set shall have.
 fn replicas(set: &ReplicaSet) -> i64 {
-    replica_set::replicas(set).into()
+    set.replicas().into()
 }
 
 /// Pods that a set has by its own count.
@@ -338,7 +338,7 @@ fn scale(
     target: i64,
     revision: Option<i64>,
 ) {
-    let (from, target) = (replica_set::replicas(set), written(target));
+    let (from, target) = (set.replicas(), written(target));
     let annotated = revision.is_none_or(|revision| revision_of(set) == revision);
     // An empty set is told when it gets pods.
     let told = target == 0 || desired_of(set).is_none_or(|desired| desired == rollout.desired);

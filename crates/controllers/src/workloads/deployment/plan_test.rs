@@ -355,7 +355,7 @@ fn generation(set: &ReplicaSet) -> i64 {
 }
 
 fn replicas_of(set: &ReplicaSet) -> i32 {
-    replica_set::replicas(set)
+    set.replicas()
 }
 
 #[test]
