@@ -1,4 +1,4 @@
-//! Wrapper that runs the real kube-apiserver, with the masters of a test cluster as its etcd.
+//! Wrapper that runs the real kube-apiserver, on the masters of a test cluster or on another etcd.
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
@@ -27,6 +27,7 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 pub struct KubeApiserver {
     _process: Child,
     kubectl: Kubectl,
+    kubeconfig: String,
 }
 
 impl KubeApiserver {
@@ -36,6 +37,15 @@ impl KubeApiserver {
     /// # Errors
     /// When there is none, or it does not become ready; its log is in the cluster's directory.
     pub async fn start(cluster: &TestCluster) -> Result<Self> {
+        let urls: Vec<String> = cluster.file()?.masters.into_iter().map(|m| m.url).collect();
+        Self::start_with_etcd(cluster, &urls).await
+    }
+
+    /// Like [`Self::start`], but it keeps its state in the etcd at `urls`.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub async fn start_with_etcd(cluster: &TestCluster, urls: &[String]) -> Result<Self> {
         let cache_path = format!("quorate-conda/kubernetes-server-{VERSION}/bin/kube-apiserver");
         let script = "install-kube-apiserver.sh";
         let program = installed("QUORATE_KUBE_APISERVER", &cache_path, script)?;
@@ -49,7 +59,6 @@ impl KubeApiserver {
             .quorate(&["certificates", "--dir", &pki, "--master", "m1=127.0.0.1"])
             .await?
             .ok()?;
-        let urls: Vec<String> = cluster.file()?.masters.into_iter().map(|m| m.url).collect();
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
         let log = File::create(file("log"))?;
         let process = Command::new(program)
@@ -60,6 +69,7 @@ impl KubeApiserver {
                 "--bind-address=127.0.0.1",
                 "--advertise-address=127.0.0.1",
                 "--service-cluster-ip-range=10.96.0.0/16",
+                "--allow-privileged=true",
             ])
             .arg(format!("--cert-dir={}", file("certificates")))
             .arg(format!("--token-auth-file={}", file("tokens")))
@@ -80,7 +90,7 @@ impl KubeApiserver {
              contexts: [{{name: it, context: {{cluster: it, user: it}}}}]\n"
         );
         let kubectl = Kubectl::newest(cluster).await?.with_kubeconfig(&kubeconfig)?;
-        let started = Self { _process: process, kubectl };
+        let started = Self { _process: process, kubectl, kubeconfig };
         wait_for("kube-apiserver is ready", STARTUP_TIMEOUT, async || {
             started.kubectl.ok(&["get", "--raw", "/readyz"]).await?;
             started.kubectl.ok(&["get", "namespace", "default"]).await.map(drop)
@@ -93,5 +103,11 @@ impl KubeApiserver {
     #[must_use]
     pub fn kubectl(&self) -> &Kubectl {
         &self.kubectl
+    }
+
+    /// The text of an administrator's kubeconfig.
+    #[must_use]
+    pub fn kubeconfig(&self) -> &str {
+        &self.kubeconfig
     }
 }

@@ -1,0 +1,77 @@
+//! Requests to one API server.
+
+use std::fmt;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use kube::client::Body;
+use kube::config::{KubeConfigOptions, Kubeconfig};
+use serde_json::Value;
+
+use crate::cases::Case;
+use crate::data::Object;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// Characters of an error message in a report.
+const MESSAGE_LENGTH: usize = 260;
+
+pub struct Answer {
+    pub code: u16,
+    pub body: Value,
+}
+
+impl Answer {
+    pub fn accepted(&self) -> bool {
+        (200..300).contains(&self.code)
+    }
+}
+
+impl fmt::Display for Answer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let message = self.body["message"].as_str().filter(|_| !self.accepted()).unwrap_or("");
+        let cause = message.split_once(" is invalid: ").map_or(message, |(_, cause)| cause);
+        write!(f, "{} {:.MESSAGE_LENGTH$}", self.code, cause.replace('\n', " "))
+    }
+}
+
+pub struct Server {
+    client: kube::Client,
+}
+
+impl Server {
+    pub async fn connect(kubeconfig: &str) -> Result<Self> {
+        let file = Kubeconfig::from_yaml(kubeconfig)?;
+        let options = KubeConfigOptions::default();
+        let config = kube::Config::from_custom_kubeconfig(file, &options).await?;
+        Ok(Self { client: kube::Client::try_from(config)? })
+    }
+
+    pub async fn dry_run(&self, case: &Case) -> Result<Answer> {
+        self.send(case, "?dryRun=All").await
+    }
+
+    /// Creates an object, unless a controller has done so.
+    pub async fn store(&self, object: &Object) -> Result<()> {
+        let answer = self.send(&Case::unchanged(object), "").await?;
+        let exists = answer.accepted() || answer.body["reason"] == "AlreadyExists";
+        ensure!(exists, "failed to create {}: {answer}", object.id);
+        Ok(())
+    }
+
+    async fn send(&self, case: &Case, query: &str) -> Result<Answer> {
+        let request = http::Request::builder()
+            .method(case.method)
+            .uri(format!("{}{query}", case.path))
+            .header("content-type", case.content_type)
+            .body(Body::from(case.body.clone().into_bytes()))?;
+        let exchange = async {
+            let response = self.client.send(request).await?;
+            let code = response.status().as_u16();
+            let bytes = response.into_body().collect_bytes().await?;
+            // kube-apiserver answers in plain text when a handler panics.
+            let body = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
+            anyhow::Ok(Answer { code, body })
+        };
+        tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(exchange)).await.context("no answer")?
+    }
+}
