@@ -1,14 +1,17 @@
 //! JSONPath templates: the commonly used subset of kubectl's syntax. Supports literal text,
 //! `{.a.b}`, `{.a[0]}`, `{.a[*]}`, `{.a[1:-1]}`, `{.a['x.y']}`, `{.a[?(@.b=="c")]}`,
-//! `{range …}…{end}` and `{"\n"}`.
+//! `{..a}`, `{.a[0,2]}`, `{range …}…{end}` and `{"\n"}`.
 
 use std::cmp::Ordering;
+use std::collections::HashSet;
 use std::str::FromStr;
 
 use serde_json::Value;
 
 /// Ranges and filters inside each other; the parser recurses into each.
 const MAX_DEPTH: usize = 64;
+/// Members of one union; each is looked up in every value found so far.
+const MAX_UNION_MEMBERS: usize = 32;
 
 /// A parsed template.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,6 +29,10 @@ enum Step {
     Field(String),
     Index(i64),
     All,
+    /// The value and all objects and lists within it.
+    Descend,
+    /// What each of the paths finds, without repetitions.
+    Union(Vec<Vec<Step>>),
     /// Items from `start` up to `end`; negative bounds count from the end of the list.
     Slice {
         start: Option<i64>,
@@ -115,8 +122,21 @@ fn walk<'a>(steps: &[Step], value: &'a Value, beyond: &mut Option<String>) -> Ve
     let mut found = vec![value];
     for step in steps {
         found = found.into_iter().flat_map(|value| advance(step, value, beyond)).collect();
+        if matches!(step, Step::Union(_)) {
+            let mut seen = HashSet::new();
+            found.retain(|value| seen.insert(std::ptr::from_ref::<Value>(value)));
+        }
     }
     found
+}
+
+fn descend<'a>(value: &'a Value, found: &mut Vec<&'a Value>) {
+    if value.is_object() || value.is_array() {
+        found.push(value);
+        for inner in advance(&Step::All, value, &mut None) {
+            descend(inner, found);
+        }
+    }
 }
 
 fn advance<'a>(step: &Step, value: &'a Value, beyond: &mut Option<String>) -> Vec<&'a Value> {
@@ -147,6 +167,12 @@ fn advance<'a>(step: &Step, value: &'a Value, beyond: &mut Option<String>) -> Ve
             Value::Object(map) => map.values().collect(),
             _ => items().iter().collect(),
         },
+        Step::Descend => {
+            let mut found = Vec::new();
+            descend(value, &mut found);
+            found
+        }
+        Step::Union(paths) => paths.iter().flat_map(|path| walk(path, value, beyond)).collect(),
         Step::Where(path, test) => {
             let keep = |item: &&Value| {
                 // A filter only asks whether something is there.
@@ -242,7 +268,7 @@ fn parts(rest: &mut &str, depth: usize) -> Result<Vec<Part>, String> {
 
 fn part(action: &str, rest: &mut &str, depth: usize) -> Result<Part, String> {
     if let Some(path) = action.strip_prefix("range ") {
-        let steps = steps(path.trim(), depth)?;
+        let steps = nested_steps(path.trim(), depth)?;
         return Ok(Part::Range(steps, parts(rest, deeper(depth)?)?));
     }
     if action.starts_with('"') || action.starts_with('\'') {
@@ -280,9 +306,16 @@ fn steps(path: &str, depth: usize) -> Result<Vec<Step>, String> {
     while !rest.is_empty() {
         if let Some(after) = rest.strip_prefix('[') {
             let close = bracket(after).ok_or_else(|| format!("unclosed [ in jsonpath {path:?}"))?;
-            steps.push(subscript(&after[..close], depth)?);
+            steps.push(subscripts(&after[..close], depth)?);
             rest = &after[close + 1..];
             continue;
+        }
+        if rest.starts_with("..") {
+            if steps.contains(&Step::Descend) {
+                return Err(format!("jsonpath {path:?} may contain .. only once"));
+            }
+            steps.push(Step::Descend);
+            rest = &rest[1..];
         }
         rest = rest.strip_prefix('.').unwrap_or(rest);
         let (name, after) = field(rest, &['.', '[']);
@@ -293,6 +326,16 @@ fn steps(path: &str, depth: usize) -> Result<Vec<Step>, String> {
             "*" => steps.push(Step::All),
             _ => steps.push(Step::Field(name)),
         }
+    }
+    Ok(steps)
+}
+
+/// The path of a range, a filter or a union's member. Nested steps that find overlapping values
+/// would take exponential time.
+fn nested_steps(path: &str, depth: usize) -> Result<Vec<Step>, String> {
+    let steps = steps(path, depth)?;
+    if steps.iter().any(|step| matches!(step, Step::Descend | Step::Union(_))) {
+        return Err("jsonpath ranges, filters and unions cannot contain .. or a union".into());
     }
     Ok(steps)
 }
@@ -328,6 +371,35 @@ fn bracket(text: &str) -> Option<usize> {
     None
 }
 
+/// Parses one subscript, or a union of several. A quoted member of a union is a path.
+fn subscripts(inner: &str, depth: usize) -> Result<Step, String> {
+    let mut quote = None;
+    let is_separator = |c: char| {
+        match quote {
+            Some(open) if open == c => quote = None,
+            None if c == '"' || c == '\'' => quote = Some(c),
+            _ => {}
+        }
+        c == ',' && quote.is_none()
+    };
+    let members: Vec<&str> = inner.split(is_separator).map(str::trim).collect();
+    if members.len() == 1 || inner.trim_start().starts_with('?') {
+        return subscript(inner, depth);
+    }
+    if members.len() > MAX_UNION_MEMBERS {
+        return Err(format!("a jsonpath union may have at most {MAX_UNION_MEMBERS} members"));
+    }
+    let paths = members.into_iter().map(|member| match unquote(member) {
+        Some(path) => nested_steps(path, deeper(depth)?),
+        None => Ok(vec![subscript(member, depth)?]),
+    });
+    let paths = paths.collect::<Result<Vec<_>, String>>()?;
+    if paths.iter().any(Vec::is_empty) {
+        return Err(format!("empty member in jsonpath union [{inner}]"));
+    }
+    Ok(Step::Union(paths))
+}
+
 fn subscript(inner: &str, depth: usize) -> Result<Step, String> {
     let inner = inner.trim();
     if inner == "*" {
@@ -348,7 +420,7 @@ fn subscript(inner: &str, depth: usize) -> Result<Step, String> {
         .and_then(|text| text.strip_suffix(')'))
         .ok_or_else(|| format!("invalid or unsupported jsonpath subscript [{inner}]"))?;
     let (path, comparison) = Comparison::parse(test)?;
-    Ok(Step::Where(steps(path, deeper(depth)?)?, comparison))
+    Ok(Step::Where(nested_steps(path, deeper(depth)?)?, comparison))
 }
 
 /// Parses `start:end` or `start:end:stride`; each number is optional.

@@ -61,7 +61,7 @@ fn ranges_and_text() {
 
 #[test]
 fn mistakes() {
-    for wrong in ["{.a", "{range .a}x", "{end}", "{.a[}", "{.a[x]}", "{..a}", "{.a[?(@.b=~1)]}"] {
+    for wrong in ["{.a", "{range .a}x", "{end}", "{.a[}", "{.a[x]}", "{...a}", "{.a[?(@.b=~1)]}"] {
         assert!(wrong.parse::<JsonPath>().is_err(), "{wrong}");
     }
 }
@@ -82,4 +82,23 @@ fn slices() {
         assert_eq!(render(&format!("{{.items[{slice}].n}}")), want, "{slice}");
     }
     assert!("{.items[::0]}".parse::<JsonPath>().is_err());
+}
+
+#[test]
+fn recursive_descent_and_unions() {
+    assert_eq!(render("{..name}"), "a b");
+    assert_eq!(render("{range .items[*]}{..type};{end}"), "Ready B;;");
+    assert_eq!(render("{.items[1,0].n}"), "2 1");
+    assert_eq!(render("{.items[0]['metadata.name', 'n']}"), "a 1");
+    assert_eq!(render("{.items[0]['metadata.name,n']}"), "");
+}
+
+#[test]
+fn descent_and_unions_cannot_multiply() {
+    assert_eq!(render("{['items','items'][0,0].n}"), "1");
+    assert!(format!("{{[0{}]}}", ",0".repeat(32)).parse::<JsonPath>().is_err());
+    assert!("{['','a']}".parse::<JsonPath>().is_err());
+    for wrong in ["{..a..b}", "{.a[?(@..b)]}", "{range ..a}{end}", "{range [0,1]}{end}"] {
+        assert!(wrong.parse::<JsonPath>().is_err(), "{wrong}");
+    }
 }
