@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::{check_rules, compile, unenforced_rules, validate_rules};
+use super::{check_rules, compile, definition_warnings, unenforced_rules, validate_rules};
 use crate::error::Errors;
 
 fn run(expression: &str) -> Result<Value, String> {
@@ -27,13 +27,29 @@ fn evaluates_the_language_and_the_libraries() {
         "duration('90s') > duration('1m') && quantity('1Gi').isGreaterThan(quantity('1G'))",
         "isIP('10.0.0.1') && cidr('10.0.0.0/8').containsIP('10.0.0.1') && isSemver('1.2.3')",
         "'a,b'.split(',').join('-') == 'a-b' && sets.contains([1, 2], [2]) && [1, 2].sum() == 3",
+        "self.ports.sortBy(p, -p.port).map(p, p.port) == [443, 80] && [].sortBy(x, x) == []",
+        "self.labels.transformMapEntry(k, v, k != 'b', {v: k}) == {'1': 'a'}",
+        "[self.?missing, self.?name].unwrapOpt() == ['wéb'] && duration('2h').getMinutes() == 120",
+        "timestamp('2020-07-01T01:00:00+02:00').getHours() == 23",
+        "timestamp('2020-07-01T00:00:00Z').getHours('Europe/Berlin') == 2",
+        "timestamp('2020-01-01T00:00:00Z').getFullYear('-00:30') == 2019",
+        "[timestamp('2020-02-02T00:00:00.5Z')].all(t, [t.getMonth(), t.getDayOfYear(), \
+         t.getDayOfMonth(), t.getDate(), t.getDayOfWeek(), t.getMilliseconds()] \
+         == [1, 32, 1, 2, 0, 500])",
         "!format.dns1123Label().validate('web').hasValue() && '%d'.format([1]) == '1'",
     ] {
         assert_eq!(run(expression), Ok(json!(true)), "{expression}");
     }
     assert_eq!(run("self.missing"), Err("no such key: missing".into()));
-    assert!(run("self.ports.all(p, p.tls)").is_err());
-    assert!(run("quantity('1e200').isLessThan(quantity('1'))").is_err());
+    for expression in [
+        "self.ports.all(p, p.tls)",
+        "quantity('1e200').isLessThan(quantity('1'))",
+        "[1, 'a'].sortBy(x, x)",
+        "self.labels.transformMapEntry(k, v, {'same': v})",
+        "timestamp('2020-01-01T00:00:00Z').getHours('Nowhere')",
+    ] {
+        assert!(compile(expression).is_ok() && run(expression).is_err(), "{expression}");
+    }
 }
 
 #[test]
@@ -48,7 +64,7 @@ fn refuses_what_it_cannot_evaluate() {
         "authorizer.path('/')",
         "T{a: 1}",
         "'a'.matches('(')",
-        "timestamp('2020-01-01T00:00:00Z').getHours('UTC')",
+        "size(1, 2)",
         &brackets,
         &chain,
         &long,
@@ -127,4 +143,50 @@ fn a_broken_rule_is_refused_or_warned_of() {
     assert_eq!(errors.0.len(), 2);
     assert!(validate_rules(&broken, &json!({}), None).is_empty());
     assert_eq!(unenforced_rules(&broken, &json!({})).len(), 1);
+}
+
+#[test]
+fn an_unknown_function_is_warned_of_but_a_syntax_error_is_refused() {
+    let node = |rule: &str| json!({"x-kubernetes-validations": [{"rule": rule}]});
+    let refusals = |rule: &str| {
+        let mut errors = Errors::default();
+        check_rules(&node(rule), "schema", &mut errors);
+        errors.0.len()
+    };
+    assert_eq!(refusals("self.includes(1)"), 0);
+    assert_eq!(refusals("self.includes(1"), 1);
+    assert_eq!(refusals("self.includes(1) && 'a'.matches('(')"), 1);
+
+    let warnings = |schema: Value| {
+        definition_warnings(
+            &json!({"spec": {"versions": [{"schema": {"openAPIV3Schema": schema}}]}}),
+        )
+    };
+    assert!(warnings(schema()).is_empty());
+    let expected = "a rule for sizes[*] is not enforced; correct the CRD: \
+                    undeclared reference to function 'includes'";
+    let sizes = json!({"properties": {"sizes": {"items": node("self.includes(1)")}}});
+    assert_eq!(warnings(sizes.clone()), [expected]);
+    assert_eq!(unenforced_rules(&sizes, &json!({"sizes": [[1]]})).len(), 1);
+}
+
+#[test]
+fn sets_and_map_lists_are_equal_in_any_order() {
+    let schema = json!({
+        "x-kubernetes-validations": [{"rule": "self == oldSelf"}],
+        "properties": {
+            "set": {"x-kubernetes-list-type": "set"},
+            "map": {"x-kubernetes-list-type": "map"},
+            "atomic": {"x-kubernetes-list-type": "atomic"},
+        },
+    });
+    let equal = |field: &str, new: Value| {
+        let old = json!({field: [{"a": 1}, {"a": 2}]});
+        validate_rules(&schema, &json!({field: new}), Some(&old)).is_empty()
+    };
+    assert!(equal("set", json!([{"a": 2}, {"a": 1}])));
+    assert!(equal("map", json!([{"a": 2}, {"a": 1}])));
+    assert!(!equal("map", json!([{"a": 2}, {"a": 3}])));
+    assert!(!equal("set", json!([{"a": 2}])));
+    assert!(!equal("atomic", json!([{"a": 2}, {"a": 1}])));
 }

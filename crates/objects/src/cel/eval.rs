@@ -8,6 +8,7 @@ use cel::Value;
 use cel::common::ast::operators as op;
 use cel::objects::Key;
 
+use super::equality::UnorderedLists;
 use super::functions::{self, no_overload};
 use super::meter::{Meter, key_cost};
 use super::tree::{Field, Loop, Macro, Node, Selection};
@@ -16,13 +17,18 @@ use super::{Outcome, shortened};
 
 pub(super) struct Evaluator<'a> {
     globals: &'a [(String, Outcome)],
+    unordered: &'a UnorderedLists,
     locals: Vec<(&'a str, Value)>,
     pub meter: Meter,
 }
 
 impl<'a> Evaluator<'a> {
-    pub fn new(globals: &'a [(String, Outcome)], meter: Meter) -> Self {
-        Self { globals, locals: Vec::new(), meter }
+    pub fn new(
+        globals: &'a [(String, Outcome)],
+        unordered: &'a UnorderedLists,
+        meter: Meter,
+    ) -> Self {
+        Self { globals, unordered, locals: Vec::new(), meter }
     }
 
     pub fn eval(&mut self, node: &'a Node) -> Outcome {
@@ -126,7 +132,7 @@ impl<'a> Evaluator<'a> {
             },
             (_, [left, right]) => {
                 let (left, right) = (self.eval(left)?, self.eval(right)?);
-                binary(name, left, right, &mut self.meter)
+                binary(name, left, right, self.unordered, &mut self.meter)
             }
             _ => Err(no_overload(name, &[])),
         }
@@ -160,11 +166,12 @@ impl<'a> Evaluator<'a> {
                 Macro::ExistsOne => {
                     matches += usize::from(as_bool(&step?.unwrap_or(Value::Null))?);
                 }
-                Macro::List => list.extend(step?),
+                Macro::List | Macro::SortBy => list.extend(step?),
                 Macro::Map => {
                     let key = to_key(&key)?;
                     map.extend(step?.map(|value| (key, value)));
                 }
+                Macro::MapEntries => insert_entries(&mut map, step?)?,
                 Macro::OptionalMap => return Ok(optional(step?)),
                 Macro::OptionalFlatMap => return Ok(step?.unwrap_or_else(|| optional(None))),
             }
@@ -175,7 +182,8 @@ impl<'a> Evaluator<'a> {
             Macro::Exists => Value::Bool(false),
             Macro::ExistsOne => Value::Bool(matches == 1),
             Macro::List => Value::List(Arc::new(list)),
-            Macro::Map => values::map(map),
+            Macro::SortBy => sorted_by(&range, &list, &mut self.meter)?,
+            Macro::Map | Macro::MapEntries => values::map(map),
             Macro::OptionalMap | Macro::OptionalFlatMap => optional(None),
         })
     }
@@ -210,6 +218,43 @@ fn entries<'a>(range: &'a Value, repeat: &Loop, meter: &mut Meter) -> Result<Ent
             Ok(Box::new(sorted.into_iter().map(|(key, value)| (Value::from(key), value.clone()))))
         }
         _ => Err(format!("cannot iterate over {}", values::type_name(range))),
+    }
+}
+
+/// Adds the entries that one step of `transformMapEntry` has returned, if any.
+fn insert_entries(map: &mut HashMap<Key, Value>, step: Option<Value>) -> Result<(), String> {
+    let entries = match step {
+        None => return Ok(()),
+        Some(Value::Map(entries)) => entries,
+        Some(other) => return Err(no_overload("transformMapEntry", &[&other])),
+    };
+    for (key, value) in entries.map.iter() {
+        if map.insert(key.clone(), value.clone()).is_some() {
+            return Err(shortened(format!("insert failed: key {key} already exists")));
+        }
+    }
+    Ok(())
+}
+
+/// The items of a list in the order of their keys, which must have one type that can be ordered.
+fn sorted_by(range: &Value, keys: &[Value], meter: &mut Meter) -> Outcome {
+    let Value::List(items) = range else { return Err(no_overload("sortBy", &[range])) };
+    for (key, next) in keys.iter().zip(keys.iter().cycle().skip(1)) {
+        if values::type_name(key) != values::type_name(next) || compare(key, next).is_none() {
+            return Err(no_overload("sortBy", &[key, next]));
+        }
+        let weight = meter.weigh(key)?;
+        meter.charge(weight.saturating_mul(8))?;
+    }
+    let mut pairs: Vec<_> = keys.iter().zip(items.iter()).collect();
+    pairs.sort_by(|(left, _), (right, _)| compare(left, right).unwrap_or(Ordering::Equal));
+    Ok(Value::List(Arc::new(pairs.into_iter().map(|(_, item)| item.clone()).collect())))
+}
+
+fn compare(left: &Value, right: &Value) -> Option<Ordering> {
+    match (left, right) {
+        (Value::Bytes(left), Value::Bytes(right)) => Some(left.cmp(right)),
+        _ => left.partial_cmp(right),
     }
 }
 
@@ -255,7 +300,13 @@ fn index(operand: &Value, position: &Value, is_optional: bool) -> Outcome {
     if is_optional || wrapped.is_some() { Ok(optional(found.ok())) } else { found }
 }
 
-fn binary(name: &str, left: Value, right: Value, meter: &mut Meter) -> Outcome {
+fn binary(
+    name: &str,
+    left: Value,
+    right: Value,
+    unordered: &UnorderedLists,
+    meter: &mut Meter,
+) -> Outcome {
     if matches!(name, op::INDEX | op::OPT_INDEX) {
         meter.weigh(&right)?;
         return index(&left, &right, name == op::OPT_INDEX);
@@ -269,13 +320,10 @@ fn binary(name: &str, left: Value, right: Value, meter: &mut Meter) -> Outcome {
         meter.weigh(&right)?;
     }
     let mismatch = || no_overload(name, &[&left, &right]);
-    let order = || match (&left, &right) {
-        (Value::Bytes(left), Value::Bytes(right)) => Ok(left.cmp(right)),
-        _ => left.partial_cmp(&right).ok_or_else(mismatch),
-    };
+    let order = || compare(&left, &right).ok_or_else(mismatch);
     let calculated = match (name, &left, &right) {
-        (op::EQUALS, ..) => Ok(Value::Bool(left == right)),
-        (op::NOT_EQUALS, ..) => Ok(Value::Bool(left != right)),
+        (op::EQUALS, ..) => Ok(Value::Bool(unordered.equal(&left, &right, meter)?)),
+        (op::NOT_EQUALS, ..) => Ok(Value::Bool(!unordered.equal(&left, &right, meter)?)),
         (op::LESS, ..) => Ok(Value::Bool(order()? == Ordering::Less)),
         (op::LESS_EQUALS, ..) => Ok(Value::Bool(order()? != Ordering::Greater)),
         (op::GREATER, ..) => Ok(Value::Bool(order()? == Ordering::Greater)),

@@ -1,5 +1,6 @@
 //! CEL functions: their signatures, their cost, and the calls into the libraries.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use cel::common::ast::{CallExpr, Expr};
@@ -7,7 +8,7 @@ use cel::{Context, IdedExpr, Value};
 use kube_cel::KubeCelExt;
 
 use super::meter::{BYTES_PER_UNIT, Meter};
-use super::{Outcome, shortened, values};
+use super::{Outcome, shortened, time, values};
 use crate::custom::pattern::Pattern;
 
 /// Identifiers that qualify a function's name, as in `sets.contains`.
@@ -15,7 +16,7 @@ pub(super) const PREFIXES: &[&str] =
     &["base64", "format", "ip", "jsonpatch", "lists", "math", "optional", "sets", "strings"];
 
 /// The least and the most arguments, including the receiver, and the functions that take them. The
-/// libraries ignore surplus arguments, such as a time zone.
+/// libraries ignore surplus arguments.
 const SIGNATURES: &[(usize, usize, &str)] = &[
     (
         0,
@@ -29,8 +30,7 @@ const SIGNATURES: &[(usize, usize, &str)] = &[
         1,
         1,
         "size type dyn bool string bytes double int uint duration timestamp value hasValue \
-            optional.of optional.ofNonZeroValue getFullYear getMonth getDayOfYear getDayOfMonth \
-            getDate getDayOfWeek getHours getMinutes getSeconds getMilliseconds quantity \
+            optional.of optional.ofNonZeroValue optional.unwrap unwrapOpt quantity \
             isQuantity isInteger asInteger asApproximateFloat sign isSorted sum min max sort \
             distinct first last reverse lists.range jsonpatch.escapeKey base64.decode \
             base64.encode url isURL getScheme getHost getHostname getPort getEscapedPath getQuery \
@@ -40,7 +40,12 @@ const SIGNATURES: &[(usize, usize, &str)] = &[
             math.floor math.round math.trunc math.abs math.sign math.isInf math.isNaN \
             math.isFinite math.bitNot math.sqrt",
     ),
-    (1, 2, "flatten join semver isSemver"),
+    (
+        1,
+        2,
+        "flatten join semver isSemver getFullYear getMonth getDayOfYear getDayOfMonth getDate \
+            getDayOfWeek getHours getMinutes getSeconds getMilliseconds",
+    ),
     (1, 64, "math.greatest math.least"),
     (
         2,
@@ -62,12 +67,10 @@ thread_local! {
     static LIBRARY: Context<'static> = Context::default().with_all();
 }
 
-pub(super) fn check_signature(name: &str, count: usize) -> Result<(), String> {
-    match SIGNATURES.iter().find(|(_, _, names)| names.split(' ').any(|known| known == name)) {
-        Some((least, most, _)) if (*least..=*most).contains(&count) => Ok(()),
-        Some(_) => Err(format!("function '{name}' is not supported with these arguments")),
-        None => Err(shortened(format!("undeclared reference to function '{name}'"))),
-    }
+/// How many arguments a function takes, including the receiver; `None` if it is unknown.
+pub(super) fn arity(name: &str) -> Option<RangeInclusive<usize>> {
+    let found = SIGNATURES.iter().find(|(_, _, names)| names.split(' ').any(|known| known == name));
+    found.map(|(least, most, _)| *least..=*most)
 }
 
 pub(super) fn no_overload(name: &str, arguments: &[&Value]) -> String {
@@ -99,6 +102,16 @@ pub(super) fn call(name: &str, method: bool, arguments: &[Value], meter: &mut Me
     }
     let weights = arguments.iter().map(|argument| meter.weigh(argument));
     let weights = weights.collect::<Result<Vec<_>, _>>()?;
+    if let Some(read) = time::accessor(name) {
+        meter.charge(CALL_COST)?;
+        let (instant, zone) = match arguments {
+            [Value::Timestamp(instant)] => (instant, None),
+            [Value::Timestamp(instant), Value::String(zone)] => (instant, Some(zone.as_str())),
+            [Value::Duration(_)] => return library(name, method, arguments),
+            _ => return Err(mismatch()),
+        };
+        return time::local(instant.timestamp_millis(), zone).map(read).map(Value::Int);
+    }
     match (name, arguments) {
         ("size", [Value::String(text)]) => Ok(size(text.chars().count())),
         ("string", [Value::Bool(value)]) => Ok(Value::from(value.to_string())),
@@ -119,6 +132,11 @@ pub(super) fn call(name: &str, method: bool, arguments: &[Value], meter: &mut Me
         }
         ("matches", [Value::String(text), Value::String(source)]) => {
             Ok(Value::Bool(pattern(source, text, meter)?.is_match(text)))
+        }
+        ("optional.unwrap" | "unwrapOpt", [Value::List(items)]) => {
+            let contents: Option<Vec<_>> = items.iter().map(values::as_optional).collect();
+            let present = contents.ok_or_else(mismatch)?.into_iter().flatten().cloned();
+            Ok(Value::List(Arc::new(present.collect())))
         }
         ("bool" | "contains" | "matches", _) => Err(mismatch()),
         _ => {

@@ -4,11 +4,13 @@
 //! Kubernetes' functions. Their interpreter has no cost meter and copies a value at each field
 //! selection, so `eval.rs` walks the tree itself. Expressions are not type-checked.
 
+mod equality;
 mod eval;
 mod functions;
 mod meter;
 mod rules;
 mod source;
+mod time;
 mod tree;
 mod values;
 
@@ -19,9 +21,10 @@ use std::sync::{Arc, LazyLock};
 use quick_cache::{Weighter, sync::Cache};
 use serde_json::Value as Json;
 
+use self::equality::UnorderedLists;
 use self::eval::Evaluator;
 use self::meter::Meter;
-pub use self::rules::{check_rules, unenforced_rules, validate_rules};
+pub use self::rules::{check_rules, definition_warnings, unenforced_rules, validate_rules};
 
 /// Cost of one expression. A unit is one step, one value or 16 bytes of text.
 const EXPRESSION_COST: usize = 2_000_000;
@@ -52,6 +55,8 @@ impl Weighter<String, Compiled> for BySize {
 pub struct Program {
     root: tree::Node,
     variables: BTreeSet<String>,
+    /// Why it cannot be evaluated although it is well-formed. [`compile`] returns no such program.
+    unsupported: Option<String>,
 }
 
 /// Compiles an expression, or returns it from a cache.
@@ -59,6 +64,19 @@ pub struct Program {
 /// # Errors
 /// When it is malformed, exceeds a limit, or calls a function that is not supported.
 pub fn compile(expression: &str) -> Result<Arc<Program>, String> {
+    let program = parse(expression)?;
+    match &program.unsupported {
+        Some(why) => Err(why.clone()),
+        None => Ok(program),
+    }
+}
+
+/// Whether the expression is well-formed, but uses a function or a literal that is not supported.
+fn is_unsupported(expression: &str) -> bool {
+    parse(expression).is_ok_and(|program| program.unsupported.is_some())
+}
+
+fn parse(expression: &str) -> Compiled {
     if let Some(compiled) = CACHE.get(expression) {
         return compiled;
     }
@@ -104,6 +122,7 @@ impl Program {
 #[derive(Clone, Default)]
 pub struct Scope {
     variables: Vec<(String, Outcome)>,
+    unordered: UnorderedLists,
     spent: usize,
 }
 
@@ -161,7 +180,7 @@ impl Scope {
 
     fn run(&mut self, program: &Program) -> Outcome {
         let budget = EXPRESSION_COST.min(SCOPE_COST.saturating_sub(self.spent));
-        let mut evaluator = Evaluator::new(&self.variables, Meter::new(budget));
+        let mut evaluator = Evaluator::new(&self.variables, &self.unordered, Meter::new(budget));
         // Some library functions panic on extreme arguments.
         let outcome = catch_unwind(AssertUnwindSafe(|| {
             let value = evaluator.eval(&program.root)?;

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::{Program, Scope, compile_with, values};
+use super::equality::UnorderedLists;
+use super::{Program, Scope, compile_with, is_unsupported, values};
 use crate::error::{Errors, FieldError, FieldErrorKind, MAX_ERRORS};
 
 const RULES: &str = "x-kubernetes-validations";
 const VARIABLES: &[&str] = &["self", "oldSelf"];
 const REASONS: &[&str] =
     &["FieldValueDuplicate", "FieldValueForbidden", "FieldValueInvalid", "FieldValueRequired"];
+/// The search for rules to warn about stops at this many warnings.
+const MAX_WARNINGS: usize = 8;
 
 fn rules(schema: &Value) -> &[Value] {
     schema[RULES].as_array().map(Vec::as_slice).unwrap_or_default()
@@ -26,6 +29,8 @@ fn program(rule: &Value) -> Result<Arc<Program>, String> {
 }
 
 /// Checks the rules of one node of a CRD's schema. `path` is that of the node.
+///
+/// An unknown function may be one of a newer Kubernetes, so it is left to [`definition_warnings`].
 pub fn check_rules(schema_node: &Value, path: &str, errors: &mut Errors) {
     for (index, rule) in rules(schema_node).iter().enumerate() {
         let at = |field: &str| format!("{path}.{RULES}[{index}].{field}");
@@ -35,6 +40,7 @@ pub fn check_rules(schema_node: &Value, path: &str, errors: &mut Errors) {
             continue;
         }
         match program(rule) {
+            Err(_) if is_unsupported(source) => {}
             Err(why) => errors.invalid(at("rule"), source, format!("compilation failed: {why}")),
             Ok(program) if rule["optionalOldSelf"] == true && !program.reads("oldSelf") => {
                 let message = "may not be set if oldSelf is not used in rule";
@@ -48,6 +54,7 @@ pub fn check_rules(schema_node: &Value, path: &str, errors: &mut Errors) {
         }
         let expression = text(rule, "messageExpression");
         if !expression.is_empty()
+            && !is_unsupported(expression)
             && let Err(why) = compile_with(expression, VARIABLES)
         {
             let message = format!("messageExpression compilation failed: {why}");
@@ -179,7 +186,12 @@ pub fn validate_rules(schema: &Value, object: &Value, old: Option<&Value>) -> Ve
 /// Returns whether validation may continue.
 fn validate_site(site: &Site<'_>, scope: &mut Scope, errors: &mut Vec<FieldError>) -> bool {
     let (mut new, mut old) = (None, None);
-    let convert = |value: &Value| values::from_json(value, site.schema);
+    scope.unordered = UnorderedLists::default();
+    let convert = |value: &Value, scope: &mut Scope| {
+        let value = values::from_json(value, site.schema);
+        scope.unordered.collect(&value, site.schema);
+        value
+    };
     for rule in rules(site.schema) {
         let Ok(program) = program(rule) else { continue };
         let optional = rule["optionalOldSelf"] == true;
@@ -189,9 +201,10 @@ fn validate_site(site: &Site<'_>, scope: &mut Scope, errors: &mut Vec<FieldError
             continue;
         }
         scope.variables.clear();
-        scope.set("self", Ok(new.get_or_insert_with(|| convert(site.value)).clone()));
+        let new = new.get_or_insert_with(|| convert(site.value, scope)).clone();
+        scope.set("self", Ok(new));
         if transition || rule.get("messageExpression").is_some() {
-            let old = old.get_or_insert_with(|| site.old.map(convert)).clone();
+            let old = old.get_or_insert_with(|| site.old.map(|old| convert(old, scope))).clone();
             if let Some(old) = if optional { Some(values::optional(old)) } else { old } {
                 scope.set("oldSelf", Ok(old));
             }
@@ -244,24 +257,64 @@ fn shown(value: &Value) -> Value {
     }
 }
 
-/// Warnings about the rules that cover a part of this object but cannot be evaluated, such as
-/// those of a CRD that was stored before rules were compiled.
+/// Why a rule cannot be evaluated, if it cannot.
+fn why_unenforced(rule: &Value, correlatable: bool) -> Option<String> {
+    match program(rule) {
+        Err(why) => Some(why),
+        Ok(program) => (program.reads("oldSelf") && !correlatable)
+            .then(|| "oldSelf has no value within a list that is not of type map".to_owned()),
+    }
+}
+
+fn shown_path(path: &str) -> &str {
+    if path.is_empty() { "the object" } else { path }
+}
+
+fn unenforced(path: &str, why: &str) -> String {
+    format!("a rule for {} is not enforced; correct the CRD: {why}", shown_path(path))
+}
+
+/// Warnings about the rules that cover a part of this object but cannot be evaluated.
 #[must_use]
 pub fn unenforced_rules(schema: &Value, object: &Value) -> Vec<String> {
     let mut warnings = Vec::new();
     walk(&root(schema, object, None), &mut |site| {
-        for rule in rules(site.schema) {
-            let why = match program(rule) {
-                Err(why) => why,
-                Ok(program) if program.reads("oldSelf") && !site.correlatable => {
-                    "oldSelf has no value within a list that is not of type map".to_owned()
-                }
-                Ok(_) => continue,
-            };
-            let path = if site.path.is_empty() { "the object" } else { site.path };
-            warnings.push(format!("a rule for {path} is not enforced; correct the CRD: {why}"));
-        }
-        warnings.len() < 8
+        let reasons = rules(site.schema).iter().map(|rule| why_unenforced(rule, site.correlatable));
+        warnings.extend(reasons.flatten().map(|why| unenforced(site.path, &why)));
+        warnings.len() < MAX_WARNINGS
     });
     warnings
+}
+
+/// Warnings for the author of a CRD about its rules and message expressions that cannot be
+/// evaluated.
+#[must_use]
+pub fn definition_warnings(definition: &Value) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for version in definition["spec"]["versions"].as_array().into_iter().flatten() {
+        add_schema_warnings(&version["schema"]["openAPIV3Schema"], "", true, &mut warnings);
+    }
+    warnings
+}
+
+fn add_schema_warnings(schema: &Value, path: &str, correlatable: bool, warnings: &mut Vec<String>) {
+    if !schema.is_object() || warnings.len() >= MAX_WARNINGS {
+        return;
+    }
+    for rule in rules(schema) {
+        warnings.extend(why_unenforced(rule, correlatable).map(|why| unenforced(path, &why)));
+        let expression = text(rule, "messageExpression");
+        if !expression.is_empty()
+            && let Err(why) = compile_with(expression, VARIABLES)
+        {
+            let path = shown_path(path);
+            warnings.push(format!("a messageExpression for {path} is not used: {why}"));
+        }
+    }
+    for (name, inner) in schema["properties"].as_object().into_iter().flatten() {
+        add_schema_warnings(inner, &child_path(schema, path, name), correlatable, warnings);
+    }
+    let (path, keyed) = (format!("{path}[*]"), schema["x-kubernetes-list-map-keys"].is_array());
+    add_schema_warnings(&schema["additionalProperties"], &path, correlatable, warnings);
+    add_schema_warnings(&schema["items"], &path, correlatable && keyed, warnings);
 }

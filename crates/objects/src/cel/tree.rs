@@ -53,6 +53,8 @@ pub(super) enum Macro {
     ExistsOne,
     List,
     Map,
+    MapEntries,
+    SortBy,
     OptionalMap,
     OptionalFlatMap,
 }
@@ -70,7 +72,7 @@ pub(super) struct Loop {
 pub(super) fn lower(expression: &IdedExpr) -> Result<Program, String> {
     let mut lowering = Lowering::default();
     let root = lowering.node(expression)?;
-    Ok(Program { root, variables: lowering.free })
+    Ok(Program { root, variables: lowering.free, unsupported: lowering.unsupported })
 }
 
 #[derive(Default)]
@@ -79,6 +81,7 @@ struct Lowering {
     pattern_bytes: usize,
     bound: Vec<String>,
     free: BTreeSet<String>,
+    unsupported: Option<String>,
 }
 
 impl Lowering {
@@ -111,11 +114,17 @@ impl Lowering {
                 }
                 Node::Map(entries)
             }
-            Expr::Struct(_) => return Err("message literals are not supported; use a map".into()),
+            Expr::Struct(_) => self.unsupported("message literals are not supported; use a map"),
             Expr::Unspecified => return Err(malformed()),
         };
         self.depth -= 1;
         Ok(node)
+    }
+
+    /// Marks the program as unsupported. Returns a placeholder, so that the rest is still checked.
+    fn unsupported(&mut self, why: &str) -> Node {
+        self.unsupported.get_or_insert_with(|| shortened(why));
+        Node::Constant(Value::Null)
     }
 
     /// The name, if the expression is an identifier that no macro binds.
@@ -178,7 +187,12 @@ impl Lowering {
         if name.contains(|c: char| !c.is_ascii_alphanumeric() && !matches!(c, '.' | '_')) {
             return Ok(Node::Operator(name, arguments));
         }
-        functions::check_signature(&name, arguments.len())?;
+        let Some(arity) = functions::arity(&name) else {
+            return Ok(self.unsupported(&format!("undeclared reference to function '{name}'")));
+        };
+        if !arity.contains(&arguments.len()) {
+            return Err(format!("function '{name}' is not supported with these arguments"));
+        }
         if matches!(name.as_str(), "matches" | "find" | "findAll")
             && let Some(Node::Constant(Value::String(text))) = arguments.get(1)
         {
@@ -205,6 +219,8 @@ impl Lowering {
             ("existsOne" | "exists_one", 3) => (Macro::ExistsOne, 2),
             ("transformList", 3 | 4) => (Macro::List, 2),
             ("transformMap", 3 | 4) => (Macro::Map, 2),
+            ("transformMapEntry", 3 | 4) => (Macro::MapEntries, 2),
+            ("sortBy", 2) => (Macro::SortBy, 1),
             ("optMap", 2) => (Macro::OptionalMap, 1),
             ("optFlatMap", 2) => (Macro::OptionalFlatMap, 1),
             _ => return Ok(None),

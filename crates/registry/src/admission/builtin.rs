@@ -122,6 +122,11 @@ impl Admitter<'_> {
                 warnings.add(&text);
             }
         }
+        if *object.kind == kinds::CUSTOM_RESOURCE_DEFINITION {
+            for text in quorate_objects::cel::definition_warnings(&object.value()) {
+                warnings.add(&text);
+            }
+        }
         network::warn(self.cache, object, warnings);
     }
 
