@@ -6,6 +6,7 @@ use std::time::Duration;
 use quorate_net_util::never_sent;
 use rand::Rng as _;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
@@ -129,11 +130,13 @@ where
             let outcome = match timeout(attempt_timeout, sent).await {
                 Ok(Some(Ok(response))) => {
                     pool.prefer(index);
-                    let warnings = response.metadata().get_all("warning").into_iter();
-                    warnings.filter_map(|value| value.to_str().ok()).for_each(options.on_warning);
+                    report_warnings(response.metadata(), options.on_warning);
                     return Ok(response.into_inner());
                 }
-                Ok(Some(Err(status))) if !timed_out(&status) => classify(status),
+                Ok(Some(Err(status))) if !timed_out(&status) => {
+                    report_warnings(status.metadata(), options.on_warning);
+                    classify(status)
+                }
                 Ok(None) => Outcome::Interrupted(HOST_UNREACHABLE.into()),
                 Ok(Some(Err(_))) | Err(_) => Outcome::Interrupted("request timed out".into()),
             };
@@ -200,6 +203,11 @@ fn timed_out(status: &Status) -> bool {
 /// Between half of `pause` and all of it, so that many clients do not come back at once.
 pub(crate) fn jittered(pause: Duration) -> Duration {
     pause.mul_f64(rand::rng().random_range(0.5..1.0))
+}
+
+fn report_warnings(metadata: &MetadataMap, on_warning: fn(&str)) {
+    let warnings = metadata.get_all("warning").into_iter();
+    warnings.filter_map(|value| value.to_str().ok()).for_each(on_warning);
 }
 
 #[cfg(test)]

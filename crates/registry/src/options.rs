@@ -70,7 +70,12 @@ pub struct WriteOptions {
     /// Bypasses webhooks, policies and Pod Security: for writes that must not depend on a webhook,
     /// and for those that are part of a request that has been admitted.
     pub skip_plugins: bool,
+    /// The API version that the client used, for admission; `None`: the stored one.
+    pub request_version: Option<GroupVersion>,
 }
+
+/// An API group, and a version of it.
+pub type GroupVersion = (&'static str, &'static str);
 
 type Check = dyn Fn(&Value) -> Result<(), RegistryError> + Send + Sync;
 
@@ -139,6 +144,8 @@ pub struct DeleteOptions {
     pub user: Option<Arc<UserInfo>>,
     /// As in [`WriteOptions`].
     pub skip_plugins: bool,
+    /// As in [`WriteOptions`].
+    pub request_version: Option<GroupVersion>,
 }
 
 /// The revision that a list is served at.

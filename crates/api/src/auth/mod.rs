@@ -9,15 +9,16 @@
 //! ```
 //!
 //! Decisions use the watch cache, so they never block and keep working without a quorum. Only
-//! writes of roles and bindings wait for the cache to be current. Until its first sync after
-//! startup, a master returns 503 instead of a denial. Without TLS (loopback only) every caller is
-//! an administrator.
+//! writes of roles, admission policies and their bindings wait for the cache to be current. Until
+//! its first sync after startup, a master returns 503 instead of a denial. Without TLS (loopback
+//! only) every caller is an administrator.
 
 mod escalation;
 mod grpc;
 mod impersonate;
 mod node;
 mod peer;
+mod policy_params;
 mod rbac;
 mod review;
 mod token;
@@ -274,8 +275,8 @@ impl Auth {
         self.authorize(user, &grpc::store()).allowed
     }
 
-    /// What a write of roles and bindings by this user has to pass: nobody gives what they do not
-    /// have. Other kinds pass.
+    /// The check that keeps this user from gaining permissions by writing a role, an admission
+    /// policy or a binding of either. Other kinds have none.
     ///
     /// # Errors
     /// When the cache cannot be brought up to date.
@@ -284,13 +285,20 @@ impl Auth {
         user: &Arc<User>,
         kind: &Kind,
     ) -> Result<Option<Admission>, RegistryError> {
-        if user.is_in(MASTERS) || kind.group != quorate_objects::rbac::GROUP {
+        let is_rbac = kind.group == quorate_objects::rbac::GROUP;
+        if user.is_in(MASTERS) || !(is_rbac || policy_params::applies_to(kind)) {
             return Ok(None);
         }
-        // Another master may have written a binding's role a moment ago.
+        // Another master may have written a binding's role or policy a moment ago.
         self.registry.sync_cache(Consistency::Linearizable).await?;
         let (auth, user) = (Arc::clone(self), Arc::clone(user));
-        Ok(Some(Admission::new(move |new| escalation::check(&auth, &user, new))))
+        Ok(Some(Admission::new(move |new| {
+            if is_rbac {
+                escalation::check(&auth, &user, new)
+            } else {
+                policy_params::check(&auth, &user, new)
+            }
+        })))
     }
 }
 

@@ -14,7 +14,7 @@ use quorate_registry::{
     WriteOptions,
 };
 use tokio_util::sync::CancellationToken;
-use tonic::metadata::AsciiMetadataValue;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Response, Status};
 
 use super::{caller, require};
@@ -188,7 +188,7 @@ impl Objects for ObjectsService {
             } else {
                 self.registry.delete(kind, &r.namespace, &r.name, &options).await
             };
-            deleted.map_err(registry_status)
+            deleted.map_err(|error| refusal(error, &options.warnings))
         };
         let write = limited(Cost::of_write(&self.registry, kind, &r.namespace, &r.name, 0), write);
         let deleted =
@@ -297,19 +297,30 @@ fn written(
     result: Result<Arc<Object>, RegistryError>,
     warnings: &Warnings,
 ) -> Result<Response<v1::Object>, Status> {
-    let stored = result.map_err(registry_status)?;
+    let stored = result.map_err(|error| refusal(error, warnings))?;
     Ok(with_warnings(object(&stored), warnings))
 }
 
-/// A response with one `warning` metadata entry for each warning.
+/// The status of a failed write, with its warnings.
+fn refusal(error: RegistryError, warnings: &Warnings) -> Status {
+    let mut status = registry_status(error);
+    add_warnings(status.metadata_mut(), warnings);
+    status
+}
+
 fn with_warnings<T>(message: T, warnings: &Warnings) -> Response<T> {
     let mut response = Response::new(message);
+    add_warnings(response.metadata_mut(), warnings);
+    response
+}
+
+/// Adds one `warning` metadata entry for each warning.
+fn add_warnings(metadata: &mut MetadataMap, warnings: &Warnings) {
     for warning in warnings.take() {
         if let Ok(value) = warning.parse::<AsciiMetadataValue>() {
-            response.metadata_mut().append("warning", value);
+            metadata.append("warning", value);
         }
     }
-    response
 }
 
 fn subresource(name: &str) -> Result<Subresource, Status> {

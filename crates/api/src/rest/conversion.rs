@@ -3,14 +3,12 @@
 
 use std::sync::Arc;
 
-use axum::response::Response;
 use quorate_objects::{FieldError, Kind, custom, decode_with};
-use quorate_registry::{Object, RegistryError, Subresource, Warnings};
+use quorate_registry::{Object, RegistryError, Subresource};
 use serde_json::Value;
 
 use super::Call;
 use super::status::{Result, StatusError};
-use super::write::with_warnings;
 
 impl Call {
     /// The version of the request, if it is a custom resource version other than the storage version.
@@ -131,12 +129,9 @@ impl Call {
     }
 
     /// Adds the warning of a deprecated version.
-    pub(super) fn warn_if_deprecated(&self, response: Response) -> Response {
-        let Some(text) = custom::deprecation_warning(self.requested_kind()) else {
-            return response;
-        };
-        let warnings = Warnings::collecting();
-        warnings.add(text);
-        with_warnings(response, &warnings)
+    pub(super) fn warn_if_deprecated(&self) {
+        if let Some(text) = custom::deprecation_warning(self.requested_kind()) {
+            self.warnings.add(text);
+        }
     }
 }

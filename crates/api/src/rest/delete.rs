@@ -6,7 +6,9 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use futures::StreamExt as _;
 use quorate_objects::{FieldError, kinds};
-use quorate_registry::{Consistency, DeleteOptions, ListOptions, Object, Propagation, Warnings};
+use quorate_registry::{
+    Consistency, DeleteOptions, ListOptions, Object, Propagation, WriteOptions,
+};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -15,7 +17,6 @@ use super::list::ListMeta;
 use super::query::dry_run;
 use super::render::respond;
 use super::status::{Result, StatusError};
-use super::write::with_warnings;
 
 /// Deletions of a collection that are under way at once.
 const CONCURRENCY: usize = 64;
@@ -26,14 +27,12 @@ impl Call {
         let options = self.delete_options(body)?;
         let (namespace, name) = (&self.request.namespace, &self.request.name);
         let deleted = self.rest.registry.delete(self.kind, namespace, name, &options).await?;
-        let response = if deleted.gone && !returns_object(self.kind) {
-            self.success(&deleted.object)?
-        } else {
-            let object = self.served(deleted.object).await?;
-            let renderer = self.renderer()?;
-            renderer.response(StatusCode::OK, renderer.object(&object)?)?
-        };
-        Ok(with_warnings(response, &options.warnings))
+        if deleted.gone && !returns_object(self.kind) {
+            return self.success(&deleted.object);
+        }
+        let object = self.served(deleted.object).await?;
+        let renderer = self.renderer()?;
+        renderer.response(StatusCode::OK, renderer.object(&object)?)
     }
 
     pub(super) async fn delete_collection(&self, body: &[u8]) -> Result<Response> {
@@ -63,8 +62,7 @@ impl Call {
         }
         let deleted = self.all_served(deleted).await?;
         let meta = ListMeta { revision: list.revision, ..ListMeta::default() };
-        let response = super::list::respond(self.renderer()?, &meta, deleted)?;
-        Ok(with_warnings(response, &options.warnings))
+        super::list::respond(self.renderer()?, &meta, deleted)
     }
 
     /// From the body, or else from the query.
@@ -81,8 +79,13 @@ impl Call {
             options.propagation = Propagation::Orphan;
         }
         options.dry_run |= self.query.dry_run(OPTIONS)?;
-        options.user = Some(self.user.admission_info());
-        Ok(options)
+        Ok(self.by_client(options))
+    }
+
+    /// [`Self::client_options`] for a deletion.
+    pub(super) fn by_client(&self, options: DeleteOptions) -> DeleteOptions {
+        let WriteOptions { user, request_version, warnings, .. } = self.client_options();
+        DeleteOptions { user, request_version, warnings, ..options }
     }
 
     fn success(&self, object: &Object) -> Result<Response> {
@@ -142,7 +145,6 @@ pub(super) fn parse_options(value: &Value) -> Result<DeleteOptions> {
         grace_seconds,
         propagation,
         dry_run: dry_run(OPTIONS, &dry)?,
-        warnings: Warnings::collecting(),
         ..DeleteOptions::default()
     })
 }

@@ -32,13 +32,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_TYPE, WARNING};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, Method, Request, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use quorate_objects::{Kind, kinds};
-use quorate_registry::{Consistency, Registry, Subresource};
+use quorate_registry::{Consistency, Registry, Subresource, Warnings};
 use quorate_store::SharedStore;
 use serde_json::json;
 use tokio::sync::Semaphore;
@@ -95,6 +95,8 @@ struct Call {
     query: Query,
     headers: HeaderMap,
     user: Arc<User>,
+    /// Sent with the response, whether the request succeeds or fails.
+    warnings: Warnings,
 }
 
 impl Rest {
@@ -212,7 +214,7 @@ impl Rest {
         self: Arc<Self>,
         request: ResourceRequest,
         mut query: Query,
-        mut parts: Parts,
+        parts: Parts,
         body: Body,
     ) -> Result<Response> {
         let user = parts.extensions.get::<Arc<User>>().cloned().unwrap_or_default();
@@ -239,33 +241,27 @@ impl Rest {
         if let Some(version) = &other {
             query.change("fieldSelector", |text| version.field_selector(text));
         }
-        let reads = matches!(request.verb, "get" | "list" | "watch");
-        let connects = request.connects();
-        let headers = parts.headers.clone();
-        let call = Call { rest: self, request, kind, version: other, query, headers, user };
+        let (headers, warnings) = (parts.headers.clone(), Warnings::collecting());
+        let call =
+            Call { rest: self, request, kind, version: other, query, headers, user, warnings };
         if measures {
             return within("nothing was changed", call.measure()).await;
         }
-        if call.request.subresource == path::PROXY {
-            return call.admitted_proxy(parts, body).await;
-        }
-        if connects {
-            let limit = admission_timeout(&call.rest.registry);
-            return within_limit(limit, "nothing was changed", call.connect(&mut parts)).await;
-        }
-        if reads {
-            let response = within("nothing was changed", call.read()).await?;
-            return Ok(call.warn_if_deprecated(response));
-        }
-        let work = async {
-            let body = body::read(body).await?;
-            call.cost(&body).run(call.write(&body)).await?
-        };
-        let limit = admission_timeout(&call.rest.registry);
-        let within = |effect, work| within_limit(limit, effect, work);
-        let response = within("the write may or may not take effect", work).await?;
-        Ok(call.warn_if_deprecated(response))
+        call.warn_if_deprecated();
+        let result = Box::pin(call.dispatch(parts, body)).await;
+        Ok(with_warnings(result.unwrap_or_else(StatusError::into_response), &call.warnings))
     }
+}
+
+/// Adds a `Warning` header for each warning.
+fn with_warnings(mut response: Response, warnings: &Warnings) -> Response {
+    for warning in warnings.take() {
+        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
+        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
+            response.headers_mut().append(WARNING, value);
+        }
+    }
+    response
 }
 
 /// Carries out `work` in the time that a request has.
@@ -288,6 +284,25 @@ async fn within_limit<T>(
 }
 
 impl Call {
+    async fn dispatch(&self, mut parts: Parts, body: Body) -> Result<Response> {
+        if self.request.subresource == path::PROXY {
+            return self.admitted_proxy(parts, body).await;
+        }
+        if self.request.connects() {
+            let limit = admission_timeout(&self.rest.registry);
+            return within_limit(limit, "nothing was changed", self.connect(&mut parts)).await;
+        }
+        if matches!(self.request.verb, "get" | "list" | "watch") {
+            return within("nothing was changed", self.read()).await;
+        }
+        let work = async {
+            let body = body::read(body).await?;
+            self.cost(&body).run(self.write(&body)).await?
+        };
+        let limit = admission_timeout(&self.rest.registry);
+        within_limit(limit, "the write may or may not take effect", work).await
+    }
+
     async fn read(&self) -> Result<Response> {
         match (self.request.verb, self.request.subresource.as_str()) {
             ("get", "") => self.get().await,

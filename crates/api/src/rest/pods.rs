@@ -15,18 +15,16 @@ use super::delete::parse_options;
 use super::query::Validation;
 use super::render::respond;
 use super::status::{Result, StatusError};
-use super::write::with_warnings;
 
 const CREATE_OPTIONS: &str = "CreateOptions.meta.k8s.io";
 
 impl Call {
     pub(super) async fn connect(&self, parts: &mut Parts) -> Result<Response> {
         let options = self.client_options();
-        let response = match self.request.subresource.as_str() {
-            "portforward" => self.port_forward(parts, &options).await?,
-            _ => self.remote(parts, &options).await?,
-        };
-        Ok(with_warnings(response, &options.warnings))
+        match self.request.subresource.as_str() {
+            "portforward" => self.port_forward(parts, &options).await,
+            _ => self.remote(parts, &options).await,
+        }
     }
 
     pub(super) async fn read_pod(&self) -> Result<Response> {
@@ -66,17 +64,17 @@ impl Call {
             WriteOptions { dry_run: self.query.dry_run(CREATE_OPTIONS)?, ..self.client_options() };
         let key = ObjectKey::new(&kinds::POD, &self.request.namespace, &self.request.name);
         self.rest.registry.bind(&key, uid, node, &options).await?;
-        Ok(with_warnings(self.done(StatusCode::CREATED)?, &options.warnings))
+        self.done(StatusCode::CREATED)
     }
 
     async fn evict(&self, body: &Bytes) -> Result<Response> {
         let eviction = decode(media_type(&self.headers), body, Validation::Ignore)?;
         let mut options = parse_options(&eviction["deleteOptions"])?;
         options.dry_run |= self.query.dry_run(CREATE_OPTIONS)?;
-        options.user = Some(self.user.admission_info());
+        let options = self.by_client(options);
         let (namespace, name) = (&self.request.namespace, &self.request.name);
         self.rest.registry.evict(namespace, name, &options).await?;
-        Ok(with_warnings(self.done(StatusCode::CREATED)?, &options.warnings))
+        self.done(StatusCode::CREATED)
     }
 
     fn done(&self, code: StatusCode) -> Result<Response> {

@@ -15,7 +15,6 @@ use super::body::{decode, media_type};
 use super::query::Validation;
 use super::render::respond;
 use super::status::{Result, StatusError};
-use super::write::with_warnings;
 
 const KIND: &str = "Scale.autoscaling";
 /// Attempts of one update when the object changes during admission.
@@ -37,7 +36,7 @@ impl Call {
             left -= 1;
             let wanted = self.wanted_scale(&object, paths, body)?;
             match self.set_scale(&object, paths, &wanted, &options).await {
-                Ok(scale) => return Ok(with_warnings(response(scale)?, &options.warnings)),
+                Ok(scale) => return response(scale),
                 Err(error) if error.code == StatusCode::CONFLICT && left > 0 => {
                     let newer = self.load().await?;
                     if newer.revision == object.revision {

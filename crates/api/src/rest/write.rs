@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use axum::http::header::{USER_AGENT, WARNING};
-use axum::http::{HeaderValue, StatusCode};
+use axum::http::StatusCode;
+use axum::http::header::USER_AGENT;
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_objects::{FieldErrorKind, FieldValidation, Kind, decode_with, manifest, rbac};
 use quorate_registry::{
-    ApplyOptions, Object, PatchKind, RegistryError, Subresource, Warnings, WriteOptions,
-    apply_patch, check_manager,
+    ApplyOptions, Object, PatchKind, RegistryError, Subresource, WriteOptions, apply_patch,
+    check_manager,
 };
 use serde_json::Value;
 
@@ -36,7 +36,7 @@ impl Call {
         let options = self.write_options("CreateOptions.meta.k8s.io").await?;
         let created = self.rest.registry.create(value, &options).await?;
         let created = self.served(created).await?;
-        self.written(StatusCode::CREATED, &created, &options.warnings, &unknown)
+        self.written(StatusCode::CREATED, &created, &unknown)
     }
 
     pub(super) async fn update(&self, body: &[u8], part: Subresource) -> Result<Response> {
@@ -58,7 +58,7 @@ impl Call {
             (updated, _) => (StatusCode::OK, updated?),
         };
         let object = self.served(object).await?;
-        self.written(code, &object, &options.warnings, &unknown)
+        self.written(code, &object, &unknown)
     }
 
     /// Creates the object of a PUT, which needs the `create` permission as well.
@@ -80,11 +80,11 @@ impl Call {
         if let Some(version) = &self.version {
             let patched = self.patch_version(version, body, how, part, &options).await?;
             let patched = self.served(patched).await?;
-            return self.written(StatusCode::OK, &patched, &options.warnings, &[]);
+            return self.written(StatusCode::OK, &patched, &[]);
         }
         let (namespace, name) = (&self.request.namespace, &self.request.name);
         let patch = self.rest.registry.patch(self.kind, namespace, name, how, body, part, &options);
-        self.written(StatusCode::OK, &*patch.await?, &options.warnings, &[])
+        self.written(StatusCode::OK, &*patch.await?, &[])
     }
 
     /// A patch of what the client sees: an object in another version than the stored one. Again on
@@ -144,7 +144,7 @@ impl Call {
         let registry = &self.rest.registry;
         let done = registry.apply(self.kind, namespace, name, &applied, part, &options).await?;
         let code = if done.created { StatusCode::CREATED } else { StatusCode::OK };
-        self.written(code, &done.object, &options.write.warnings, &unknown)
+        self.written(code, &done.object, &unknown)
     }
 
     /// How the body of a PATCH is meant.
@@ -269,37 +269,21 @@ impl Call {
     pub(super) fn client_options(&self) -> WriteOptions {
         WriteOptions {
             user: Some(self.user.admission_info()),
-            warnings: Warnings::collecting(),
+            request_version: self.version.map(|version| (version.group, version.version)),
+            warnings: self.warnings.clone(),
             ..WriteOptions::default()
         }
     }
 
-    /// The response to a write, with its warnings and then those about `unknown` fields.
-    fn written(
-        &self,
-        code: StatusCode,
-        object: &Object,
-        warnings: &Warnings,
-        unknown: &[String],
-    ) -> Result<Response> {
+    /// The response to a write, with warnings about `unknown` fields after those of admission.
+    fn written(&self, code: StatusCode, object: &Object, unknown: &[String]) -> Result<Response> {
         let renderer = self.renderer()?;
         let response = renderer.response(code, renderer.object(object)?)?;
         for text in unknown {
-            warnings.add(text);
+            self.warnings.add(text);
         }
-        Ok(with_warnings(response, warnings))
+        Ok(response)
     }
-}
-
-/// Adds a `Warning` header for each warning.
-pub(super) fn with_warnings(mut response: Response, warnings: &Warnings) -> Response {
-    for warning in warnings.take() {
-        let quoted = warning.replace('\\', "\\\\").replace('"', "\\\"");
-        if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{quoted}\"")) {
-            response.headers_mut().append(WARNING, value);
-        }
-    }
-    response
 }
 
 /// Whether a PUT creates this object if it does not exist. One with a uid or resourceVersion refers

@@ -8,7 +8,7 @@ use crate::rest::{Http, TABLE};
 
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
-fn definition(group: &str) -> Value {
+pub fn definition(group: &str) -> Value {
     let schema = json!({"openAPIV3Schema": {
         "type": "object", "description": "A box of a size.",
         "properties": {
@@ -45,14 +45,18 @@ fn definition(group: &str) -> Value {
     })
 }
 
-/// Makes the definition and accepts its names, as the controller does.
 async fn define(http: &Http, group: &str) {
-    let (code, mut made) = http.call(Method::POST, DEFINITIONS, &definition(group)).await;
+    establish(http, &definition(group)).await;
+}
+
+/// Creates a CRD and accepts its names, as the controller does.
+pub async fn establish(http: &Http, definition: &Value) {
+    let (code, mut made) = http.call(Method::POST, DEFINITIONS, definition).await;
     assert_eq!(code, StatusCode::CREATED, "{made}");
     made["status"]["conditions"] =
         json!([{"type": "Established", "status": "True", "lastTransitionTime": null}]);
     made["status"]["acceptedNames"] = made["spec"]["names"].clone();
-    let path = format!("{DEFINITIONS}/boxes.{group}/status");
+    let path = format!("{DEFINITIONS}/{}/status", made["metadata"]["name"].as_str().unwrap());
     let (code, accepted) = http.call(Method::PUT, &path, &made).await;
     assert_eq!(code, StatusCode::OK, "{accepted}");
 }

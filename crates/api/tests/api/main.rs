@@ -4,7 +4,9 @@
 
 mod admission;
 mod agent;
+mod aggregation;
 mod custom;
+mod extension_server;
 mod faults;
 mod limits;
 mod master;
@@ -12,6 +14,8 @@ mod network_policy;
 mod nodes;
 mod noise;
 mod objects;
+mod permissions;
 mod rest;
 mod streams;
+mod webhooks;
 mod writes;

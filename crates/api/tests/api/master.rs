@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use quorate_api::{ApiOptions, Server};
 use quorate_client::{Client, ClientOptions};
-use quorate_registry::{Registry, RegistryOptions};
+use quorate_registry::{Consistency, Registry, RegistryOptions, WriteOptions};
 use quorate_store::{MemoryStore, SharedStore};
 use serde_json::{Value, json};
 use tokio::net::TcpSocket;
@@ -71,6 +71,12 @@ impl Master {
 
     pub fn start_server(&mut self) {
         self.serve(TcpListener::bind(self.address).unwrap());
+    }
+
+    /// Creates an object, and waits until the cache has it.
+    pub async fn add(&self, object: Value) {
+        Box::pin(self.registry.create(object, &WriteOptions::default())).await.unwrap();
+        self.registry.sync_cache(Consistency::Linearizable).await.unwrap();
     }
 
     pub fn url(&self) -> String {

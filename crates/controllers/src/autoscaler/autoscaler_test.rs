@@ -1,10 +1,13 @@
 #![allow(clippy::unwrap_used)]
 
 use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscalerSpec;
+use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use quorate_registry::remote::{Aggregator, Availability};
 use serde_json::json;
 
 use super::behavior::LimitedScale;
 use super::*;
+use crate::fake::{self, Cluster};
 
 fn samples(usages: &[i64]) -> Vec<Sample> {
     usages.iter().map(|usage| Sample { usage: Some(*usage), request: 100, ready: true }).collect()
@@ -142,4 +145,92 @@ fn adapter_metrics_scale_by_their_total() {
     assert_eq!(proposal::propose_total(3, 70, 30, 3, TOLERANCE), 7);
     assert_eq!(proposal::propose_total(3, 31, 30, 3, TOLERANCE), 3);
     assert_eq!(proposal::propose_total(3, -5, 30, 3, TOLERANCE), 0);
+}
+
+/// A metrics adapter with one metric of each type.
+struct FakeAdapter;
+
+#[async_trait]
+impl Aggregator for FakeAdapter {
+    fn availability(&self, _: &APIService) -> Option<Availability> {
+        None
+    }
+
+    async fn get(
+        &self,
+        group: &str,
+        path: &[&str],
+        query: &[(&str, String)],
+    ) -> Result<Value, String> {
+        let selector: String = query.iter().map(|(_, value)| value.as_str()).collect();
+        let request = format!("{group}/{}?{selector}", path.join("/"));
+        let items = match request.as_str() {
+            "custom.metrics.k8s.io/namespaces/default/pods/*/load?app=web" => json!([
+                {"describedObject": {"name": "a"}, "value": "60"},
+                {"describedObject": {"name": "b"}, "value": "60"},
+            ]),
+            "custom.metrics.k8s.io/namespaces/default/services/front/hits?" => {
+                json!([{"value": "90"}])
+            }
+            "external.metrics.k8s.io/namespaces/default/queue?" => {
+                json!([{"value": "100"}, {"value": "50"}])
+            }
+            other => return Err(format!("no metric at {other}")),
+        };
+        Ok(json!({"items": items}))
+    }
+}
+
+/// Reconciles an HPA with this metric for two running pods. Returns the Deployment's replicas and
+/// the reason of the condition `ScalingActive`.
+async fn scaled_by(kind: &str, mut source: Value) -> (Value, Value) {
+    let cluster = Cluster::new(1).await;
+    let adapter: Arc<dyn Aggregator> = Arc::new(FakeAdapter);
+    cluster.registry.set_aggregator(Arc::downgrade(&adapter));
+    cluster.create(fake::deployment("web", 2, "web:1")).await;
+    for name in ["a", "b"] {
+        let value = json!({
+            "apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": name, "namespace": "default", "labels": {"app": "web"}},
+            "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "web:1"}]},
+        });
+        cluster.create(value).await;
+    }
+    cluster.until("two ready pods", |cluster| cluster.ready() == 2).await;
+    source["target"] = json!({"type": "AverageValue", "averageValue": "30"});
+    let mut metric = json!({"type": kind});
+    metric[kind.to_lowercase()] = source;
+    let value = json!({
+        "apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {
+            "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"},
+            "maxReplicas": 10, "metrics": [metric],
+        },
+    });
+    let created = cluster.create(value).await;
+    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let controller = Autoscalers::new(context, Duration::from_secs(15));
+    controller.reconcile(&key_of(&created)).await.unwrap();
+    cluster.settle().await;
+    let stored = cluster.get(&kinds::HORIZONTAL_POD_AUTOSCALER, "web").unwrap();
+    let conditions = stored["status"]["conditions"].as_array().unwrap();
+    let active = conditions.iter().find(|one| one["type"] == "ScalingActive").unwrap();
+    let deployment = cluster.get(&kinds::DEPLOYMENT, "web").unwrap();
+    (deployment["spec"]["replicas"].clone(), active["reason"].clone())
+}
+
+#[tokio::test]
+async fn a_deployment_is_scaled_by_an_adapters_metrics() {
+    let front = json!({"apiVersion": "v1", "kind": "Service", "name": "front"});
+    let valid = "ValidMetricFound";
+    for (kind, source, wanted, reason) in [
+        ("Pods", json!({"metric": {"name": "load"}}), 4, valid),
+        ("Object", json!({"metric": {"name": "hits"}, "describedObject": front}), 3, valid),
+        ("External", json!({"metric": {"name": "queue"}}), 5, valid),
+        ("External", json!({"metric": {"name": "absent"}}), 2, "FailedGetExternalMetric"),
+    ] {
+        let outcome = Box::pin(scaled_by(kind, source)).await;
+        assert_eq!(outcome, (json!(wanted), json!(reason)), "{kind}");
+    }
 }

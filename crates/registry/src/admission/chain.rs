@@ -13,7 +13,7 @@ use super::runtime_class;
 use super::webhook::Webhooks;
 use crate::cache::Cache;
 use crate::error::RegistryError;
-use crate::options::{DeleteOptions, WriteOptions};
+use crate::options::{DeleteOptions, GroupVersion, WriteOptions};
 use crate::warnings::Warnings;
 
 /// The user that plugins see for writes of the control plane.
@@ -46,6 +46,7 @@ pub(crate) struct Plugins {
 #[derive(Clone, Copy)]
 pub(crate) struct Requester<'a> {
     user: Option<&'a UserInfo>,
+    version: Option<GroupVersion>,
     skip_plugins: bool,
     dry_run: bool,
     warnings: &'a Warnings,
@@ -55,6 +56,7 @@ impl<'a> From<&'a WriteOptions> for Requester<'a> {
     fn from(options: &'a WriteOptions) -> Self {
         Self {
             user: options.user.as_deref(),
+            version: options.request_version,
             skip_plugins: options.skip_plugins,
             dry_run: options.dry_run,
             warnings: &options.warnings,
@@ -66,6 +68,7 @@ impl<'a> From<&'a DeleteOptions> for Requester<'a> {
     fn from(options: &'a DeleteOptions) -> Self {
         Self {
             user: options.user.as_deref(),
+            version: options.request_version,
             skip_plugins: options.skip_plugins,
             dry_run: options.dry_run,
             warnings: &options.warnings,
@@ -99,7 +102,8 @@ pub(crate) struct Chain<'a> {
     subject: Subject<'a>,
     requester: Requester<'a>,
     webhooks: Option<&'a Webhooks>,
-    policies: Option<&'a Policies>,
+    /// The plugins, if a policy applies.
+    policies: Option<&'a Plugins>,
     pod_security: Option<&'a PodSecurityDefaults>,
 }
 
@@ -125,7 +129,7 @@ impl<'a> Chain<'a> {
             subject,
             requester,
             webhooks: webhooks.then_some(&plugins.webhooks),
-            policies: policies.then_some(&plugins.policies),
+            policies: policies.then_some(plugins),
             pod_security: security.then_some(defaults),
         }
     }
@@ -142,10 +146,11 @@ impl<'a> Chain<'a> {
 
     fn request<'r>(&'r self, name: &'r str, old: Option<&'r Value>) -> AdmissionRequest<'r> {
         let Subject { operation, kind, subresource, namespace } = self.subject;
-        let Requester { user, dry_run, warnings, .. } = self.requester;
+        let Requester { user, version, dry_run, warnings, .. } = self.requester;
         AdmissionRequest {
             operation,
             kind,
+            version: version.unwrap_or((kind.group, kind.version)),
             subresource,
             namespace,
             name,
@@ -202,8 +207,9 @@ impl<'a> Chain<'a> {
         if let (Some(defaults), Some(object)) = (self.pod_security, object) {
             pod_security::validate(self.cache, defaults, &request, object)?;
         }
-        if let Some(policies) = self.policies {
-            policies.validate(self.cache, &request, object)?;
+        if let Some(plugins) = self.policies {
+            let remote = plugins.webhooks.remote();
+            Box::pin(plugins.policies.validate(self.cache, remote, &request, object)).await?;
         }
         if let Some(webhooks) = self.webhooks {
             Box::pin(webhooks.validate(self.cache, &request, object)).await?;

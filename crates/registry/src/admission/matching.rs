@@ -9,18 +9,31 @@ use serde_json::{Value, json};
 
 use super::request::{AdmissionRequest, Operation};
 use crate::cache::Cache;
+use crate::options::GroupVersion;
 
-/// Does the rule select the request? With `equivalent` it may name any served version of the
-/// resource, otherwise it must name the stored one.
-pub(crate) fn rule_matches(
-    rule: &RuleWithOperations,
+/// If a rule selects the request: the version in which the plugin wants its objects. That is the
+/// version of the request, or with `matchPolicy: Equivalent` another one that a rule names.
+pub(crate) fn matched_version(
+    rules: &[RuleWithOperations],
+    match_policy: Option<&str>,
     request: &AdmissionRequest<'_>,
-    equivalent: bool,
-) -> bool {
-    let AdmissionRequest { kind, subresource, operation, .. } = *request;
-    lists(rule.operations.as_deref(), operation.as_str())
-        && rule_covers(rule, kind, subresource)
-        && (equivalent || names_version(rule, kind.group, kind.version))
+) -> Option<&'static str> {
+    let AdmissionRequest { kind, version: (group, version), subresource, operation, .. } = *request;
+    let applicable = || {
+        rules.iter().filter(move |rule| {
+            lists(rule.operations.as_deref(), operation.as_str())
+                && rule_covers(rule, kind, subresource)
+        })
+    };
+    if applicable().any(|rule| names_version(rule, group, version)) {
+        Some(version)
+    } else if match_policy == Some("Exact") {
+        None
+    } else if applicable().any(|rule| names_version(rule, kind.group, kind.version)) {
+        Some(kind.version)
+    } else {
+        applicable().find_map(|rule| other_version(rule, kind))
+    }
 }
 
 /// Does the rule select the resource, in any version and for any operation?
@@ -40,7 +53,7 @@ pub(crate) fn rule_covers(rule: &RuleWithOperations, kind: &Kind, subresource: &
 }
 
 /// A served version of the kind that the rule names, other than the stored one.
-pub(crate) fn other_version(rule: &RuleWithOperations, kind: &Kind) -> Option<&'static str> {
+fn other_version(rule: &RuleWithOperations, kind: &Kind) -> Option<&'static str> {
     let served: Vec<(&'static str, &'static str)> = if *kind == kinds::EVENT {
         vec![("events.k8s.io", "v1")]
     } else if *kind == kinds::HORIZONTAL_POD_AUTOSCALER {
@@ -110,29 +123,33 @@ pub(crate) fn labels(metadata: &Value) -> BTreeMap<String, String> {
     all.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
 }
 
-/// An `AdmissionRequest` of `admission.k8s.io` without `uid`, `object` and `oldObject`.
-pub(crate) fn request_json(request: &AdmissionRequest<'_>) -> Value {
+/// An `AdmissionRequest` of `admission.k8s.io` without `uid`, `object` and `oldObject`. `sent` is
+/// the version of those objects.
+pub(crate) fn request_json(request: &AdmissionRequest<'_>, sent: &'static str) -> Value {
     let own = request.kind;
-    let (group, version, kind) = match request.subresource {
-        "scale" => ("autoscaling", "v1", "Scale"),
-        "eviction" => ("policy", "v1", "Eviction"),
-        "binding" => ("", "v1", "Binding"),
-        "exec" => ("", "v1", "PodExecOptions"),
-        "attach" => ("", "v1", "PodAttachOptions"),
-        "portforward" => ("", "v1", "PodPortForwardOptions"),
-        "proxy" if *own == kinds::POD => ("", "v1", "PodProxyOptions"),
-        "proxy" => ("", "v1", "ServiceProxyOptions"),
-        _ => (own.group, own.version, own.kind),
+    let kind = |(group, version): GroupVersion| {
+        let (group, version, kind) = match request.subresource {
+            "scale" => ("autoscaling", "v1", "Scale"),
+            "eviction" => ("policy", "v1", "Eviction"),
+            "binding" => ("", "v1", "Binding"),
+            "exec" => ("", "v1", "PodExecOptions"),
+            "attach" => ("", "v1", "PodAttachOptions"),
+            "portforward" => ("", "v1", "PodPortForwardOptions"),
+            "proxy" if *own == kinds::POD => ("", "v1", "PodProxyOptions"),
+            "proxy" => ("", "v1", "ServiceProxyOptions"),
+            _ => (group, version, own.kind),
+        };
+        json!({"group": group, "version": version, "kind": kind})
     };
-    let kind = json!({"group": group, "version": version, "kind": kind});
-    let resource = json!({"group": own.group, "version": own.version, "resource": own.plural});
+    let resource = |(group, version): GroupVersion| json!({"group": group, "version": version, "resource": own.plural});
+    let sent: GroupVersion = (own.group, sent);
     // Kubernetes treats a Namespace as being in itself.
     let namespace = if *own == kinds::NAMESPACE { request.name } else { request.namespace };
     json!({
-        "kind": kind,
-        "requestKind": kind,
-        "resource": resource,
-        "requestResource": resource,
+        "kind": kind(sent),
+        "requestKind": kind(request.version),
+        "resource": resource(sent),
+        "requestResource": resource(request.version),
         "subResource": request.subresource,
         "requestSubResource": request.subresource,
         "name": request.name,

@@ -18,6 +18,7 @@ pub(crate) mod policy;
 pub mod quota;
 pub(crate) mod request;
 pub(crate) mod runtime_class;
+mod versioned;
 pub(crate) mod webhook;
 
 pub use builtin::DEFAULT_SERVICE_ACCOUNT;

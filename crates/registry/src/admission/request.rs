@@ -4,7 +4,11 @@ use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::Kind;
 use serde_json::Value;
 
+use crate::options::GroupVersion;
 use crate::warnings::Warnings;
+
+/// Longest key or value of an audit annotation.
+const MAX_ANNOTATION_CHARS: usize = 10 << 10;
 
 /// What a request does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +43,8 @@ pub struct AdmissionRequest<'a> {
     pub operation: Operation,
     /// The kind of the resource; for a subresource, that of its parent.
     pub kind: &'static Kind,
+    /// The API version that the client used. Objects are in the version of `kind`.
+    pub version: GroupVersion,
     /// Empty, or `status`, `scale`, `exec`, `eviction`, `ephemeralcontainers`…
     pub subresource: &'a str,
     /// Empty for cluster-scoped kinds.
@@ -55,4 +61,22 @@ pub struct AdmissionRequest<'a> {
     pub old: Option<&'a Value>,
     /// Receives warnings for the client.
     pub warnings: &'a Warnings,
+}
+
+impl AdmissionRequest<'_> {
+    /// Logs an audit annotation of the webhook or policy named `source`.
+    pub(crate) fn annotate(&self, source: &str, key: &str, value: &str) {
+        let key: String = format!("{source}/{key}").chars().take(MAX_ANNOTATION_CHARS).collect();
+        let value: String = value.chars().take(MAX_ANNOTATION_CHARS).collect();
+        tracing::info!(
+            operation = self.operation.as_str(),
+            resource = self.kind.plural,
+            namespace = self.namespace,
+            name = self.name,
+            user = self.user.username.as_deref(),
+            key = key.as_str(),
+            value = value.as_str(),
+            "admission annotated a request"
+        );
+    }
 }

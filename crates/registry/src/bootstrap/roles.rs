@@ -56,6 +56,7 @@ const VIEW_RESOURCES: &[(&str, &[&str])] = &[
     ("autoscaling", &["horizontalpodautoscalers", "horizontalpodautoscalers/status"]),
     ("batch", &["cronjobs", "cronjobs/status", "jobs", "jobs/status"]),
     ("discovery.k8s.io", &["endpointslices"]),
+    ("events.k8s.io", &["events"]),
     ("networking.k8s.io", &["ingresses", "ingresses/status", "networkpolicies"]),
     ("policy", &["poddisruptionbudgets", "poddisruptionbudgets/status"]),
     ("metrics.k8s.io", &["pods"]),
@@ -103,6 +104,7 @@ const EDIT_RESOURCES: &[(&str, &[&str])] = &[
     ("autoscaling", &["horizontalpodautoscalers"]),
     ("batch", &["cronjobs", "jobs"]),
     ("coordination.k8s.io", &["leases"]),
+    ("events.k8s.io", &["events"]),
     ("networking.k8s.io", &["ingresses", "networkpolicies"]),
     ("policy", &["poddisruptionbudgets"]),
 ];

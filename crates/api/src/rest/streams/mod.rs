@@ -27,7 +27,6 @@ use tokio_util::sync::CancellationToken;
 
 use super::Call;
 use super::status::{Result, StatusError};
-use super::write::with_warnings;
 use crate::nodes::connect;
 use crate::nodes::streams::{self, PodStream};
 use remote::StdioOptions;
@@ -196,7 +195,7 @@ impl Call {
             let key = ObjectKey::new(self.kind, &self.request.namespace, &self.request.name);
             self.rest.registry.admit_connect(&key, "proxy", &connection, &options).await?;
         }
-        Ok(with_warnings(Box::pin(self.proxy(parts, body)).await?, &options.warnings))
+        Box::pin(self.proxy(parts, body)).await
     }
 
     pub(super) async fn port_forward(

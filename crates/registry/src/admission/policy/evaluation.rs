@@ -9,13 +9,11 @@ use quorate_objects::cel::{self, Scope};
 use quorate_objects::{Kind, Selector, kinds};
 use serde_json::Value;
 
-use crate::admission::matching;
+use crate::admission::versioned::Versioned;
 use crate::{AdmissionRequest, Cache, Object};
 
 /// Parameter objects that one binding may select.
 const MAX_PARAMS: usize = 256;
-/// Longest value of an audit annotation, as in Kubernetes.
-const MAX_ANNOTATION_CHARS: usize = 10 << 10;
 
 /// A validation that did not pass.
 pub(super) struct Failure {
@@ -27,21 +25,21 @@ pub(super) struct Failure {
 /// What the policies of one request read.
 pub(super) struct Inputs<'a> {
     cache: &'a Cache,
+    request: AdmissionRequest<'a>,
     namespace: &'a str,
-    name: &'a str,
     scope: Scope,
 }
 
 impl<'a> Inputs<'a> {
-    pub fn new(cache: &'a Cache, request: &AdmissionRequest<'a>, object: Option<&Value>) -> Self {
+    pub fn new(cache: &'a Cache, request: &AdmissionRequest<'a>, seen: &Versioned) -> Self {
         let namespace = if request.kind.namespaced { request.namespace } else { "" };
         let namespace_object = cache.get(&kinds::NAMESPACE, "", namespace);
         let mut scope = Scope::default();
-        scope.bind("object", object.unwrap_or(&Value::Null));
-        scope.bind("oldObject", request.old.unwrap_or(&Value::Null));
-        scope.bind("request", &matching::request_json(request));
+        scope.bind("object", &seen.object);
+        scope.bind("oldObject", &seen.old);
+        scope.bind("request", &seen.attributes);
         scope.bind("namespaceObject", &namespace_object.map_or(Value::Null, |found| found.value()));
-        Self { cache, namespace, name: request.name, scope }
+        Self { cache, request: *request, namespace, scope }
     }
 
     /// Evaluates a policy once for each of its parameter objects, within one cost budget. Errors
@@ -67,16 +65,7 @@ impl<'a> Inputs<'a> {
             }
             Some(Err(why)) => results.push(Err(format!("failed to configure binding: {why}"))),
         }
-        let ignores_errors = spec.failure_policy.as_deref() == Some("Ignore");
-        let failures = results.into_iter().filter_map(|result| match result {
-            Ok(failure) => Some(failure),
-            Err(error) if ignores_errors => {
-                tracing::debug!(policy, %error, "failed to evaluate an admission policy");
-                None
-            }
-            Err(message) => Some(Failure { reason: "Invalid".into(), message }),
-        });
-        failures.collect()
+        failures(policy, spec, results)
     }
 
     fn params(&self, kind: &ParamKind, reference: &ParamRef) -> Result<Vec<Arc<Object>>, String> {
@@ -165,18 +154,7 @@ impl<'a> Inputs<'a> {
             match cel::compile(source).and_then(|program| scope.evaluate(&program)) {
                 Ok(Value::Null) => {}
                 Ok(Value::String(value)) if value.is_empty() => {}
-                Ok(Value::String(value)) => {
-                    let value: String = value.chars().take(MAX_ANNOTATION_CHARS).collect();
-                    let (namespace, name, value) = (self.namespace, self.name, value.as_str());
-                    tracing::info!(
-                        policy,
-                        namespace,
-                        name,
-                        key,
-                        value,
-                        "policy annotated a request"
-                    );
-                }
+                Ok(Value::String(value)) => self.request.annotate(policy, key, &value),
                 Ok(_) => results.push(Err(format!("annotation '{key}' must be a string or null"))),
                 Err(why) => {
                     results.push(Err(format!("annotation '{key}' resulted in error: {why}")))
@@ -184,6 +162,24 @@ impl<'a> Inputs<'a> {
             }
         }
     }
+}
+
+/// Applies a policy's `failurePolicy` to the errors among its results.
+pub(super) fn failures(
+    policy: &str,
+    spec: &ValidatingAdmissionPolicySpec,
+    results: Vec<Result<Failure, String>>,
+) -> Vec<Failure> {
+    let ignores_errors = spec.failure_policy.as_deref() == Some("Ignore");
+    let failures = results.into_iter().filter_map(|result| match result {
+        Ok(failure) => Some(failure),
+        Err(error) if ignores_errors => {
+            tracing::debug!(policy, %error, "failed to evaluate an admission policy");
+            None
+        }
+        Err(message) => Some(Failure { reason: "Invalid".into(), message }),
+    });
+    failures.collect()
 }
 
 fn test(scope: &mut Scope, expression: &str) -> Result<bool, String> {

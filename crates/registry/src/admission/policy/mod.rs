@@ -3,6 +3,7 @@
 
 mod evaluation;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::admissionregistration::v1::{
@@ -14,6 +15,8 @@ use serde_json::Value;
 
 use self::evaluation::{Failure, Inputs};
 use super::matching;
+use super::versioned::Versioned;
+use crate::remote::Remote;
 use crate::{AdmissionRequest, Cache, RegistryError};
 
 /// A binding with its policy.
@@ -32,10 +35,12 @@ impl Policies {
         !covering(cache, kind, subresource).is_empty()
     }
 
-    /// Evaluates each matching policy, and returns the first denial.
-    pub(crate) fn validate(
+    /// Evaluates each matching policy, and returns the first denial. `remote` calls conversion
+    /// webhooks.
+    pub(crate) async fn validate(
         &self,
         cache: &Cache,
+        remote: Option<Arc<dyn Remote>>,
         request: &AdmissionRequest<'_>,
         object: Option<&Value>,
     ) -> Result<(), RegistryError> {
@@ -43,23 +48,57 @@ impl Policies {
         if request.internal && [&kinds::NODE, &kinds::LEASE].contains(&request.kind) {
             return Ok(());
         }
-        let (mut inputs, mut denial) = (None, None);
-        for bound in covering(cache, request.kind, request.subresource) {
-            let Some(spec) = &bound.policy.spec else { continue };
-            let binding = &bound.binding.spec;
-            let mut filters = spec.match_constraints.iter().chain(&binding.match_resources);
-            if !filters.all(|resources| matches(cache, resources, request, object)) {
-                continue;
-            }
-            let inputs = inputs.get_or_insert_with(|| Inputs::new(cache, request, object));
-            for failure in inputs.evaluate(bound.policy_name(), spec, binding.param_ref.as_ref()) {
-                if let Some(error) = bound.act(request, &failure) {
-                    denial.get_or_insert(error);
-                }
-            }
+        let mut denial = None;
+        for (version, bindings) in matching_by_version(cache, request, object) {
+            let seen = Versioned::new(remote.clone(), request, object, version).await;
+            denial = denial.or(enforce(cache, request, &bindings, &seen));
         }
         denial.map_or(Ok(()), Err)
     }
+}
+
+/// The bindings that select the request, grouped by the version that their policy has matched.
+fn matching_by_version(
+    cache: &Cache,
+    request: &AdmissionRequest<'_>,
+    object: Option<&Value>,
+) -> Vec<(&'static str, Vec<Bound>)> {
+    let mut groups: BTreeMap<&'static str, Vec<Bound>> = BTreeMap::new();
+    for bound in covering(cache, request.kind, request.subresource) {
+        let selects = |resources: &MatchResources| matches(cache, resources, request, object);
+        let spec = bound.policy.spec.as_ref();
+        let version = spec.and_then(|spec| spec.match_constraints.as_ref()).and_then(selects);
+        let filter = bound.binding.spec.match_resources.as_ref();
+        if let Some(version) = version
+            && filter.is_none_or(|resources| selects(resources).is_some())
+        {
+            groups.entry(version).or_default().push(bound);
+        }
+    }
+    groups.into_iter().collect()
+}
+
+/// Evaluates bindings and applies their actions. Returns the first denial.
+fn enforce(
+    cache: &Cache,
+    request: &AdmissionRequest<'_>,
+    bindings: &[Bound],
+    seen: &Result<Versioned, String>,
+) -> Option<RegistryError> {
+    let inputs = seen.as_ref().map(|seen| Inputs::new(cache, request, seen));
+    let mut denial = None;
+    for bound in bindings {
+        let Some(spec) = &bound.policy.spec else { continue };
+        let policy = bound.policy_name();
+        let failures = match &inputs {
+            Ok(inputs) => inputs.evaluate(policy, spec, bound.binding.spec.param_ref.as_ref()),
+            Err(why) => evaluation::failures(policy, spec, vec![Err(String::clone(why))]),
+        };
+        for failure in failures {
+            denial = denial.or(bound.act(request, &failure));
+        }
+    }
+    denial
 }
 
 impl Bound {
@@ -126,24 +165,29 @@ fn covering(cache: &Cache, kind: &'static Kind, subresource: &str) -> Vec<Bound>
     bound.collect()
 }
 
+/// If the rules and selectors select the request: the version that they have matched.
 fn matches(
     cache: &Cache,
     resources: &MatchResources,
     request: &AdmissionRequest<'_>,
     object: Option<&Value>,
-) -> bool {
-    let equivalent = resources.match_policy.as_deref() != Some("Exact");
-    let fits = |rule: &NamedRuleWithOperations| {
-        let names = rule.resource_names.as_deref().unwrap_or_default();
-        (names.is_empty() || names.iter().any(|name| name == request.name))
-            && matching::rule_matches(&unnamed(rule), request, equivalent)
+) -> Option<&'static str> {
+    let matched = |rules: &[NamedRuleWithOperations]| {
+        let for_name = rules.iter().filter(|rule| {
+            let names = rule.resource_names.as_deref().unwrap_or_default();
+            names.is_empty() || names.iter().any(|name| name == request.name)
+        });
+        let rules: Vec<RuleWithOperations> = for_name.map(unnamed).collect();
+        matching::matched_version(&rules, resources.match_policy.as_deref(), request)
     };
     let included = resources.resource_rules.as_deref().unwrap_or_default();
+    let version = if included.is_empty() { request.version.1 } else { matched(included)? };
+    let excluded = resources.exclude_resource_rules.as_deref().unwrap_or_default();
     let (namespaces, objects) =
         (resources.namespace_selector.as_ref(), resources.object_selector.as_ref());
-    (included.is_empty() || included.iter().any(fits))
-        && !resources.exclude_resource_rules.iter().flatten().any(fits)
-        && matching::selectors_match(cache, namespaces, objects, request, object)
+    let selected = matched(excluded).is_none()
+        && matching::selectors_match(cache, namespaces, objects, request, object);
+    selected.then_some(version)
 }
 
 fn unnamed(rule: &NamedRuleWithOperations) -> RuleWithOperations {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::kinds;
 use quorate_store::{Consistency, MemoryStore};
@@ -75,6 +76,7 @@ fn admit(
     let request = AdmissionRequest {
         operation: Operation::Create,
         kind: &kinds::DEPLOYMENT,
+        version: ("apps", "v1"),
         subresource: "",
         namespace,
         name,
@@ -85,7 +87,10 @@ fn admit(
         warnings: &warnings,
     };
     let object = json!({"metadata": {"name": name, "namespace": namespace}, "spec": spec});
-    let denial = match Policies::default().validate(registry.cache(), &request, Some(&object)) {
+    let policies = Policies::default();
+    // Without a conversion webhook, evaluation never waits.
+    let verdict = policies.validate(registry.cache(), None, &request, Some(&object)).now_or_never();
+    let denial = match verdict.unwrap() {
         Ok(()) => None,
         Err(RegistryError::Denied { code: 422, message, .. }) => Some(message),
         Err(other) => panic!("{other}"),

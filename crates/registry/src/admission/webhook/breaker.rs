@@ -9,6 +9,9 @@ use tokio::time::Instant;
 
 /// Consecutive timeouts that suspend calls.
 const THRESHOLD: u32 = 2;
+/// A call that fails after this long counts as a timeout even if it had more time, because
+/// connecting has its own, shorter limit.
+pub(super) const SLOW_FAILURE: Duration = Duration::from_secs(8);
 /// Time between trial calls to a suspended webhook.
 pub(super) const PAUSE: Duration = Duration::from_secs(10);
 /// Age at which an entry is dropped; its webhook may have been deleted.

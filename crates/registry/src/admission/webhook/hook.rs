@@ -14,8 +14,9 @@ use crate::cache::Cache;
 use crate::object::Object;
 use crate::remote::{Destination, Target};
 
-/// Shorter than an API request's deadline, so that the failure policy can still take effect.
-const MAX_TIMEOUT: Duration = Duration::from_secs(8);
+/// The default and the maximum of `timeoutSeconds`.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const HTTPS_PORT: u16 = 443;
 
 /// One webhook. A validating one has a subset of a mutating one's fields.
@@ -46,7 +47,7 @@ impl Hook {
 
     pub fn timeout(&self) -> Duration {
         let seconds = self.spec.timeout_seconds.and_then(|seconds| u64::try_from(seconds).ok());
-        seconds.map_or(MAX_TIMEOUT, Duration::from_secs).min(MAX_TIMEOUT)
+        seconds.map_or(DEFAULT_TIMEOUT, Duration::from_secs).min(MAX_TIMEOUT)
     }
 
     pub fn covers(&self, kind: &Kind, subresource: &str) -> bool {
@@ -61,12 +62,7 @@ impl Hook {
         object: Option<&Value>,
     ) -> Option<&'static str> {
         let rules = self.spec.rules.as_deref().unwrap_or_default();
-        let version = if rules.iter().any(|rule| matching::rule_matches(rule, request, false)) {
-            request.kind.version
-        } else {
-            let rule = rules.iter().find(|rule| matching::rule_matches(rule, request, true))?;
-            matching::other_version(rule, request.kind)?
-        };
+        let version = matching::matched_version(rules, self.spec.match_policy.as_deref(), request)?;
         let namespaces = self.spec.namespace_selector.as_ref();
         let objects = self.spec.object_selector.as_ref();
         matching::selectors_match(cache, namespaces, objects, request, object).then_some(version)

@@ -8,18 +8,17 @@ mod review;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use quorate_objects::{Kind, custom, kinds};
+use quorate_objects::{Kind, kinds};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use self::breaker::Breaker;
 use self::hook::{Hook, HookTable};
 use self::review::Response;
-use super::matching;
 use super::request::AdmissionRequest;
+use super::versioned::{Versioned, convert};
 use crate::cache::Cache;
 use crate::error::RegistryError;
-use crate::object::conversion::convert_value;
 use crate::remote::Remote;
 
 /// Objects of this group are never sent to webhooks, so a broken webhook can always be removed.
@@ -154,6 +153,7 @@ impl Webhooks {
         for warning in response.warnings.iter().flatten() {
             request.warnings.add(warning);
         }
+        response.log_annotations(&hook.spec.name, request);
         if !response.allowed {
             return Err(response.denial(&hook.spec.name));
         }
@@ -167,36 +167,20 @@ impl Webhooks {
             return Ok(Outcome::Allowed);
         };
         if converted {
-            let back = self.convert(request.kind, request.kind.version, &mut patched).await;
+            let back =
+                convert(self.remote(), request.kind, request.kind.version, &mut patched).await;
             back.map_err(|reason| failure(hook, &reason))?;
         }
         Ok(Outcome::Patched(patched))
     }
 
     /// Sends the review with its objects in `version`; `None` if a match condition is false.
-    async fn ask(&self, call: Call<'_>, version: &str) -> Result<Option<Answer>, String> {
+    async fn ask(&self, call: Call<'_>, version: &'static str) -> Result<Option<Answer>, String> {
         let Call { hook, request, object, .. } = call;
-        let mut asked = matching::request_json(request);
-        let mut new = object.cloned().unwrap_or_default();
-        let mut old = request.old.cloned().unwrap_or_default();
-        let converted = version != request.kind.version
-            && request.kind.is_custom()
-            && request.subresource != "scale";
-        if converted {
-            self.convert(request.kind, version, &mut new).await?;
-            self.convert(request.kind, version, &mut old).await?;
-            asked["kind"]["version"] = version.into();
-            asked["resource"]["version"] = version.into();
-        }
+        let Versioned { attributes: mut asked, object: new, old, converted } =
+            Versioned::new(self.remote(), request, object, version).await?;
         if !hook.conditions_hold(&[("object", &new), ("oldObject", &old), ("request", &asked)])? {
             return Ok(None);
-        }
-        if version != request.kind.version && hook.spec.match_policy.as_deref() == Some("Exact") {
-            request.warnings.add(&format!(
-                "webhook {:?} has matchPolicy Exact, but is called for every version of {}",
-                hook.spec.name,
-                request.kind.resource()
-            ));
         }
         let uid = uuid::Uuid::new_v4().to_string();
         asked["uid"] = uid.as_str().into();
@@ -210,24 +194,6 @@ impl Webhooks {
         Ok(Some(Answer { response, sent: review["request"]["object"].take(), converted }))
     }
 
-    /// Converts a custom resource, unless it is null, to one of its kind's versions.
-    async fn convert(
-        &self,
-        stored: &'static Kind,
-        version: &str,
-        object: &mut Value,
-    ) -> Result<(), String> {
-        if object.is_null() {
-            return Ok(());
-        }
-        let others = custom::other_versions();
-        let other = others.iter().find(|it| it.stored == stored && it.kind.version == version);
-        let to = other.map_or(stored, |other| other.kind);
-        let converted = Box::pin(convert_value(self.remote(), object.take(), to)).await;
-        *object = converted.map_err(|error| error.to_string())?;
-        Ok(())
-    }
-
     async fn post(&self, hook: &Hook, body: Vec<u8>) -> Result<Vec<u8>, String> {
         let remote = self.remote().ok_or("this master's API server is not running")?;
         let key = format!("{} {}", hook.spec.name, hook.target.destination);
@@ -237,7 +203,8 @@ impl Webhooks {
         }
         let (started, timeout) = (Instant::now(), hook.timeout());
         let result = remote.post_json(&hook.target, body, timeout).await;
-        self.breaker.record(&key, result.is_err() && started.elapsed() >= timeout);
+        let slow = started.elapsed() >= timeout.min(breaker::SLOW_FAILURE);
+        self.breaker.record(&key, result.is_err() && slow);
         result
     }
 }

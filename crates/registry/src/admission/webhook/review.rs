@@ -1,5 +1,7 @@
 //! AdmissionReview responses: decoding, checks, and applying their patches.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde::Deserialize;
@@ -13,6 +15,8 @@ use crate::patch::apply_patch;
 
 const V1: &str = "admission.k8s.io/v1";
 const V1BETA1: &str = "admission.k8s.io/v1beta1";
+/// Audit annotations of one response that are logged.
+const MAX_ANNOTATIONS: usize = 64;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -33,6 +37,7 @@ pub(super) struct Response {
     patch: Option<ByteString>,
     patch_type: Option<String>,
     pub warnings: Option<Vec<String>>,
+    audit_annotations: Option<BTreeMap<String, String>>,
 }
 
 /// The `apiVersion` of the first of a webhook's `admissionReviewVersions` that is supported.
@@ -67,6 +72,13 @@ impl Response {
 
     pub fn patch(&self) -> Option<&[u8]> {
         self.patch.as_ref().map(|patch| patch.0.as_slice()).filter(|patch| !patch.is_empty())
+    }
+
+    /// Writes the audit annotations to the log.
+    pub fn log_annotations(&self, webhook: &str, request: &AdmissionRequest<'_>) {
+        for (key, value) in self.audit_annotations.iter().flatten().take(MAX_ANNOTATIONS) {
+            request.annotate(webhook, key, value);
+        }
     }
 
     /// The error for a request that `webhook` did not allow, in Kubernetes' words.

@@ -21,13 +21,19 @@ struct Fake(Mutex<Vec<String>>);
 
 #[async_trait::async_trait]
 impl Remote for Fake {
-    async fn post_json(&self, to: &Target, body: Vec<u8>, _: Duration) -> Result<Vec<u8>, String> {
+    async fn post_json(
+        &self,
+        to: &Target,
+        body: Vec<u8>,
+        limit: Duration,
+    ) -> Result<Vec<u8>, String> {
         let Destination::Service { path, .. } = &to.destination else { unreachable!() };
         self.0.lock().push(path.clone());
         let mut review: Value = serde_json::from_slice(&body).unwrap();
         let mut response = json!({"uid": review["request"]["uid"], "allowed": true});
         match path.as_str() {
             "/down" => return Err("connection refused".to_owned()),
+            "/hang" => return Err(format!("timed out after {limit:?}")),
             "/wrong-uid" => response["uid"] = "other".into(),
             "/warn" => response["warnings"] = json!(["careful"]),
             "/deny" => {
@@ -143,6 +149,16 @@ async fn the_failure_policy_decides_about_failed_calls() {
     let error = fixture.create(object("ConfigMap", "two", "web")).await.unwrap_err();
     for part in ["\"wrong-uid.example.com\"", "Service default/hook:443", "response.uid"] {
         assert!(error.contains(part), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_call_gets_the_configured_timeout() {
+    for (fields, expected) in [(json!({}), "10s"), (json!({"timeoutSeconds": 30}), "30s")] {
+        let fixture = Fixture::start().await;
+        fixture.add("Validating", "hang", fields).await;
+        let error = fixture.create(object("ConfigMap", "one", "web")).await.unwrap_err();
+        assert!(error.contains(&format!("timed out after {expected}")), "{error}");
     }
 }
 

@@ -1,0 +1,187 @@
+//! Tests of conversion webhooks, and of admission across API versions, over REST.
+
+use axum::http::{Method, StatusCode};
+use quorate_registry::Consistency;
+use serde_json::{Value, json};
+
+use crate::custom::{definition, establish};
+use crate::extension_server::{ExtensionServer, Received};
+use crate::master::Master;
+use crate::rest::Http;
+
+const ADMISSION: &str = "admissionregistration.k8s.io/v1";
+
+/// `/convert` converts between `v1`, and `v1beta1` whose sizes are ten times as large. Other paths
+/// admit all but objects named `bad`, with a warning.
+fn webhook(received: &Received) -> Value {
+    let mut review = received.body.clone();
+    let request = review["request"].take();
+    let mut response = json!({"uid": request["uid"]});
+    if received.uri == "/convert" {
+        let wanted = request["desiredAPIVersion"].as_str().unwrap();
+        let mut objects = request["objects"].clone();
+        for object in objects.as_array_mut().unwrap() {
+            let size = object["spec"]["size"].as_i64().unwrap();
+            let size = if wanted.ends_with("/v1") { size / 10 } else { size * 10 };
+            object["spec"]["size"] = size.into();
+            object["apiVersion"] = wanted.into();
+        }
+        response["result"] = json!({"status": "Success"});
+        response["convertedObjects"] = objects;
+    } else {
+        response["allowed"] = (request["name"] != "bad").into();
+        response["warnings"] = json!(["mind the lid"]);
+        response["auditAnnotations"] = json!({"seen": "yes"});
+    }
+    review["response"] = response;
+    review
+}
+
+/// Boxes in the stored version `v1` and in `v1beta1`, with a conversion webhook.
+struct Fixture {
+    master: Master,
+    http: Http,
+    server: ExtensionServer,
+    group: &'static str,
+}
+
+impl Fixture {
+    async fn start(group: &'static str) -> Self {
+        let master = Master::start().await;
+        let http = Http::new(&master);
+        let server = ExtensionServer::start(None, webhook).await;
+        let mut crd = definition(group);
+        crd["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {
+            "conversionReviewVersions": ["v1"], "clientConfig": server.client_config("/convert"),
+        }});
+        establish(&http, &crd).await;
+        master.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+        Self { master, http, server, group }
+    }
+
+    fn path(&self, version: &str, rest: &str) -> String {
+        format!("/apis/{}/{version}/namespaces/default/boxes{rest}", self.group)
+    }
+
+    /// Returns the status code, the body and the `Warning` headers.
+    async fn create(&self, version: &str, name: &str, size: i64) -> (u16, Value, String) {
+        let body = json!({"metadata": {"name": name}, "spec": {"size": size}}).to_string();
+        let request = self.http.request(Method::POST, &self.path(version, ""), &[], &body);
+        let (head, body) = self.http.answer(request).await;
+        let warnings = head.headers.get_all("warning").iter();
+        let warnings: String = warnings.map(|value| value.to_str().unwrap()).collect();
+        (head.status.as_u16(), body, warnings)
+    }
+
+    fn rule(&self, version: &str) -> Value {
+        json!({
+            "apiGroups": [self.group], "apiVersions": [version], "operations": ["*"],
+            "resources": ["boxes"],
+        })
+    }
+
+    /// Adds a validating webhook at `/NAME`.
+    async fn add_webhook(&self, name: &str, version: &str, match_policy: &str) {
+        let configuration = json!({
+            "apiVersion": ADMISSION, "kind": "ValidatingWebhookConfiguration",
+            "metadata": {"name": name},
+            "webhooks": [{
+                "name": format!("{name}.example.com"), "sideEffects": "None",
+                "clientConfig": self.server.client_config(&format!("/{name}")),
+                "admissionReviewVersions": ["v1"], "matchPolicy": match_policy,
+                "rules": [self.rule(version)],
+            }],
+        });
+        self.master.add(configuration).await;
+    }
+
+    /// For each AdmissionReview since the last call: the path, the version that the client used,
+    /// the version that was sent, and the size of the box.
+    fn reviews(&self) -> Vec<String> {
+        let mut reviews = Vec::new();
+        for Received { uri, body, .. } in self.server.take() {
+            if uri == "/convert" {
+                continue;
+            }
+            let request = &body["request"];
+            let version = |field: &str| request[field]["version"].as_str().unwrap().to_owned();
+            assert_eq!(version("requestKind"), version("requestResource"));
+            assert_eq!(version("kind"), version("resource"));
+            let object = if request["operation"] == "DELETE" { "oldObject" } else { "object" };
+            let size = &request[object]["spec"]["size"];
+            reviews.push(format!("{uri} {} {} {size}", version("requestKind"), version("kind")));
+        }
+        reviews.sort();
+        reviews
+    }
+}
+
+#[tokio::test]
+async fn the_conversion_webhook_serves_other_versions() {
+    let f = Fixture::start("converted.example.com").await;
+    let (code, created, _) = f.create("v1beta1", "a", 30).await;
+    assert_eq!((code, &created["spec"]["size"]), (201, &json!(30)), "{created}");
+    f.server.take();
+    assert_eq!(f.http.get(&f.path("v1", "/a")).await.1["spec"]["size"], 3);
+    assert!(f.server.take().is_empty(), "the storage version needs no conversion");
+    let (merge, change) = ("application/merge-patch+json", json!({"spec": {"size": 50}}));
+    let (code, patched) = f.http.patch(&f.path("v1beta1", "/a"), merge, &change).await;
+    assert_eq!((code, &patched["spec"]["size"]), (StatusCode::OK, &json!(50)), "{patched}");
+    assert_eq!(f.http.get(&f.path("v1", "/a")).await.1["spec"]["size"], 5);
+    let (_, list) = f.http.get(&f.path("v1beta1", "")).await;
+    assert_eq!(list["items"][0]["apiVersion"], "converted.example.com/v1beta1");
+    assert_eq!(list["items"][0]["spec"]["size"], 50);
+}
+
+#[tokio::test]
+async fn webhooks_match_the_version_of_the_request() {
+    let f = Fixture::start("matched.example.com").await;
+    f.add_webhook("beta", "v1beta1", "Exact").await;
+    f.add_webhook("equivalent", "v1", "Equivalent").await;
+    f.add_webhook("stable", "v1", "Exact").await;
+    assert_eq!(f.create("v1", "a", 3).await.0, 201);
+    assert_eq!(f.reviews(), ["/equivalent v1 v1 3", "/stable v1 v1 3"]);
+    let in_beta = ["/beta v1beta1 v1beta1 30", "/equivalent v1beta1 v1 3"];
+    assert_eq!(f.create("v1beta1", "b", 30).await.0, 201);
+    assert_eq!(f.reviews(), in_beta);
+    let (code, status) = f.http.call(Method::DELETE, &f.path("v1beta1", "/a"), &json!({})).await;
+    assert_eq!(code, StatusCode::OK, "{status}");
+    assert_eq!(f.reviews(), in_beta);
+}
+
+#[tokio::test]
+async fn warnings_accompany_acceptance_and_refusal() {
+    let f = Fixture::start("warned.example.com").await;
+    f.add_webhook("check", "v1", "Equivalent").await;
+    for (name, expected) in [("good", 201), ("bad", 400)] {
+        let (code, body, warnings) = f.create("v1", name, 3).await;
+        assert_eq!((code, warnings.as_str()), (expected, "299 - \"mind the lid\""), "{body}");
+    }
+}
+
+#[tokio::test]
+async fn policies_see_objects_in_the_version_that_they_match() {
+    for (group, match_policy, in_stable) in
+        [("exact.example.com", "Exact", 201), ("equivalent.example.com", "Equivalent", 422)]
+    {
+        let f = Fixture::start(group).await;
+        let policy = json!({
+            "apiVersion": ADMISSION, "kind": "ValidatingAdmissionPolicy", "metadata": {"name": "p"},
+            "spec": {
+                "matchConstraints": {
+                    "matchPolicy": match_policy, "resourceRules": [f.rule("v1beta1")],
+                },
+                "validations": [{"expression": "object.spec.size <= 20"}],
+            },
+        });
+        f.master.add(policy).await;
+        let binding = json!({
+            "apiVersion": ADMISSION, "kind": "ValidatingAdmissionPolicyBinding",
+            "metadata": {"name": "b"}, "spec": {"policyName": "p", "validationActions": ["Deny"]},
+        });
+        f.master.add(binding).await;
+        assert_eq!(f.create("v1beta1", "small", 20).await.0, 201, "{match_policy}");
+        assert_eq!(f.create("v1beta1", "large", 30).await.0, 422, "{match_policy}");
+        assert_eq!(f.create("v1", "large", 3).await.0, in_stable, "{match_policy}");
+    }
+}
