@@ -2,11 +2,12 @@
 //! that one patch may cause.
 
 pub(crate) mod apply;
+mod lenient;
 mod strategic;
 
 use std::sync::Arc;
 
-use json_patch::{Patch, PatchOperation};
+use json_patch::PatchOperation;
 use quorate_objects::{FieldError, Invalid, Kind, decode_with};
 use serde_json::Value;
 
@@ -76,15 +77,17 @@ pub fn apply_patch(
     let bad = |message: String| RegistryError::BadRequest(message);
     match patch_kind {
         PatchKind::Json => {
-            let patch: Patch = serde_json::from_value(body.clone())
-                .map_err(|error| bad(format!("the body is not a valid JSON patch: {error}")))?;
+            let patch = body.as_array().filter(|list| list.iter().all(Value::is_object));
+            let patch = patch.ok_or_else(|| {
+                bad("the body is not a valid JSON patch: it must be a list of objects".into())
+            })?;
             if patch.len() > MAX_OPERATIONS {
                 return Err(bad(format!(
                     "The allowed maximum operations in a JSON patch is {MAX_OPERATIONS}, got {}",
                     patch.len()
                 )));
             }
-            operate(&mut value, &patch).map_err(|problem| {
+            operate(&mut value, patch).map_err(|problem| {
                 let message = format!("failed to apply the JSON patch: {problem}");
                 let error = FieldError::invalid("", body, message);
                 RegistryError::from(Invalid::new(key.kind, &key.name, vec![error]))
@@ -108,9 +111,12 @@ pub fn apply_patch(
 }
 
 /// Carries out a JSON patch, one operation at a time, within bounds.
-fn operate(value: &mut Value, patch: &[PatchOperation]) -> Result<(), String> {
+fn operate(value: &mut Value, patch: &[Value]) -> Result<(), String> {
     let (mut copied, mut moved) = (0, 0);
-    for (number, operation) in patch.iter().enumerate() {
+    for (number, given) in patch.iter().enumerate() {
+        let operation =
+            lenient::parse(given, value).map_err(|error| format!("operation {number}: {error}"))?;
+        let Some(operation) = &operation else { continue };
         let source = match operation {
             PatchOperation::Add(one) => Some(&one.value),
             PatchOperation::Replace(one) => Some(&one.value),

@@ -187,6 +187,28 @@ fn apply_to(value: Value, patch: Value) -> Result<Value, RegistryError> {
 }
 
 #[test]
+fn json_patch_is_as_lenient_as_in_kubernetes() {
+    for (op, path, expected) in [
+        ("replace", "/x/new", Some(json!({"list": [1, 2], "new": 9}))),
+        ("replace", "/x/list/-1", Some(json!({"list": [1, 9]}))),
+        ("add", "/x/list/-1", Some(json!({"list": [1, 2, 9]}))),
+        ("remove", "/x/list/-2", Some(json!({"list": [2]}))),
+        ("remove", "/x/list/-3", None),
+        ("remove", "/x/new", None),
+        ("replace", "/x/new/deeper", None),
+        ("replace", "/x/list/2", None),
+        ("test", "/x/new", None),
+        ("unknown", "/x", None),
+    ] {
+        let absent = json!({"op": "test", "path": "/x/new", "value": null});
+        let patch = json!([absent, {"op": op, "path": path, "value": 9}]);
+        let patched = apply_to(json!({"metadata": {}, "x": {"list": [1, 2]}}), patch);
+        let found = patched.map(|value| value["x"].clone()).map_err(|error| error.code());
+        assert_eq!(found, expected.ok_or(Code::Invalid), "{op} {path}");
+    }
+}
+
+#[test]
 fn copies_are_bounded() {
     let start = || json!({"metadata": {}, "x": "0123456789"});
     let copy = |path: &str| json!({"op": "copy", "from": "", "path": path});
