@@ -4,6 +4,7 @@ use std::fmt;
 
 use crate::kind::Kind;
 use crate::semantic;
+use crate::validation::names::Check;
 
 /// Errors of one object after which open-ended checks stop looking for more.
 pub(crate) const MAX_ERRORS: usize = 100;
@@ -191,6 +192,29 @@ impl Errors {
     pub fn one_of(&mut self, path: impl Into<String>, value: Option<&str>, supported: &[&str]) {
         if let Some(value) = value.filter(|value| !supported.contains(value)) {
             self.push(FieldError::not_supported(path, value, supported));
+        }
+    }
+
+    /// The value, when given, must satisfy `rule`.
+    pub fn check(&mut self, path: impl Into<String>, value: Option<&str>, rule: fn(&str) -> Check) {
+        if let Some(Err(message)) = value.map(rule) {
+            self.invalid(path, value, message);
+        }
+    }
+
+    /// A list may have at most `max` items.
+    pub fn at_most(&mut self, path: impl Into<String>, count: usize, max: usize) {
+        if count > max {
+            let message = format!("must have at most {max} items");
+            self.push(FieldError::new(FieldErrorKind::TooLong, path, None, message));
+        }
+    }
+
+    /// A value may have at most `max` bytes.
+    pub fn max_bytes(&mut self, path: impl Into<String>, size: usize, max: usize) {
+        if size > max {
+            let message = format!("must have at most {max} bytes");
+            self.push(FieldError::new(FieldErrorKind::TooLong, path, None, message));
         }
     }
 

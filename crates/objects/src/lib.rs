@@ -32,6 +32,7 @@ pub use values::{net, quantity, schedule, time};
 pub use k8s_openapi;
 
 #[cfg(test)]
+#[path = "kinds/kinds_test.rs"]
 mod kinds_test;
 #[cfg(test)]
 mod workloads_test;

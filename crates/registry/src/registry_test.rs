@@ -480,7 +480,8 @@ async fn a_deposed_leader_writes_nothing() {
 #[tokio::test]
 async fn what_is_too_large_is_refused() {
     let f = fixture().await;
-    let error = f.create(config_map("a", &"x".repeat(1600 * 1024))).await.unwrap_err();
+    // Within the limit of a ConfigMap, but twice as long in JSON.
+    let error = f.create(config_map("a", &"\n".repeat(800 * 1024))).await.unwrap_err();
     assert_eq!(error.code(), Code::TooLarge);
     assert!(error.to_string().starts_with("Request entity too large"), "{error}");
 }

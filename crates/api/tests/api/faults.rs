@@ -67,8 +67,8 @@ async fn a_request_over_the_limit_is_refused_with_the_limit() {
     assert_eq!(error.code, Code::ResourceExhausted, "{error:?}");
     assert_eq!(error.reason, "RequestEntityTooLarge");
     assert!(error.message.contains("2097152"), "{error}");
-    // Below gRPC's limit, above the store's.
-    let large = config_map("large", &"x".repeat(quorate_store::MAX_COMMAND_BYTES + 1));
+    // Below gRPC's limit, above the store's. A line break takes two bytes in JSON.
+    let large = config_map("large", &"\n".repeat(quorate_store::MAX_COMMAND_BYTES / 2 + 1));
     let error = master.client().create(&large, &WriteOptions::default()).await.unwrap_err();
     assert_eq!(error.reason, "RequestEntityTooLarge", "{error:?}");
 }

@@ -458,6 +458,7 @@ async fn events_are_served_in_two_groups() {
     let event = json!({
         "metadata": {"name": "e"}, "regarding": regarding, "note": "too late", "reason": "Late",
         "eventTime": "2026-01-01T00:00:00.000000Z", "reportingController": "c", "type": "Normal",
+        "reportingInstance": "c-1", "action": "Wait",
     });
     let (code, created) = http.call(Method::POST, all, &event).await;
     assert_eq!((code, &created["note"]), (StatusCode::CREATED, &json!("too late")), "{created}");

@@ -5,6 +5,7 @@
 mod mirror;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -15,7 +16,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
-use quorate_objects::{Selector, kinds, node, pod};
+use quorate_objects::{Selector, kinds, names, node, pod};
 use quorate_registry::{ObjectEvent, Propagation};
 
 use crate::framework::context::{Context, key_of};
@@ -155,12 +156,28 @@ pub fn slices(
     slices
 }
 
+/// Drops what a Service, pod or Endpoints object may hold but an IPv4 slice may not, so that one
+/// bad value cannot block the whole slice.
+fn drop_invalid(ports: &mut Vec<EndpointPort>, endpoints: &mut Vec<Endpoint>) {
+    let mut seen = HashSet::new();
+    ports.retain(|port| seen.insert(port.name.clone().unwrap_or_default()));
+    for port in ports {
+        port.app_protocol.take_if(|name| names::label_key(name).is_err());
+    }
+    endpoints.retain(|one| one.addresses.iter().all(|ip| ip.parse::<Ipv4Addr>().is_ok()));
+    for endpoint in endpoints {
+        endpoint.hostname.take_if(|name| names::dns1123_label(name).is_err());
+        endpoint.node_name.take_if(|name| names::dns1123_subdomain(name).is_err());
+    }
+}
+
 fn slice(
     service: &Service,
     number: usize,
-    ports: Vec<EndpointPort>,
-    endpoints: Vec<Endpoint>,
+    mut ports: Vec<EndpointPort>,
+    mut endpoints: Vec<Endpoint>,
 ) -> EndpointSlice {
+    drop_invalid(&mut ports, &mut endpoints);
     let meta = &service.metadata;
     let name = meta.name.clone().unwrap_or_default();
     let uid = meta.uid.clone().unwrap_or_default();

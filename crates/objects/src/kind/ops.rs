@@ -11,6 +11,7 @@ use serde_json::Value;
 use super::{Decoded, ScalePaths, Typed};
 use crate::custom::Custom;
 use crate::error::{Errors, FieldError};
+use crate::validation::meta;
 
 /// What a kind does with its objects.
 pub(crate) enum Ops {
@@ -92,7 +93,8 @@ fn validate_json<T: Typed>(value: &Value) -> Vec<FieldError> {
 
 fn validation_errors<T: Typed>(object: &T) -> Vec<FieldError> {
     let mut errors = Errors::default();
-    crate::validation::meta::validate(T::kind(), object.metadata(), &mut errors);
+    meta::validate(T::kind(), object.metadata(), &mut errors);
+    meta::validate_ratcheted(T::kind(), object.metadata(), None, &mut errors);
     object.validate(&mut errors);
     object.validate_limits(None, &mut errors);
     errors.0
@@ -102,8 +104,9 @@ fn validate_update_json<T: Typed>(new: &Value, old: &Value) -> Vec<FieldError> {
     let mut errors = Errors::default();
     match (typed::<T>(new), typed::<T>(old)) {
         (Ok(new), Ok(old)) => {
-            crate::validation::meta::validate(T::kind(), new.metadata(), &mut errors);
-            crate::validation::meta::validate_update(new.metadata(), old.metadata(), &mut errors);
+            meta::validate(T::kind(), new.metadata(), &mut errors);
+            meta::validate_update(new.metadata(), old.metadata(), &mut errors);
+            meta::validate_ratcheted(T::kind(), new.metadata(), Some(old.metadata()), &mut errors);
             new.validate(&mut errors);
             new.validate_limits(Some(&old), &mut errors);
             new.validate_update(&old, &mut errors);

@@ -4,15 +4,16 @@
 use std::collections::BTreeSet;
 
 use jiff::Timestamp;
+use k8s_openapi::api::admissionregistration::v1 as admission;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionVersion,
-    WebhookClientConfig,
+    JSONSchemaProps, JSONSchemaPropsOrBool, WebhookClientConfig,
 };
 
 use crate::error::{Errors, FieldError, FieldErrorKind};
 use crate::jsonpath::JsonPath;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, ratchet, rbac};
+use crate::validation::{names, ratchet, rbac, webhook};
 
 /// Keeps a definition until its objects are gone.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
@@ -22,6 +23,8 @@ const APPROVAL_ANNOTATION: &str = "api-approved.kubernetes.io";
 
 /// Versions of one kind.
 const MAX_VERSIONS: usize = 32;
+/// Of one version.
+const MAX_SELECTABLE_FIELDS: usize = 8;
 
 /// CustomResourceDefinition.
 pub static KIND: Kind = Kind {
@@ -110,6 +113,7 @@ impl Typed for CustomResourceDefinition {
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_conversion, errors);
         ratchet::validate(self, old, validate_deprecations, errors);
+        ratchet::validate(self, old, validate_details, errors);
         let versions = &self.spec.versions;
         let unchanged = old.is_some_and(|old| {
             let stored = old.spec.versions.iter().map(|version| &version.schema);
@@ -151,55 +155,101 @@ fn validate_conversion(definition: &CustomResourceDefinition, errors: &mut Error
     let Some(conversion) = &definition.spec.conversion else { return };
     let path = "spec.conversion.webhook";
     if conversion.strategy != "Webhook" {
-        if conversion.webhook.as_ref().is_some_and(|webhook| webhook.client_config.is_some()) {
+        if conversion.webhook.as_ref().is_some_and(|hook| {
+            hook.client_config.is_some() || !hook.conversion_review_versions.is_empty()
+        }) {
             let text = "should not be set when strategy is not set to Webhook";
-            errors.push(FieldError::forbidden(format!("{path}.clientConfig"), text));
+            errors.push(FieldError::forbidden(path, text));
         }
         return;
     }
-    let Some(webhook) = &conversion.webhook else {
+    let Some(hook) = &conversion.webhook else {
         errors.required(path, "required when strategy is set to Webhook");
         return;
     };
-    let versions = &webhook.conversion_review_versions;
-    if !versions.iter().any(|version| version == "v1" || version == "v1beta1") {
-        let text = "must include at least one of v1, v1beta1";
-        errors.invalid(format!("{path}.conversionReviewVersions"), versions, text);
-    }
+    let versions = &hook.conversion_review_versions;
+    webhook::validate_versions(versions, &format!("{path}.conversionReviewVersions"), errors);
     let path = format!("{path}.clientConfig");
-    match &webhook.client_config {
-        Some(config) => validate_client_config(config, &path, errors),
+    match &hook.client_config {
+        Some(config) => webhook::validate_client(&as_admission(config), &path, errors),
         None => errors.required(path, "required when strategy is set to Webhook"),
     }
 }
 
-fn validate_client_config(config: &WebhookClientConfig, path: &str, errors: &mut Errors) {
-    match (&config.url, &config.service) {
-        (Some(url), None) => {
-            let host = url.strip_prefix("https://").and_then(|rest| rest.split('/').next());
-            if host.is_none_or(|host| host.is_empty() || host.contains('@'))
-                || url.contains(['?', '#', ' '])
-            {
-                let text = "must be https://host[:port][/path], without user, query or fragment";
-                errors.invalid(format!("{path}.url"), url, text);
+/// The two API groups define the same structure twice.
+fn as_admission(config: &WebhookClientConfig) -> admission::WebhookClientConfig {
+    let service = config.service.clone().map(|service| admission::ServiceReference {
+        name: service.name,
+        namespace: service.namespace,
+        path: service.path,
+        port: service.port,
+    });
+    admission::WebhookClientConfig { ca_bundle: None, service, url: config.url.clone() }
+}
+
+/// Rules for names and columns that stored definitions may violate.
+fn validate_details(definition: &CustomResourceDefinition, errors: &mut Errors) {
+    const FORMATS: [&str; 8] =
+        ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
+    let given = &definition.spec.names;
+    errors.check("spec.names.singular", names::non_empty(&given.singular), names::dns1035_label);
+    if given.list_kind.as_ref() == Some(&given.kind) {
+        errors.invalid("spec.names.listKind", &given.kind, "must differ from kind");
+    }
+    for (index, name) in given.categories.iter().flatten().enumerate() {
+        errors.check(format!("spec.names.categories[{index}]"), Some(name), names::dns1035_label);
+    }
+    let approval =
+        definition.metadata.annotations.as_ref().and_then(|a| a.get(APPROVAL_ANNOTATION));
+    if let Some(text) = approval.filter(|_| is_protected(&definition.spec.group))
+        && !text.starts_with("unapproved")
+        && !text.contains("://")
+    {
+        let path = format!("metadata.annotations[{APPROVAL_ANNOTATION}]");
+        errors.invalid(path, text, "must be a URL, or a reason that starts with \"unapproved\"");
+    }
+    for (index, version) in definition.spec.versions.iter().enumerate() {
+        for (at, column) in version.additional_printer_columns.iter().flatten().enumerate() {
+            let path = format!("spec.versions[{index}].additionalPrinterColumns[{at}]");
+            errors.one_of(format!("{path}.format"), names::non_empty(&column.format), &FORMATS);
+            if !column.json_path.starts_with('.') {
+                errors.invalid(
+                    format!("{path}.jsonPath"),
+                    &column.json_path,
+                    "must start with '.'",
+                );
             }
         }
-        (None, Some(service)) => {
-            for (field, text) in [("name", &service.name), ("namespace", &service.namespace)] {
-                if text.is_empty() {
-                    errors.required(format!("{path}.service.{field}"), "");
-                }
-            }
-            if let Some(port) = service.port.filter(|port| !(1..=65535).contains(port)) {
-                let text = "must be between 1 and 65535, inclusive";
-                errors.invalid(format!("{path}.service.port"), port, text);
-            }
-            let given = service.path.as_deref().unwrap_or_default();
-            if !given.is_empty() && !given.starts_with('/') {
-                errors.invalid(format!("{path}.service.path"), given, "must start with a '/'");
-            }
+        validate_selectable(version, &format!("spec.versions[{index}].selectableFields"), errors);
+    }
+}
+
+fn validate_selectable(version: &CustomResourceDefinitionVersion, path: &str, errors: &mut Errors) {
+    let fields = version.selectable_fields.as_deref().unwrap_or_default();
+    errors.at_most(path, fields.len(), MAX_SELECTABLE_FIELDS);
+    let root = version.schema.as_ref().and_then(|schema| schema.open_api_v3_schema.as_ref());
+    for (index, field) in fields.iter().enumerate().take(MAX_SELECTABLE_FIELDS) {
+        let path = format!("{path}[{index}].jsonPath");
+        let dotted =
+            field.json_path.strip_prefix('.').filter(|rest| !rest.starts_with("metadata."));
+        let schema =
+            root.zip(dotted).and_then(|(root, dotted)| dotted.split('.').try_fold(root, member));
+        let type_name = schema.and_then(|schema| schema.type_.as_deref());
+        if !matches!(type_name, Some("boolean" | "integer" | "string")) {
+            let text = "must point to a string, boolean or integer of the schema, outside metadata";
+            errors.invalid(path, &field.json_path, text);
+        } else if fields[..index].contains(field) {
+            errors.push(FieldError::duplicate(path, &field.json_path));
         }
-        _ => errors.required(path, "exactly one of url or service is required"),
+    }
+}
+
+/// The schema of an object's property, or of a map's values.
+fn member<'s>(schema: &'s JSONSchemaProps, name: &str) -> Option<&'s JSONSchemaProps> {
+    match (&schema.properties, &schema.additional_properties) {
+        (Some(properties), _) => properties.get(name),
+        (None, Some(JSONSchemaPropsOrBool::Schema(values))) => Some(&**values),
+        _ => None,
     }
 }
 
@@ -209,8 +259,8 @@ fn validate_deprecations(definition: &CustomResourceDefinition, errors: &mut Err
         let path = format!("spec.versions[{index}].deprecationWarning");
         if version.deprecated != Some(true) {
             errors.invalid(path, warning, "can only be set for deprecated versions");
-        } else if warning.len() > 256 || warning.contains(char::is_control) {
-            errors.invalid(path, warning, "must be at most 256 bytes of printable characters");
+        } else if warning.is_empty() || warning.len() > 256 || warning.contains(char::is_control) {
+            errors.invalid(path, warning, "must be 1 to 256 bytes of printable characters");
         }
     }
 }
@@ -261,9 +311,6 @@ fn validate_versions(versions: &[CustomResourceDefinitionVersion], errors: &mut 
     if storing != 1 {
         let text = "must have exactly one version marked as storage version";
         errors.invalid("spec.versions", storing, text);
-    }
-    if versions.iter().all(|version| !version.served) {
-        errors.invalid("spec.versions", "", "must have at least one version that is served");
     }
 }
 

@@ -45,7 +45,7 @@ impl Typed for Endpoints {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        ratchet::validate(self, old, validate_ports, errors);
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -101,11 +101,30 @@ fn validate_subset(subset: &EndpointSubset, path: &str, errors: &mut Errors) {
     }
 }
 
-fn validate_ports(endpoints: &Endpoints, errors: &mut Errors) {
+/// Rules that stored Endpoints may violate. Loopback addresses pass, unlike in Kubernetes: the
+/// masters and nodes of a cluster on one machine have them.
+fn validate_ratcheted(endpoints: &Endpoints, errors: &mut Errors) {
     for (subset_index, subset) in endpoints.subsets.iter().flatten().enumerate() {
         for (index, port) in subset.ports.iter().flatten().enumerate() {
             let path = format!("subsets[{subset_index}].ports[{index}]");
             validate_port_identity(port.name.as_deref(), port.protocol.as_deref(), &path, errors);
+            let protocol = port.app_protocol.as_deref();
+            errors.check(format!("{path}.appProtocol"), protocol, names::label_key);
+        }
+        for (field, list) in
+            [("addresses", &subset.addresses), ("notReadyAddresses", &subset.not_ready_addresses)]
+        {
+            for (index, address) in list.iter().flatten().enumerate() {
+                let at = |name: &str| format!("subsets[{subset_index}].{field}[{index}].{name}");
+                errors.check(at("ip"), Some(&address.ip), names::routable_ip);
+                let hostname = names::non_empty(&address.hostname);
+                errors.check(at("hostname"), hostname, names::dns1123_label);
+                errors.check(
+                    at("nodeName"),
+                    address.node_name.as_deref(),
+                    names::dns1123_subdomain,
+                );
+            }
         }
     }
 }

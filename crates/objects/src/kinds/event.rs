@@ -5,6 +5,7 @@ use k8s_openapi::api::core::v1::Event;
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::{names, ratchet};
 use crate::values::time;
 
 /// Event.
@@ -18,7 +19,18 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: true,
     has_status: false,
-    selectable: &["involvedObject.kind", "involvedObject.namespace", "involvedObject.name", "involvedObject.uid", "involvedObject.apiVersion", "involvedObject.fieldPath", "reason", "type", "source", "reportingComponent"],
+    selectable: &[
+        "involvedObject.kind",
+        "involvedObject.namespace",
+        "involvedObject.name",
+        "involvedObject.uid",
+        "involvedObject.apiVersion",
+        "involvedObject.fieldPath",
+        "reason",
+        "type",
+        "source",
+        "reportingComponent",
+    ],
     columns: &[
         Column::new("LAST SEEN"),
         Column::new("TYPE"),
@@ -39,16 +51,8 @@ impl Typed for Event {
         &KIND
     }
 
-    fn validate(&self, errors: &mut Errors) {
-        let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
-        match self.involved_object.namespace.as_deref().filter(|ns| !ns.is_empty()) {
-            Some(involved) if involved != namespace => errors.invalid(
-                "involvedObject.namespace",
-                involved,
-                "does not match event.namespace",
-            ),
-            _ => {}
-        }
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -76,4 +80,37 @@ impl Typed for Event {
             text(&self.metadata.name),
         ]
     }
+}
+
+/// The rules depend on whether the event is of the newer form, which has an `eventTime`.
+fn validate_ratcheted(event: &Event, errors: &mut Errors) {
+    let namespace = event.metadata.namespace.as_deref().unwrap_or_default();
+    let timed = event.event_time.is_some();
+    let involved = names::non_empty(&event.involved_object.namespace);
+    let matches = match involved {
+        Some(involved) => timed || involved == namespace,
+        None => namespace == "default" || (timed && namespace == "kube-system"),
+    };
+    if !matches {
+        let text = "does not match event.namespace";
+        errors.invalid("involvedObject.namespace", involved.unwrap_or_default(), text);
+    }
+    if !timed {
+        return;
+    }
+    match names::non_empty(&event.reporting_component) {
+        None => errors.required("reportingComponent", ""),
+        component => errors.check("reportingComponent", component, names::label_key),
+    }
+    for (path, value) in [
+        ("reportingInstance", &event.reporting_instance),
+        ("action", &event.action),
+        ("reason", &event.reason),
+    ] {
+        match names::non_empty(value) {
+            None => errors.required(path, ""),
+            Some(text) => errors.max_bytes(path, text.len(), 128),
+        }
+    }
+    errors.max_bytes("message", event.message.as_ref().map_or(0, String::len), 1024);
 }

@@ -86,8 +86,14 @@ impl Typed for IngressClass {
 /// The rules that a stored IngressClass may violate.
 fn validate_ratcheted(class: &IngressClass, errors: &mut Errors) {
     let spec = class.spec.clone().unwrap_or_default();
-    if spec.controller.unwrap_or_default().is_empty() {
+    let controller = spec.controller.unwrap_or_default();
+    if controller.is_empty() {
         errors.required("spec.controller", "");
+    } else if !controller
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c))
+    {
+        errors.invalid("spec.controller", controller, "must contain only characters of a URL path");
     }
     let Some(parameters) = spec.parameters else { return };
     let group = parameters.api_group.as_deref();

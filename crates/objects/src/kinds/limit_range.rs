@@ -8,8 +8,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, ratchet};
-use crate::values::quantity::Quantity;
+use crate::validation::{names, ratchet, resource_names};
+use crate::values::quantity::{Quantity, canonicalize_list, parsed};
 use crate::values::time;
 
 /// LimitRange.
@@ -36,6 +36,15 @@ impl Typed for LimitRange {
     /// Of containers: what is not said about defaults follows from the bounds.
     fn set_defaults(&mut self) {
         for item in self.spec.iter_mut().flat_map(|spec| &mut spec.limits) {
+            for list in [
+                &mut item.min,
+                &mut item.max,
+                &mut item.default,
+                &mut item.default_request,
+                &mut item.max_limit_request_ratio,
+            ] {
+                canonicalize_list(list);
+            }
             if item.type_ != "Container" {
                 continue;
             }
@@ -97,7 +106,7 @@ fn validate_item(item: &LimitRangeItem, path: &str, errors: &mut Errors) {
             }
         }
     }
-    let mut parsed = BTreeMap::new();
+    let mut amounts = BTreeMap::new();
     for (field, map) in [
         ("min", &item.min),
         ("defaultRequest", &item.default_request),
@@ -108,7 +117,7 @@ fn validate_item(item: &LimitRangeItem, path: &str, errors: &mut Errors) {
         for (name, quantity) in map.iter().flatten() {
             match Quantity::parse(&quantity.0) {
                 Ok(value) => {
-                    parsed.insert((field, name.as_str()), value);
+                    amounts.insert((field, name.as_str()), value);
                 }
                 Err(error) => {
                     let path = format!("{path}.{field}[{name}]");
@@ -121,8 +130,8 @@ fn validate_item(item: &LimitRangeItem, path: &str, errors: &mut Errors) {
     const ORDER: [&str; 4] = ["min", "defaultRequest", "default", "max"];
     for (place, low) in ORDER.iter().enumerate() {
         for high in &ORDER[place + 1..] {
-            for ((field, name), value) in parsed.iter().filter(|((field, _), _)| field == low) {
-                let Some(bound) = parsed.get(&(*high, *name)).filter(|bound| value > bound) else {
+            for ((field, name), value) in amounts.iter().filter(|((field, _), _)| field == low) {
+                let Some(bound) = amounts.get(&(*high, *name)).filter(|bound| value > bound) else {
                     continue;
                 };
                 let text = format!("{field} value {value} is greater than {high} value {bound}");
@@ -146,11 +155,41 @@ fn validate_ratcheted(range: &LimitRange, errors: &mut Errors) {
                 "either minimum or maximum storage value is required, but neither was provided";
             errors.required(format!("{path}.limits"), text);
         }
-        for (name, ratio) in item.max_limit_request_ratio.iter().flatten() {
-            if Quantity::parse(&ratio.0).is_ok_and(|ratio| ratio < Quantity::from_units(1)) {
-                let text = format!("ratio {} is less than 1", ratio.0);
-                errors.invalid(format!("{path}.maxLimitRequestRatio[{name}]"), &ratio.0, text);
+        validate_resources(item, &path, errors);
+    }
+}
+
+/// Errors show parsed amounts, because ratcheting must not depend on the stored notation.
+fn validate_resources(item: &LimitRangeItem, path: &str, errors: &mut Errors) {
+    let rule: fn(&str) -> names::Check = match item.type_.as_str() {
+        "Container" | "Pod" => resource_names::of_container,
+        _ => resource_names::any,
+    };
+    let lists =
+        [&item.min, &item.max, &item.default, &item.default_request, &item.max_limit_request_ratio];
+    let used: BTreeSet<&String> = lists.into_iter().flatten().flat_map(BTreeMap::keys).collect();
+    for name in used {
+        errors.check(format!("{path}[{name}]"), Some(name), rule);
+        let [min, max, limit, request, ratio] =
+            lists.map(|list| list.as_ref().and_then(|list| list.get(name)).map(parsed));
+        if let Some(ratio) = ratio {
+            let path = format!("{path}.maxLimitRequestRatio[{name}]");
+            let millis = |amount: Quantity| i128::from(amount.millis());
+            if ratio < Quantity::from_units(1) {
+                errors.invalid(path, ratio.to_string(), format!("ratio {ratio} is less than 1"));
+            } else if let (Some(min), Some(max)) = (min, max)
+                && millis(ratio) * millis(min) > millis(max) * 1000
+            {
+                let text = format!("ratio {ratio} is greater than max/min");
+                errors.invalid(path, ratio.to_string(), text);
             }
+        }
+        if let (Some(limit), Some(request)) = (limit, request)
+            && limit != request
+            && !resource_names::can_overcommit(name)
+        {
+            let text = format!("must equal the default value {limit}");
+            errors.invalid(format!("{path}.defaultRequest[{name}]"), request.to_string(), text);
         }
     }
 }

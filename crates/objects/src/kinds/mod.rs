@@ -58,6 +58,9 @@ kinds! {
 
 pub use custom_resource_definition::CLEANUP_FINALIZER;
 
+#[cfg(test)]
+mod rules_test;
+
 /// All kinds that are served now: those that are built in, and the custom ones.
 #[must_use]
 pub fn kinds() -> Vec<&'static Kind> {

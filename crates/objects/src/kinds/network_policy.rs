@@ -1,5 +1,6 @@
 //! NetworkPolicy kind: defaults, validation and table columns.
 
+use ipnet::IpNet;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -7,8 +8,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::net::Ipv4Net;
-use crate::validation::{names, pod_spec};
+use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
 
 /// NetworkPolicy.
@@ -23,11 +23,7 @@ pub static KIND: Kind = Kind {
     namespaced: true,
     has_status: false,
     selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("POD-SELECTOR"),
-        Column::new("AGE"),
-    ],
+    columns: &[Column::new("NAME"), Column::new("POD-SELECTOR"), Column::new("AGE")],
     ops: Ops::of::<NetworkPolicy>(),
 };
 
@@ -37,7 +33,8 @@ impl Typed for NetworkPolicy {
     }
 
     fn set_defaults(&mut self) {
-        let Some(spec) = &mut self.spec else { return };
+        let spec = self.spec.get_or_insert_default();
+        spec.pod_selector.get_or_insert_default();
         let inward = spec.ingress.iter_mut().flatten().map(|rule| &mut rule.ports);
         let outward = spec.egress.iter_mut().flatten().map(|rule| &mut rule.ports);
         for port in inward.chain(outward).flatten().flatten() {
@@ -72,6 +69,10 @@ impl Typed for NetworkPolicy {
             let path = format!("spec.egress[{index}]");
             validate_rule(rule.ports.as_deref(), rule.to.as_deref(), &path, "to", errors);
         }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_exceptions, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -132,7 +133,8 @@ fn validate_port(port: &NetworkPolicyPort, path: &str, errors: &mut Errors) {
 }
 
 fn validate_peer(peer: &NetworkPolicyPeer, path: &str, errors: &mut Errors) {
-    let selectors = [("podSelector", &peer.pod_selector), ("namespaceSelector", &peer.namespace_selector)];
+    let selectors =
+        [("podSelector", &peer.pod_selector), ("namespaceSelector", &peer.namespace_selector)];
     let mut some = false;
     for (field, selector) in selectors {
         if let Some(selector) = selector {
@@ -143,15 +145,14 @@ fn validate_peer(peer: &NetworkPolicyPeer, path: &str, errors: &mut Errors) {
     match &peer.ip_block {
         None if !some => errors.required(path, "must specify a peer"),
         None => {}
-        Some(_) if some => errors.push(FieldError::forbidden(
-            path,
-            "may not specify both ipBlock and another peer",
-        )),
+        Some(_) if some => errors
+            .push(FieldError::forbidden(path, "may not specify both ipBlock and another peer")),
         Some(block) => {
             let path = format!("{path}.ipBlock");
             let excepted = block.except.iter().flatten().enumerate();
             let excepted = excepted.map(|(index, cidr)| (format!("{path}.except[{index}]"), cidr));
-            for (path, cidr) in [(format!("{path}.cidr"), &block.cidr)].into_iter().chain(excepted) {
+            for (path, cidr) in [(format!("{path}.cidr"), &block.cidr)].into_iter().chain(excepted)
+            {
                 if cidr.is_empty() {
                     errors.required(path, "");
                 } else if !is_cidr(cidr) {
@@ -159,12 +160,25 @@ fn validate_peer(peer: &NetworkPolicyPeer, path: &str, errors: &mut Errors) {
                     errors.invalid(path, cidr, text);
                 }
             }
-            let outer = block.cidr.parse::<Ipv4Net>().ok();
+        }
+    }
+}
+
+/// The exceptions of an `ipBlock` lie inside its network.
+fn validate_exceptions(policy: &NetworkPolicy, errors: &mut Errors) {
+    let Some(spec) = &policy.spec else { return };
+    let inward = spec.ingress.iter().flatten().enumerate();
+    let inward = inward.map(|(index, rule)| (format!("spec.ingress[{index}].from"), &rule.from));
+    let outward = spec.egress.iter().flatten().enumerate();
+    let outward = outward.map(|(index, rule)| (format!("spec.egress[{index}].to"), &rule.to));
+    for (path, peers) in inward.chain(outward) {
+        for (peer_index, peer) in peers.iter().flatten().enumerate() {
+            let Some(block) = &peer.ip_block else { continue };
             for (index, text) in block.except.iter().flatten().enumerate() {
-                if let (Some(outer), Ok(inner)) = (outer, text.parse::<Ipv4Net>())
-                    && (inner.prefix() <= outer.prefix() || !outer.contains(inner.network()))
+                if let (Ok(outer), Ok(inner)) = (block.cidr.parse::<IpNet>(), text.parse::<IpNet>())
+                    && (inner.prefix_len() <= outer.prefix_len() || !outer.contains(&inner))
                 {
-                    let path = format!("{path}.except[{index}]");
+                    let path = format!("{path}[{peer_index}].ipBlock.except[{index}]");
                     errors.invalid(path, text, "must be a strict subset of `cidr`");
                 }
             }

@@ -1,12 +1,14 @@
-//! Node kind: validation and table columns.
+//! Node kind: defaults, validation and table columns.
+
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::domain::node;
-use crate::error::Errors;
+use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::names;
+use crate::validation::{names, ratchet};
 use crate::values::time;
 
 /// Node.
@@ -41,6 +43,17 @@ impl Typed for Node {
         &KIND
     }
 
+    /// `podCIDR` is the first of `podCIDRs`, and wins when they disagree.
+    fn set_defaults(&mut self) {
+        let spec = self.spec.get_or_insert_default();
+        let first = spec.pod_cidrs.iter().flatten().next().cloned();
+        if names::non_empty(&spec.pod_cidr).is_none() {
+            spec.pod_cidr = first;
+        } else if spec.pod_cidr != first {
+            spec.pod_cidrs = Some(spec.pod_cidr.iter().cloned().collect());
+        }
+    }
+
     fn validate(&self, errors: &mut Errors) {
         let taints = self.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         for (index, taint) in taints.enumerate() {
@@ -57,11 +70,30 @@ impl Typed for Node {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
-        let cidr = |node: &Self| node.spec.as_ref().and_then(|spec| spec.pod_cidr.clone());
-        // Set once.
-        if cidr(old).is_some() {
-            errors.immutable("spec.podCIDR", &cidr(self), &cidr(old));
+        let new = self.spec.clone().unwrap_or_default();
+        let Some(old) = &old.spec else { return };
+        for (path, new, old) in [
+            ("spec.podCIDR", &new.pod_cidr, &old.pod_cidr),
+            ("spec.providerID", &new.provider_id, &old.provider_id),
+        ] {
+            // Set once.
+            if names::non_empty(old).is_some() {
+                errors.immutable(path, new, old);
+            }
         }
+        if old
+            .pod_cidrs
+            .iter()
+            .flatten()
+            .next()
+            .is_some_and(|first| Some(first) == old.pod_cidr.as_ref())
+        {
+            errors.immutable("spec.podCIDRs", &new.pod_cidrs, &old.pod_cidrs);
+        }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -84,12 +116,35 @@ impl Typed for Node {
     }
 }
 
+/// Rules that stored nodes may violate.
+fn validate_ratcheted(node: &Node, errors: &mut Errors) {
+    let Some(spec) = &node.spec else { return };
+    let mut seen = BTreeSet::new();
+    for (index, taint) in spec.taints.iter().flatten().enumerate() {
+        let path = format!("spec.taints[{index}]");
+        errors.check(format!("{path}.value"), taint.value.as_deref(), names::label_value);
+        if !seen.insert((&taint.key, &taint.effect)) {
+            errors.push(FieldError::duplicate(path, format!("{}:{}", taint.key, taint.effect)));
+        }
+    }
+    let cidrs = spec.pod_cidrs.as_deref().unwrap_or(spec.pod_cidr.as_slice());
+    let mut families = BTreeSet::new();
+    for (index, cidr) in cidrs.iter().enumerate() {
+        let path = format!("spec.podCIDRs[{index}]");
+        errors.check(&path, Some(cidr), names::cidr);
+        if !families.insert(cidr.contains(':')) {
+            errors.invalid(path, cidr, "may specify no more than one CIDR for each IP family");
+        }
+    }
+}
+
 fn shown_status(node: &Node) -> String {
-    let mut shown = match node::condition(node, node::READY).map(|condition| condition.status.as_str()) {
-        Some("True") => "Ready".to_owned(),
-        Some(_) => "NotReady".to_owned(),
-        None => "Unknown".to_owned(),
-    };
+    let mut shown =
+        match node::condition(node, node::READY).map(|condition| condition.status.as_str()) {
+            Some("True") => "Ready".to_owned(),
+            Some(_) => "NotReady".to_owned(),
+            None => "Unknown".to_owned(),
+        };
     if node.spec.as_ref().and_then(|spec| spec.unschedulable) == Some(true) {
         shown.push_str(",SchedulingDisabled");
     }

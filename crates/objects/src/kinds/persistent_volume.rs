@@ -1,5 +1,7 @@
 //! PersistentVolume kind: defaults, validation and table columns.
 
+use std::path::Path;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use serde_json::{Map, Value};
@@ -8,8 +10,9 @@ use super::persistent_volume_claim::{shown_modes, validate_modes, validate_size}
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::semantic;
-use crate::validation::{pod_spec, ratchet};
-use crate::values::time;
+use crate::validation::names::{self, Check};
+use crate::validation::{pod_fields, pod_spec, ratchet};
+use crate::values::{quantity, time};
 
 /// PersistentVolume.
 pub static KIND: Kind = Kind {
@@ -48,6 +51,10 @@ impl Typed for PersistentVolume {
         let spec = self.spec.get_or_insert_default();
         pod_spec::default_text(&mut spec.volume_mode, "Filesystem");
         pod_spec::default_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
+        quantity::canonicalize_list(&mut spec.capacity);
+        if let Some(host) = &mut spec.host_path {
+            host.type_.get_or_insert_default();
+        }
         let status = self.status.get_or_insert_default();
         pod_spec::default_text(&mut status.phase, "Pending");
     }
@@ -73,6 +80,7 @@ impl Typed for PersistentVolume {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_source, errors);
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
@@ -84,6 +92,11 @@ impl Typed for PersistentVolume {
             errors.push(FieldError::forbidden("spec.persistentvolumesource", text));
         }
         errors.immutable("spec.volumeMode", &new.volume_mode, &old.volume_mode);
+        if old.volume_attributes_class_name.is_some() && new.volume_attributes_class_name.is_none()
+        {
+            let text = "may not be removed once set";
+            errors.push(FieldError::forbidden("spec.volumeAttributesClassName", text));
+        }
         if old.node_affinity.is_some() {
             errors.immutable("spec.nodeAffinity", &new.node_affinity, &old.node_affinity);
         }
@@ -123,6 +136,39 @@ fn sources(spec: &PersistentVolumeSpec) -> Map<String, Value> {
     fields
 }
 
+/// The fields that each source requires.
+const REQUIRED_FIELDS: [(&str, &str); 29] = [
+    ("awsElasticBlockStore", "volumeID"),
+    ("azureDisk", "diskName"),
+    ("azureDisk", "diskURI"),
+    ("azureFile", "secretName"),
+    ("azureFile", "shareName"),
+    ("cephfs", "monitors"),
+    ("cinder", "volumeID"),
+    ("csi", "driver"),
+    ("csi", "volumeHandle"),
+    ("flexVolume", "driver"),
+    ("gcePersistentDisk", "pdName"),
+    ("glusterfs", "endpoints"),
+    ("glusterfs", "path"),
+    ("hostPath", "path"),
+    ("iscsi", "iqn"),
+    ("iscsi", "targetPortal"),
+    ("local", "path"),
+    ("nfs", "path"),
+    ("nfs", "server"),
+    ("photonPersistentDisk", "pdID"),
+    ("portworxVolume", "volumeID"),
+    ("quobyte", "registry"),
+    ("quobyte", "volume"),
+    ("rbd", "image"),
+    ("rbd", "monitors"),
+    ("scaleIO", "gateway"),
+    ("scaleIO", "system"),
+    ("storageos", "volumeName"),
+    ("vsphereVolume", "volumePath"),
+];
+
 fn validate_source(volume: &PersistentVolume, errors: &mut Errors) {
     let Some(spec) = &volume.spec else { return };
     let sources = sources(spec);
@@ -133,21 +179,81 @@ fn validate_source(volume: &PersistentVolume, errors: &mut Errors) {
         let text = "may not specify more than 1 volume type";
         errors.push(FieldError::forbidden(format!("spec.{name}"), text));
     }
-    for (source, field) in [
-        ("csi", "driver"),
-        ("csi", "volumeHandle"),
-        ("hostPath", "path"),
-        ("local", "path"),
-        ("nfs", "path"),
-        ("nfs", "server"),
-    ] {
-        if sources.get(source).is_some_and(|set| set[field].as_str().is_none_or(str::is_empty)) {
+    for (source, field) in REQUIRED_FIELDS {
+        let value = sources.get(source).map(|set| &set[field]);
+        if value.is_some_and(|v| v.is_null() || v == "" || v.as_array().is_some_and(Vec::is_empty))
+        {
             errors.required(format!("spec.{source}.{field}"), "");
+        }
+    }
+    if let Some(csi) = sources.get("csi").and_then(Value::as_object) {
+        for (field, secret) in csi.iter().filter(|(field, _)| field.ends_with("SecretRef")) {
+            let part = |name: &str| Some(secret[name].as_str().unwrap_or_default());
+            errors.check(format!("spec.csi.{field}.name"), part("name"), names::dns1123_subdomain);
+            let path = format!("spec.csi.{field}.namespace");
+            errors.check(path, part("namespace"), names::dns1123_label);
         }
     }
     if spec.local.is_some() && spec.node_affinity.is_none() {
         errors.required("spec.nodeAffinity", "Local volume requires node affinity");
     }
+}
+
+/// Other rules that stored volumes may violate.
+fn validate_ratcheted(volume: &PersistentVolume, errors: &mut Errors) {
+    let Some(spec) = &volume.spec else { return };
+    for name in spec.capacity.iter().flat_map(|all| all.keys()) {
+        errors.one_of("spec.capacity", Some(name), &["storage"]);
+    }
+    let class = names::non_empty(&spec.storage_class_name);
+    errors.check("spec.storageClassName", class, names::dns1123_subdomain);
+    let attributes = spec.volume_attributes_class_name.as_deref();
+    errors.check("spec.volumeAttributesClassName", attributes, names::dns1123_subdomain);
+    if attributes.is_some() && spec.csi.is_none() {
+        errors.required("spec.csi", "must be specified when volumeAttributesClassName is set");
+    }
+    if let Some(affinity) = &spec.node_affinity {
+        let path = "spec.nodeAffinity.required";
+        match &affinity.required {
+            Some(selector) => pod_fields::validate_node_selector(selector, path, errors),
+            None => errors.required(path, "must specify required node constraints"),
+        }
+    }
+    if let Some(host) = &spec.host_path {
+        const TYPES: [&str; 7] = [
+            "BlockDevice",
+            "CharDevice",
+            "Directory",
+            "DirectoryOrCreate",
+            "File",
+            "FileOrCreate",
+            "Socket",
+        ];
+        errors.check("spec.hostPath.path", Some(&host.path), no_parent_segments);
+        errors.one_of("spec.hostPath.type", names::non_empty(&host.type_), &TYPES);
+        let recycled = spec.persistent_volume_reclaim_policy.as_deref() == Some("Recycle");
+        if recycled && Path::new(&host.path) == Path::new("/") {
+            let text = "may not be 'Recycle' for a hostPath of '/'";
+            errors.push(FieldError::forbidden("spec.persistentVolumeReclaimPolicy", text));
+        }
+    }
+    let local = spec.local.as_ref().map(|local| local.path.as_str());
+    errors.check("spec.local.path", local, no_parent_segments);
+    if let Some(nfs) = spec.nfs.as_ref().filter(|nfs| !nfs.path.starts_with('/')) {
+        errors.invalid("spec.nfs.path", &nfs.path, "must be an absolute path");
+    }
+    if let Some(csi) = spec.csi.as_ref().filter(|csi| !csi.driver.is_empty()) {
+        let rule = |name: &str| names::dns1123_subdomain(&name.to_ascii_lowercase());
+        errors.check("spec.csi.driver", Some(&csi.driver), rule);
+        errors.max_bytes("spec.csi.driver", csi.driver.len(), 63);
+    }
+}
+
+fn no_parent_segments(path: &str) -> Check {
+    if path.split('/').any(|segment| segment == "..") {
+        return Err("must not contain '..'".into());
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -1,13 +1,16 @@
 //! PersistentVolumeClaim kind: defaults, validation and table columns.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimSpec, TypedLocalObjectReference,
+    TypedObjectReference,
+};
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::semantic;
-use crate::validation::pod_spec;
-use crate::values::quantity::Quantity;
+use crate::validation::{names, pod_spec, ratchet};
+use crate::values::quantity::{Quantity, canonicalize_list};
 use crate::values::time;
 
 /// PersistentVolumeClaim.
@@ -44,6 +47,14 @@ impl Typed for PersistentVolumeClaim {
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
         pod_spec::default_text(&mut spec.volume_mode, "Filesystem");
+        if let Some(resources) = &mut spec.resources {
+            canonicalize_list(&mut resources.requests);
+            canonicalize_list(&mut resources.limits);
+        }
+        // A StatefulSet's claim template, which has no uid, stays as written.
+        if self.metadata.uid.is_some() {
+            mirror_data_source(spec);
+        }
         let status = self.status.get_or_insert_default();
         pod_spec::default_text(&mut status.phase, "Pending");
     }
@@ -55,6 +66,9 @@ impl Typed for PersistentVolumeClaim {
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         let (Some(new), Some(old_spec)) = (&self.spec, &old.spec) else { return };
         let mut allowed = old_spec.clone();
+        let mut new = new.clone();
+        mirror_data_source(&mut new);
+        mirror_data_source(&mut allowed);
         // Binding sets the volume, once.
         if allowed.volume_name.as_deref().unwrap_or_default().is_empty() {
             allowed.volume_name.clone_from(&new.volume_name);
@@ -64,17 +78,25 @@ impl Typed for PersistentVolumeClaim {
         }
         let bound = old.status.as_ref().and_then(|status| status.phase.as_deref()) == Some("Bound");
         if bound {
-            allowed.resources.clone_from(&new.resources);
+            let requests = new.resources.as_ref().and_then(|all| all.requests.as_ref());
+            if let Some(size) = requests.and_then(|requests| requests.get("storage")) {
+                let resources = allowed.resources.get_or_insert_default();
+                resources.requests.get_or_insert_default().insert("storage".into(), size.clone());
+            }
             allowed.volume_attributes_class_name.clone_from(&new.volume_attributes_class_name);
             validate_resize(self, old, errors);
         }
-        if !semantic::same(new, &allowed) {
+        if !semantic::same(&new, &allowed) {
             errors.push(FieldError::forbidden(
                 "spec",
                 "spec is immutable after creation except resources.requests and \
                  volumeAttributesClassName for bound claims",
             ));
         }
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -96,6 +118,54 @@ impl Typed for PersistentVolumeClaim {
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             spec.volume_mode.unwrap_or_default(),
         ]
+    }
+}
+
+/// Fills in `dataSource` from `dataSourceRef`, or the reverse for the kinds that Kubernetes knows.
+fn mirror_data_source(spec: &mut PersistentVolumeClaimSpec) {
+    match (spec.data_source.clone(), spec.data_source_ref.clone()) {
+        (Some(TypedLocalObjectReference { api_group, kind, name }), None) => {
+            let known = matches!(
+                (api_group.as_deref().unwrap_or_default(), kind.as_str()),
+                ("", "PersistentVolumeClaim") | ("snapshot.storage.k8s.io", "VolumeSnapshot")
+            );
+            spec.data_source_ref =
+                known.then_some(TypedObjectReference { api_group, kind, name, namespace: None });
+        }
+        (None, Some(TypedObjectReference { api_group, kind, name, namespace: None })) => {
+            spec.data_source = Some(TypedLocalObjectReference { api_group, kind, name });
+        }
+        _ => {}
+    }
+}
+
+/// Rules that stored claims may violate.
+fn validate_ratcheted(claim: &PersistentVolumeClaim, errors: &mut Errors) {
+    let Some(mut spec) = claim.spec.clone() else { return };
+    for (path, class) in [
+        ("spec.storageClassName", &spec.storage_class_name),
+        ("spec.volumeAttributesClassName", &spec.volume_attributes_class_name),
+    ] {
+        errors.check(path, names::non_empty(class), names::dns1123_subdomain);
+    }
+    mirror_data_source(&mut spec);
+    let Some(source) = &spec.data_source_ref else { return };
+    for (field, value) in [("kind", &source.kind), ("name", &source.name)] {
+        if value.is_empty() {
+            errors.required(format!("spec.dataSourceRef.{field}"), "");
+        }
+    }
+    let group = names::non_empty(&source.api_group);
+    errors.check("spec.dataSourceRef.apiGroup", group, names::dns1123_subdomain);
+    if group.is_none() && source.kind != "PersistentVolumeClaim" {
+        let text = "must be 'PersistentVolumeClaim' when apiGroup is not set";
+        errors.invalid("spec.dataSourceRef.kind", &source.kind, text);
+    }
+    if let Some(local) = &spec.data_source
+        && (&local.api_group, &local.kind, &local.name)
+            != (&source.api_group, &source.kind, &source.name)
+    {
+        errors.invalid("spec.dataSource", local, "must match dataSourceRef");
     }
 }
 

@@ -5,12 +5,13 @@ use k8s_openapi::api::scheduling::v1::PriorityClass;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// Higher priorities are reserved for the system classes.
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;
-const SYSTEM: [&str; 2] = ["system-cluster-critical", "system-node-critical"];
+const SYSTEM: [(&str, i32); 2] =
+    [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
 /// PriorityClass.
 pub static KIND: Kind = Kind {
@@ -47,7 +48,7 @@ impl Typed for PriorityClass {
     fn validate(&self, errors: &mut Errors) {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         if name.starts_with("system-") {
-            if !SYSTEM.contains(&name) {
+            if !SYSTEM.iter().any(|(known, _)| *known == name) {
                 let text = "priority class names with 'system-' prefix are reserved for system \
                             use only. error: unknown system priority class";
                 errors.push(FieldError::forbidden("metadata.name", text));
@@ -72,6 +73,10 @@ impl Typed for PriorityClass {
         errors.immutable("preemptionPolicy", &self.preemption_policy, &old.preemption_policy);
     }
 
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_system_class, errors);
+    }
+
     fn cells(&self, now: Timestamp) -> Vec<String> {
         vec![
             self.metadata.name.clone().unwrap_or_default(),
@@ -80,6 +85,16 @@ impl Typed for PriorityClass {
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             self.preemption_policy.clone().unwrap_or_default(),
         ]
+    }
+}
+
+fn validate_system_class(class: &PriorityClass, errors: &mut Errors) {
+    let name = class.metadata.name.as_deref();
+    if let Some((_, value)) = SYSTEM.into_iter().find(|(known, _)| name == Some(*known))
+        && (class.value != Some(value) || class.global_default == Some(true))
+    {
+        let text = format!("this system class must have the value {value} and not be the default");
+        errors.push(FieldError::forbidden("metadata.name", text));
     }
 }
 

@@ -1,12 +1,14 @@
 //! ResourceQuota kind: defaults, validation and table columns.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ResourceQuota;
+use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec};
 
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, ratchet};
-use crate::values::quantity::Quantity;
+use crate::validation::{names, ratchet, resource_names};
+use crate::values::quantity::{Quantity, canonicalize_list, parsed};
 use crate::values::time;
 
 /// ResourceQuota.
@@ -36,6 +38,7 @@ impl Typed for ResourceQuota {
     }
 
     fn set_defaults(&mut self) {
+        canonicalize_list(&mut self.spec.get_or_insert_default().hard);
         self.status.get_or_insert_default();
     }
 
@@ -53,7 +56,7 @@ impl Typed for ResourceQuota {
             let path = format!("spec.hard[{name}]");
             match Quantity::parse(&quantity.0) {
                 Err(error) => errors.invalid(path, &quantity.0, error.to_string()),
-                Ok(parsed) if parsed.is_negative() => {
+                Ok(amount) if amount.is_negative() => {
                     errors.invalid(path, &quantity.0, "must be greater than or equal to 0");
                 }
                 Ok(_) => {}
@@ -72,7 +75,9 @@ impl Typed for ResourceQuota {
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
-        let scopes = |quota: &Self| quota.spec.as_ref().and_then(|spec| spec.scopes.clone());
+        let scopes = |quota: &Self| -> BTreeSet<String> {
+            quota.spec.iter().flat_map(|spec| spec.scopes.iter().flatten()).cloned().collect()
+        };
         errors.immutable("spec.scopes", &scopes(self), &scopes(old));
     }
 
@@ -102,56 +107,44 @@ impl Typed for ResourceQuota {
     }
 }
 
-/// Resources without a domain that a quota on pods may limit.
-const POD_RESOURCES: [&str; 7] =
-    ["cpu", "limits.cpu", "limits.memory", "memory", "pods", "requests.cpu", "requests.memory"];
-/// The other resources without a domain, apart from huge pages.
-const OTHER_RESOURCES: [&str; 12] = [
-    "configmaps",
-    "ephemeral-storage",
-    "limits.ephemeral-storage",
-    "persistentvolumeclaims",
-    "replicationcontrollers",
-    "requests.ephemeral-storage",
-    "requests.storage",
-    "resourcequotas",
-    "secrets",
-    "services",
-    "services.loadbalancers",
-    "services.nodeports",
-];
-
-/// Rules that stored quotas may violate.
-fn validate_ratcheted(quota: &ResourceQuota, errors: &mut Errors) {
-    let Some(spec) = &quota.spec else { return };
-    let scopes = spec.scopes.as_deref().unwrap_or_default();
-    let has = |scope: &str| scopes.iter().any(|given| given == scope);
-    for (name, _) in spec.hard.iter().flatten() {
-        let path = format!("spec.hard[{name}]");
-        let name = name.as_str();
-        let huge_pages = name.trim_start_matches("requests.").starts_with("hugepages-");
-        let standard =
-            huge_pages || POD_RESOURCES.contains(&name) || OTHER_RESOURCES.contains(&name);
-        let in_scope = name == "pods" || (POD_RESOURCES.contains(&name) && !has("BestEffort"));
-        if let Err(message) = names::label_key(name) {
-            errors.invalid(path, name, message);
-        } else if !standard && !name.contains('/') {
-            let text =
-                "must be a standard resource for quota; to count objects, use count/RESOURCE.GROUP";
-            errors.invalid(path, name, text);
-        } else if standard && !scopes.is_empty() && !in_scope {
-            errors.invalid(
-                "spec.scopes",
-                scopes,
-                format!("unsupported scope applied to resource {name}"),
-            );
+/// Checks that the scopes agree with each other and apply to the limited resources.
+fn validate_scopes(spec: &ResourceQuotaSpec, scopes: &[&str], path: &str, errors: &mut Errors) {
+    let has = |scope: &str| scopes.contains(&scope);
+    for name in spec.hard.iter().flat_map(|hard| hard.keys()).map(String::as_str) {
+        let in_scope =
+            name == "pods" || (resource_names::COMPUTE.contains(&name) && !has("BestEffort"));
+        if resource_names::is_standard(name) && !scopes.is_empty() && !in_scope {
+            errors.invalid(path, scopes, format!("unsupported scope applied to resource {name}"));
         }
     }
     if (has("BestEffort") && has("NotBestEffort")) || (has("Terminating") && has("NotTerminating"))
     {
-        errors.invalid("spec.scopes", scopes, "conflicting scopes");
+        errors.invalid(path, scopes, "conflicting scopes");
     }
+}
+
+/// Rules that stored quotas may violate.
+fn validate_ratcheted(quota: &ResourceQuota, errors: &mut Errors) {
+    let Some(spec) = &quota.spec else { return };
+    for (name, quantity) in spec.hard.iter().flatten() {
+        let path = format!("spec.hard[{name}]");
+        let amount = parsed(quantity);
+        if let Err(message) = names::label_key(name) {
+            errors.invalid(path, name, message);
+        } else if !resource_names::is_standard(name) && !name.contains('/') {
+            let text =
+                "must be a standard resource for quota; to count objects, use count/RESOURCE.GROUP";
+            errors.invalid(path, name, text);
+        } else if resource_names::is_integer(name) && amount != Quantity::from_units(amount.units())
+        {
+            errors.invalid(path, amount.to_string(), "must be an integer");
+        }
+    }
+    let listed: Vec<_> = spec.scopes.iter().flatten().map(String::as_str).collect();
+    validate_scopes(spec, &listed, "spec.scopes", errors);
     let expressions = spec.scope_selector.iter().flat_map(|s| s.match_expressions.iter().flatten());
+    let selected: Vec<_> = expressions.clone().map(|one| one.scope_name.as_str()).collect();
+    validate_scopes(spec, &selected, "spec.scopeSelector.matchExpressions", errors);
     for (index, one) in expressions.enumerate() {
         let path = format!("spec.scopeSelector.matchExpressions[{index}]");
         let needs_values = matches!(one.operator.as_str(), "In" | "NotIn");

@@ -1,13 +1,15 @@
-//! RuntimeClass kind: validation and table columns.
+//! RuntimeClass kind: defaults, validation and table columns.
+
+use std::collections::BTreeSet;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Toleration;
+use k8s_openapi::api::core::v1::{PodSpec, Toleration};
 use k8s_openapi::api::node::v1::RuntimeClass;
 
-use crate::error::Errors;
+use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{meta, names};
-use crate::values::quantity::Quantity;
+use crate::validation::{meta, names, pod_fields};
+use crate::values::quantity::{Quantity, canonicalize_list};
 use crate::values::time;
 
 /// RuntimeClass.
@@ -31,6 +33,12 @@ impl Typed for RuntimeClass {
         &KIND
     }
 
+    fn set_defaults(&mut self) {
+        if let Some(overhead) = &mut self.overhead {
+            canonicalize_list(&mut overhead.pod_fixed);
+        }
+    }
+
     fn validate(&self, errors: &mut Errors) {
         if let Err(message) = names::dns1123_label(&self.handler) {
             errors.invalid("handler", &self.handler, message);
@@ -45,10 +53,21 @@ impl Typed for RuntimeClass {
                 Err(error) => errors.invalid(path, &amount.0, error.to_string()),
             }
         }
+        let overhead = self.overhead.as_ref().and_then(|all| all.pod_fixed.clone());
+        let spec = PodSpec { overhead, ..PodSpec::default() };
+        pod_fields::validate(spec, "spec.overhead", "overhead.podFixed", errors);
         let Some(scheduling) = &self.scheduling else { return };
         meta::validate_labels(scheduling.node_selector.as_ref(), "scheduling.nodeSelector", errors);
+        let spec = PodSpec { tolerations: scheduling.tolerations.clone(), ..PodSpec::default() };
+        pod_fields::validate(spec, "spec.tolerations", "scheduling.tolerations", errors);
+        let mut seen = BTreeSet::new();
         for (index, toleration) in scheduling.tolerations.iter().flatten().enumerate() {
-            validate_toleration(toleration, &format!("scheduling.tolerations[{index}]"), errors);
+            let path = format!("scheduling.tolerations[{index}]");
+            validate_toleration(toleration, &path, errors);
+            let Toleration { key, operator, value, effect, .. } = toleration;
+            if !seen.insert([key, operator, value, effect].map(names::non_empty)) {
+                errors.push(FieldError::duplicate(path, toleration));
+            }
         }
     }
 

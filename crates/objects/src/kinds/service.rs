@@ -1,7 +1,7 @@
 //! Service kind: defaults, validation and table columns.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
@@ -222,18 +222,79 @@ fn validate_ratcheted(service: &Service, errors: &mut Errors) {
     }
     let mut node_ports = BTreeSet::new();
     for (index, port) in spec.ports.iter().flatten().enumerate() {
-        if let Some(number) = port.node_port.filter(|number| *number != 0)
-            && !node_ports.insert((number, port.protocol.as_deref()))
-        {
-            errors.push(FieldError::duplicate(format!("spec.ports[{index}].nodePort"), number));
+        if let Some(number) = port.node_port.filter(|number| *number != 0) {
+            let path = format!("spec.ports[{index}].nodePort");
+            pod_spec::validate_port(number, &path, errors);
+            if !node_ports.insert((number, port.protocol.as_deref())) {
+                errors.push(FieldError::duplicate(path, number));
+            }
         }
-        if let Some(protocol) = &port.app_protocol
-            && let Err(message) = names::label_key(protocol)
-        {
-            errors.invalid(format!("spec.ports[{index}].appProtocol"), protocol, message);
-        }
+        let path = format!("spec.ports[{index}].appProtocol");
+        errors.check(path, port.app_protocol.as_deref(), names::label_key);
     }
     validate_load_balancer(spec, errors);
+    validate_addresses(spec, errors);
+    validate_annotations(service, spec, errors);
+}
+
+fn validate_addresses(spec: &ServiceSpec, errors: &mut Errors) {
+    let families = spec.ip_families.as_deref().unwrap_or_default();
+    let addresses = spec.cluster_ips.as_deref().unwrap_or_default();
+    if spec.type_.as_deref() == Some("ExternalName") {
+        for (field, set) in [
+            ("clusterIPs", !addresses.is_empty() && names::non_empty(&spec.cluster_ip).is_none()),
+            ("ipFamilies", !families.is_empty()),
+            ("ipFamilyPolicy", spec.ip_family_policy.is_some()),
+        ] {
+            if set {
+                let text = "may not be set for ExternalName services";
+                errors.push(FieldError::forbidden(format!("spec.{field}"), text));
+            }
+        }
+    } else if !addresses.is_empty()
+        && addresses != spec.cluster_ip.as_slice()
+        // IPv6 addresses have an error of their own.
+        && !addresses.iter().any(|address| address.contains(':'))
+    {
+        errors.invalid("spec.clusterIPs", addresses, "must be omitted, or list only `clusterIP`");
+    }
+    if families.iter().filter(|family| *family == "IPv4").count() > 1 {
+        errors.push(FieldError::duplicate("spec.ipFamilies[1]", "IPv4"));
+    }
+    for (index, address) in spec.external_ips.iter().flatten().enumerate() {
+        let path = format!("spec.externalIPs[{index}]");
+        if address.parse::<Ipv4Addr>().is_ok_and(|address| address.is_loopback()) {
+            errors.invalid(path, address, "may not be in the loopback range (127.0.0.0/8)");
+        } else {
+            errors.check(path, Some(address), names::routable_ip);
+        }
+    }
+    if let Some(port) = spec.health_check_node_port.filter(|port| *port != 0) {
+        pod_spec::validate_port(port, "spec.healthCheckNodePort", errors);
+    }
+}
+
+fn validate_annotations(service: &Service, spec: &ServiceSpec, errors: &mut Errors) {
+    const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+    const MODE: &str = "service.kubernetes.io/topology-mode";
+    const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
+    let Some(annotations) = &service.metadata.annotations else { return };
+    if let (Some(mode), Some(hints)) = (annotations.get(MODE), annotations.get(HINTS))
+        && mode != hints
+    {
+        let text = format!("must match annotations[{HINTS}] when both are specified");
+        errors.invalid(format!("metadata.annotations[{MODE}]"), mode, text);
+    }
+    let overridden = spec.load_balancer_source_ranges.as_ref().is_some_and(|all| !all.is_empty());
+    let Some(ranges) = annotations.get(RANGES).filter(|_| !overridden) else { return };
+    let path = format!("metadata.annotations[{RANGES}]");
+    if !is_load_balancer(spec) {
+        errors.push(FieldError::forbidden(path, "may only be used when `type` is 'LoadBalancer'"));
+    } else if !ranges.trim().is_empty() {
+        for range in ranges.split(',') {
+            errors.check(&path, Some(range.trim()), names::cidr);
+        }
+    }
 }
 
 fn validate_load_balancer(spec: &ServiceSpec, errors: &mut Errors) {
@@ -254,10 +315,8 @@ fn validate_load_balancer(spec: &ServiceSpec, errors: &mut Errors) {
         errors.invalid("spec.loadBalancerClass", class, message);
     }
     for (index, range) in ranges.iter().enumerate() {
-        if range.trim().parse::<ipnet::IpNet>().is_err() {
-            let text = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)";
-            errors.invalid(format!("spec.loadBalancerSourceRanges[{index}]"), range, text);
-        }
+        let path = format!("spec.loadBalancerSourceRanges[{index}]");
+        errors.check(path, Some(range.trim()), names::cidr);
     }
 }
 

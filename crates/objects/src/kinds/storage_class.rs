@@ -1,13 +1,18 @@
 //! StorageClass kind: defaults, validation and table columns.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::StorageClass;
 
 use crate::domain::storage;
-use crate::error::Errors;
+use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
+
+const MAX_PARAMETERS: usize = 512;
+const MAX_PARAMETER_BYTES: usize = 256 * 1024;
 
 /// StorageClass.
 pub static KIND: Kind = Kind {
@@ -63,13 +68,13 @@ impl Typed for StorageClass {
             ("volumeBindingMode", self.volume_binding_mode != old.volume_binding_mode),
         ] {
             if changed {
-                errors.push(crate::FieldError::forbidden(field, forbidden));
+                errors.push(FieldError::forbidden(field, forbidden));
             }
         }
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        ratchet::validate(self, old, validate_provisioner, errors);
+        ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -86,11 +91,44 @@ impl Typed for StorageClass {
     }
 }
 
-fn validate_provisioner(class: &StorageClass, errors: &mut Errors) {
+/// Rules that stored classes may violate.
+fn validate_ratcheted(class: &StorageClass, errors: &mut Errors) {
     if !class.provisioner.is_empty()
         && let Err(message) = names::label_key(&class.provisioner.to_ascii_lowercase())
     {
         errors.invalid("provisioner", &class.provisioner, message);
+    }
+    let parameters = || class.parameters.iter().flatten();
+    errors.at_most("parameters", parameters().count(), MAX_PARAMETERS);
+    let size = parameters().map(|(key, value)| key.len() + value.len()).sum();
+    errors.max_bytes("parameters", size, MAX_PARAMETER_BYTES);
+    if parameters().any(|(key, _)| key.is_empty()) {
+        errors.invalid("parameters", "", "a key must not be empty");
+    }
+    validate_topologies(class, errors);
+}
+
+fn validate_topologies(class: &StorageClass, errors: &mut Errors) {
+    let mut terms = BTreeSet::new();
+    for (index, term) in class.allowed_topologies.iter().flatten().enumerate() {
+        let path = format!("allowedTopologies[{index}].matchLabelExpressions");
+        let mut keys = BTreeMap::new();
+        for (index, expression) in term.match_label_expressions.iter().flatten().enumerate() {
+            let at = |field: &str| format!("{path}[{index}].{field}");
+            errors.check(at("key"), Some(&expression.key), names::label_key);
+            let values: BTreeSet<_> = expression.values.iter().collect();
+            if values.is_empty() {
+                errors.required(at("values"), "");
+            } else if values.len() < expression.values.len() {
+                errors.push(FieldError::duplicate(at("values"), &expression.values));
+            }
+            if keys.insert(&expression.key, values).is_some() {
+                errors.push(FieldError::duplicate(at("key"), &expression.key));
+            }
+        }
+        if !terms.insert(keys) {
+            errors.push(FieldError::duplicate(path, term));
+        }
     }
 }
 

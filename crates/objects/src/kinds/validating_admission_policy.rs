@@ -59,6 +59,10 @@ impl Typed for ValidatingAdmissionPolicy {
                     errors.required(format!("spec.paramKind.{field}"), "");
                 }
             }
+            let version = names::non_empty(&param.api_version);
+            errors.check("spec.paramKind.apiVersion", version, group_version);
+            let rule = |kind: &str| names::dns1035_label(&kind.to_ascii_lowercase());
+            errors.check("spec.paramKind.kind", names::non_empty(&param.kind), rule);
         }
         match &spec.match_constraints {
             None => errors.required("spec.matchConstraints", ""),
@@ -102,6 +106,14 @@ impl Typed for ValidatingAdmissionPolicy {
     }
 }
 
+fn group_version(text: &str) -> names::Check {
+    let (group, version) = text.split_once('/').unwrap_or(("", text));
+    if !group.is_empty() {
+        names::dns1123_subdomain(group)?;
+    }
+    names::dns1035_label(version)
+}
+
 fn count<T>(list: &Option<Vec<T>>) -> usize {
     list.as_ref().map_or(0, Vec::len)
 }
@@ -137,6 +149,8 @@ fn validate_expressions(spec: &ValidatingAdmissionPolicySpec, errors: &mut Error
         }
         if let Some(text) = validation.message.as_deref().filter(|t| t.trim().contains('\n')) {
             errors.invalid(at("message"), text, "message must not contain line breaks");
+        } else if names::non_empty(&validation.message).is_some_and(|t| t.trim().is_empty()) {
+            errors.invalid(at("message"), &validation.message, "must not be blank");
         }
         let reasons = ["Forbidden", "Invalid", "RequestEntityTooLarge", "Unauthorized"];
         errors.one_of(at("reason"), validation.reason.as_deref(), &reasons);
@@ -145,6 +159,11 @@ fn validate_expressions(spec: &ValidatingAdmissionPolicySpec, errors: &mut Error
     for (index, annotation) in spec.audit_annotations.iter().flatten().enumerate() {
         let path = format!("spec.auditAnnotations[{index}]");
         validate_key(&annotation.key, format!("{path}.key"), &mut seen, errors);
+        if annotation.key.contains('/') {
+            errors.invalid(format!("{path}.key"), &annotation.key, "must not contain '/'");
+        }
+        let size = annotation.value_expression.trim().len();
+        errors.max_bytes(format!("{path}.valueExpression"), size, 5 * 1024);
         compile(&annotation.value_expression, format!("{path}.valueExpression"), &declared, errors);
     }
 }
@@ -191,6 +210,14 @@ pub(super) fn validate_match(resources: &MatchResources, path: &str, errors: &mu
         ("excludeResourceRules", &resources.exclude_resource_rules),
     ] {
         for (index, rule) in rules.iter().flatten().enumerate() {
+            let mut seen = HashSet::new();
+            for (name_index, name) in rule.resource_names.iter().flatten().enumerate() {
+                let path = format!("{path}.{field}[{index}].resourceNames[{name_index}]");
+                errors.check(&path, Some(name), names::path_segment);
+                if !seen.insert(name) {
+                    errors.push(FieldError::duplicate(path, name));
+                }
+            }
             let NamedRuleWithOperations {
                 api_groups,
                 api_versions,

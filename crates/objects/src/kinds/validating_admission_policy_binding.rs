@@ -97,7 +97,7 @@ fn validate_reference(reference: &ParamRef, errors: &mut Errors) {
             errors.push(FieldError::forbidden("spec.paramRef.name", message));
         }
         (None, Some(labels)) => selector::validate(labels, "spec.paramRef.selector", errors),
-        (Some(_), None) => {}
+        (name, None) => errors.check("spec.paramRef.name", name, names::path_segment),
     }
     let path = "spec.paramRef.parameterNotFoundAction";
     match reference.parameter_not_found_action.as_deref() {

@@ -6,7 +6,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::error::Errors;
 use crate::kind::Kind;
-use crate::validation::names;
+use crate::validation::names::{self, Check};
+use crate::validation::ratchet;
 
 /// All annotations of an object together, in bytes.
 const ANNOTATIONS_MAX: usize = 256 * 1024;
@@ -58,15 +59,80 @@ fn validate_name(kind: &Kind, meta: &ObjectMeta, errors: &mut Errors) {
         errors.required("metadata.name", "name or generateName is required");
         return;
     };
-    let check = match kind.kind {
-        "Namespace" => names::dns1123_label(name),
-        "Service" => names::dns1035_label(name),
-        _ if kind.group == crate::validation::rbac::GROUP => names::path_segment(name),
-        _ => names::dns1123_subdomain(name),
-    };
-    if let Err(message) = check {
-        errors.invalid("metadata.name", name, message);
+    errors.check("metadata.name", Some(name), name_rule(kind));
+}
+
+fn name_rule(kind: &Kind) -> fn(&str) -> Check {
+    match (kind.group, kind.kind) {
+        ("", "Namespace") => names::dns1123_label,
+        ("", "Service") => names::dns1035_label,
+        ("", "Event") | ("policy", "PodDisruptionBudget") | (crate::validation::rbac::GROUP, _) => {
+            names::path_segment
+        }
+        _ => names::dns1123_subdomain,
     }
+}
+
+/// Checks the rules that the metadata of stored objects may violate.
+pub(crate) fn validate_ratcheted(
+    kind: &Kind,
+    new: &ObjectMeta,
+    old: Option<&ObjectMeta>,
+    errors: &mut Errors,
+) {
+    ratchet::validate(new, old, |meta, errors| check_ratcheted(kind, meta, errors), errors);
+}
+
+fn check_ratcheted(kind: &Kind, meta: &ObjectMeta, errors: &mut Errors) {
+    if let Some(prefix) = names::non_empty(&meta.generate_name) {
+        // The generated suffix follows a trailing dash.
+        let masked = prefix.strip_suffix('-').map(|start| format!("{start}a"));
+        if let Err(message) = name_rule(kind)(masked.as_deref().unwrap_or(prefix)) {
+            errors.invalid("metadata.generateName", prefix, message);
+        }
+    }
+    for owner in meta.owner_references.iter().flatten() {
+        let version = &owner.api_version;
+        if version.ends_with('/') || version.matches('/').count() > 1 {
+            let text = "must be VERSION or GROUP/VERSION";
+            errors.invalid("metadata.ownerReferences.apiVersion", version, text);
+        } else if version == "v1" && owner.kind == "Event" {
+            errors.invalid("metadata.ownerReferences", &owner.name, "an Event cannot be an owner");
+        }
+    }
+    let finalizers = meta.finalizers.as_deref().unwrap_or_default();
+    if ["orphan", "foregroundDeletion"].iter().all(|one| finalizers.iter().any(|f| f == one)) {
+        let text = "orphan and foregroundDeletion cannot both be set";
+        errors.push(crate::FieldError::forbidden("metadata.finalizers", text));
+    }
+    if !allows_plain_finalizers(kind) {
+        for (index, name) in finalizers.iter().enumerate() {
+            if let Err(message) = finalizer_domain(name) {
+                errors.invalid(format!("metadata.finalizers[{index}]"), name, message);
+            }
+        }
+    }
+}
+
+/// Kubernetes requires a domain in the finalizers of most built-in kinds, but not of these.
+fn allows_plain_finalizers(kind: &Kind) -> bool {
+    const GROUPS: [&str; 6] = [
+        "admissionregistration.k8s.io",
+        "apiextensions.k8s.io",
+        "apiregistration.k8s.io",
+        "coordination.k8s.io",
+        "node.k8s.io",
+        "policy",
+    ];
+    kind.is_custom() || kind.kind == "Event" || GROUPS.contains(&kind.group)
+}
+
+/// A finalizer is one of the standard ones, or has a domain.
+pub(crate) fn finalizer_domain(name: &str) -> Check {
+    if name.contains('/') || matches!(name, "foregroundDeletion" | "kubernetes" | "orphan") {
+        return Ok(());
+    }
+    Err("must be a standard finalizer or have a domain, such as example.com/name".into())
 }
 
 /// Checks label keys and values.
@@ -94,15 +160,7 @@ fn validate_annotations(annotations: Option<&BTreeMap<String, String>>, errors: 
             errors.invalid("metadata.annotations", key, message);
         }
     }
-    if size > ANNOTATIONS_MAX {
-        let message = format!("must have at most {ANNOTATIONS_MAX} bytes");
-        errors.push(crate::FieldError::new(
-            crate::FieldErrorKind::TooLong,
-            "metadata.annotations",
-            None,
-            message,
-        ));
-    }
+    errors.max_bytes("metadata.annotations", size, ANNOTATIONS_MAX);
 }
 
 pub(crate) fn validate_update(new: &ObjectMeta, old: &ObjectMeta, errors: &mut Errors) {

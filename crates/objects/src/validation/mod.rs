@@ -2,9 +2,11 @@
 
 pub(crate) mod meta;
 pub mod names;
+pub(crate) mod pod_fields;
 pub(crate) mod pod_spec;
 pub(crate) mod ratchet;
 pub mod rbac;
 pub(crate) mod replicas;
+pub(crate) mod resource_names;
 pub(crate) mod unsupported;
 pub(crate) mod webhook;

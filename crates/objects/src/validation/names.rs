@@ -1,6 +1,8 @@
 //! Name validation: the syntax of DNS names, label keys and values, ConfigMap keys, environment
 //! variables and port names.
 
+use std::net::IpAddr;
+
 const LABEL_MAX: usize = 63;
 const SUBDOMAIN_MAX: usize = 253;
 
@@ -156,4 +158,27 @@ pub fn port_name(text: &str) -> Check {
         "must contain only alphanumeric characters (a-z, 0-9) and single hyphens between them, \
          and at least one letter",
     )
+}
+
+/// A string field for which empty means unset.
+pub(crate) fn non_empty(value: &Option<String>) -> Option<&str> {
+    value.as_deref().filter(|value| !value.is_empty())
+}
+
+/// Refuses unspecified and link-local addresses as a destination of traffic. Text that is no address
+/// passes.
+pub(crate) fn routable_ip(text: &str) -> Check {
+    let Ok(address) = text.parse::<IpAddr>() else { return Ok(()) };
+    let link_local = match address.to_canonical() {
+        IpAddr::V4(v4) => v4.is_link_local() || v4.octets().starts_with(&[224, 0, 0]),
+        IpAddr::V6(v6) => v6.is_unicast_link_local() || (v6.segments()[0] & 0xff0f) == 0xff02,
+    };
+    rule(!address.is_unspecified(), "may not be unspecified")?;
+    rule(!link_local, "may not be in a link-local range (169.254.0.0/16, 224.0.0.0/24, fe80::/10)")
+}
+
+/// An IPv4 or IPv6 network in CIDR notation.
+pub(crate) fn cidr(text: &str) -> Check {
+    let valid = text.parse::<ipnet::IpNet>().is_ok();
+    rule(valid, "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)")
 }

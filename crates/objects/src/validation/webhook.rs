@@ -92,7 +92,7 @@ pub(crate) fn validate(hooks: &[MutatingWebhook], errors: &mut Errors) {
     }
 }
 
-fn validate_versions(versions: &[String], path: &str, errors: &mut Errors) {
+pub(crate) fn validate_versions(versions: &[String], path: &str, errors: &mut Errors) {
     if versions.is_empty() {
         errors.required(path, "must specify one of v1, v1beta1");
     } else if !versions.iter().any(|version| version == "v1" || version == "v1beta1") {
@@ -151,7 +151,7 @@ pub(crate) fn validate_rule(rule: &RuleWithOperations, path: &str, errors: &mut 
     errors.one_of(format!("{path}.scope"), rule.scope.as_deref(), &["*", "Cluster", "Namespaced"]);
 }
 
-fn validate_client(client: &WebhookClientConfig, path: &str, errors: &mut Errors) {
+pub(crate) fn validate_client(client: &WebhookClientConfig, path: &str, errors: &mut Errors) {
     match (&client.url, &client.service) {
         (Some(url), None) => {
             if let Err(rule) = check_url(url) {
@@ -179,7 +179,7 @@ fn validate_client(client: &WebhookClientConfig, path: &str, errors: &mut Errors
 }
 
 fn check_url(url: &str) -> Result<(), &'static str> {
-    let rest = url.strip_prefix("https://").ok_or("'https' is the only allowed URL scheme")?;
+    let rest = url.strip_prefix("https://").ok_or("must be https://host[:port][/path]")?;
     let host = rest.split('/').next().unwrap_or_default();
     if host.is_empty() {
         Err("host must be specified")
@@ -191,6 +191,11 @@ fn check_url(url: &str) -> Result<(), &'static str> {
         Err("query parameters are not permitted in the URL")
     } else if rest.contains(char::is_whitespace) {
         Err("url must be a valid URL")
+    } else if host
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| !port.ends_with(']') && !port.bytes().all(|b| b.is_ascii_digit()))
+    {
+        Err("the port must be a number")
     } else {
         Ok(())
     }

@@ -22,10 +22,11 @@ use crate::txn::{Outcome, TxnBuilder, check_size, decode_kv, encode};
 
 const NAME_SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Whether a controller creates the object from a stored pod template. Only the leader's own writes
+/// Whether a controller creates the object from a stored template. Only the leader's own writes
 /// carry a fence, so a client cannot claim this.
 fn is_derived(kind: &Kind, options: &WriteOptions) -> bool {
-    options.fence.is_some() && [&kinds::POD, &kinds::REPLICA_SET, &kinds::JOB].contains(&kind)
+    let derived = [&kinds::POD, &kinds::REPLICA_SET, &kinds::JOB, &kinds::PERSISTENT_VOLUME_CLAIM];
+    options.fence.is_some() && derived.contains(&kind)
 }
 
 /// A new object that has passed all of admission but quota.
