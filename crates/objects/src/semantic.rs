@@ -3,8 +3,9 @@
 //!
 //! Go clients re-serialise what they read: quantities become canonical (`0.5` becomes `500m`),
 //! fields with zero values are dropped, and structs that Go cannot omit are added. Defaulting
-//! makes quantities canonical too, so a stored object may differ from its next version in notation
-//! alone. That must never replace a pod.
+//! makes quantities canonical too, and adds defaults that older releases did not, so a stored
+//! object may differ from its next version in notation alone.
+//! That must never replace a pod.
 
 use serde::Serialize;
 use serde_json::Value;
@@ -56,11 +57,33 @@ fn alike(one: &Value, other: &Value, parent: &str, field: &str) -> bool {
             items.len() == others.len()
                 && pairs.all(|(one, other)| alike(one, other, parent, field))
         }
-        (Value::Null, given) | (given, Value::Null) => is_zero_value(given, parent, field),
+        (Value::Null, given) | (given, Value::Null) => {
+            is_zero_value(given, parent, field) || is_default(given, parent, field)
+        }
         _ => {
             one == other
+                || (is_default(one, parent, field) && is_default(other, parent, field))
                 || (["divisor", "sizeLimit"].contains(&field) && is_same_amount(one, other))
         }
+    }
+}
+
+/// Whether the value is, or is defaulted to, a default that stored pod specs may lack.
+fn is_default(value: &Value, parent: &str, field: &str) -> bool {
+    let probe = parent.ends_with("Probe");
+    match (parent, field) {
+        ("downwardAPI" | "projected", "defaultMode") => *value == 0o644,
+        ("serviceAccountToken", "expirationSeconds") => *value == 3600,
+        ("spec", "volumeMode") => *value == "Filesystem",
+        ("fieldRef", "apiVersion") => matches!(value.as_str(), Some("" | "v1")),
+        ("httpGet", "path") => matches!(value.as_str(), Some("" | "/")),
+        ("httpGet", "scheme") => matches!(value.as_str(), Some("" | "HTTP")),
+        (_, "timeoutSeconds" | "successThreshold") => {
+            probe && matches!(value.as_i64(), Some(0 | 1))
+        }
+        (_, "periodSeconds") => probe && matches!(value.as_i64(), Some(0 | 10)),
+        (_, "failureThreshold") => probe && matches!(value.as_i64(), Some(0 | 3)),
+        _ => false,
     }
 }
 
@@ -83,7 +106,8 @@ fn is_zero_value(value: &Value, parent: &str, field: &str) -> bool {
 }
 
 fn is_same_amount(one: &Value, other: &Value) -> bool {
-    let amount = |value: &Value| Quantity::parse(value.as_str()?).ok();
+    let amount =
+        |value: &Value| Quantity::parse(value.as_str()?).ok().map(Quantity::round_up_to_millis);
     amount(one).is_some_and(|one| Some(one) == amount(other))
 }
 

@@ -81,6 +81,7 @@ fn others() -> Vec<Value> {
     let mut revision = bare("apps/v1", "ControllerRevision");
     revision["metadata"]["namespace"] = json!("default");
     revision["revision"] = json!(1);
+    revision["data"] = json!({});
     vec![
         object("policy/v1", "PodDisruptionBudget", budget),
         object("v1", "ResourceQuota", json!({"hard": {"pods": "10", "limits.cpu": "4"}})),
@@ -358,4 +359,39 @@ fn replica_counts_are_limited_but_stored_ones_can_be_edited() {
     }
     let unbounded = with(job(), "/spec/parallelism", json!(i32::MAX));
     assert_eq!(wrong(with(unbounded, "/spec/completions", json!(5))), [""; 0]);
+}
+
+#[test]
+fn newer_workload_rules_are_ratcheted() {
+    let codes = json!({"operator": "In", "values": [2, 1]});
+    let unsorted = json!({"rules": [{"action": "Ignore", "onExitCodes": codes}]});
+    let rolling = json!({"rollingUpdate": {"maxUnavailable": "101%"}});
+    for (valid, pointer, value) in [
+        (stateful_set(), "/spec/serviceName", json!("a.b")),
+        (daemon_set(), "/spec/updateStrategy", rolling),
+        (job(), "/spec/managedBy", json!("me")),
+        (job(), "/spec/podFailurePolicy", unsorted),
+        (cron_job(), "/spec/schedule", json!("0 0 * * 7")),
+        (cron_job(), "/spec/schedule", json!("0 0 L * *")),
+        (cron_job(), "/spec/schedule", json!("0 0 * * 1#2")),
+        (cron_job(), "/spec/timeZone", json!("")),
+        (cron_job(), "/spec/jobTemplate/spec/selector", json!({})),
+        (autoscaler(), "/spec/scaleTargetRef/apiVersion", json!("v1")),
+    ] {
+        let broken = with(valid, pointer, value);
+        let errors = wrong(broken.clone());
+        let path = pointer[1..].replace('/', ".");
+        assert!(errors.len() == 1 && errors[0].starts_with(&path), "{path}: {errors:?}");
+        assert_eq!(wrong_update(broken.clone(), broken), [""; 0]);
+    }
+    assert_eq!(wrong(with(cron_job(), "/spec/schedule", json!("5/10 ? 1,3 JAN-mar sun"))), [""; 0]);
+}
+
+#[test]
+fn only_the_placement_of_a_suspended_job_may_change() {
+    let old = with(job(), "/spec/suspend", json!(true));
+    let placed = with(old.clone(), "/spec/template/spec/nodeSelector", json!({"zone": "a"}));
+    assert_eq!(wrong_update(placed, old.clone()), [""; 0]);
+    let renamed = with(old.clone(), "/spec/template/spec/hostname", json!("other"));
+    assert_eq!(wrong_update(renamed, old).len(), 1);
 }

@@ -6,6 +6,7 @@ use k8s_openapi::api::apps::v1::ControllerRevision;
 use crate::domain::pod;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::ratchet;
 use crate::values::time;
 
 /// ControllerRevision.
@@ -36,6 +37,15 @@ impl Typed for ControllerRevision {
 
     fn validate(&self, errors: &mut Errors) {
         errors.non_negative("revision", self.revision);
+    }
+
+    fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        let check = |revision: &Self, errors: &mut Errors| {
+            if !revision.data.0.is_object() {
+                errors.required("data", "must be a JSON object");
+            }
+        };
+        ratchet::validate(self, old, check, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {

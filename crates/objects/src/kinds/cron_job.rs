@@ -6,8 +6,8 @@ use k8s_openapi::api::batch::v1::CronJob;
 use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
-use crate::values::schedule::Schedule;
+use crate::validation::{pod_spec, ratchet};
+use crate::values::schedule::{self, Schedule};
 use crate::values::time;
 
 /// Jobs are named after it with a suffix of 11 characters, and their names become labels.
@@ -52,7 +52,7 @@ impl Typed for CronJob {
         spec.suspend.get_or_insert(false);
         spec.successful_jobs_history_limit.get_or_insert(3);
         spec.failed_jobs_history_limit.get_or_insert(1);
-        super::job::default_spec(spec.job_template.spec.get_or_insert_default());
+        super::job::default_template(spec.job_template.spec.get_or_insert_default());
     }
 
     fn validate(&self, errors: &mut Errors) {
@@ -100,6 +100,7 @@ impl Typed for CronJob {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
         pod_spec::validate_template_rules(
             self,
             old,
@@ -139,5 +140,23 @@ impl Typed for CronJob {
             images,
             selector.map_or_else(none, |selector| selector.to_string()),
         ]
+    }
+}
+
+fn validate_ratcheted(object: &CronJob, errors: &mut Errors) {
+    let spec = &object.spec;
+    if let Err(message) = schedule::check_portable(&spec.schedule)
+        && Schedule::parse(&spec.schedule, None).is_ok()
+    {
+        errors.invalid("spec.schedule", &spec.schedule, message);
+    }
+    if spec.time_zone.as_deref() == Some("") {
+        errors.invalid("spec.timeZone", "", "must not be empty; omit the field for UTC");
+    }
+    let Some(job) = &spec.job_template.spec else { return };
+    super::job::rules::check_spec(job, "spec.jobTemplate.spec", errors);
+    if let Some(selector) = &job.selector {
+        let text = "`selector` will be auto-generated; remove it";
+        errors.invalid("spec.jobTemplate.spec.selector", selector, text);
     }
 }

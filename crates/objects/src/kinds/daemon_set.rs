@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// DaemonSet.
@@ -72,6 +72,7 @@ impl Typed for DaemonSet {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_percentages, errors);
         pod_spec::validate_template_rules(
             self,
             old,
@@ -126,5 +127,17 @@ fn validate_strategy(strategy: Option<&DaemonSetUpdateStrategy>, errors: &mut Er
             errors.invalid(surge_path, surge, "may not be set when `maxUnavailable` is non-zero");
         }
         _ => {}
+    }
+}
+
+fn validate_percentages(object: &DaemonSet, errors: &mut Errors) {
+    let strategy = object.spec.update_strategy.as_ref();
+    let strategy = strategy.filter(|all| all.type_.as_deref() == Some("RollingUpdate"));
+    let Some(rolling) = strategy.and_then(|all| all.rolling_update.as_ref()) else { return };
+    for (field, value) in
+        [("maxSurge", &rolling.max_surge), ("maxUnavailable", &rolling.max_unavailable)]
+    {
+        let path = format!("spec.updateStrategy.rollingUpdate.{field}");
+        pod_spec::validate_percent(value.as_ref(), &path, errors);
     }
 }

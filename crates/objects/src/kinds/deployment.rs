@@ -7,7 +7,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// Deployment.
@@ -80,6 +80,7 @@ impl Typed for Deployment {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_percentages, errors);
         pod_spec::validate_template_rules(
             self,
             old,
@@ -134,4 +135,10 @@ fn validate_strategy(strategy: Option<&DeploymentStrategy>, errors: &mut Errors)
     if (surge, unavailable) == (Some(0), Some(0)) {
         errors.invalid(unavailable_path, 0, "may not be 0 when `maxSurge` is 0");
     }
+}
+
+fn validate_percentages(object: &Deployment, errors: &mut Errors) {
+    let rolling = object.spec.strategy.as_ref().and_then(|all| all.rolling_update.as_ref());
+    let unavailable = rolling.and_then(|rolling| rolling.max_unavailable.as_ref());
+    pod_spec::validate_percent(unavailable, "spec.strategy.rollingUpdate.maxUnavailable", errors);
 }

@@ -2,14 +2,15 @@
 
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
-    HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler, MetricIdentifier, MetricSpec,
-    MetricStatus, MetricTarget, MetricValueStatus, ResourceMetricSource,
+    CrossVersionObjectReference, HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscaler,
+    MetricIdentifier, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus,
+    ResourceMetricSource,
 };
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec};
-use crate::values::quantity::Quantity;
+use crate::validation::{names, pod_spec, ratchet};
+use crate::values::quantity::{Quantity, canonicalize};
 use crate::values::time;
 
 /// What is aimed at when nothing is said: percent of the requested processor.
@@ -45,7 +46,9 @@ impl Typed for HorizontalPodAutoscaler {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         let spec = &mut self.spec;
+        spec.metrics.iter_mut().flatten().for_each(canonicalize_target);
         spec.min_replicas.get_or_insert(1);
         if spec.metrics.as_ref().is_none_or(Vec::is_empty) {
             spec.metrics = Some(vec![MetricSpec {
@@ -101,6 +104,7 @@ impl Typed for HorizontalPodAutoscaler {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_ratcheted, errors);
         let count = |object: &Self| object.spec.min_replicas;
         crate::validation::replicas::validate(
             "spec.minReplicas",
@@ -123,6 +127,75 @@ impl Typed for HorizontalPodAutoscaler {
             status.current_replicas.unwrap_or(0).to_string(),
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
+    }
+}
+
+fn canonicalize_target(metric: &mut MetricSpec) {
+    let targets = [
+        metric.resource.as_mut().map(|source| &mut source.target),
+        metric.container_resource.as_mut().map(|source| &mut source.target),
+        metric.pods.as_mut().map(|source| &mut source.target),
+        metric.object.as_mut().map(|source| &mut source.target),
+        metric.external.as_mut().map(|source| &mut source.target),
+    ];
+    for target in targets.into_iter().flatten() {
+        target.value.iter_mut().chain(&mut target.average_value).for_each(canonicalize);
+    }
+}
+
+fn validate_ratcheted(object: &HorizontalPodAutoscaler, errors: &mut Errors) {
+    let target = &object.spec.scale_target_ref;
+    validate_api_version(target, "spec.scaleTargetRef", errors);
+    let version = target.api_version.as_deref().unwrap_or_default();
+    if target.kind != "ReplicationController" && !version.trim_start_matches('/').contains('/') {
+        let text = "apiVersion must specify API group, as in apps/v1";
+        errors.invalid("spec.scaleTargetRef.apiVersion", version, text);
+    }
+    for (field, value) in [("kind", &target.kind), ("name", &target.name)] {
+        if let Err(message) = names::path_segment(value) {
+            errors.invalid(format!("spec.scaleTargetRef.{field}"), value, message);
+        }
+    }
+    for (index, metric) in object.spec.metrics.iter().flatten().enumerate() {
+        let path = format!("spec.metrics[{index}]");
+        for (field, set) in [
+            ("resource", metric.resource.is_some()),
+            ("containerResource", metric.container_resource.is_some()),
+            ("pods", metric.pods.is_some()),
+            ("object", metric.object.is_some()),
+            ("external", metric.external.is_some()),
+        ] {
+            if set && !field.eq_ignore_ascii_case(&metric.type_) {
+                let text = "must populate the given metric source only";
+                errors.push(FieldError::forbidden(format!("{path}.{field}"), text));
+            }
+        }
+        if let Some(source) = &metric.object {
+            let path = format!("{path}.object.describedObject");
+            validate_api_version(&source.described_object, &path, errors);
+        }
+        let Some(source) = &metric.container_resource else { continue };
+        let (path, name) = (format!("{path}.containerResource"), source.name.as_str());
+        if !source.container.is_empty() {
+            pod_spec::label_name(&source.container, format!("{path}.container"), errors);
+        }
+        let known = matches!(name, "" | "cpu" | "memory" | "ephemeral-storage")
+            || name.starts_with("hugepages-")
+            || (name.contains('/') && names::label_key(name).is_ok());
+        if !known {
+            errors.invalid(
+                format!("{path}.name"),
+                name,
+                "must be a container resource, such as cpu",
+            );
+        }
+    }
+}
+
+fn validate_api_version(reference: &CrossVersionObjectReference, path: &str, errors: &mut Errors) {
+    let version = reference.api_version.as_deref().unwrap_or_default();
+    if version.matches('/').count() > 1 {
+        errors.invalid(format!("{path}.apiVersion"), version, "must be VERSION or GROUP/VERSION");
     }
 }
 

@@ -1,16 +1,19 @@
 //! Job kind: defaults, validation and table columns.
 
+pub(super) mod rules;
+
 use std::collections::BTreeMap;
 
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobSpec, PodFailurePolicy, SuccessPolicy};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::Selector;
 use crate::domain::job;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::pod_spec;
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// Indexes are written down one by one in the status, so there is a limit (Kubernetes').
@@ -50,26 +53,18 @@ impl Typed for Job {
         self.status.get_or_insert_default();
         let spec = self.spec.get_or_insert_default();
         default_spec(spec);
-        let name = self.metadata.name.clone().unwrap_or_default();
-        let uid = self.metadata.uid.clone().unwrap_or_default();
-        if spec.manual_selector == Some(true) || uid.is_empty() || name.is_empty() {
-            return;
+        if !*spec.manual_selector.get_or_insert(false) {
+            let name = self.metadata.name.as_deref().unwrap_or_default();
+            let uid = self.metadata.uid.as_deref().unwrap_or_default();
+            if uid.is_empty() || name.is_empty() {
+                return;
+            }
+            generate_selector(spec, name, uid);
         }
-        // The job's own pods, and nobody else's: the uid tells them apart from those of an
-        // earlier job of this name.
-        let labels = spec.template.metadata.get_or_insert_default().labels.get_or_insert_default();
-        for (key, value) in [
-            (job::CONTROLLER_UID, &uid),
-            (job::JOB_NAME, &name),
-            ("controller-uid", &uid),
-            ("job-name", &name),
-        ] {
-            labels.entry(key.to_owned()).or_insert_with(|| value.clone());
+        if self.metadata.labels.as_ref().is_none_or(BTreeMap::is_empty) {
+            self.metadata.labels =
+                spec.template.metadata.as_ref().and_then(|meta| meta.labels.clone());
         }
-        spec.selector.get_or_insert_with(|| LabelSelector {
-            match_labels: Some(BTreeMap::from([(job::CONTROLLER_UID.to_owned(), uid)])),
-            match_expressions: None,
-        });
     }
 
     fn validate(&self, errors: &mut Errors) {
@@ -116,12 +111,15 @@ impl Typed for Job {
         errors.immutable("spec.backoffLimitPerIndex", &new_limit, &old_limit);
         errors.immutable("spec.successPolicy", &new.success_policy, &old.success_policy);
         errors.immutable("spec.managedBy", &new.managed_by, &old.managed_by);
-        if old.suspend != Some(true) {
-            errors.immutable("spec.template", &new.template, &old.template);
+        let mut allowed = old.template.clone();
+        if old.suspend == Some(true) {
+            allow_placement(&mut allowed, &new.template);
         }
+        errors.immutable("spec.template", &new.template, &allowed);
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, rules::check, errors);
         pod_spec::validate_template_rules(
             self,
             old,
@@ -187,8 +185,41 @@ fn shown_status(this: &Job) -> &'static str {
     }
 }
 
-/// Kubernetes' defaults of a job's spec, wherever it occurs.
-pub(super) fn default_spec(spec: &mut JobSpec) {
+/// Labels the pods and selects them by the Job's uid, which excludes the pods of an earlier Job of
+/// the same name.
+fn generate_selector(spec: &mut JobSpec, name: &str, uid: &str) {
+    let labels = spec.template.metadata.get_or_insert_default().labels.get_or_insert_default();
+    for (key, value) in [
+        (job::CONTROLLER_UID, uid),
+        (job::JOB_NAME, name),
+        ("controller-uid", uid),
+        ("job-name", name),
+    ] {
+        labels.entry(key.to_owned()).or_insert_with(|| value.to_owned());
+    }
+    let selector = spec.selector.get_or_insert_default();
+    if *selector == LabelSelector::default() {
+        selector.match_labels =
+            Some(BTreeMap::from([(job::CONTROLLER_UID.to_owned(), uid.to_owned())]));
+    }
+}
+
+/// Copies what may change while a Job is suspended: its pods' metadata and placement.
+fn allow_placement(allowed: &mut PodTemplateSpec, new: &PodTemplateSpec) {
+    allowed.metadata.clone_from(&new.metadata);
+    let (Some(allowed), Some(new)) = (&mut allowed.spec, &new.spec) else { return };
+    allowed.node_selector.clone_from(&new.node_selector);
+    allowed.tolerations.clone_from(&new.tolerations);
+    allowed.scheduling_gates.clone_from(&new.scheduling_gates);
+    let mut affinity = allowed.affinity.clone().unwrap_or_default();
+    let wanted = new.affinity.clone().unwrap_or_default();
+    affinity.node_affinity.clone_from(&wanted.node_affinity);
+    if crate::semantic::same(&affinity, &wanted) {
+        allowed.affinity.clone_from(&new.affinity);
+    }
+}
+
+fn default_spec(spec: &mut JobSpec) {
     if spec.completions.is_none() && spec.parallelism.is_none() {
         spec.completions = Some(1);
     }
@@ -200,6 +231,11 @@ pub(super) fn default_spec(spec: &mut JobSpec) {
     let replacement =
         if spec.pod_failure_policy.is_some() { "Failed" } else { "TerminatingOrFailed" };
     pod_spec::default_text(&mut spec.pod_replacement_policy, replacement);
+    default_template(spec);
+}
+
+/// The defaults that also apply to the Job template of a CronJob.
+pub(super) fn default_template(spec: &mut JobSpec) {
     for rule in spec.pod_failure_policy.iter_mut().flat_map(|policy| &mut policy.rules) {
         for pattern in rule.on_pod_conditions.iter_mut().flatten() {
             pod_spec::default_text(&mut pattern.status, "True");

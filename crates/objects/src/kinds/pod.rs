@@ -3,7 +3,9 @@
 use std::collections::HashSet;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Affinity, Container, NodeAffinity, NodeSelector, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{
+    Affinity, Container, NodeAffinity, NodeSelector, Pod, PodSpec, Toleration,
+};
 use serde::Serialize;
 use serde_json::json;
 
@@ -74,8 +76,7 @@ impl Typed for Pod {
 
     fn set_defaults(&mut self) {
         if let Some(spec) = &mut self.spec {
-            pod_spec::default_spec(spec);
-            pod_spec::request_limits(spec);
+            pod_spec::default_pod(spec);
             // No tolerations for nodes that fail, as Kubernetes adds them: how long such pods
             // stay is the leader's setting, and much shorter than 300 s.
         }
@@ -95,11 +96,13 @@ impl Typed for Pod {
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         let (Some(new), Some(old)) = (&self.spec, &old.spec) else { return };
         let mut allowed = old.clone();
+        // The stored pod may lack newer defaults.
+        pod_spec::default_pod(&mut allowed);
         allow_images(&mut allowed.containers, &new.containers);
         if let (Some(allowed), Some(new)) = (&mut allowed.init_containers, &new.init_containers) {
             allow_images(allowed, new);
         }
-        if all_in(&old.tolerations, &new.tolerations) {
+        if all_in(&without_seconds(&old.tolerations), &without_seconds(&new.tolerations)) {
             allowed.tolerations.clone_from(&new.tolerations);
         }
         if all_in(&new.scheduling_gates, &old.scheduling_gates) {
@@ -123,7 +126,12 @@ impl Typed for Pod {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        pod_spec::validate_pod_rules(self, old, errors);
+        // A default that the stored pod lacks must not count as a new violation.
+        let mut old = old.cloned();
+        if let Some(old) = &mut old {
+            old.set_defaults();
+        }
+        pod_spec::validate_pod_rules(self, old.as_ref(), errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -155,6 +163,12 @@ fn validate_deadline_update(new: Option<i64>, old: Option<i64>, errors: &mut Err
         _ => return,
     };
     errors.invalid("spec.activeDeadlineSeconds", new, text);
+}
+
+/// An update may change `tolerationSeconds`.
+fn without_seconds(tolerations: &Option<Vec<Toleration>>) -> Option<Vec<Toleration>> {
+    let strip = |one: &Toleration| Toleration { toleration_seconds: None, ..one.clone() };
+    Some(tolerations.as_ref()?.iter().map(strip).collect())
 }
 
 fn fit<T>(list: &mut Option<Vec<T>>) {

@@ -48,6 +48,9 @@ impl Typed for ReplicationController {
         spec.replicas.get_or_insert(1);
         let Some(template) = &mut spec.template else { return };
         let labels = template.metadata.as_ref().and_then(|meta| meta.labels.clone());
+        if self.metadata.labels.as_ref().is_none_or(|own| own.is_empty()) {
+            self.metadata.labels.clone_from(&labels);
+        }
         if spec.selector.as_ref().is_none_or(|selector| selector.is_empty()) {
             spec.selector = labels;
         }

@@ -6,7 +6,7 @@ use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetUpdateStrategy};
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
 use crate::semantic;
-use crate::validation::pod_spec;
+use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
 
 /// StatefulSet.
@@ -46,9 +46,14 @@ impl Typed for StatefulSet {
         spec.revision_history_limit.get_or_insert(10);
         pod_spec::default_text(&mut spec.pod_management_policy, "OrderedReady");
         let strategy = spec.update_strategy.get_or_insert_default();
-        pod_spec::default_text(&mut strategy.type_, "RollingUpdate");
-        if strategy.type_.as_deref() == Some("RollingUpdate") {
-            strategy.rolling_update.get_or_insert_default().partition.get_or_insert(0);
+        if strategy.type_.as_deref().unwrap_or_default().is_empty() {
+            strategy.type_ = Some("RollingUpdate".to_owned());
+            strategy.rolling_update.get_or_insert_default();
+        }
+        if strategy.type_.as_deref() == Some("RollingUpdate")
+            && let Some(rolling) = &mut strategy.rolling_update
+        {
+            rolling.partition.get_or_insert(0);
         }
         let retention = spec.persistent_volume_claim_retention_policy.get_or_insert_default();
         pod_spec::default_text(&mut retention.when_deleted, "Retain");
@@ -97,6 +102,8 @@ impl Typed for StatefulSet {
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         let mut allowed = old.spec.clone();
+        // The stored claim templates may lack newer defaults.
+        allowed.volume_claim_templates.iter_mut().flatten().for_each(Typed::set_defaults);
         let new = self.spec.clone();
         allowed.replicas = new.replicas;
         allowed.template = new.template.clone();
@@ -117,10 +124,11 @@ impl Typed for StatefulSet {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
+        ratchet::validate(self, old, validate_host_names, errors);
         pod_spec::validate_template_rules(
             self,
             old,
-            pod_spec::Owner::LongRunning,
+            pod_spec::Owner::StatefulSet,
             |o| Some(&o.spec.template),
             errors,
         );
@@ -160,5 +168,16 @@ fn validate_strategy(strategy: Option<&StatefulSetUpdateStrategy>, errors: &mut 
     let path = format!("{path}.maxUnavailable");
     if pod_spec::validate_amount(rolling.max_unavailable.as_ref(), &path, errors) == Some(0) {
         errors.invalid(path, 0, "cannot be 0");
+    }
+}
+
+/// The name and the service name become the host name and subdomain of the pods.
+fn validate_host_names(object: &StatefulSet, errors: &mut Errors) {
+    for (path, name) in
+        [("metadata.name", &object.metadata.name), ("spec.serviceName", &object.spec.service_name)]
+    {
+        if let Some(name) = name.as_deref().filter(|name| !name.is_empty()) {
+            pod_spec::label_name(name, path, errors);
+        }
     }
 }

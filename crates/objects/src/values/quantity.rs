@@ -60,6 +60,12 @@ impl Quantity {
         capped(divide_up(self.nanos, NANO / 1000))
     }
 
+    /// Rounded up (away from zero) to thousandths, the precision of a ResourceList.
+    #[must_use]
+    pub fn round_up_to_millis(self) -> Self {
+        Self { nanos: divide_up(self.nanos, NANO / 1000) * (NANO / 1000) }
+    }
+
     /// Both together, capped at the limits.
     #[must_use]
     pub fn plus(self, other: Self) -> Self {
@@ -123,16 +129,32 @@ pub fn canonicalize(quantity: &mut ApiQuantity) {
     }
 }
 
-/// Applies [`canonicalize`] to every quantity of a ResourceList.
+/// Rounds every quantity of a ResourceList up to thousandths, and makes it canonical.
 pub fn canonicalize_list(list: &mut Option<BTreeMap<String, ApiQuantity>>) {
-    list.iter_mut().flat_map(BTreeMap::values_mut).for_each(canonicalize);
+    for quantity in list.iter_mut().flat_map(BTreeMap::values_mut) {
+        if let Some(text) = rounded(&quantity.0) {
+            quantity.0 = text;
+        }
+    }
+}
+
+/// [`canonical`], rounded up to thousandths.
+pub(crate) fn rounded(text: &str) -> Option<String> {
+    format_like(Quantity { nanos: parse(text)? }.round_up_to_millis().nanos, text)
 }
 
 /// The canonical text; `None` if the quantity is invalid or out of range.
 pub(crate) fn canonical(text: &str) -> Option<String> {
+    format_like(parse(text)?, text)
+}
+
+/// The canonical text of `nanos`, in the suffix family of `text`.
+fn format_like(nanos: i128, text: &str) -> Option<String> {
     const BINARY: [&str; 7] = ["", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
     const DECIMAL: [&str; 10] = ["n", "u", "m", "", "k", "M", "G", "T", "P", "E"];
-    let nanos = parse(text).filter(|nanos| nanos.abs() < MAX)?;
+    if nanos.abs() >= MAX {
+        return None;
+    }
     if nanos == 0 {
         return Some("0".to_owned());
     }

@@ -9,6 +9,15 @@ use jiff::{SignedDuration, Timestamp};
 /// The highest value of each field: minute, hour, day of month, month, day of week.
 const FIELD_MAX: [u8; 5] = [59, 23, 31, 12, 6];
 
+/// The lowest value of each field, and the names of its values from there on.
+const FIELD_NAMES: [(u8, &[&str]); 5] = [
+    (0, &[]),
+    (0, &[]),
+    (1, &[]),
+    (1, &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]),
+    (0, &["sun", "mon", "tue", "wed", "thu", "fri", "sat"]),
+];
+
 /// A parsed schedule.
 #[derive(Clone, Debug)]
 pub struct Schedule {
@@ -93,8 +102,39 @@ impl Schedule {
     }
 }
 
+/// Refuses the extensions that [`Schedule::parse`] still reads for stored CronJobs, but Kubernetes
+/// does not: `L`, `W`, `#`, the weekday 7, descending ranges and descriptors in upper case.
+pub(crate) fn check_portable(text: &str) -> Result<(), String> {
+    if text.starts_with('@') {
+        let lower = !text.contains(|c: char| c.is_ascii_uppercase());
+        return if lower { Ok(()) } else { Err("descriptors must be in lower case".to_owned()) };
+    }
+    for ((field, max), (min, names)) in text.split_whitespace().zip(FIELD_MAX).zip(FIELD_NAMES) {
+        let value = |text: &str| {
+            let named = names.iter().zip(min..).find(|(name, _)| name.eq_ignore_ascii_case(text));
+            let number = named.map(|(_, number)| number).or_else(|| text.parse::<u8>().ok());
+            number.filter(|number| (min..=max).contains(number))
+        };
+        for item in field.split(',').filter(|item| !item.is_empty()) {
+            let range = item.split_once('/').map_or(item, |(range, _)| range);
+            let (first, last) = range.split_once('-').unwrap_or((range, range));
+            let ascends = value(first).is_some() && value(first) <= value(last);
+            if !ascends && !matches!(first, "*" | "?") {
+                return Err(format!(
+                    "{item:?} must be a value or an ascending range from {min} to {max}; `L`, `W` \
+                     and `#` are not supported, and Sunday is 0"
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Parses a Go duration, and rounds it to whole seconds as Kubernetes does.
 fn parse_interval(text: &str) -> Result<Rule, ScheduleError> {
+    if text == "0" {
+        return Ok(Rule::Every(1));
+    }
     // jiff also reads forms that Go does not, such as `2 hours` and `PT2H`.
     let go_syntax = text.chars().all(|c| c.is_ascii_digit() || "+-.hmnsu\u{b5}".contains(c));
     match text.parse::<SignedDuration>() {
@@ -134,10 +174,11 @@ fn normalize_field(field: &str, max: u8) -> String {
     if field.split(',').any(|item| item == "*" || item == "*/1") {
         return "*".to_owned();
     }
-    let items = field.split(',').map(|item| match item.split_once('/') {
-        Some((start, step)) if !start.contains(['*', '-']) => format!("{start}-{max}/{step}"),
-        _ => item.to_owned(),
-    });
+    let items =
+        field.split(',').filter(|item| !item.is_empty()).map(|item| match item.split_once('/') {
+            Some((start, step)) if !start.contains(['*', '-']) => format!("{start}-{max}/{step}"),
+            _ => item.to_owned(),
+        });
     items.collect::<Vec<_>>().join(",")
 }
 

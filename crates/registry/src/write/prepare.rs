@@ -60,6 +60,11 @@ pub(super) fn merge_update(
     manager: Option<&str>,
 ) -> Result<Value, RegistryError> {
     let managed = managed_fields(&new, old);
+    // A template that the update does not touch gets no new defaults: a leader of the previous
+    // release, during an upgrade or after a rollback, would roll the workload.
+    let untouched = old.pointer("/spec/template").filter(|template| {
+        kind.group == "apps" && new.pointer("/spec/template") == Some(*template)
+    });
     match subresource {
         Subresource::Status | Subresource::Bind => {
             let mut whole = old.clone();
@@ -101,6 +106,9 @@ pub(super) fn merge_update(
         let old = defaulted.as_ref().unwrap_or(old);
         crate::patch::apply::record(kind, &mut new, old, manager, subresource);
     }
+    if let Some(template) = untouched {
+        new["spec"]["template"].clone_from(template);
+    }
     Ok(new)
 }
 
@@ -123,9 +131,7 @@ pub(super) fn finish_update(
     }
     match subresource {
         Subresource::Main => kind.validate_update(&new, old)?,
-        // To the rules of updates the whole change would be forbidden, and those of creation may
-        // reject what the stored pod already has.
-        Subresource::EphemeralContainers => kind.validate_update(&new, &new)?,
+        Subresource::EphemeralContainers => validate_ephemeral(kind, &new, old)?,
         // Typed ones were checked when they were decoded, custom ones only their schema can check.
         Subresource::Status if kind.is_custom() => kind.validate_update(&new, old)?,
         Subresource::Status | Subresource::Finalize | Subresource::Bind => {}
@@ -151,6 +157,13 @@ fn take_over(to: &mut Value, field: &str, from: &mut Value) -> bool {
     }
     set_or_remove(to, field, content);
     true
+}
+
+/// Validates added ephemeral containers as an update, except for the rule that `spec` is immutable.
+fn validate_ephemeral(kind: &Kind, new: &Value, old: &Value) -> Result<(), Invalid> {
+    let Err(mut invalid) = kind.validate_update(new, old) else { return Ok(()) };
+    invalid.errors.retain(|error| error.path != "spec");
+    if invalid.errors.is_empty() { Ok(()) } else { Err(invalid) }
 }
 
 /// `old` with the containers for debugging of `new`: those that are there stay as they are.

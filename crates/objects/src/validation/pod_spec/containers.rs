@@ -6,8 +6,13 @@ use std::collections::BTreeSet;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
 use super::path::{Path, indexed};
-use super::{env, network, probes, resources, security, volumes};
+use super::{env, network, os, probes, resources, security, volumes};
 use crate::error::{Errors, FieldError};
+
+/// The init containers and the regular containers.
+pub(super) fn all(spec: &PodSpec) -> impl Iterator<Item = &Container> {
+    spec.init_containers.iter().flatten().chain(&spec.containers)
+}
 
 pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
     for (index, container) in indexed(&spec.init_containers) {
@@ -28,15 +33,22 @@ pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
     }
 }
 
-fn check_container(container: &Container, spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
+pub(super) fn check_container(
+    container: &Container,
+    spec: &PodSpec,
+    path: Path<'_>,
+    errors: &mut Errors,
+) {
     env::check(container, path, errors);
     volumes::check_mounts(container, spec, path, errors);
     probes::check(container, spec, path, errors);
     if let Some(requirements) = &container.resources {
         resources::check(requirements, path.field("resources"), errors);
+        resources::check_claims(requirements, spec, path.field("resources"), errors);
     }
     if let Some(context) = &container.security_context {
         security::check_container(context, spec, path.field("securityContext"), errors);
+        os::check_container(context, spec, path.field("securityContext"), errors);
     }
     errors.one_of(
         path.field("terminationMessagePolicy"),

@@ -4,7 +4,7 @@
 //! equal according to [`crate::semantic`]; otherwise an unrelated update rolls the workload.
 
 use k8s_openapi::api::core::v1::{
-    Container, PodSpec, PodTemplateSpec, Probe, ResourceFieldSelector, Volume,
+    Container, HTTPGetAction, PodSpec, PodTemplateSpec, Probe, ResourceFieldSelector, Volume,
 };
 
 use crate::values::quantity::{canonicalize, canonicalize_list};
@@ -38,11 +38,22 @@ pub(crate) fn default_spec(spec: &mut PodSpec) {
     }
 }
 
-/// A limit without a request is a request too. Only pods say so: in a template it would be a
-/// request that nobody has made, and that forbids a lower limit later.
-pub(crate) fn request_limits(spec: &mut PodSpec) {
+/// Kubernetes' defaults of a Pod, which has more of them than a template.
+pub(crate) fn default_pod(spec: &mut PodSpec) {
+    default_spec(spec);
+    if let Some(seconds) = spec.termination_grace_period_seconds.as_mut().filter(|s| **s < 0) {
+        *seconds = 1;
+    }
+    let host_network = spec.host_network == Some(true);
     let init = spec.init_containers.iter_mut().flatten();
     for container in spec.containers.iter_mut().chain(init) {
+        for port in container.ports.iter_mut().flatten() {
+            if host_network && port.host_port.unwrap_or(0) == 0 {
+                port.host_port = Some(port.container_port);
+            }
+        }
+        // A limit without a request is a request too. In a template, that request would forbid
+        // lowering the limit later.
         if let Some(resources) = &mut container.resources
             && let Some(limits) = &resources.limits
         {
@@ -79,6 +90,11 @@ fn default_container(container: &mut Container) {
     for probe in probes.into_iter().flatten() {
         default_probe(probe);
     }
+    if let Some(lifecycle) = &mut container.lifecycle {
+        for hook in [&mut lifecycle.post_start, &mut lifecycle.pre_stop].into_iter().flatten() {
+            default_http(&mut hook.http_get);
+        }
+    }
     let resources = container.resources.get_or_insert_default();
     canonicalize_list(&mut resources.limits);
     canonicalize_list(&mut resources.requests);
@@ -97,7 +113,7 @@ fn canonicalize_divisor(selector: &mut Option<ResourceFieldSelector>) {
     }
 }
 
-fn canonicalize_volume(volume: &mut Volume) {
+fn default_volume_details(volume: &mut Volume) {
     if let Some(limit) = volume.empty_dir.as_mut().and_then(|source| source.size_limit.as_mut()) {
         canonicalize(limit);
     }
@@ -105,21 +121,39 @@ fn canonicalize_volume(volume: &mut Volume) {
     let sources = volume.projected.iter_mut().flat_map(|all| all.sources.iter_mut().flatten());
     let projected = sources.filter_map(|source| source.downward_api.as_mut());
     for file in direct.chain(projected.map(|source| &mut source.items)).flatten().flatten() {
+        if let Some(field) = &mut file.field_ref {
+            default_text(&mut field.api_version, "v1");
+        }
         canonicalize_divisor(&mut file.resource_field_ref);
     }
     let claim = volume.ephemeral.as_mut().and_then(|source| source.volume_claim_template.as_mut());
-    if let Some(resources) = claim.and_then(|claim| claim.spec.resources.as_mut()) {
+    let Some(claim) = claim else { return };
+    claim.spec.volume_mode.get_or_insert_with(|| "Filesystem".to_owned());
+    if let Some(resources) = &mut claim.spec.resources {
         canonicalize_list(&mut resources.limits);
         canonicalize_list(&mut resources.requests);
     }
 }
 
 fn default_probe(probe: &mut Probe) {
-    probe.timeout_seconds.get_or_insert(1);
-    probe.period_seconds.get_or_insert(10);
-    probe.success_threshold.get_or_insert(1);
-    probe.failure_threshold.get_or_insert(3);
-    if let Some(http) = &mut probe.http_get {
+    for (field, default) in [
+        (&mut probe.timeout_seconds, 1),
+        (&mut probe.period_seconds, 10),
+        (&mut probe.success_threshold, 1),
+        (&mut probe.failure_threshold, 3),
+    ] {
+        if field.unwrap_or(0) == 0 {
+            *field = Some(default);
+        }
+    }
+    if let Some(grpc) = &mut probe.grpc {
+        grpc.service.get_or_insert_default();
+    }
+    default_http(&mut probe.http_get);
+}
+
+fn default_http(action: &mut Option<HTTPGetAction>) {
+    if let Some(http) = action {
         default_text(&mut http.path, "/");
         default_text(&mut http.scheme, "HTTP");
     }
@@ -127,7 +161,17 @@ fn default_probe(probe: &mut Probe) {
 
 fn default_volume(volume: &mut Volume) {
     const MODE: i32 = 0o644;
-    canonicalize_volume(volume);
+    default_volume_details(volume);
+    if let Some(source) = &mut volume.downward_api {
+        source.default_mode.get_or_insert(MODE);
+    }
+    if let Some(projected) = &mut volume.projected {
+        projected.default_mode.get_or_insert(MODE);
+        let sources = projected.sources.iter_mut().flatten();
+        for token in sources.filter_map(|source| source.service_account_token.as_mut()) {
+            token.expiration_seconds.get_or_insert(3600);
+        }
+    }
     if let Some(source) = &mut volume.config_map {
         source.default_mode.get_or_insert(MODE);
     }

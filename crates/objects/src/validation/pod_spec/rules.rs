@@ -6,7 +6,9 @@
 use k8s_openapi::api::core::v1::{Pod, PodSpec, PodTemplateSpec};
 
 use super::path::{Path, count, given, indexed};
-use super::{containers, network, resources, scheduling, security, volumes};
+use super::{
+    annotations, containers, ephemeral, network, os, resources, scheduling, security, volumes,
+};
 use crate::error::Errors;
 use crate::validation::{names, ratchet};
 
@@ -15,6 +17,8 @@ use crate::validation::{names, ratchet};
 pub(crate) enum Owner {
     /// A workload that keeps its pods running, such as a Deployment.
     LongRunning,
+    /// Long-running too, and its claim templates add volumes.
+    StatefulSet,
     Job,
     CronJob,
     PodTemplate,
@@ -26,6 +30,9 @@ pub(crate) fn validate_pod_rules(new: &Pod, old: Option<&Pod>, errors: &mut Erro
     let check = |pod: &Pod, errors: &mut Errors| {
         if let Some(spec) = &pod.spec {
             check_spec(spec, path, errors);
+            volumes::check_device_names(spec, path, errors);
+            ephemeral::check(spec, path, errors);
+            annotations::check(&pod.metadata, spec, Path::root("metadata"), errors);
         }
     };
     ratchet::validate(new, old, check, errors);
@@ -58,7 +65,7 @@ pub(crate) fn validate_template_rules<T>(
 
 fn check_template(template: &PodTemplateSpec, owner: Owner, errors: &mut Errors) {
     let root = Path::root(match owner {
-        Owner::LongRunning | Owner::Job => "spec.template",
+        Owner::LongRunning | Owner::StatefulSet | Owner::Job => "spec.template",
         Owner::CronJob => "spec.jobTemplate.spec.template",
         Owner::PodTemplate => "template",
     });
@@ -70,11 +77,19 @@ fn check_template(template: &PodTemplateSpec, owner: Owner, errors: &mut Errors)
     let Some(spec) = &template.spec else { return };
     let path = root.field("spec");
     check_spec(spec, path, errors);
+    if let Some(meta) = &template.metadata {
+        annotations::check(meta, spec, root, errors);
+    }
+    if owner != Owner::StatefulSet {
+        volumes::check_device_names(spec, path, errors);
+    }
     if count(&spec.ephemeral_containers) > 0 {
         let text = "ephemeral containers not allowed in pod template";
         path.field("ephemeralContainers").forbid(text, errors);
     }
-    if owner == Owner::LongRunning && spec.active_deadline_seconds.is_some() {
+    if matches!(owner, Owner::LongRunning | Owner::StatefulSet)
+        && spec.active_deadline_seconds.is_some()
+    {
         let text = "activeDeadlineSeconds is not supported for pods that are restarted \
                     indefinitely; remove it, or use a Job";
         path.field("activeDeadlineSeconds").forbid(text, errors);
@@ -92,17 +107,20 @@ fn check_spec(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         ("serviceAccountName", &spec.service_account_name),
         ("nodeName", &spec.node_name),
         ("priorityClassName", &spec.priority_class_name),
-        ("runtimeClassName", &spec.runtime_class_name),
     ] {
         path.field(field).optional(name, names::dns1123_subdomain, errors);
+    }
+    if given(&spec.service_account_name).is_none() {
+        let path = path.field("serviceAccount");
+        path.optional(&spec.service_account, names::dns1123_subdomain, errors);
+    }
+    if let Some(name) = &spec.runtime_class_name {
+        path.field("runtimeClassName").check(name, names::dns1123_subdomain, errors);
     }
     path.field("activeDeadlineSeconds").at_least(spec.active_deadline_seconds, 1, errors);
     for (index, gate) in indexed(&spec.readiness_gates) {
         let path = path.item("readinessGates", index);
         path.field("conditionType").check(&gate.condition_type, names::label_key, errors);
     }
-    match spec.os.as_ref().map(|os| os.name.as_str()) {
-        Some("") => errors.required(path.field("os.name"), ""),
-        name => errors.one_of(path.field("os"), name, &["linux", "windows"]),
-    }
+    os::check_pod(spec, path, errors);
 }

@@ -70,6 +70,8 @@ fn mistakes_in_containers_are_refused_unless_already_stored() {
             "readinessProbe.httpGet.scheme",
         ),
         (json!({"lifecycle": {"preStop": {}}}), "lifecycle.preStop"),
+        (json!({"resources": {"claims": [{"name": "gpu"}]}}), "resources.claims[0]"),
+        (json!({"volumeDevices": [{"name": "x", "devicePath": "/x"}]}), "volumeDevices[0].name"),
         (
             json!({"securityContext": {"seccompProfile": {"type": "x"}}}),
             "securityContext.seccompProfile.type",
@@ -82,6 +84,7 @@ fn mistakes_in_containers_are_refused_unless_already_stored() {
 #[test]
 fn mistakes_in_pod_fields_are_refused_unless_already_stored() {
     let required = "requiredDuringSchedulingIgnoredDuringExecution";
+    let claim = json!({"resources": {"requests": {"storage": "1Gi"}}});
     let topology_key = format!("affinity.podAntiAffinity.{required}[0].topologyKey");
     for (fields, path) in [
         (
@@ -98,6 +101,14 @@ fn mistakes_in_pod_fields_are_refused_unless_already_stored() {
         ),
         (json!({"tolerations": [{"key": "a", "tolerationSeconds": 1}]}), "tolerations[0].effect"),
         (json!({"dnsPolicy": "None"}), "dnsConfig"),
+        (json!({"resourceClaims": [{"name": "gpu"}]}), "resourceClaims[0]"),
+        (json!({"os": {"name": "windows"}, "hostPID": true}), "hostPID"),
+        (json!({"securityContext": {"windowsOptions": {"hostProcess": true}}}), "hostNetwork"),
+        (json!({"volumes": [{"name": "v", "rbd": {"image": "a"}}]}), "volumes[0].rbd.monitors"),
+        (
+            json!({"volumes": [{"name": "v", "ephemeral": {"volumeClaimTemplate": {"spec": claim}}}]}),
+            "volumes[0].ephemeral.volumeClaimTemplate.spec.accessModes",
+        ),
         (json!({"activeDeadlineSeconds": 5}), "activeDeadlineSeconds"),
     ] {
         assert_ratcheted(spec(&json!({}), &fields), path);
@@ -143,4 +154,82 @@ fn canonical_quantities_do_not_change_a_stored_pod() {
     assert_eq!(ready(stored.clone()), canonical);
     assert!(semantic::same(&stored, &canonical));
     assert_eq!(kinds::POD.validate_update(&canonical, &stored), Ok(()));
+}
+
+#[test]
+fn pod_level_resources_must_cover_the_containers() {
+    let container = json!({"resources": {"requests": {"cpu": "2"}, "limits": {"cpu": "3"}}});
+    for (field, cpu) in [("requests", "1"), ("limits", "2")] {
+        let fields = json!({"resources": {field: {"cpu": cpu}}});
+        assert_ratcheted(spec(&container, &fields), &format!("resources.{field}[cpu]"));
+    }
+}
+
+#[test]
+fn annotations_and_ephemeral_containers_of_pods_are_checked() {
+    let valid = pod(spec(&json!({}), &json!({})));
+    let (notes, debug) = ("/metadata/annotations", "/spec/ephemeralContainers");
+    for (pointer, value, text) in [
+        (notes, json!({"controller.kubernetes.io/pod-deletion-cost": "+1"}), "32-bit"),
+        (notes, json!({"container.apparmor.security.beta.kubernetes.io/x": ""}), "not found"),
+        (notes, json!({"seccomp.security.alpha.kubernetes.io/pod": "x"}), "runtime/default"),
+        (debug, json!([{"name": "c", "image": "a"}]), "[0].name: Duplicate"),
+        (debug, json!([{"name": "e"}]), "[0].image: Required"),
+        (debug, json!([{"name": "e", "image": "a", "lifecycle": {}}]), "[0].lifecycle: Forbidden"),
+        (debug, json!([{"name": "e", "image": "a", "targetContainerName": "x"}]), "Not found"),
+    ] {
+        let broken = with(valid.clone(), pointer, value);
+        let errors = wrong_update(broken.clone(), valid.clone());
+        assert!(errors.iter().any(|error| error.contains(text)), "{text}: {errors:?}");
+        assert_eq!(wrong_update(broken.clone(), broken), NONE);
+    }
+}
+
+#[test]
+fn newer_defaults_do_not_change_a_stored_template() {
+    let container = json!({
+        "lifecycle": {"preStop": {"httpGet": {"port": 80}}},
+        "livenessProbe": {"grpc": {"port": 80}},
+        "resources": {"limits": {"cpu": "0.0001"}},
+    });
+    let file = json!({"path": "n", "fieldRef": {"fieldPath": "metadata.name"}});
+    let sources =
+        json!([{"serviceAccountToken": {"path": "t"}}, {"downwardAPI": {"items": [file]}}]);
+    let volumes = json!({"volumes": [{"name": "v", "projected": {"sources": sources}}]});
+    let current = ready(deployment(spec(&container, &volumes)))["spec"]["template"]["spec"].clone();
+    let source = |rest: &str| format!("/volumes/0/projected/{rest}");
+    let field = |rest: &str| format!("/containers/0/{rest}");
+    for (pointer, now, stored, other) in [
+        (field("lifecycle/preStop/httpGet/scheme"), json!("HTTP"), json!(null), json!("HTTPS")),
+        (field("lifecycle/preStop/httpGet/path"), json!("/"), json!(""), json!("/a")),
+        (field("livenessProbe/periodSeconds"), json!(10), json!(0), json!(1)),
+        (field("livenessProbe/grpc/service"), json!(""), json!(null), json!("a")),
+        (field("resources/limits/cpu"), json!("1m"), json!("0.0001"), json!("2m")),
+        (source("defaultMode"), json!(420), json!(null), json!(0)),
+        (
+            source("sources/0/serviceAccountToken/expirationSeconds"),
+            json!(3600),
+            json!(null),
+            json!(600),
+        ),
+        (
+            source("sources/1/downwardAPI/items/0/fieldRef/apiVersion"),
+            json!("v1"),
+            json!(null),
+            json!("v2"),
+        ),
+    ] {
+        assert_eq!(current.pointer(&pointer), Some(&now), "{pointer}");
+        assert!(semantic::same(&with(current.clone(), &pointer, stored), &current), "{pointer}");
+        assert!(!semantic::same(&with(current.clone(), &pointer, other), &current), "{pointer}");
+    }
+}
+
+#[test]
+fn a_stored_pod_on_the_host_network_gets_its_host_ports() {
+    let ports = json!({"ports": [{"containerPort": 80}, {"containerPort": 80}]});
+    let current = ready(pod(spec(&ports, &json!({"hostNetwork": true}))));
+    assert_eq!(current["spec"]["containers"][0]["ports"][0]["hostPort"], 80);
+    let stored = with(current.clone(), "/spec/containers/0/ports", ports["ports"].clone());
+    assert_eq!(kinds::POD.validate_update(&current, &stored), Ok(()));
 }

@@ -58,10 +58,6 @@ pub(super) fn validate_spec_with(
     for (name, quantity) in spec.overhead.iter().flatten() {
         validate_quantity(quantity, path.key("overhead", name), errors);
     }
-    errors.non_negative(
-        path.field("terminationGracePeriodSeconds"),
-        spec.termination_grace_period_seconds,
-    );
     path.field("nodeSelector")
         .prefix(errors, |errors| validate_labels(spec.node_selector.as_ref(), "", errors));
     for (index, toleration) in spec.tolerations.iter().flatten().enumerate() {
@@ -123,7 +119,7 @@ pub(crate) fn label_name(name: &str, path: impl Into<String>, errors: &mut Error
     }
 }
 
-fn validate_container(
+pub(super) fn validate_container(
     container: &Container,
     path: Path<'_>,
     volumes: &BTreeSet<&str>,

@@ -102,6 +102,15 @@ pub(crate) fn validate_amount(
     }
 }
 
+/// A percentage must be at most 100. Stored workloads may violate this.
+pub(crate) fn validate_percent(value: Option<&IntOrString>, path: &str, errors: &mut Errors) {
+    if let Some(IntOrString::String(text)) = value
+        && text.trim_end_matches('%').parse::<u16>().is_ok_and(|percent| percent > 100)
+    {
+        errors.invalid(path, text, "must not be greater than 100%");
+    }
+}
+
 /// The columns CONTAINERS and IMAGES.
 pub(crate) fn shown_containers(pod: Option<&PodSpec>) -> (String, String) {
     let containers = pod.map(|pod| pod.containers.as_slice()).unwrap_or_default();

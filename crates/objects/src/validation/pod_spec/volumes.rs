@@ -9,7 +9,8 @@ use k8s_openapi::api::core::v1::{
 
 use super::env::{check_field_ref, check_resource_ref};
 use super::path::{Path, count, given, indexed};
-use crate::error::Errors;
+use super::storage;
+use crate::error::{Errors, FieldError};
 use crate::validation::names::Check;
 use crate::values::quantity::Quantity;
 
@@ -36,7 +37,8 @@ pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         let path = path.item("volumes", index);
         path.exclusive(&sources(volume), "volume type", errors);
         check_files(volume, path, errors);
-        check_storage(volume, path, errors);
+        check_local(volume, path, errors);
+        storage::check(volume, path, errors);
     }
 }
 
@@ -76,7 +78,7 @@ fn sources(volume: &Volume) -> [(&'static str, bool); 30] {
     ]
 }
 
-fn check_storage(volume: &Volume, path: Path<'_>, errors: &mut Errors) {
+fn check_local(volume: &Volume, path: Path<'_>, errors: &mut Errors) {
     if let Some(limit) = volume.empty_dir.as_ref().and_then(|source| source.size_limit.as_ref()) {
         let path = path.field("emptyDir.sizeLimit");
         match Quantity::parse(&limit.0) {
@@ -90,28 +92,6 @@ fn check_storage(volume: &Volume, path: Path<'_>, errors: &mut Errors) {
     if let Some(source) = &volume.host_path {
         path.field("hostPath.path").check(&source.path, no_backsteps, errors);
         errors.one_of(path.field("hostPath.type"), source.type_.as_deref(), &HOST_PATH_TYPES);
-    }
-    if let Some(source) = &volume.nfs {
-        path.field("nfs.server").present(&source.server, errors);
-        if !source.path.starts_with('/') {
-            errors.invalid(path.field("nfs.path"), &source.path, "must be an absolute path");
-        }
-    }
-    if let Some(source) = &volume.csi {
-        path.field("csi.driver").present(&source.driver, errors);
-    }
-    if let Some(source) = &volume.ephemeral {
-        let path = path.field("ephemeral.volumeClaimTemplate");
-        let Some(template) = &source.volume_claim_template else {
-            return errors.required(path, "");
-        };
-        if count(&template.spec.access_modes) == 0 {
-            errors.required(path.field("spec.accessModes"), "at least 1 access mode is required");
-        }
-        let requests = template.spec.resources.as_ref().and_then(|all| all.requests.as_ref());
-        if requests.is_none_or(|requests| !requests.contains_key("storage")) {
-            errors.required(path.key("spec.resources", "storage"), "");
-        }
     }
 }
 
@@ -241,6 +221,9 @@ pub(super) fn check_mounts(
     if count(&container.volume_devices) == 0 {
         return;
     }
+    if spec.host_users == Some(false) {
+        path.field("volumeDevices").forbid("when `hostUsers` is false", errors);
+    }
     let mounts = || container.volume_mounts.iter().flatten();
     let mut names: BTreeSet<_> = mounts().map(|mount| &mount.name).collect();
     let mut paths: BTreeSet<_> = mounts().map(|mount| &mount.mount_path).collect();
@@ -263,6 +246,23 @@ pub(super) fn check_mounts(
         }
         if !paths.insert(&device.device_path) {
             errors.invalid(path.field("devicePath"), &device.device_path, text);
+        }
+    }
+}
+
+/// Every device must name a volume.
+pub(super) fn check_device_names(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
+    let volumes: BTreeSet<_> = spec.volumes.iter().flatten().map(|volume| &volume.name).collect();
+    let init = spec.init_containers.as_deref().unwrap_or_default();
+    for (field, list) in [("initContainers", init), ("containers", &spec.containers)] {
+        for (index, container) in list.iter().enumerate() {
+            let path = path.item(field, index);
+            for (index, device) in indexed(&container.volume_devices) {
+                if !device.name.is_empty() && !volumes.contains(&device.name) {
+                    let path = path.item("volumeDevices", index);
+                    errors.push(FieldError::not_found(path.field("name"), &device.name));
+                }
+            }
         }
     }
 }
