@@ -10,7 +10,7 @@ use super::endpoints::validate_port_identity;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::names::{self, Check};
-use crate::validation::{pod_spec, ratchet};
+use crate::validation::ratchet;
 use crate::values::time;
 
 const MAX_ENDPOINTS: usize = 1000;
@@ -49,7 +49,7 @@ impl Typed for EndpointSlice {
     fn set_defaults(&mut self) {
         for port in self.ports.iter_mut().flatten() {
             port.name.get_or_insert_default();
-            pod_spec::default_text(&mut port.protocol, "TCP");
+            port.protocol.get_or_insert_with(|| "TCP".into());
         }
     }
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::networking::v1::IngressClass;
 use super::ingress::validate_reference;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec, ratchet};
+use crate::validation::{names, ratchet};
 use crate::values::time;
 
 /// IngressClass.
@@ -37,7 +37,7 @@ impl Typed for IngressClass {
 
     fn set_defaults(&mut self) {
         if let Some(parameters) = self.spec.as_mut().and_then(|spec| spec.parameters.as_mut()) {
-            pod_spec::default_text(&mut parameters.scope, "Cluster");
+            parameters.scope.get_or_insert_with(|| "Cluster".into());
         }
     }
 

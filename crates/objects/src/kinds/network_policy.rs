@@ -38,7 +38,7 @@ impl Typed for NetworkPolicy {
         let inward = spec.ingress.iter_mut().flatten().map(|rule| &mut rule.ports);
         let outward = spec.egress.iter_mut().flatten().map(|rule| &mut rule.ports);
         for port in inward.chain(outward).flatten().flatten() {
-            pod_spec::default_text(&mut port.protocol, "TCP");
+            port.protocol.get_or_insert_with(|| "TCP".into());
         }
         if spec.policy_types.as_ref().is_none_or(Vec::is_empty) {
             let mut types = vec!["Ingress".to_owned()];

@@ -49,7 +49,7 @@ impl Typed for PersistentVolume {
 
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
-        pod_spec::default_text(&mut spec.volume_mode, "Filesystem");
+        spec.volume_mode.get_or_insert_with(|| "Filesystem".into());
         pod_spec::default_text(&mut spec.persistent_volume_reclaim_policy, "Retain");
         quantity::canonicalize_list(&mut spec.capacity);
         if let Some(host) = &mut spec.host_path {

@@ -46,7 +46,7 @@ impl Typed for PersistentVolumeClaim {
 
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
-        pod_spec::default_text(&mut spec.volume_mode, "Filesystem");
+        spec.volume_mode.get_or_insert_with(|| "Filesystem".into());
         if let Some(resources) = &mut spec.resources {
             canonicalize_list(&mut resources.requests);
             canonicalize_list(&mut resources.limits);

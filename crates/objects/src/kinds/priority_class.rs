@@ -5,7 +5,7 @@ use k8s_openapi::api::scheduling::v1::PriorityClass;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{pod_spec, ratchet};
+use crate::validation::ratchet;
 use crate::values::time;
 
 /// Higher priorities are reserved for the system classes.
@@ -42,7 +42,7 @@ impl Typed for PriorityClass {
 
     fn set_defaults(&mut self) {
         self.value.get_or_insert(0);
-        pod_spec::default_text(&mut self.preemption_policy, "PreemptLowerPriority");
+        self.preemption_policy.get_or_insert_with(|| "PreemptLowerPriority".into());
     }
 
     fn validate(&self, errors: &mut Errors) {

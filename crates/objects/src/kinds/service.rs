@@ -69,11 +69,11 @@ impl Typed for Service {
         if external {
             return;
         }
-        pod_spec::default_text(&mut spec.internal_traffic_policy, "Cluster");
+        spec.internal_traffic_policy.get_or_insert_with(|| "Cluster".into());
         if spec.ip_families.as_ref().is_none_or(Vec::is_empty) {
             spec.ip_families = Some(vec!["IPv4".into()]);
         }
-        pod_spec::default_text(&mut spec.ip_family_policy, "SingleStack");
+        spec.ip_family_policy.get_or_insert_with(|| "SingleStack".into());
         if is_externally_accessible(spec) {
             pod_spec::default_text(&mut spec.external_traffic_policy, "Cluster");
         }

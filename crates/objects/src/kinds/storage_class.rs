@@ -44,7 +44,7 @@ impl Typed for StorageClass {
 
     fn set_defaults(&mut self) {
         pod_spec::default_text(&mut self.reclaim_policy, "Delete");
-        pod_spec::default_text(&mut self.volume_binding_mode, "Immediate");
+        self.volume_binding_mode.get_or_insert_with(|| "Immediate".into());
     }
 
     fn validate(&self, errors: &mut Errors) {
