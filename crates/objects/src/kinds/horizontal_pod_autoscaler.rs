@@ -201,8 +201,8 @@ fn validate_api_version(reference: &CrossVersionObjectReference, path: &str, err
 
 fn default_rules(rules: &mut HPAScalingRules, policies: &[(&str, i32)]) {
     const PERIOD: i32 = 15;
-    pod_spec::default_text(&mut rules.select_policy, "Max");
-    if rules.policies.as_ref().is_none_or(Vec::is_empty) {
+    rules.select_policy.get_or_insert_with(|| "Max".to_owned());
+    if rules.policies.is_none() {
         let policy = |(type_, value): &(&str, i32)| HPAScalingPolicy {
             type_: (*type_).to_owned(),
             value: *value,
@@ -310,6 +310,9 @@ fn validate_rules(rules: &HPAScalingRules, path: &str, errors: &mut Errors) {
     {
         let text = format!("must be between 0 and {WINDOW_MAX}, inclusive");
         errors.invalid(format!("{path}.stabilizationWindowSeconds"), window, text);
+    }
+    if rules.policies.as_ref().is_some_and(Vec::is_empty) {
+        errors.required(format!("{path}.policies"), "must specify at least one policy");
     }
     for (index, policy) in rules.policies.iter().flatten().enumerate() {
         let path = format!("{path}.policies[{index}]");

@@ -227,10 +227,10 @@ fn default_spec(spec: &mut JobSpec) {
     let limit = if spec.backoff_limit_per_index.is_some() { i32::MAX } else { 6 };
     spec.backoff_limit.get_or_insert(limit);
     spec.suspend.get_or_insert(false);
-    pod_spec::default_text(&mut spec.completion_mode, "NonIndexed");
+    spec.completion_mode.get_or_insert_with(|| "NonIndexed".to_owned());
     let replacement =
         if spec.pod_failure_policy.is_some() { "Failed" } else { "TerminatingOrFailed" };
-    pod_spec::default_text(&mut spec.pod_replacement_policy, replacement);
+    spec.pod_replacement_policy.get_or_insert_with(|| replacement.to_owned());
     default_template(spec);
 }
 

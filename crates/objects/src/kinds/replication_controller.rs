@@ -54,9 +54,7 @@ impl Typed for ReplicationController {
         if spec.selector.as_ref().is_none_or(|selector| selector.is_empty()) {
             spec.selector = labels;
         }
-        if let Some(pod) = &mut template.spec {
-            pod_spec::default_spec(pod);
-        }
+        pod_spec::default_template(template);
     }
 
     fn validate(&self, errors: &mut Errors) {

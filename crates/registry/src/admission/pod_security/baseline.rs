@@ -120,7 +120,7 @@ pub(super) fn host_ports(pod: &PodView<'_>) -> Option<Violation> {
 
 pub(super) fn probe_hosts(pod: &PodView<'_>) -> Option<Violation> {
     let mut found = BTreeSet::new();
-    let names = pod.containers(|container| {
+    let mut names = pod.containers(|container| {
         let handlers = [
             &container["livenessProbe"],
             &container["readinessProbe"],
@@ -131,6 +131,8 @@ pub(super) fn probe_hosts(pod: &PodView<'_>) -> Option<Violation> {
         let actions = handlers.into_iter().flat_map(|one| [&one["httpGet"], &one["tcpSocket"]]);
         record(&mut found, actions.map(|one| text(&one["host"])).filter(|host| !host.is_empty()))
     });
+    // Kubernetes sorts the names in this check only.
+    names.sort_unstable();
     let reason = "probe or lifecycle host";
     let (who, what) = (named("container", &names)?, plural(reason, found.len()));
     let detail = format!("{who} {} {what} {}", uses(names.len()), quoted(found));
