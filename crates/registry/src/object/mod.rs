@@ -2,7 +2,9 @@
 //! [`ObjectKey`], which maps it to a store key.
 
 pub(crate) mod conversion;
+mod lenient_patch;
 pub(crate) mod partial_decode;
+pub(crate) mod patch_operations;
 pub(crate) mod pod_status_patch;
 pub(crate) mod precondition;
 mod typed_cache;

@@ -334,6 +334,16 @@ async fn patches_are_of_the_object_that_is_meant() {
         let text = "metadata.uid: Invalid value: \"other\": field is immutable";
         assert_eq!(error.fields()[0].to_string(), text, "{kind:?}");
     }
+    for (field, value, code) in [
+        ("name", json!("b"), Code::BadRequest),
+        ("name", Value::Null, Code::BadRequest),
+        ("namespace", json!("other"), Code::BadRequest),
+        ("deletionTimestamp", json!("2026-01-01T00:00:00Z"), Code::Invalid),
+    ] {
+        for (kind, body) in fields(field, value) {
+            assert_eq!(patch(kind, body).await.unwrap_err().code(), code, "{field} {kind:?}");
+        }
+    }
     for (kind, body) in fields("resourceVersion", json!(old.revision.to_string())) {
         assert!(patch(kind, body).await.unwrap_err().is_conflict(), "{kind:?}");
     }

@@ -162,7 +162,7 @@ impl Webhooks {
             return on_failure(call, "a validating webhook may not return response.patch");
         }
         // As in Kubernetes, the failure policy does not excuse a patch that cannot be applied.
-        let patched = review::patched(request, object.and(Some(&sent)), patch);
+        let patched = review::patched(object.and(Some(&sent)), patch);
         let Some(mut patched) = patched.map_err(|reason| failure(hook, &reason))? else {
             return Ok(Outcome::Allowed);
         };

@@ -9,9 +9,7 @@ use serde_json::Value;
 
 use crate::admission::request::AdmissionRequest;
 use crate::error::RegistryError;
-use crate::object::ObjectKey;
-use crate::options::PatchKind;
-use crate::patch::apply_patch;
+use crate::object::patch_operations::{operate, operations};
 
 const V1: &str = "admission.k8s.io/v1";
 const V1BETA1: &str = "admission.k8s.io/v1beta1";
@@ -98,25 +96,18 @@ impl Response {
 }
 
 /// The object after a JSON patch; `None` if the patch changes nothing.
-pub(super) fn patched(
-    request: &AdmissionRequest<'_>,
-    object: Option<&Value>,
-    patch: &[u8],
-) -> Result<Option<Value>, String> {
+pub(super) fn patched(object: Option<&Value>, patch: &[u8]) -> Result<Option<Value>, String> {
     let patch: Value = serde_json::from_slice(patch)
         .map_err(|error| format!("its patch is not valid JSON: {error}"))?;
     if patch.is_null() || patch.as_array().is_some_and(Vec::is_empty) {
         return Ok(None);
     }
     let object = object.ok_or("it returned a patch, which this operation does not support")?;
-    let key = ObjectKey::new(request.kind, request.namespace, request.name);
-    let result = apply_patch(&key, PatchKind::Json, &patch, object.clone());
-    let result = result.map_err(|error| match error {
-        // The full text would quote the patch, which may hold secrets.
-        RegistryError::Invalid(invalid) => {
-            invalid.errors.into_iter().map(|error| error.message).collect::<String>()
-        }
-        other => other.to_string(),
-    })?;
+    let mut result = object.clone();
+    operate(&mut result, operations(&patch)?)
+        .map_err(|problem| format!("failed to apply the JSON patch: {problem}"))?;
+    if !result["metadata"].is_object() {
+        return Err("the patch result must be an object with metadata".into());
+    }
     Ok((result != *object).then_some(result))
 }
