@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use axum::http::StatusCode;
 use quorate_objects::{FieldError, Kind, custom, decode_with};
 use quorate_registry::{Object, RegistryError, Subresource};
 use serde_json::Value;
 
 use super::Call;
 use super::status::{Result, StatusError};
+use super::write::may_create_on_update;
 
 impl Call {
     /// The version of the request, if it is a custom resource version other than the storage version.
@@ -98,14 +100,20 @@ impl Call {
         Ok(custom::validate_content(version, &new, old.as_ref()).map_err(RegistryError::from)?)
     }
 
-    /// Custom resources have no unconditional update.
+    /// Custom resources and the kinds of some groups have no unconditional update.
     pub(super) async fn require_resource_version(&self, value: &Value) -> Result<()> {
+        const GROUPS: [&str; 3] =
+            ["admissionregistration.k8s.io", "apiregistration.k8s.io", "node.k8s.io"];
         let given = value["metadata"]["resourceVersion"].as_str().unwrap_or_default();
-        if !self.kind.is_custom() || !given.is_empty() {
+        if !given.is_empty() || !(self.kind.is_custom() || GROUPS.contains(&self.kind.group)) {
             return Ok(());
         }
-        // An object that does not exist is reported first.
-        self.load_stored().await?;
+        // An object that does not exist is created, or reported first.
+        if let Err(error) = self.load_stored().await {
+            let creates =
+                error.code == StatusCode::NOT_FOUND && may_create_on_update(self.kind, value);
+            return if creates { Ok(()) } else { Err(error) };
+        }
         let text = "must be specified for an update";
         let error = FieldError::invalid("metadata.resourceVersion", 0, text);
         Err(StatusError::invalid(&self.kind.resource(), &self.request.name, error))

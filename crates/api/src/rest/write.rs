@@ -288,8 +288,9 @@ impl Call {
 
 /// Whether a PUT creates this object if it does not exist. One with a uid or resourceVersion refers
 /// to an object that has been deleted.
-fn may_create_on_update(kind: &Kind, value: &Value) -> bool {
-    const KINDS: [&str; 5] = ["Endpoints", "Event", "Lease", "LimitRange", "Service"];
+pub(super) fn may_create_on_update(kind: &Kind, value: &Value) -> bool {
+    const KINDS: [&str; 6] =
+        ["Endpoints", "Event", "Lease", "LimitRange", "RuntimeClass", "Service"];
     let unset = |field: &str| value["metadata"][field].as_str().is_none_or(str::is_empty);
     !kind.is_custom()
         && (kind.group == rbac::GROUP || KINDS.contains(&kind.kind))

@@ -37,6 +37,7 @@ impl Typed for APIService {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         if let Some(service) = self.spec.as_mut().and_then(|spec| spec.service.as_mut()) {
             service.port.get_or_insert(DEFAULT_PORT);
         }

@@ -47,6 +47,9 @@ impl Typed for EndpointSlice {
     }
 
     fn set_defaults(&mut self) {
+        for endpoint in self.endpoints.iter_mut().flatten() {
+            endpoint.conditions.get_or_insert_default();
+        }
         for port in self.ports.iter_mut().flatten() {
             port.name.get_or_insert_default();
             port.protocol.get_or_insert_with(|| "TCP".into());

@@ -82,10 +82,10 @@ fn storage_kinds() {
     ] {
         assert_ratcheted(storage(kind, field, value), &format!("spec.{field}{suffix}"));
     }
-    let class = json!({"provisioner": "a", "allowedTopologies": [{}, {}]});
+    let class = json!({"provisioner": "a", "allowedTopologies": [{}]});
     assert_ratcheted(
         object_of(&STORAGE_CLASS, class),
-        "allowedTopologies[1].matchLabelExpressions",
+        "allowedTopologies[0].matchLabelExpressions",
     );
 }
 

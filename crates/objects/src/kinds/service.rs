@@ -47,7 +47,7 @@ impl Typed for Service {
 
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default().load_balancer.get_or_insert_default();
-        let Some(spec) = &mut self.spec else { return };
+        let spec = self.spec.get_or_insert_default();
         pod_spec::default_text(&mut spec.type_, "ClusterIP");
         pod_spec::default_text(&mut spec.session_affinity, "None");
         if spec.session_affinity.as_deref() == Some("ClientIP") {

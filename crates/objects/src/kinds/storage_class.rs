@@ -126,7 +126,9 @@ fn validate_topologies(class: &StorageClass, errors: &mut Errors) {
                 errors.push(FieldError::duplicate(at("key"), &expression.key));
             }
         }
-        if !terms.insert(keys) {
+        if keys.is_empty() {
+            errors.required(path, "");
+        } else if !terms.insert(keys) {
             errors.push(FieldError::duplicate(path, term));
         }
     }

@@ -45,6 +45,7 @@ impl Typed for ValidatingAdmissionPolicy {
     }
 
     fn set_defaults(&mut self) {
+        self.status.get_or_insert_default();
         let spec = self.spec.get_or_insert_default();
         spec.failure_policy.get_or_insert_with(|| "Fail".into());
         spec.match_constraints.iter_mut().for_each(default_match);

@@ -267,6 +267,9 @@ fn drop_useless(new: &mut Value, old: &Value) {
     let mut fields = Vec::new();
     if is_external(new) {
         fields.extend(["clusterIP", "clusterIPs", "ipFamilies", "ipFamilyPolicy"]);
+        if !is_external(old) {
+            fields.push("internalTrafficPolicy");
+        }
     }
     if !needs_health_port(new) {
         fields.push(HEALTH_PORT);
