@@ -390,7 +390,7 @@ fn validate_success_policy(
         }
         let path = format!("{path}.succeededCount");
         match rule.succeeded_count {
-            Some(count) if count <= 0 => errors.invalid(path, count, "must be greater than 0"),
+            Some(count) if count < 0 => errors.non_negative(path, i64::from(count)),
             Some(count) if count > most.0 => {
                 let text =
                     format!("must be less than or equal to {} (the number of {})", most.0, most.1);

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    Affinity, Container, NodeAffinity, NodeSelector, Pod, PodSpec, Toleration,
+    Affinity, Container, NodeAffinity, NodeSelector, Pod, PodCondition, PodSpec, Toleration,
 };
 use serde::Serialize;
 use serde_json::json;
@@ -15,6 +15,9 @@ use crate::kind::{Column, Kind, Ops, Typed};
 use crate::semantic;
 use crate::validation::pod_spec;
 use crate::values::time;
+
+/// The reason of the PodScheduled condition of a pod that is created with scheduling gates.
+const GATED: &str = "SchedulingGated";
 
 /// Pod.
 pub static KIND: Kind = Kind {
@@ -81,6 +84,17 @@ impl Typed for Pod {
             // stay is the leader's setting, and much shorter than 300 s.
         }
         let status = self.status.get_or_insert_default();
+        let gates = self.spec.as_ref().and_then(|spec| spec.scheduling_gates.as_deref());
+        if status.phase.is_none() && gates.is_some_and(|gates| !gates.is_empty()) {
+            status.conditions.get_or_insert_default().push(PodCondition {
+                type_: "PodScheduled".to_owned(),
+                status: "False".to_owned(),
+                reason: Some(GATED.to_owned()),
+                message: Some("Scheduling is blocked due to non-empty scheduling gates".to_owned()),
+                last_transition_time: self.metadata.creation_timestamp.clone(),
+                ..PodCondition::default()
+            });
+        }
         pod_spec::default_text(&mut status.phase, "Pending");
         let class = || self.spec.as_ref().map_or("BestEffort", pod::qos_class).to_owned();
         status.qos_class.get_or_insert_with(class);
@@ -243,6 +257,10 @@ fn shown_status(this: &Pod) -> String {
         .and_then(|s| s.reason.clone())
         .filter(|reason| !reason.is_empty())
         .unwrap_or_else(|| pod::phase(this).to_owned());
+    if pod::condition(this, "PodScheduled").is_some_and(|one| one.reason.as_deref() == Some(GATED))
+    {
+        shown = GATED.to_owned();
+    }
     let filled = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
     let init: Vec<_> =
         status.iter().flat_map(|s| s.init_container_statuses.iter().flatten()).collect();

@@ -40,7 +40,7 @@ impl Typed for StatefulSet {
 
     fn set_defaults(&mut self) {
         // Typed clients read the required counters without checking for a status.
-        self.status.get_or_insert_default();
+        self.status.get_or_insert_default().available_replicas.get_or_insert(0);
         let spec = &mut self.spec;
         spec.replicas.get_or_insert(1);
         spec.revision_history_limit.get_or_insert(10);

@@ -186,11 +186,17 @@ fn default_volume(volume: &mut Volume) {
     }
 }
 
-/// Is it the moving tag: none or `latest`, without a digest?
+/// Whether the image is a well-formed reference with the tag `latest` or none, and no digest.
 fn is_latest(image: &str) -> bool {
-    if image.contains('@') {
-        return false;
-    }
-    let last = image.rsplit('/').next().unwrap_or(image);
-    last.split_once(':').is_none_or(|(_, tag)| tag == "latest")
+    let name = image.strip_suffix(":latest").unwrap_or(image);
+    let repository = match name.split_once('/') {
+        Some((host, rest)) if host.contains(['.', ':']) && !host.starts_with('.') => rest,
+        _ => name,
+    };
+    let edge = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    repository.split('/').all(|part| {
+        part.starts_with(edge)
+            && part.ends_with(edge)
+            && part.chars().all(|c| edge(c) || "._-".contains(c))
+    })
 }

@@ -233,3 +233,23 @@ fn a_stored_pod_on_the_host_network_gets_its_host_ports() {
     let stored = with(current.clone(), "/spec/containers/0/ports", ports["ports"].clone());
     assert_eq!(kinds::POD.validate_update(&current, &stored), Ok(()));
 }
+
+#[test]
+fn only_latest_images_are_always_pulled() {
+    for (images, policy) in [
+        (["web", "web:latest", "host:5000/a/web", "Example.com/web"], "Always"),
+        (["web:1", "host:5000/web:1", "web:latest@sha256:00", "Bad_Name!"], "IfNotPresent"),
+    ] {
+        for image in images {
+            let value = ready(pod(spec(&json!({"image": image}), &json!({}))));
+            assert_eq!(value["spec"]["containers"][0]["imagePullPolicy"], policy, "{image}");
+        }
+    }
+}
+
+#[test]
+fn a_gated_pod_starts_with_one_condition() {
+    let gated = ready(pod(spec(&json!({}), &json!({"schedulingGates": [{"name": "a"}]}))));
+    assert_eq!(gated["status"]["conditions"][0]["reason"], "SchedulingGated");
+    assert_eq!(ready(gated.clone()), gated);
+}
