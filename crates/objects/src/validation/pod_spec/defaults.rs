@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{
     Container, HTTPGetAction, PodSpec, PodTemplateSpec, Probe, ResourceFieldSelector, Volume,
 };
 
+use super::path::given;
 use crate::values::quantity::{canonicalize, canonicalize_list};
 
 /// Sets `field` when it is unset or empty.
@@ -41,6 +42,12 @@ pub(crate) fn default_spec(spec: &mut PodSpec) {
 /// Kubernetes' defaults of a Pod, which has more of them than a template.
 pub(crate) fn default_pod(spec: &mut PodSpec) {
     default_spec(spec);
+    // `serviceAccount` is the deprecated name of the same field.
+    let account = given(&spec.service_account_name).or(given(&spec.service_account));
+    if let Some(account) = account.map(str::to_owned) {
+        spec.service_account = Some(account.clone());
+        spec.service_account_name = Some(account);
+    }
     if let Some(seconds) = spec.termination_grace_period_seconds.as_mut().filter(|s| **s < 0) {
         *seconds = 1;
     }

@@ -253,3 +253,10 @@ fn a_gated_pod_starts_with_one_condition() {
     assert_eq!(gated["status"]["conditions"][0]["reason"], "SchedulingGated");
     assert_eq!(ready(gated.clone()), gated);
 }
+
+#[test]
+fn either_name_of_the_service_account_field_is_enough_for_a_pod() {
+    let named = |field: &str| ready(pod(spec(&json!({}), &json!({field: "runner"}))));
+    assert_eq!(named("serviceAccount")["spec"]["serviceAccountName"], "runner");
+    assert_eq!(named("serviceAccount"), named("serviceAccountName"));
+}
