@@ -3,3 +3,11 @@
 - 'result: * .metadata.creationTimestamp: "* vs "*'
 - 'result: * .metadata.resourceVersion: *'
 - 'result: * .metadata.managedFields[]*'
+- 'result: Job * *controller-uid: "* vs "*'
+- 'result: Service * .spec.clusterIP*: "10.* vs "10.*'
+- 'result: Service * .spec.healthCheckNodePort: 3* vs 3*'
+- 'result: Service * .spec.ports[].nodePort: 3* vs 3*'
+# Quorate's controllers act on the stored corpus; kube-apiserver runs without controllers.
+- 'result: * update* .status*'
+- 'result: Deployment update* .metadata.annotations.deployment.kubernetes.io/revision: null vs *'
+- 'result: Node update* .spec.taints[]*'

@@ -141,3 +141,6 @@
 - {object: LimitRange/limits, field: /spec/limits/0, values: [{type: Pod, max: {unknown: "1"}}, {type: Pod, default: {cpu: "1"}}]}
 - {object: PriorityClass/batch, field: /value, values: [1000000000, 1000000001]}
 - {object: PriorityClass/batch, field: /metadata/name, values: [system-own]}
+- object: CustomResourceDefinition/widgets.example.com
+  field: /spec/versions/0/selectableFields
+  values: [[{jsonPath: .spec.color}], [{jsonPath: .spec.absent}], [{jsonPath: .spec.tags}], [{jsonPath: ""}]]

@@ -62,6 +62,7 @@ pub fn field_differences(path: &str, kubernetes: &Value, quorate: &Value, found:
                 }
             }
         }
+        (Value::Number(a), Value::Number(b)) if a.as_f64() == b.as_f64() => {}
         _ if kubernetes == quorate => {}
         _ => found.push(describe(path, kubernetes, quorate)),
     }

@@ -154,7 +154,11 @@ impl Both {
     async fn ask<'a>(&self, case: &'a Case) -> Result<(&'a Case, Answer, Answer)> {
         let (kubernetes, quorate) =
             tokio::join!(self.kubernetes.dry_run(case), self.quorate.dry_run(case));
-        let kubernetes = kubernetes.with_context(|| format!("kube-apiserver: {}", case.title))?;
+        // Its validation panics on a few spoiled objects, which closes the connection.
+        let kubernetes = kubernetes.unwrap_or_else(|error| Answer {
+            code: 500,
+            body: serde_json::json!({"message": format!("{error:#}")}),
+        });
         Ok((case, kubernetes, quorate.with_context(|| format!("Quorate: {}", case.title))?))
     }
 }

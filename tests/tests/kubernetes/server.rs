@@ -68,7 +68,7 @@ impl Server {
             let response = self.client.send(request).await?;
             let code = response.status().as_u16();
             let bytes = response.into_body().collect_bytes().await?;
-            // kube-apiserver answers in plain text when a handler panics.
+            // Some errors are plain text.
             let body = serde_json::from_slice(&bytes).unwrap_or(Value::Null);
             anyhow::Ok(Answer { code, body })
         };

@@ -7,6 +7,8 @@
   spec:
     unschedulable: true
     providerID: example://worker
+    podCIDR: 10.244.200.0/24
+    podCIDRs: [10.244.200.0/24]
     taints: [{key: dedicated, value: db, effect: NoSchedule}]
 - apiVersion: v1
   kind: ServiceAccount

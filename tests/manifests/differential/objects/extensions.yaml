@@ -13,7 +13,6 @@
         storage: true
         subresources: {scale: {specReplicasPath: .spec.size, statusReplicasPath: .status.size}}
         additionalPrinterColumns: [{name: Size, type: integer, jsonPath: .spec.size}]
-        selectableFields: [{jsonPath: .spec.color}]
         schema:
           openAPIV3Schema:
             type: object
