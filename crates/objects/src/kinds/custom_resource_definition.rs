@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1 as admission;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
-    CustomResourceDefinition, CustomResourceDefinitionNames, CustomResourceDefinitionVersion,
-    JSONSchemaProps, JSONSchemaPropsOrBool, WebhookClientConfig,
+    CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionNames,
+    CustomResourceDefinitionVersion, JSONSchemaProps, JSONSchemaPropsOrBool, WebhookClientConfig,
 };
 
 use crate::error::{Errors, FieldError, FieldErrorKind};
@@ -53,10 +53,8 @@ impl Typed for CustomResourceDefinition {
         crate::validation::pod_spec::default_text(&mut names.singular, &lower);
         let list = format!("{}List", names.kind);
         crate::validation::pod_spec::default_text(&mut names.list_kind, &list);
-        let conversion = self.spec.conversion.get_or_insert_default();
-        if conversion.strategy.is_empty() {
-            conversion.strategy = "None".into();
-        }
+        let none = || CustomResourceConversion { strategy: "None".into(), webhook: None };
+        let conversion = self.spec.conversion.get_or_insert_with(none);
         let config = conversion.webhook.as_mut().and_then(|webhook| webhook.client_config.as_mut());
         if let Some(service) = config.and_then(|config| config.service.as_mut()) {
             service.port.get_or_insert(443);
