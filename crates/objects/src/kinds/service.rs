@@ -142,6 +142,9 @@ impl Typed for Service {
             let class = &new.load_balancer_class;
             errors.invalid("spec.loadBalancerClass", class, "may not change once set");
         }
+        if let (Some(new), Some(old)) = (health_port(self), health_port(old)) {
+            errors.immutable("spec.healthCheckNodePort", &new, &old);
+        }
         let external = |service: &Self| {
             service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) == Some("ExternalName")
         };
@@ -178,6 +181,13 @@ impl Typed for Service {
 
 fn is_load_balancer(spec: &ServiceSpec) -> bool {
     spec.type_.as_deref() == Some("LoadBalancer")
+}
+
+/// The health check port, if the Service uses one.
+fn health_port(service: &Service) -> Option<i32> {
+    let spec = service.spec.as_ref()?;
+    let used = is_load_balancer(spec) && spec.external_traffic_policy.as_deref() == Some("Local");
+    spec.health_check_node_port.filter(|port| used && *port != 0)
 }
 
 fn is_externally_accessible(spec: &ServiceSpec) -> bool {

@@ -54,3 +54,11 @@ fn the_load_balancer_class_is_immutable() {
     assert_eq!(wrong_update(of("a"), of("b")).len(), 1);
     assert!(wrong_update(of("a"), service(json!({}))).is_empty());
 }
+
+#[test]
+fn the_health_check_port_is_immutable() {
+    let local = service(json!({"type": "LoadBalancer", "externalTrafficPolicy": "Local"}));
+    let at = |port: u16| with(local.clone(), "/spec/healthCheckNodePort", json!(port));
+    assert_eq!(wrong_update(at(30001), at(30000)).len(), 1);
+    assert!(wrong_update(at(30001), local.clone()).is_empty());
+}
