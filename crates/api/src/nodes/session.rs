@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as FromAgent;
@@ -59,13 +60,14 @@ pub(crate) async fn open(
     shared.table.record_heartbeat(&session, &shared.registry.heartbeats());
     let guard = SessionGuard { shared: shared.clone(), session: Arc::clone(&session) };
     shared.masters.mark_unchanged();
-    // The queue is new and empty, so this does not wait.
-    session.send(ToAgent::Welcome(welcome(&shared, protocol))).await;
+    // The Welcome must come first, and a request that waited for this session may already have
+    // queued its message.
+    let first = v1::MasterMessage { message: Some(ToAgent::Welcome(welcome(&shared, protocol))) };
     let span = tracing::info_span!("session", node = %session.node);
     let run = run(shared, Arc::clone(&session), inbound, registration, protocol);
     // Task "node session": ends with the session; its failure ends the session.
     tokio::spawn(run.instrument(span));
-    Ok(outbound(guard, outgoing))
+    Ok(futures::stream::iter([Ok(first)]).chain(outbound(guard, outgoing)).boxed())
 }
 
 fn check(shared: &Shared, register: &v1::Register) -> Result<(), Status> {
