@@ -145,20 +145,27 @@ pub(crate) fn request_json(request: &AdmissionRequest<'_>, sent: &'static str) -
     let sent: GroupVersion = (own.group, sent);
     // Kubernetes treats a Namespace as being in itself.
     let namespace = if *own == kinds::NAMESPACE { request.name } else { request.namespace };
-    json!({
+    let mut attributes = json!({
         "kind": kind(sent),
         "requestKind": kind(request.version),
         "resource": resource(sent),
         "requestResource": resource(request.version),
-        "subResource": request.subresource,
-        "requestSubResource": request.subresource,
-        "name": request.name,
-        "namespace": namespace,
         "operation": request.operation.as_str(),
         "userInfo": request.user,
         "dryRun": request.dry_run,
         "options": options_json(request),
-    })
+    });
+    let optional = [
+        ("subResource", request.subresource),
+        ("requestSubResource", request.subresource),
+        ("name", request.name),
+        ("namespace", namespace),
+    ];
+    // Kubernetes omits these when empty. Servers such as kopf, and `has()` in CEL, rely on that.
+    for (field, value) in optional.into_iter().filter(|(_, value)| !value.is_empty()) {
+        attributes[field] = value.into();
+    }
+    attributes
 }
 
 fn options_json(request: &AdmissionRequest<'_>) -> Value {
