@@ -1,6 +1,7 @@
 //! [`Registry`] handle: its shared state, the read path (get, list, watch), and the load and commit
 //! steps that all writes use.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -50,6 +51,8 @@ pub(crate) struct Inner {
     /// Weak, because the aggregator holds a registry.
     pub aggregator: parking_lot::Mutex<Option<Weak<dyn Aggregator>>>,
     pub plugins: Plugins,
+    /// See [`Registry::has_caught_up`].
+    pub caught_up: AtomicBool,
 }
 
 /// The answer to a list.
@@ -209,7 +212,27 @@ impl Registry {
             // By itself the cache stays at the last revision that changed an object.
             Consistency::Serializable => *self.inner.store.applied().borrow(),
         };
-        self.inner.cache.wait(revision, timeout).await
+        self.inner.cache.wait(revision, timeout).await?;
+        if matches!(consistency, Consistency::Linearizable) && !self.has_caught_up() {
+            self.inner.caught_up.store(true, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Whether the cache has been current at least once. A restarted master begins with the state
+    /// that it last flushed, which may lack any role, webhook or policy.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        self.inner.caught_up.load(Ordering::Acquire)
+    }
+
+    /// Holds a client's request back until the cache knows which admission plugins apply. The
+    /// control plane's own writers start only on a current cache.
+    pub(crate) async fn catch_up_for(&self, requester: Requester<'_>) -> Result<(), RegistryError> {
+        if requester.is_client() && !self.has_caught_up() {
+            Box::pin(self.sync_cache(Consistency::Linearizable)).await?;
+        }
+        Ok(())
     }
 
     /// Reads one object; `namespace` is ignored for kinds without.

@@ -26,7 +26,6 @@ mod user_info;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
@@ -176,13 +175,12 @@ pub(crate) struct Decision {
 pub(crate) struct Auth {
     registry: Registry,
     tokens: token::Tokens,
-    caught_up: AtomicBool,
 }
 
 impl Auth {
     pub(crate) fn new(registry: Registry) -> Self {
         let tokens = token::Tokens::new(registry.clone());
-        Self { registry, tokens, caught_up: AtomicBool::new(false) }
+        Self { registry, tokens }
     }
 
     /// Who sends this; `None` when they do not show it, or what they show is not valid. A
@@ -220,12 +218,11 @@ impl Auth {
             tracing::debug!(%error, "failed to sync RBAC and service account cache; retrying");
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        self.caught_up.store(true, Ordering::Relaxed);
     }
 
     /// Before, a role or an account that allows something may be known to other masters only.
     pub(crate) fn has_caught_up(&self) -> bool {
-        self.caught_up.load(Ordering::Relaxed)
+        self.registry.has_caught_up()
     }
 
     /// May the user do this?

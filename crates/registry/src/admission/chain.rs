@@ -77,6 +77,11 @@ impl<'a> From<&'a DeleteOptions> for Requester<'a> {
 }
 
 impl Requester<'_> {
+    /// Whether the request came through the API, not from the control plane.
+    pub(crate) fn is_client(&self) -> bool {
+        self.user.is_some()
+    }
+
     /// Whether the request bypasses webhooks, policies and Pod Security.
     fn is_exempt(&self, kind: &Kind, subresource: &str) -> bool {
         let essential = || {

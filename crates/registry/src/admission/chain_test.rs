@@ -139,6 +139,44 @@ async fn only_the_control_planes_status_writes_and_bindings_are_exempt() {
 }
 
 #[tokio::test]
+async fn a_review_omits_empty_attributes() {
+    let (registry, server, _stop) = start(Value::Null).await;
+    let mut generated = pod("");
+    generated["metadata"] = json!({"namespace": "default", "generateName": "web-"});
+    registry.create(generated, &WriteOptions::default()).await.unwrap();
+    let request = server.requests.lock().remove(0);
+    assert_eq!(request["namespace"], "default");
+    for field in ["name", "subResource", "requestSubResource"] {
+        assert_eq!(request.get(field), None, "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_master_that_has_just_started_skips_no_webhook() {
+    let (first, server, _stop) = start(Value::Null).await;
+    let user = Some(Arc::new(UserInfo { username: Some("alice".into()), ..UserInfo::default() }));
+    let cancel = CancellationToken::new();
+    let _guard = cancel.clone().drop_guard();
+    // On this single thread, its cache stays empty until the request yields.
+    let restarted = || {
+        let store = Arc::clone(&first.inner.store);
+        let registry = Registry::start(store, RegistryOptions::default(), cancel.clone());
+        registry.set_remote(server.clone());
+        assert!(!registry.cache().synced());
+        registry
+    };
+    let write = WriteOptions { user: user.clone(), ..WriteOptions::default() };
+    let mut value = restarted().create(pod("web"), &write).await.unwrap().value();
+    value["status"]["message"] = "changed".into();
+    restarted().update_status(value, &write).await.unwrap();
+    let delete = DeleteOptions { user, ..DeleteOptions::default() };
+    restarted().delete(&kinds::POD, "default", "web", &delete).await.unwrap();
+    let seen: Vec<Value> =
+        server.requests.lock().iter().map(|request| request["operation"].clone()).collect();
+    assert_eq!(seen, ["CREATE", "UPDATE", "DELETE"]);
+}
+
+#[tokio::test]
 async fn a_hanging_webhook_does_not_hold_the_quota_lock() {
     let (registry, server, _stop) = start(Value::Null).await;
     let quota = json!({

@@ -54,6 +54,7 @@ impl Registry {
                 cidrs: Cidrs::default(),
                 aggregator: parking_lot::Mutex::default(),
                 plugins: crate::admission::chain::Plugins::default(),
+                caught_up: false.into(),
             }),
         };
         // Task "event recorder": ends with `cancel` only; an event that cannot be written is

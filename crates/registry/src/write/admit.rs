@@ -26,7 +26,7 @@ impl Registry {
         connection: &Value,
         options: &WriteOptions,
     ) -> Result<(), RegistryError> {
-        match self.active_chain(Operation::Connect, key, subresource, options.into()) {
+        match self.active_chain(Operation::Connect, key, subresource, options.into()).await? {
             Some(chain) => Box::pin(chain.admit_action(&key.name, connection)).await,
             None => Ok(()),
         }
@@ -44,42 +44,42 @@ impl Registry {
         new: &mut Value,
         options: &WriteOptions,
     ) -> Result<bool, RegistryError> {
-        let Some(chain) = self.active_chain(Operation::Update, key, "scale", options.into()) else {
-            return Ok(false);
-        };
+        let chain = self.active_chain(Operation::Update, key, "scale", options.into()).await?;
+        let Some(chain) = chain else { return Ok(false) };
         Box::pin(chain.mutate(&key.name, Some(old), new)).await?;
         Box::pin(chain.validate(&key.name, Some(old), Some(&*new))).await?;
         Ok(true)
     }
 
     /// The chain of a request about a named object, if any plugin applies to it.
-    pub(super) fn active_chain<'a>(
+    pub(super) async fn active_chain<'a>(
         &'a self,
         operation: Operation,
         key: &'a ObjectKey,
         subresource: &'a str,
         requester: Requester<'a>,
-    ) -> Option<Chain<'a>> {
+    ) -> Result<Option<Chain<'a>>, RegistryError> {
+        self.catch_up_for(requester).await?;
         let subject = Subject { operation, kind: key.kind, subresource, namespace: &key.namespace };
-        Some(self.chain(subject, requester)).filter(Chain::is_active)
+        Ok(Some(self.chain(subject, requester)).filter(Chain::is_active))
     }
 
     /// [`Self::active_chain`] for an update.
-    pub(super) fn update_chain<'a>(
+    pub(super) async fn update_chain<'a>(
         &'a self,
         key: &'a ObjectKey,
         subresource: Subresource,
         options: &'a WriteOptions,
-    ) -> Option<Chain<'a>> {
+    ) -> Result<Option<Chain<'a>>, RegistryError> {
         let subresource = match subresource {
             Subresource::Main => "",
             Subresource::Status => "status",
             Subresource::EphemeralContainers => "ephemeralcontainers",
             Subresource::Finalize => "finalize",
             // Admitted as the creation of a Binding.
-            Subresource::Bind => return None,
+            Subresource::Bind => return Ok(None),
         };
-        self.active_chain(Operation::Update, key, subresource, options.into())
+        self.active_chain(Operation::Update, key, subresource, options.into()).await
     }
 
     /// Loads the object that a request changes. A request that fails on a cached object is repeated

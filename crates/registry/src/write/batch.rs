@@ -91,7 +91,9 @@ impl Registry {
         node: &str,
         options: &WriteOptions,
     ) -> Result<Arc<Object>, RegistryError> {
-        if let Some(chain) = self.active_chain(Operation::Create, key, "binding", options.into()) {
+        if let Some(chain) =
+            self.active_chain(Operation::Create, key, "binding", options.into()).await?
+        {
             let binding = json!({
                 "apiVersion": "v1", "kind": "Binding",
                 "metadata": {"namespace": key.namespace, "name": key.name},

@@ -66,6 +66,7 @@ impl Registry {
             value = decode_with(value, kind, options.field_validation)?;
         }
         let prefix = prepare_create(kind, &mut value);
+        self.catch_up_for(options.into()).await?;
         for _ in 0..MAX_ATTEMPTS {
             if let Some(prefix) = &prefix {
                 value["metadata"]["name"] = format!("{prefix}{}", random_suffix()).into();

@@ -55,7 +55,7 @@ impl Registry {
                 "namespaces \"{name}\" is forbidden: this namespace may not be deleted"
             )));
         }
-        let chain = self.active_chain(Operation::Delete, &key, "", options.into());
+        let chain = self.active_chain(Operation::Delete, &key, "", options.into()).await?;
         let mut base = self.load_for(&key, chain.as_ref()).await?;
         for _ in 0..MAX_ATTEMPTS {
             if let Err(error) = check_preconditions(&key, &base.object, options) {

@@ -47,7 +47,8 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<Deleted, RegistryError> {
         let key = ObjectKey::new(&kinds::POD, namespace, name);
-        if let Some(chain) = self.active_chain(Operation::Create, &key, "eviction", options.into())
+        if let Some(chain) =
+            self.active_chain(Operation::Create, &key, "eviction", options.into()).await?
         {
             Box::pin(chain.admit_action(name, &eviction(&key, options))).await?;
         }

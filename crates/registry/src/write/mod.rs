@@ -153,7 +153,7 @@ impl Registry {
             }
             object
         };
-        let chain = self.update_chain(key, subresource, options);
+        let chain = self.update_chain(key, subresource, options).await?;
         let mut base = self.load_for(key, chain.as_ref()).await?;
         for _ in 0..MAX_ATTEMPTS {
             if let Some(wanted) = options.revision
