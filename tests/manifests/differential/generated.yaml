@@ -4,6 +4,7 @@
 - 'result: * .metadata.resourceVersion: *'
 - 'result: * .metadata.managedFields[]*'
 - 'result: Job * *controller-uid: "* vs "*'
+- 'result: Pod create .status.conditions[].lastTransitionTime: "* vs "*'
 - 'result: Service * .spec.clusterIP*: "10.* vs "10.*'
 - 'result: Service * .spec.healthCheckNodePort: 3* vs 3*'
 - 'result: Service * .spec.ports[].nodePort: 3* vs 3*'
