@@ -371,12 +371,9 @@ fn newer_workload_rules_are_ratcheted() {
         (daemon_set(), "/spec/updateStrategy", rolling),
         (job(), "/spec/managedBy", json!("me")),
         (job(), "/spec/podFailurePolicy", unsorted),
-        (cron_job(), "/spec/schedule", json!("0 0 * * 7")),
-        (cron_job(), "/spec/schedule", json!("0 0 L * *")),
-        (cron_job(), "/spec/schedule", json!("0 0 * * 1#2")),
         (cron_job(), "/spec/timeZone", json!("")),
         (cron_job(), "/spec/jobTemplate/spec/selector", json!({})),
-        (autoscaler(), "/spec/scaleTargetRef/apiVersion", json!("v1")),
+        (autoscaler(), "/spec/scaleTargetRef/apiVersion", json!("a/b/v1")),
     ] {
         let broken = with(valid, pointer, value);
         let errors = wrong(broken.clone());
@@ -385,6 +382,14 @@ fn newer_workload_rules_are_ratcheted() {
         assert_eq!(wrong_update(broken.clone(), broken), [""; 0]);
     }
     assert_eq!(wrong(with(cron_job(), "/spec/schedule", json!("5/10 ? 1,3 JAN-mar sun"))), [""; 0]);
+}
+
+#[test]
+fn released_extensions_stay_valid_although_kubernetes_refuses_them() {
+    for schedule in ["0 0 * * 7", "0 0 L * *", "0 0 * * 1#2"] {
+        assert_eq!(wrong(with(cron_job(), "/spec/schedule", json!(schedule))), [""; 0]);
+    }
+    assert_eq!(wrong(with(autoscaler(), "/spec/scaleTargetRef/apiVersion", json!(""))), [""; 0]);
 }
 
 #[test]

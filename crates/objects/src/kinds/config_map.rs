@@ -8,9 +8,6 @@ use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::{names, ratchet};
 use crate::values::time;
 
-/// All values of a ConfigMap or Secret together.
-pub(super) const MAX_DATA_BYTES: usize = 1 << 20;
-
 /// ConfigMap.
 pub static KIND: Kind = Kind {
     group: "",
@@ -43,7 +40,7 @@ impl Typed for ConfigMap {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        ratchet::validate(self, old, validate_ratcheted, errors);
+        ratchet::validate(self, old, validate_unique_keys, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
@@ -69,11 +66,7 @@ impl Typed for ConfigMap {
     }
 }
 
-/// Rules that stored ConfigMaps may violate.
-fn validate_ratcheted(map: &ConfigMap, errors: &mut Errors) {
-    let texts = map.data.iter().flatten().map(|(_, text)| text.len());
-    let bytes = map.binary_data.iter().flatten().map(|(_, bytes)| bytes.0.len());
-    errors.max_bytes("data", texts.chain(bytes).sum(), MAX_DATA_BYTES);
+fn validate_unique_keys(map: &ConfigMap, errors: &mut Errors) {
     let (Some(data), Some(binary)) = (&map.data, &map.binary_data) else { return };
     for key in data.keys().filter(|key| binary.contains_key(*key)) {
         errors.invalid(format!("data[{key}]"), key, "duplicate of key present in binaryData");

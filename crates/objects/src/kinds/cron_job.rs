@@ -7,7 +7,7 @@ use crate::Selector;
 use crate::error::Errors;
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::{pod_spec, ratchet};
-use crate::values::schedule::{self, Schedule};
+use crate::values::schedule::Schedule;
 use crate::values::time;
 
 /// Jobs are named after it with a suffix of 11 characters, and their names become labels.
@@ -145,11 +145,6 @@ impl Typed for CronJob {
 
 fn validate_ratcheted(object: &CronJob, errors: &mut Errors) {
     let spec = &object.spec;
-    if let Err(message) = schedule::check_portable(&spec.schedule)
-        && Schedule::parse(&spec.schedule, None).is_ok()
-    {
-        errors.invalid("spec.schedule", &spec.schedule, message);
-    }
     if spec.time_zone.as_deref() == Some("") {
         errors.invalid("spec.timeZone", "", "must not be empty; omit the field for UTC");
     }

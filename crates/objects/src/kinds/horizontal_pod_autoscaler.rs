@@ -146,11 +146,6 @@ fn canonicalize_target(metric: &mut MetricSpec) {
 fn validate_ratcheted(object: &HorizontalPodAutoscaler, errors: &mut Errors) {
     let target = &object.spec.scale_target_ref;
     validate_api_version(target, "spec.scaleTargetRef", errors);
-    let version = target.api_version.as_deref().unwrap_or_default();
-    if target.kind != "ReplicationController" && !version.trim_start_matches('/').contains('/') {
-        let text = "apiVersion must specify API group, as in apps/v1";
-        errors.invalid("spec.scaleTargetRef.apiVersion", version, text);
-    }
     for (field, value) in [("kind", &target.kind), ("name", &target.name)] {
         if let Err(message) = names::path_segment(value) {
             errors.invalid(format!("spec.scaleTargetRef.{field}"), value, message);

@@ -93,7 +93,6 @@ fn storage_kinds() {
 fn other_kinds() {
     let taint = json!({"key": "a", "effect": "NoSchedule"});
     let limits = json!([{"type": "Container", "max": {"gpu": "1"}}]);
-    let large = "x".repeat((1 << 20) + 1);
     let timed = json!({"eventTime": "2026-01-01T00:00:00.000000Z"});
     for (value, path) in [
         (with_spec(&NODE, json!({"taints": [taint, taint]})), "spec.taints[1]"),
@@ -101,8 +100,6 @@ fn other_kinds() {
         (with_spec(&NAMESPACE, json!({"finalizers": ["plain"]})), "spec.finalizers"),
         (with_spec(&LIMIT_RANGE, json!({"limits": limits})), "spec.limits[0][gpu]"),
         (with_spec(&RESOURCE_QUOTA, json!({"hard": {"pods": "1.5"}})), "spec.hard[pods]"),
-        (object_of(&CONFIG_MAP, json!({"data": {"a": large}})), "data"),
-        (object_of(&SECRET, json!({"stringData": {"a": large}})), "data"),
         (object_of(&EVENT, timed), "reportingComponent"),
     ] {
         assert_ratcheted(value, path);

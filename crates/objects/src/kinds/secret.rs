@@ -53,7 +53,6 @@ impl Typed for Secret {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_type, errors);
-        ratchet::validate(self, old, validate_size, errors);
     }
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
@@ -77,11 +76,6 @@ impl Typed for Secret {
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
-}
-
-fn validate_size(secret: &Secret, errors: &mut Errors) {
-    let size = secret.data.iter().flatten().map(|(_, bytes)| bytes.0.len()).sum();
-    errors.max_bytes("data", size, super::config_map::MAX_DATA_BYTES);
 }
 
 /// Checks the keys that the Secret's type requires. Errors never quote the contents.

@@ -9,15 +9,6 @@ use jiff::{SignedDuration, Timestamp};
 /// The highest value of each field: minute, hour, day of month, month, day of week.
 const FIELD_MAX: [u8; 5] = [59, 23, 31, 12, 6];
 
-/// The lowest value of each field, and the names of its values from there on.
-const FIELD_NAMES: [(u8, &[&str]); 5] = [
-    (0, &[]),
-    (0, &[]),
-    (1, &[]),
-    (1, &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]),
-    (0, &["sun", "mon", "tue", "wed", "thu", "fri", "sat"]),
-];
-
 /// A parsed schedule.
 #[derive(Clone, Debug)]
 pub struct Schedule {
@@ -100,34 +91,6 @@ impl Schedule {
             Rule::Never => None,
         }
     }
-}
-
-/// Refuses the extensions that [`Schedule::parse`] still reads for stored CronJobs, but Kubernetes
-/// does not: `L`, `W`, `#`, the weekday 7, descending ranges and descriptors in upper case.
-pub(crate) fn check_portable(text: &str) -> Result<(), String> {
-    if text.starts_with('@') {
-        let lower = !text.contains(|c: char| c.is_ascii_uppercase());
-        return if lower { Ok(()) } else { Err("descriptors must be in lower case".to_owned()) };
-    }
-    for ((field, max), (min, names)) in text.split_whitespace().zip(FIELD_MAX).zip(FIELD_NAMES) {
-        let value = |text: &str| {
-            let named = names.iter().zip(min..).find(|(name, _)| name.eq_ignore_ascii_case(text));
-            let number = named.map(|(_, number)| number).or_else(|| text.parse::<u8>().ok());
-            number.filter(|number| (min..=max).contains(number))
-        };
-        for item in field.split(',').filter(|item| !item.is_empty()) {
-            let range = item.split_once('/').map_or(item, |(range, _)| range);
-            let (first, last) = range.split_once('-').unwrap_or((range, range));
-            let ascends = value(first).is_some() && value(first) <= value(last);
-            if !ascends && !matches!(first, "*" | "?") {
-                return Err(format!(
-                    "{item:?} must be a value or an ascending range from {min} to {max}; `L`, `W` \
-                     and `#` are not supported, and Sunday is 0"
-                ));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Parses a Go duration, and rounds it to whole seconds as Kubernetes does.
