@@ -18,8 +18,8 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use self::spec::{
-    Bind, ContainerSpec, Cpu, Dns, HostPort, MountSource, PidNamespace, SandboxSpec, Security,
-    VolumeSpec,
+    Bind, ContainerSpec, Cpu, Dns, HostPort, MountSource, PidNamespace, Propagation, Resources,
+    SandboxSpec, Security, VolumeSpec,
 };
 
 /// What went wrong in the container engine.
@@ -167,7 +167,7 @@ pub struct ContainerInfo {
     pub grace: u32,
     /// As the pod names it.
     pub image: String,
-    /// The engine's id of it.
+    /// "repository@digest" of the image, or the engine's id if it came from no registry.
     pub image_id: String,
     /// Where it is.
     pub state: RunState,
@@ -187,6 +187,12 @@ pub struct ContainerInfo {
     pub ip: Option<IpAddr>,
     /// It runs, but the engine itself says that it is not ready.
     pub unready: bool,
+    /// Its main process, while it runs on this machine.
+    pub pid: Option<u32>,
+    /// The limits that are in force.
+    pub resources: Resources,
+    /// The file with its output, if that is on this machine.
+    pub log_path: Option<PathBuf>,
 }
 
 impl ContainerInfo {
@@ -212,8 +218,40 @@ impl ContainerInfo {
 /// What the engine says of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageInfo {
+    /// The engine's id.
+    pub id: String,
     /// As whom its program runs: a name or number, with or without a group; empty: as root.
     pub user: String,
+}
+
+/// An image in the engine's store.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoredImage {
+    /// The engine's id.
+    pub id: String,
+    /// Its tags and digests.
+    pub names: Vec<String>,
+    /// Its size, including shared layers.
+    pub bytes: u64,
+    /// A container uses it, whether of this node or not.
+    pub in_use: bool,
+}
+
+/// Properties of the engine and its machine that limit what pods can ask for.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct HostInfo {
+    /// The engine runs on this machine, so its process ids and paths are valid here.
+    pub local: bool,
+    /// The engine manages cgroups through systemd, not through the cgroup file system.
+    pub systemd_cgroups: bool,
+    /// The directory of its images, writable layers and logs.
+    pub root_dir: Option<PathBuf>,
+    /// It applies AppArmor profiles.
+    pub apparmor: bool,
+    /// It applies SELinux labels.
+    pub selinux: bool,
+    /// It can make mounts read-only recursively.
+    pub recursive_read_only: bool,
 }
 
 /// What the engine says of itself.
@@ -225,6 +263,8 @@ pub struct RuntimeInfo {
     pub version: String,
     /// The OCI runtimes that it offers. Read only at startup, so [`Runtime::info`] leaves it empty.
     pub handlers: Vec<String>,
+    /// Like `handlers`, read only at startup.
+    pub host: HostInfo,
 }
 
 /// How a container's log is read.
@@ -293,7 +333,7 @@ pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// What a container used until now.
+/// What a container has used so far.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
     /// The engine's id of the container.
@@ -335,8 +375,24 @@ pub trait Runtime: Send + Sync + 'static {
     /// its record says why.
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError>;
 
-    /// Makes a volume unless it is there; answers the directory with its content.
+    /// Changes the limits of a running container.
+    async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError>;
+
+    /// Bytes in a container's writable layer. This may walk the layer, so it can be slow.
+    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError>;
+
+    /// All images of the engine.
+    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError>;
+
+    /// Removes a tag or digest, and the image with its last one. Fails if a container uses it.
+    async fn remove_image(&self, name: &str) -> Result<(), RuntimeError>;
+
+    /// Makes a volume unless it is there; answers the directory with its content. A volume with a
+    /// driver or options has its content there only while a container uses it, if at all.
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError>;
+
+    /// Removes the volumes whose [`VolumeSpec::pod_uid`] is this one.
+    async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError>;
 
     /// Removes a volume with its data. Fine when it is gone already.
     async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError>;

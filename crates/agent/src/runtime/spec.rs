@@ -32,6 +32,10 @@ pub struct SandboxSpec {
     pub hostname: String,
     /// Share the node's network instead of an own address.
     pub host_network: bool,
+    /// Share the node's IPC namespace.
+    pub host_ipc: bool,
+    /// The pod's cgroup, in the notation of the engine's cgroup driver; none: the engine's default.
+    pub cgroup_parent: Option<String>,
     /// The address that it gets unless somebody else has that; none: any.
     pub address: Option<Ipv4Addr>,
     /// Ways in from outside.
@@ -65,6 +69,12 @@ pub struct VolumeSpec {
     pub name: String,
     /// The claim that has it, as `namespace/name`.
     pub claim: String,
+    /// The volume driver; none: the engine's local driver.
+    pub driver: Option<String>,
+    /// Options of the driver.
+    pub options: BTreeMap<String, String>,
+    /// Uid of the pod that the volume exists for, if it has no claim.
+    pub pod_uid: Option<String>,
 }
 
 /// Source of a mount on the node.
@@ -100,6 +110,36 @@ pub struct Bind {
     pub target: String,
     /// Not to be written.
     pub read_only: bool,
+    /// Mounts below the source are read-only too.
+    pub recursive_read_only: bool,
+    /// Which later mounts are visible on the other side.
+    pub propagation: Propagation,
+}
+
+impl Bind {
+    /// A private mount of a file or directory.
+    #[must_use]
+    pub fn of_path(path: PathBuf, target: impl Into<String>, read_only: bool) -> Self {
+        Self {
+            source: MountSource::Path(path),
+            target: target.into(),
+            read_only,
+            recursive_read_only: false,
+            propagation: Propagation::None,
+        }
+    }
+}
+
+/// A volume mount's `mountPropagation`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Propagation {
+    /// Later mounts are not propagated.
+    #[default]
+    None,
+    /// The container sees later mounts of the node.
+    HostToContainer,
+    /// The node also sees the container's mounts.
+    Bidirectional,
 }
 
 /// What a container is made from. Everything is resolved: no reference is left.
@@ -139,10 +179,16 @@ pub struct ContainerSpec {
     pub env: Vec<String>,
     /// Volumes.
     pub binds: Vec<Bind>,
-    /// Processor time.
-    pub cpu: Cpu,
-    /// Bytes; none: no limit.
-    pub memory_limit: Option<i64>,
+    /// CPU and memory.
+    pub resources: Resources,
+    /// The pod's cgroup; see [`SandboxSpec::cgroup_parent`].
+    pub cgroup_parent: Option<String>,
+    /// From -1000 to 1000; the kernel kills processes with higher values first.
+    pub oom_score_adj: i64,
+    /// Share the node's IPC namespace instead of the sandbox's.
+    pub host_ipc: bool,
+    /// The signal that stops it, such as "SIGUSR1"; none: the image's.
+    pub stop_signal: Option<String>,
     /// Rights.
     pub security: Security,
     /// Give it a terminal.
@@ -163,6 +209,15 @@ pub enum PidNamespace {
     Host,
     /// Those of the container with this id.
     Of(String),
+}
+
+/// The limits of a container that can change while it runs.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Resources {
+    /// Processor time.
+    pub cpu: Cpu,
+    /// Bytes; none: no limit.
+    pub memory_limit: Option<i64>,
 }
 
 /// A container's share of the processors.
@@ -189,6 +244,10 @@ pub struct Security {
     pub unconfined: bool,
     /// Setuid programs give no more rights.
     pub no_new_privileges: bool,
+    /// Name of an AppArmor profile, or "unconfined"; none: the engine's default.
+    pub apparmor: Option<String>,
+    /// Parts of the SELinux label, such as "level:s0:c1,c2".
+    pub selinux: Vec<String>,
     /// Capabilities to add.
     pub cap_add: Vec<String>,
     /// Capabilities to drop.
