@@ -1,7 +1,7 @@
 //! Fake in-memory container runtime, for unit tests of the code that uses the `Runtime` trait.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -15,8 +15,8 @@ use serde_json::json;
 
 use crate::runtime::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
-    LogQuery, PodRef, Process, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample,
-    SandboxSpec, VolumeSpec,
+    LogQuery, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError, RuntimeInfo,
+    Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 
 #[derive(Default)]
@@ -44,6 +44,24 @@ pub(crate) struct State {
     pub(crate) graces: Vec<Duration>,
     /// It takes questions, and does not answer.
     pub(crate) hangs: bool,
+    /// The image store. `missing_images` alone decides whether an image can be used.
+    pub(crate) images: Vec<StoredImage>,
+    /// The names that `remove_image` removed, in order.
+    pub(crate) removed_images: Vec<String>,
+    /// Images whose names the engine rejects.
+    pub(crate) malformed_images: BTreeSet<String>,
+    /// Sizes of writable layers, by container id; default: 0.
+    pub(crate) layer_bytes: BTreeMap<String, u64>,
+    /// Every successful `update`: the container id and the new limits.
+    pub(crate) updates: Vec<(String, Resources)>,
+    /// Makes `update` fail with this message.
+    pub(crate) update_error: Option<String>,
+    /// The spec of every sandbox that was started.
+    pub(crate) sandbox_specs: Vec<SandboxSpec>,
+    /// The spec of every container that was started.
+    pub(crate) container_specs: Vec<ContainerSpec>,
+    /// The specs of `volumes`, for those that `ensure_volume` created.
+    pub(crate) volume_specs: Vec<VolumeSpec>,
     next: u32,
 }
 
@@ -100,6 +118,9 @@ pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> Co
         error: String::new(),
         ip: (role == Role::Sandbox).then(|| "10.1.0.2".parse().unwrap()),
         unready: false,
+        pid: None,
+        resources: Resources::default(),
+        log_path: None,
     }
 }
 
@@ -124,7 +145,7 @@ impl Runtime for Fake {
             std::future::pending::<()>().await;
         }
         self.check()?;
-        Ok(RuntimeInfo { name: "fake".into(), version: "1".into(), handlers: Vec::new() })
+        Ok(RuntimeInfo { name: "fake".into(), version: "1".into(), ..RuntimeInfo::default() })
     }
 
     async fn ensure_network(&self, _cidr: &str) -> Result<(), RuntimeError> {
@@ -143,14 +164,21 @@ impl Runtime for Fake {
         let mut made = record(&spec.pod.uid, Role::Sandbox, "", spec.attempt);
         made.pod = spec.pod.clone();
         made.ip = spec.address.map(Into::into).or(made.ip);
-        self.state.lock().records.push(made);
+        let mut state = self.state.lock();
+        state.records.push(made);
+        state.sandbox_specs.push(spec.clone());
         Ok(())
     }
 
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {
         self.check()?;
-        let there = !self.state.lock().missing_images.contains(image);
-        Ok(there.then(ImageInfo::default))
+        let state = self.state.lock();
+        if state.malformed_images.contains(image) {
+            return Err(RuntimeError::Failed("invalid reference format".into()));
+        }
+        let stored = state.images.iter().find(|i| i.names.iter().any(|name| name == image));
+        let id = stored.map(|stored| stored.id.clone()).unwrap_or_default();
+        Ok((!state.missing_images.contains(image)).then(|| ImageInfo { id, user: String::new() }))
     }
 
     async fn pull_image(&self, image: &str, _by: &[Credentials]) -> Result<(), ImageError> {
@@ -173,7 +201,58 @@ impl Runtime for Fake {
         made.image.clone_from(&spec.image);
         made.created_at = quorate_objects::time::timestamp();
         made.started_at = Some(quorate_objects::time::timestamp());
+        made.resources = spec.resources;
         state.records.push(made);
+        state.container_specs.push(spec.clone());
+        Ok(())
+    }
+
+    async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {
+        self.check()?;
+        let mut state = self.state.lock();
+        if let Some(message) = &state.update_error {
+            return Err(RuntimeError::Failed(message.clone()));
+        }
+        let record = state.records.iter_mut().find(|r| r.id == id);
+        record.ok_or_else(|| RuntimeError::NotFound(id.to_owned()))?.resources = *resources;
+        state.updates.push((id.to_owned(), *resources));
+        Ok(())
+    }
+
+    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
+        self.check()?;
+        Ok(self.state.lock().layer_bytes.get(id).copied().unwrap_or(0))
+    }
+
+    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        self.check()?;
+        Ok(self.state.lock().images.clone())
+    }
+
+    async fn remove_image(&self, name: &str) -> Result<(), RuntimeError> {
+        self.check()?;
+        let mut state = self.state.lock();
+        let named = |i: &StoredImage| i.id == name || i.names.iter().any(|n| n == name);
+        let Some(index) = state.images.iter().position(named) else { return Ok(()) };
+        let image = &mut state.images[index];
+        if image.in_use {
+            return Err(RuntimeError::Failed(format!("a container uses {name}")));
+        }
+        image.names.retain(|other| other != name);
+        if image.names.is_empty() || image.id == name {
+            state.images.remove(index);
+        }
+        state.removed_images.push(name.to_owned());
+        Ok(())
+    }
+
+    async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError> {
+        self.check()?;
+        let mut state = self.state.lock();
+        let State { volumes, volume_specs, .. } = &mut *state;
+        let of_pod = |spec: &VolumeSpec| spec.pod_uid.as_deref() == Some(pod_uid);
+        volumes.retain(|name| !volume_specs.iter().any(|s| of_pod(s) && s.name == *name));
+        volume_specs.retain(|spec| !of_pod(spec));
         Ok(())
     }
 
@@ -182,13 +261,16 @@ impl Runtime for Fake {
         let mut state = self.state.lock();
         if !state.volumes.contains(&spec.name) {
             state.volumes.push(spec.name.clone());
+            state.volume_specs.push(spec.clone());
         }
         Ok(PathBuf::from("/volumes").join(&spec.name))
     }
 
     async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError> {
         self.check()?;
-        self.state.lock().volumes.retain(|volume| volume != name);
+        let mut state = self.state.lock();
+        state.volumes.retain(|volume| volume != name);
+        state.volume_specs.retain(|spec| spec.name != name);
         Ok(())
     }
 

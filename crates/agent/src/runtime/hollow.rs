@@ -30,8 +30,8 @@ use tokio::sync::Notify;
 
 use super::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
-    LogQuery, PodRef, Process, Role, RunState, Runtime, RuntimeError, RuntimeInfo, Sample,
-    SandboxSpec, VolumeSpec,
+    LogQuery, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError, RuntimeInfo,
+    Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 
 const PREFIX: &str = "quorate.dev/hollow-";
@@ -219,6 +219,9 @@ fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> ContainerInfo {
         error: String::new(),
         ip: None,
         unready: false,
+        pid: None,
+        resources: Resources::default(),
+        log_path: None,
     }
 }
 
@@ -236,7 +239,7 @@ impl Runtime for Hollow {
         Ok(RuntimeInfo {
             name: "hollow".into(),
             version: env!("CARGO_PKG_VERSION").into(),
-            handlers: Vec::new(),
+            ..RuntimeInfo::default()
         })
     }
 
@@ -284,6 +287,7 @@ impl Runtime for Hollow {
             grace: spec.grace,
             image: spec.image.clone(),
             image_id: format!("hollow:{}", spec.image),
+            resources: spec.resources,
             ..record(&spec.pod, spec.role, &spec.name, spec.attempt)
         };
         let after = |time: Timestamp, wait| time.saturating_add(wait).unwrap_or(time);
@@ -294,6 +298,28 @@ impl Runtime for Hollow {
             (after(runs_at, behaviour.ready_after), behaviour.run.map(|run| after(runs_at, run)))
         };
         self.0.add(Container { record, runs_at, ready_at, ends_at }, None);
+        Ok(())
+    }
+
+    async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {
+        self.0
+            .change(id, |pod, index| pod.containers[index].record.resources = *resources)
+            .ok_or_else(|| RuntimeError::NotFound(format!("no such container: {id}")))
+    }
+
+    async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
+        Ok(0)
+    }
+
+    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        Ok(Vec::new())
+    }
+
+    async fn remove_image(&self, _name: &str) -> Result<(), RuntimeError> {
+        Ok(())
+    }
+
+    async fn remove_pod_volumes(&self, _pod_uid: &str) -> Result<(), RuntimeError> {
         Ok(())
     }
 
