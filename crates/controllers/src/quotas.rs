@@ -36,7 +36,9 @@ fn may_use_less(event: &ObjectEvent, object: &Object) -> bool {
     match event.kind {
         EventKind::Deleted => true,
         EventKind::Modified if *object.kind == kinds::POD => {
+            // A resize raises the generation, and frees quota when the node reports it.
             matches!(object.field("status.phase"), Some("Succeeded" | "Failed"))
+                || object.meta.generation > Some(1)
         }
         EventKind::Modified => {
             [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM].contains(&object.kind)

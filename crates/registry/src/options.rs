@@ -196,6 +196,8 @@ pub enum Subresource {
     Status,
     /// A pod's containers for debugging, which are only added.
     EphemeralContainers,
+    /// The CPU and memory of a pod's containers, and their resize policies.
+    Resize,
     /// A namespace's finalizers.
     Finalize,
     /// A pod's node, and its status with the condition that says so.

@@ -188,6 +188,7 @@ fn of_pods() -> Vec<ApiResource> {
         ApiResource::of_pods("exec", ("", "v1", "PodExecOptions"), CONNECT_VERBS),
         ApiResource::of_pods("portforward", ("", "v1", "PodPortForwardOptions"), CONNECT_VERBS),
         ApiResource::of_pods("ephemeralcontainers", ("", "v1", "Pod"), UPDATE_VERBS),
+        ApiResource::of_pods("resize", ("", "v1", "Pod"), UPDATE_VERBS),
         ApiResource::of_pods("log", ("", "v1", "Pod"), &["get"]),
         ApiResource::of_pods("proxy", ("", "v1", "PodProxyOptions"), PROXY_VERBS),
         ApiResource::of_pods("binding", ("", "v1", "Binding"), CREATE_VERBS),

@@ -1,5 +1,5 @@
 //! Pod subresources: handles `binding` and `eviction`, and dispatches `log`, `exec`, `attach`,
-//! `portforward` and `ephemeralcontainers`.
+//! `portforward`, `ephemeralcontainers` and `resize`.
 
 use axum::http::StatusCode;
 use axum::http::request::Parts;
@@ -30,7 +30,9 @@ impl Call {
     pub(super) async fn read_pod(&self) -> Result<Response> {
         match (self.request.subresource.as_str(), self.request.verb) {
             ("log", "get") if self.kind == &kinds::POD => self.log().await,
-            ("ephemeralcontainers", "get") if self.kind == &kinds::POD => self.get().await,
+            ("ephemeralcontainers" | "resize", "get") if self.kind == &kinds::POD => {
+                self.get().await
+            }
             _ => Err(StatusError::no_resource()),
         }
     }
@@ -43,9 +45,11 @@ impl Call {
         match (self.request.subresource.as_str(), self.request.verb) {
             ("ephemeralcontainers", "patch") => self.patch(body, part).await,
             ("ephemeralcontainers", "update") => self.update(body, part).await,
+            ("resize", "patch") => self.patch(body, Subresource::Resize).await,
+            ("resize", "update") => self.update(body, Subresource::Resize).await,
             ("binding", "create") => self.bind(body).await,
             ("eviction", "create") => self.evict(body).await,
-            ("binding" | "eviction" | "ephemeralcontainers", _) => {
+            ("binding" | "eviction" | "ephemeralcontainers" | "resize", _) => {
                 Err(StatusError::method_not_allowed())
             }
             _ => Err(StatusError::no_resource()),

@@ -15,6 +15,7 @@ mod nodes;
 mod noise;
 mod objects;
 mod permissions;
+mod resize;
 mod rest;
 mod streams;
 mod webhooks;

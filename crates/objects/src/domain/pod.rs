@@ -1,18 +1,20 @@
 //! Pod accessors shared by the scheduler, controllers and agents: phase, conditions, resource
 //! requests, QoS class, tolerations and owners.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod resources;
 
 use k8s_openapi::api::core::v1::{
-    Container, ContainerStatus, Pod, PodCondition, PodSpec, PodTemplateSpec, ResourceRequirements,
-    Taint, Toleration,
+    Container, ContainerStatus, Pod, PodCondition, PodTemplateSpec, Taint, Toleration,
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::{Metadata, Resource};
 
+pub(crate) use self::resources::default_pod_level_resources;
+pub use self::resources::{
+    Bound, extended_requests, has_pod_level_resources, held_totals, is_extended, peak, qos_class,
+    requests, totals,
+};
 use crate::kind::Typed;
-use crate::values::quantity;
 
 /// What a pod needs of a node, or what a node has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -149,107 +151,10 @@ pub fn container_statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
     pod.status.iter().flat_map(|s| s.container_statuses.iter().flatten())
 }
 
-/// What a container asks of the resource. A limit without a request is a request too.
-fn requested(container: &Container, resource: &str, convert: fn(&Quantity) -> i64) -> i64 {
-    let resources = container.resources.as_ref();
-    let requests = resources.and_then(|r| r.requests.as_ref()).and_then(|r| r.get(resource));
-    let limits = resources.and_then(|r| r.limits.as_ref()).and_then(|r| r.get(resource));
-    requests.or(limits).map_or(0, convert)
-}
-
-/// The most that a pod takes at once of something, of which `needs` says what a container takes:
-/// the sum over its containers, or its largest init container when that is more.
+/// Whether an init container keeps running beside the pod's containers.
 #[must_use]
-pub fn peak<T: Copy + Default + Ord>(
-    spec: &PodSpec,
-    needs: impl Fn(&Container) -> T,
-    plus: fn(T, T) -> T,
-) -> T {
-    let (mut running, mut peak) = (T::default(), T::default());
-    for container in spec.init_containers.iter().flatten() {
-        let beside = plus(running, needs(container));
-        peak = peak.max(beside);
-        // A sidecar stays beside everything that starts after it.
-        if container.restart_policy.as_deref() == Some("Always") {
-            running = beside;
-        }
-    }
-    for container in &spec.containers {
-        running = plus(running, needs(container));
-    }
-    peak.max(running)
-}
-
-/// What the pod asks of one resource, with its overhead.
-fn total(spec: &PodSpec, resource: &str, convert: fn(&Quantity) -> i64) -> i64 {
-    let needs = |container: &Container| requested(container, resource, convert);
-    let overhead = spec.overhead.as_ref().and_then(|all| all.get(resource)).map_or(0, convert);
-    peak(spec, needs, i64::saturating_add).saturating_add(overhead)
-}
-
-/// What the pod asks of its node, but for [`extended_requests`].
-#[must_use]
-pub fn requests(pod: &Pod) -> Resources {
-    let Some(spec) = pod.spec.as_ref() else {
-        return Resources { pods: 1, ..Resources::default() };
-    };
-    Resources {
-        cpu_millis: total(spec, "cpu", quantity::cpu_millis),
-        memory_bytes: total(spec, "memory", quantity::bytes),
-        ephemeral_bytes: total(spec, "ephemeral-storage", quantity::bytes),
-        pods: 1,
-    }
-}
-
-/// Kubernetes' class of service: Guaranteed when every container has limits of processor and memory
-/// that equal its requests, BestEffort when none has any of them.
-#[must_use]
-pub fn qos_class(spec: &PodSpec) -> &'static str {
-    type List = Option<BTreeMap<String, Quantity>>;
-    let amount = |list: &List, name: &str, convert: fn(&Quantity) -> i64| {
-        // Nothing of something is as good as no word.
-        list.as_ref().and_then(|list| list.get(name)).map(convert).filter(|amount| *amount > 0)
-    };
-    let (mut any, mut guaranteed) = (false, true);
-    for container in spec.containers.iter().chain(spec.init_containers.iter().flatten()) {
-        let none = ResourceRequirements::default();
-        let resources = container.resources.as_ref().unwrap_or(&none);
-        for (name, convert) in
-            [("cpu", quantity::cpu_millis as fn(&_) -> _), ("memory", quantity::bytes)]
-        {
-            let limit = amount(&resources.limits, name, convert);
-            let request = amount(&resources.requests, name, convert);
-            any |= limit.is_some() || request.is_some();
-            guaranteed &= limit.is_some() && (request.is_none() || request == limit);
-        }
-    }
-    match (any, guaranteed) {
-        (false, _) => "BestEffort",
-        (true, true) => "Guaranteed",
-        (true, false) => "Burstable",
-    }
-}
-
-/// Is it a resource that nodes advertise under a name of its own, such as `example.com/gpu` or
-/// `hugepages-2Mi`?
-#[must_use]
-pub fn is_extended(resource: &str) -> bool {
-    !matches!(resource, "cpu" | "memory" | "ephemeral-storage" | "pods" | "storage")
-}
-
-/// What the pod asks of each extended resource, in order of their names.
-#[must_use]
-pub fn extended_requests(pod: &Pod) -> BTreeMap<String, i64> {
-    let Some(spec) = pod.spec.as_ref() else { return BTreeMap::new() };
-    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
-    let lists = containers
-        .filter_map(|container| container.resources.as_ref())
-        .flat_map(|resources| [resources.requests.as_ref(), resources.limits.as_ref()])
-        .chain([spec.overhead.as_ref()]);
-    let names: BTreeSet<&String> =
-        lists.flatten().flat_map(BTreeMap::keys).filter(|name| is_extended(name)).collect();
-    let amounts = names.into_iter().map(|name| (name.clone(), total(spec, name, quantity::bytes)));
-    amounts.filter(|(_, amount)| *amount > 0).collect()
+pub fn is_sidecar(container: &Container) -> bool {
+    container.restart_policy.as_deref() == Some("Always")
 }
 
 /// Does the toleration tolerate the taint? (Time limits are not looked at.)

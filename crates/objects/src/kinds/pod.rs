@@ -1,5 +1,7 @@
 //! Pod kind: defaults, validation and table columns.
 
+mod summary;
+
 use std::collections::HashSet;
 
 use jiff::Timestamp;
@@ -9,6 +11,7 @@ use k8s_openapi::api::core::v1::{
 use serde::Serialize;
 use serde_json::json;
 
+use self::summary::{Summary, readiness_gates};
 use crate::domain::pod;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
@@ -79,7 +82,7 @@ impl Typed for Pod {
 
     fn set_defaults(&mut self) {
         if let Some(spec) = &mut self.spec {
-            pod_spec::default_pod(spec);
+            default_spec(spec);
             // No tolerations for nodes that fail, as Kubernetes adds them: how long such pods
             // stay is the leader's setting, and much shorter than 300 s.
         }
@@ -111,7 +114,7 @@ impl Typed for Pod {
         let (Some(new), Some(old)) = (&self.spec, &old.spec) else { return };
         let mut allowed = old.clone();
         // The stored pod may lack newer defaults.
-        pod_spec::default_pod(&mut allowed);
+        default_spec(&mut allowed);
         allow_images(&mut allowed.containers, &new.containers);
         if let (Some(allowed), Some(new)) = (&mut allowed.init_containers, &new.init_containers) {
             allow_images(allowed, new);
@@ -134,7 +137,8 @@ impl Typed for Pod {
                  `spec.initContainers[*].image`, `spec.activeDeadlineSeconds`, \
                  `spec.schedulingGates` (only removals) or `spec.tolerations` (only additions to \
                  existing tolerations); for a pod with scheduling gates, also `spec.nodeSelector` \
-                 and `spec.affinity.nodeAffinity` (only additional constraints)",
+                 and `spec.affinity.nodeAffinity` (only additional constraints); to change \
+                 the CPU or memory of containers, use the `resize` subresource",
             ));
         }
     }
@@ -149,24 +153,27 @@ impl Typed for Pod {
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
-        let statuses: Vec<_> = pod::container_statuses(self).collect();
-        let ready = statuses.iter().filter(|status| status.ready).count();
-        let total = self.spec.as_ref().map_or(0, |spec| spec.containers.len());
+        let summary = Summary::of(self, now);
         let none = || "<none>".to_owned();
         let status = self.status.as_ref();
         let nominated = status.and_then(|s| s.nominated_node_name.clone());
         vec![
             self.metadata.name.clone().unwrap_or_default(),
-            format!("{ready}/{total}"),
-            shown_status(self),
-            restarts(self, now),
+            summary.ready,
+            summary.status,
+            summary.restarts,
             time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             pod::pod_ip(self).map_or_else(none, str::to_owned),
             pod::node_name(self).map_or_else(none, str::to_owned),
             nominated.filter(|name| !name.is_empty()).unwrap_or_else(none),
-            none(),
+            readiness_gates(self).unwrap_or_else(none),
         ]
     }
+}
+
+fn default_spec(spec: &mut PodSpec) {
+    pod_spec::default_pod(spec);
+    pod::default_pod_level_resources(spec);
 }
 
 /// A pod's deadline may be set or shortened, but not extended or removed.
@@ -248,62 +255,4 @@ fn all_in<T: Serialize>(some: &Option<Vec<T>>, others: &Option<Vec<T>>) -> bool 
         words.collect()
     };
     words(some).is_subset(&words(others))
-}
-
-/// The STATUS column: the most telling reason.
-fn shown_status(this: &Pod) -> String {
-    let status = this.status.as_ref();
-    let mut shown = status
-        .and_then(|s| s.reason.clone())
-        .filter(|reason| !reason.is_empty())
-        .unwrap_or_else(|| pod::phase(this).to_owned());
-    if pod::condition(this, "PodScheduled").is_some_and(|one| one.reason.as_deref() == Some(GATED))
-    {
-        shown = GATED.to_owned();
-    }
-    let filled = |text: &Option<String>| text.clone().filter(|text| !text.is_empty());
-    let init: Vec<_> =
-        status.iter().flat_map(|s| s.init_container_statuses.iter().flatten()).collect();
-    let total = this.spec.as_ref().and_then(|s| s.init_containers.as_ref()).map_or(0, Vec::len);
-    let unfinished = init.iter().position(|one| {
-        let ended = one.state.as_ref().and_then(|s| s.terminated.as_ref());
-        !one.started.unwrap_or(false) && ended.is_none_or(|ended| ended.exit_code != 0)
-    });
-    if let Some(index) = unfinished {
-        let state = init[index].state.as_ref();
-        let waiting = state.and_then(|s| s.waiting.as_ref()).and_then(|w| filled(&w.reason));
-        let ended = state.and_then(|s| s.terminated.as_ref()).and_then(|t| filled(&t.reason));
-        let reason = ended.or(waiting.filter(|reason| reason != "PodInitializing"));
-        shown = reason.map_or_else(|| format!("Init:{index}/{total}"), |r| format!("Init:{r}"));
-    } else {
-        // As kubectl: the first container has the last word.
-        for one in pod::container_statuses(this).collect::<Vec<_>>().into_iter().rev() {
-            let Some(state) = &one.state else { continue };
-            if let Some(reason) = state.waiting.as_ref().and_then(|w| filled(&w.reason)) {
-                shown = reason;
-            } else if let Some(ended) = &state.terminated {
-                shown = filled(&ended.reason).unwrap_or_else(|| match ended.signal {
-                    Some(signal) if signal != 0 => format!("Signal:{signal}"),
-                    _ => format!("ExitCode:{}", ended.exit_code),
-                });
-            }
-        }
-    }
-    if pod::is_deleting(this) {
-        let lost = status.and_then(|s| s.reason.as_deref()) == Some("NodeLost");
-        shown = if lost { "Unknown".into() } else { "Terminating".into() };
-    }
-    shown
-}
-
-fn restarts(this: &Pod, now: Timestamp) -> String {
-    let counts = pod::container_statuses(this).map(|status| status.restart_count);
-    let count = counts.fold(0, i32::saturating_add);
-    let last = pod::container_statuses(this)
-        .filter_map(|status| status.last_state.as_ref()?.terminated.as_ref()?.finished_at.clone())
-        .max();
-    match last {
-        Some(last) if count > 0 => format!("{count} ({} ago)", time::age(last.0, now)),
-        _ => count.to_string(),
-    }
 }

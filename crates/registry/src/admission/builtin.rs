@@ -2,7 +2,7 @@
 //! PriorityClasses, StorageClasses, IngressClasses and LimitRanges, and warns about settings that
 //! have no effect. ResourceQuotas are in `quota.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
     Container, LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod, PodSpec, ServiceAccount,
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
-use quorate_objects::quantity::{Quantity, parsed};
+use quorate_objects::quantity::parsed;
 use quorate_objects::{Kind, Typed, kinds, pod, storage};
 use serde_json::{Value, json};
 
@@ -96,7 +96,7 @@ impl Admitter<'_> {
         Ok(())
     }
 
-    /// Checks a new object against the LimitRanges of its namespace, after all mutations.
+    /// Checks a new or resized object against the LimitRanges of its namespace, after all mutations.
     pub(crate) fn validate(&self, kind: &'static Kind, value: &Value) -> Result<(), RegistryError> {
         if !value["spec"].is_object() {
             Ok(())
@@ -344,8 +344,8 @@ fn pod_errors(pod: &Pod, items: &[LimitRangeItem]) -> Vec<String> {
                 }
             }
             "Pod" => {
-                let requests = peaks(spec, |container| resources(container).0);
-                let limits = peaks(spec, |container| resources(container).1);
+                let requests = pod_totals(spec, pod::Bound::Requests);
+                let limits = pod_totals(spec, pod::Bound::Limits);
                 errors.extend(bounds(item, &requests, &limits));
             }
             _ => {}
@@ -359,17 +359,9 @@ fn resources(container: &Container) -> (Quantities, Quantities) {
     (resources.requests.unwrap_or_default(), resources.limits.unwrap_or_default())
 }
 
-/// The most that the pod takes at once of all that any of its containers names.
-fn peaks(spec: &PodSpec, of: impl Fn(&Container) -> Quantities) -> Quantities {
-    let all = spec.containers.iter().chain(spec.init_containers.iter().flatten());
-    let names: BTreeSet<String> = all.flat_map(|container| of(container).into_keys()).collect();
-    let peak = |name: String| {
-        let needs =
-            |container: &Container| of(container).get(&name).map(parsed).unwrap_or_default();
-        let peak = pod::peak(spec, needs, Quantity::plus);
-        (name, ApiQuantity(peak.to_string()))
-    };
-    names.into_iter().map(peak).collect()
+fn pod_totals(spec: &PodSpec, bound: pod::Bound) -> Quantities {
+    let totals = pod::totals(spec, bound).into_iter();
+    totals.map(|(name, amount)| (name, ApiQuantity(amount.to_string()))).collect()
 }
 
 /// What is outside the bounds of an item, in Kubernetes' words.

@@ -4,15 +4,15 @@
 //! that transaction compares the quota's revision. Concurrent creates on different masters
 //! therefore cannot exceed the quota together.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Container, PersistentVolumeClaim, Pod, PodSpec, ResourceQuota, ResourceQuotaStatus,
-    ResourceRequirements, Service,
+    Container, PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use quorate_objects::pod::{self, Bound};
 use quorate_objects::quantity::{self, Quantity, parsed};
-use quorate_objects::{Kind, Typed, kinds, pod};
+use quorate_objects::{Kind, Typed, kinds};
 use quorate_store::SharedStore;
 use serde_json::Value;
 
@@ -20,12 +20,11 @@ use crate::cache::Cache;
 use crate::cache::indexer::View;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
+use crate::options::Subresource;
 use crate::txn::{TxnBuilder, encode, read_object};
 
 type Amounts = BTreeMap<String, Quantity>;
 type Quantities = BTreeMap<String, ApiQuantity>;
-/// The requests or the limits.
-type Pick = fn(&ResourceRequirements) -> Option<&Quantities>;
 
 /// Resources that a quota can count by their bare name; all others need `count/…`.
 const BARE_NAME_RESOURCES: [&str; 7] = [
@@ -38,7 +37,7 @@ const BARE_NAME_RESOURCES: [&str; 7] = [
     "services",
 ];
 
-/// Kinds whose quota usage can grow in an update. A pod's resource requests are immutable.
+/// Kinds whose quota usage can grow in an update. That of a pod grows only in a resize.
 static RECHECKED_ON_UPDATE: [&Kind; 2] = [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM];
 
 /// The ResourceQuotas that a write is charged to, with their new usage.
@@ -96,8 +95,11 @@ impl QuotaCheck<'_> {
         key: &ObjectKey,
         old: &Object,
         new: &Value,
+        subresource: Subresource,
     ) -> Result<QuotaUpdates, RegistryError> {
-        if !RECHECKED_ON_UPDATE.contains(&key.kind) || !self.has_quotas(&key.namespace) {
+        let may_grow =
+            subresource == Subresource::Resize || RECHECKED_ON_UPDATE.contains(&key.kind);
+        if !may_grow || !self.has_quotas(&key.namespace) {
             return Ok(QuotaUpdates::default());
         }
         let object = Object::from_value(key.kind, new.clone(), 0)?;
@@ -188,7 +190,7 @@ pub fn usage(object: &Object) -> Amounts {
 fn pod_usage(object: &Pod, used: &mut Amounts) {
     let Some(spec) = &object.spec else { return };
     let overhead = || spec.overhead.iter().flatten();
-    let mut requests = totals(spec, |resources| resources.requests.as_ref());
+    let mut requests = pod::held_totals(object, Bound::Requests);
     for (name, quantity) in overhead() {
         let sum = requests.entry(name.clone()).or_default();
         *sum = sum.plus(parsed(quantity));
@@ -200,7 +202,7 @@ fn pod_usage(object: &Pod, used: &mut Amounts) {
         }
         used.insert(format!("requests.{name}"), amount);
     }
-    let mut limits = totals(spec, |resources| resources.limits.as_ref());
+    let mut limits = pod::held_totals(object, Bound::Limits);
     for (name, quantity) in overhead() {
         // What is not limited is not limited by this either.
         if let Some(sum) = limits.get_mut(name).filter(|sum| **sum > Quantity::default()) {
@@ -210,24 +212,6 @@ fn pod_usage(object: &Pod, used: &mut Amounts) {
     for (name, amount) in limits {
         used.insert(format!("limits.{name}"), amount);
     }
-}
-
-/// What the containers take together at most of what they name.
-fn totals(spec: &PodSpec, pick: Pick) -> Amounts {
-    let containers = spec.init_containers.iter().flatten().chain(&spec.containers);
-    let lists = containers.filter_map(|container| list(container, pick));
-    let names: BTreeSet<&String> = lists.flat_map(BTreeMap::keys).collect();
-    let total = |name: &String| {
-        let amount = |container: &Container| {
-            list(container, pick).and_then(|list| list.get(name)).map(parsed).unwrap_or_default()
-        };
-        (name.clone(), pod::peak(spec, amount, Quantity::plus))
-    };
-    names.into_iter().map(total).collect()
-}
-
-fn list(container: &Container, pick: Pick) -> Option<&Quantities> {
-    container.resources.as_ref().and_then(pick)
 }
 
 fn service_usage(service: &Service, used: &mut Amounts) {
@@ -392,26 +376,21 @@ fn admit(
     Ok(Some(after))
 }
 
-/// Resources that the quota bounds and containers do not name.
+/// Resources that the quota bounds, and that neither the pod nor all of its containers name.
 fn unspecified(object: &Pod, hard: &Quantities) -> Vec<String> {
     let mut missing = Vec::new();
     for resource in hard.keys() {
-        let (from_limits, name) = match resource.split_once('.') {
-            Some(("limits", name)) => (true, name),
-            Some(("requests", name)) => (false, name),
-            _ => (false, resource.as_str()),
+        let (bound, name) = match resource.split_once('.') {
+            Some(("limits", name)) => (Bound::Limits, name),
+            Some(("requests", name)) => (Bound::Requests, name),
+            _ => (Bound::Requests, resource.as_str()),
         };
-        if !matches!(name, "cpu" | "memory") {
+        let pod_level = object.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+        if !matches!(name, "cpu" | "memory") || bound.get(pod_level, name).is_some() {
             continue;
         }
-        let pick: Pick = if from_limits {
-            |resources| resources.limits.as_ref()
-        } else {
-            |resources| resources.requests.as_ref()
-        };
-        let lacks = |container: &&Container| {
-            list(container, pick).is_none_or(|list| !list.contains_key(name))
-        };
+        let lacks =
+            |container: &&Container| bound.get(container.resources.as_ref(), name).is_none();
         let containers = object.spec.iter().flat_map(|spec| &spec.containers);
         let names: Vec<&str> =
             containers.filter(lacks).map(|container| container.name.as_str()).collect();

@@ -75,6 +75,7 @@ impl Registry {
             Subresource::Main => "",
             Subresource::Status => "status",
             Subresource::EphemeralContainers => "ephemeralcontainers",
+            Subresource::Resize => "resize",
             Subresource::Finalize => "finalize",
             // Admitted as the creation of a Binding.
             Subresource::Bind => return Ok(None),

@@ -9,6 +9,7 @@ pub(crate) mod delete;
 pub(crate) mod events;
 mod evict;
 mod prepare;
+mod resize;
 
 use std::sync::Arc;
 
@@ -197,7 +198,11 @@ impl Registry {
                     continue;
                 }
             };
-            match self.write(key, &base.object, new, options).await? {
+            if let (Subresource::Resize, Replacement::Object(new)) = (subresource, &new) {
+                resize::check_node(&self.inner.cache, new, &base.object)?;
+                self.admitter().validate(key.kind, new)?;
+            }
+            match self.write(key, &base.object, new, subresource, options).await? {
                 Ok(written) => return Ok(done(written)),
                 Err(None) => return Err(key.not_found()),
                 Err(Some(object)) => base = Loaded { object, verified: true },
@@ -212,6 +217,7 @@ impl Registry {
         key: &ObjectKey,
         old: &Object,
         new: Replacement,
+        subresource: Subresource,
         options: &WriteOptions,
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
         let mut new = match new {
@@ -244,7 +250,7 @@ impl Registry {
         } else {
             allocations.add_to(&mut txn, key);
             // After the allocations: what is found there is looked at by its place.
-            self.quotas().count_change(key, old, &new).await?.add_to(&mut txn)?;
+            self.quotas().count_change(key, old, &new, subresource).await?.add_to(&mut txn)?;
             txn.put(key.store_key(), stored.clone());
         }
         self.finish(key, old, txn, &stored, &allocations, options).await

@@ -4,6 +4,7 @@
 use quorate_objects::{FieldError, Invalid, Kind, kinds, semantic};
 use serde_json::Value;
 
+use super::resize;
 use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
 use crate::options::Subresource;
@@ -75,6 +76,10 @@ pub(super) fn merge_update(
             new = add_ephemeral(kind, &new, old)?;
             kind.default(&mut new)?;
         }
+        Subresource::Resize => {
+            new = resize::merge(&new, old)?;
+            kind.default(&mut new)?;
+        }
         Subresource::Finalize => {
             let finalizers = new["spec"]["finalizers"].take();
             new = old.clone();
@@ -122,7 +127,7 @@ pub(super) fn finish_update(
     let old_meta = &old["metadata"];
     let generation = old_meta["generation"].as_i64().unwrap_or(1);
     let changed = content(kind, &new) != content(kind, old);
-    let bump = i64::from(subresource == Subresource::Main && changed);
+    let bump = i64::from(changed && matches!(subresource, Subresource::Main | Subresource::Resize));
     let meta = metadata_mut(&mut new);
     meta.insert("generation".into(), (generation + bump).into());
     meta.insert("resourceVersion".into(), old_meta["resourceVersion"].clone());
@@ -131,7 +136,11 @@ pub(super) fn finish_update(
     }
     match subresource {
         Subresource::Main => kind.validate_update(&new, old)?,
-        Subresource::EphemeralContainers => validate_ephemeral(kind, &new, old)?,
+        Subresource::EphemeralContainers => validate_spec_change(kind, &new, old)?,
+        Subresource::Resize => {
+            resize::validate(&new, old)?;
+            validate_spec_change(kind, &new, old)?;
+        }
         // Typed ones were checked when they were decoded, custom ones only their schema can check.
         Subresource::Status if kind.is_custom() => kind.validate_update(&new, old)?,
         Subresource::Status | Subresource::Finalize | Subresource::Bind => {}
@@ -159,8 +168,8 @@ fn take_over(to: &mut Value, field: &str, from: &mut Value) -> bool {
     true
 }
 
-/// Validates added ephemeral containers as an update, except for the rule that `spec` is immutable.
-fn validate_ephemeral(kind: &Kind, new: &Value, old: &Value) -> Result<(), Invalid> {
+/// Validates a pod's update, except for the rule that `spec` is immutable.
+fn validate_spec_change(kind: &Kind, new: &Value, old: &Value) -> Result<(), Invalid> {
     let Err(mut invalid) = kind.validate_update(new, old) else { return Ok(()) };
     invalid.errors.retain(|error| error.path != "spec");
     if invalid.errors.is_empty() { Ok(()) } else { Err(invalid) }

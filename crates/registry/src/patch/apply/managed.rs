@@ -167,6 +167,7 @@ impl Writer<'_> {
     fn subresource_name(&self) -> &'static str {
         match self.subresource {
             Subresource::Status => "status",
+            Subresource::Resize => "resize",
             _ => "",
         }
     }
