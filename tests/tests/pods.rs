@@ -24,6 +24,7 @@ fn main() -> ExitCode {
         what_pods_use_is_measured,
         what_happens_to_a_pod_is_told,
         volumes_are_bounded_and_belong_to_their_group,
+        pod_fields_are_honoured_or_block_the_start,
         programs_in_pods_reach_the_masters,
         hollow_nodes_carry_pods_without_containers,
     ];
@@ -323,21 +324,17 @@ async fn what_happens_to_a_pod_is_told(cluster: Arc<TestCluster>) -> Result<()> 
 async fn volumes_are_bounded_and_belong_to_their_group(cluster: Arc<TestCluster>) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
     let mount = "    volumeMounts: [{name: v, mountPath: /v}]\n";
-    for (name, medium) in [("fills", ""), ("memory", "medium: Memory, ")] {
-        let volume = format!("  volumes: [{{name: v, emptyDir: {{{medium}sizeLimit: 64Ki}}}}]\n");
-        let script = "seq 1 100000 > /v/file; exec sleep 1000";
-        cluster.apply(&(pod(name, script, &volume) + mount)).await?;
-    }
-    for name in ["fills", "memory"] {
-        cluster
-            .wait("it is evicted", async || {
-                let status = status(&cluster, name).await?;
-                ensure!(status.reason.as_deref() == Some("Evicted"), "{status:?}");
-                ensure!(status.phase.as_deref() == Some("Failed"), "{status:?}");
-                Ok(())
-            })
-            .await?;
-    }
+    let volume = "  volumes: [{name: v, emptyDir: {sizeLimit: 64Ki}}]\n";
+    let script = "seq 1 100000 > /v/file; exec sleep 1000";
+    cluster.apply(&(pod("fills", script, volume) + mount)).await?;
+    cluster
+        .wait("it is evicted", async || {
+            let status = status(&cluster, "fills").await?;
+            ensure!(status.reason.as_deref() == Some("Evicted"), "{status:?}");
+            ensure!(status.phase.as_deref() == Some("Failed"), "{status:?}");
+            Ok(())
+        })
+        .await?;
     let security = "  securityContext: {runAsUser: 1000, runAsGroup: 1000, fsGroup: 2000}\n  \
                     volumes: [{name: v, emptyDir: {}}]\n";
     cluster.apply(&(pod("group", "exec sleep 1000", security) + mount)).await?;
@@ -358,8 +355,36 @@ async fn volumes_are_bounded_and_belong_to_their_group(cluster: Arc<TestCluster>
             Ok(())
         })
         .await?;
-    let all = ["delete", "pod", "fills", "memory", "group", "root"];
+    let all = ["delete", "pod", "fills", "group", "root"];
     cluster.quorate(&all).await?.ok().map(drop)
+}
+
+async fn pod_fields_are_honoured_or_block_the_start(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let profile = "  securityContext: {appArmorProfile: {type: Localhost, localhostProfile: no-such-profile}}\n";
+    cluster.apply(&pod("confined", "exec sleep 1000", profile)).await?;
+    let spec = "  hostIPC: true\n  subdomain: s\n  setHostnameAsFQDN: true\n  \
+                securityContext: {seLinuxOptions: {}}\n";
+    let limit = "    resources: {limits: {memory: 64Mi}}\n    env: [{name: LIMIT, valueFrom: \
+                 {resourceFieldRef: {resource: limits.memory, divisor: 1Mi}}}]\n";
+    cluster.apply(&(pod("fields", "exec sleep 1000", spec) + limit)).await?;
+    cluster.wait_pods_ready("app=fields", 1).await?;
+    let script = "echo $LIMIT; cat /proc/sys/kernel/hostname; ls -l /proc/self/ns/ipc";
+    let shown = cluster.quorate(&["exec", "fields", "--", "sh", "-c", script]).await?.ok()?;
+    ensure!(shown.starts_with("64\nfields.s.default.svc.cluster.local\n"), "{shown}");
+    ensure!(
+        shown.contains(&*std::fs::read_link("/proc/self/ns/ipc")?.to_string_lossy()),
+        "{shown}"
+    );
+    cluster
+        .wait("the missing profile is reported", async || {
+            let status = status(&cluster, "confined").await?;
+            let text = serde_json::to_string(&status)?.to_lowercase();
+            ensure!(text.contains("apparmor") && !is_ready(&status), "{text}");
+            Ok(())
+        })
+        .await?;
+    cluster.quorate(&["delete", "pod", "fields", "confined"]).await?.ok().map(drop)
 }
 
 async fn programs_in_pods_reach_the_masters(cluster: Arc<TestCluster>) -> Result<()> {

@@ -3,9 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Container, EnvVarSource, Pod};
+use k8s_openapi::api::core::v1::{
+    Container, EnvVarSource, Pod, ResourceFieldSelector, ResourceRequirements, ServicePort,
+};
+use quorate_objects::pod::Bound;
+use quorate_objects::quantity::{Quantity, parsed};
 
 use crate::assignments::lookup::Lookup;
+use crate::resources::NodeResources;
+use crate::runtime::HostInfo;
 
 /// Values that are known only on the node.
 #[derive(Debug, Clone, Default)]
@@ -16,6 +22,10 @@ pub struct NodeValues {
     pub host_ip: String,
     /// status.podIP
     pub pod_ip: String,
+    /// The node's capacity and allocatable resources.
+    pub resources: NodeResources,
+    /// What its container engine supports.
+    pub host: HostInfo,
 }
 
 /// The variables, in the order in which later ones replace earlier ones.
@@ -44,9 +54,10 @@ pub fn variables(
         }
     }
     for variable in container.env.iter().flatten() {
-        let value = match (&variable.value, &variable.value_from) {
+        let literal = variable.value.as_deref().filter(|value| !value.is_empty());
+        let value = match (literal, &variable.value_from) {
             (Some(value), _) => Some(expand(value, &all)),
-            (None, Some(source)) => from_source(pod, source, lookup, node)?,
+            (None, Some(source)) => from_source(pod, container, source, lookup, node)?,
             (None, None) => Some(String::new()),
         };
         if let Some(value) = value {
@@ -58,6 +69,7 @@ pub fn variables(
 
 fn from_source(
     pod: &Pod,
+    container: &Container,
     source: &EnvVarSource,
     lookup: &dyn Lookup,
     node: &NodeValues,
@@ -87,10 +99,68 @@ fn from_source(
     if let Some(reference) = &source.field_ref {
         return field(pod, &reference.field_path, node).map(Some);
     }
-    if source.resource_field_ref.is_some() {
-        return Err("env.valueFrom.resourceFieldRef is not supported".into());
+    if let Some(selector) = &source.resource_field_ref {
+        return resource_field(selector, pod, Some(container.name.as_str()), node).map(Some);
+    }
+    if source.file_key_ref.is_some() {
+        return Err("env.valueFrom.fileKeyRef is not supported; use configMapKeyRef or \
+                    secretKeyRef, or read the file in the container's command"
+            .into());
     }
     Ok(Some(String::new()))
+}
+
+/// A container's request or limit as `resourceFieldRef` names it: in units of the divisor, rounded
+/// up. An unset limit is the pod's, or else what the node has allocatable. `own_container` is used
+/// if the selector names none.
+///
+/// # Errors
+/// If there is no such container or resource.
+pub fn resource_field(
+    selector: &ResourceFieldSelector,
+    pod: &Pod,
+    own_container: Option<&str>,
+    node: &NodeValues,
+) -> Result<String, String> {
+    let name = selector.container_name.as_deref().filter(|name| !name.is_empty());
+    let name = name.or(own_container).ok_or("resourceFieldRef.containerName is required")?;
+    let resources = resources_of(pod, name)?;
+    let unknown = || format!("resourceFieldRef: unknown resource \"{}\"", selector.resource);
+    let (bound, resource) = selector.resource.split_once('.').ok_or_else(unknown)?;
+    let allocatable = node.resources.allocatable;
+    let allocatable = match resource {
+        "cpu" => Quantity::from_millis(allocatable.cpu_millis),
+        "memory" => Quantity::from_units(allocatable.memory_bytes),
+        "ephemeral-storage" => Quantity::from_units(allocatable.ephemeral_bytes),
+        _ if resource.starts_with("hugepages-") => Quantity::default(),
+        _ => return Err(unknown()),
+    };
+    let positive = |amount: &Quantity| *amount > Quantity::default();
+    let amount = match bound {
+        "requests" => Bound::Requests.get(resources, resource).unwrap_or_default(),
+        "limits" => {
+            let of_pod = pod.spec.as_ref().and_then(|spec| spec.resources.as_ref());
+            let limits = [resources, of_pod].map(|one| Bound::Limits.get(one, resource));
+            limits.into_iter().flatten().find(positive).unwrap_or(allocatable)
+        }
+        _ => return Err(unknown()),
+    };
+    let divisor = selector.divisor.as_ref().map(parsed).filter(positive);
+    let divisor = divisor.unwrap_or_else(|| Quantity::from_units(1));
+    let count = |amount: Quantity| {
+        (if resource == "cpu" { amount.millis() } else { amount.units() }).unsigned_abs()
+    };
+    Ok(count(amount).div_ceil(count(divisor)).to_string())
+}
+
+fn resources_of<'a>(pod: &'a Pod, name: &str) -> Result<Option<&'a ResourceRequirements>, String> {
+    let spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
+    let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    match containers.find(|container| container.name == name) {
+        Some(container) => Ok(container.resources.as_ref()),
+        None if spec.ephemeral_containers.iter().flatten().any(|one| one.name == name) => Ok(None),
+        None => Err(format!("resourceFieldRef.containerName: the pod has no container \"{name}\"")),
+    }
 }
 
 /// A field of the pod, as `fieldRef` and the downward API name it.
@@ -162,7 +232,7 @@ fn secret(
     }
 }
 
-/// FOO_SERVICE_HOST, FOO_SERVICE_PORT and, for named ports, FOO_SERVICE_PORT_NAME.
+/// FOO_SERVICE_HOST, FOO_SERVICE_PORT, FOO_SERVICE_PORT_NAME for named ports, and link variables.
 fn service_variables(
     all: &mut BTreeMap<String, String>,
     namespace: &str,
@@ -188,12 +258,36 @@ fn service_variables(
             let number = port.port.to_string();
             if index == 0 {
                 all.insert(format!("{prefix}_SERVICE_PORT"), number.clone());
+                all.insert(format!("{prefix}_PORT"), port_url(address, port));
             }
+            link_variables(all, &prefix, address, port);
             if let Some(port_name) = port.name.as_deref().filter(|n| !n.is_empty()) {
                 all.insert(format!("{prefix}_SERVICE_PORT_{}", word(port_name)), number);
             }
         }
     }
+}
+
+fn protocol(port: &ServicePort) -> &str {
+    port.protocol.as_deref().filter(|protocol| !protocol.is_empty()).unwrap_or("TCP")
+}
+
+fn port_url(address: &str, port: &ServicePort) -> String {
+    format!("{}://{address}:{}", protocol(port).to_lowercase(), port.port)
+}
+
+/// The variables of Docker's container links: FOO_PORT_80_TCP, and its _PROTO, _PORT and _ADDR.
+fn link_variables(
+    all: &mut BTreeMap<String, String>,
+    prefix: &str,
+    address: &str,
+    port: &ServicePort,
+) {
+    let name = format!("{prefix}_PORT_{}_{}", port.port, protocol(port));
+    all.insert(format!("{name}_PROTO"), protocol(port).to_lowercase());
+    all.insert(format!("{name}_PORT"), port.port.to_string());
+    all.insert(format!("{name}_ADDR"), address.to_owned());
+    all.insert(name, port_url(address, port));
 }
 
 /// Replaces `$(NAME)`; `$$` is a dollar sign; an unknown name stays as it is.

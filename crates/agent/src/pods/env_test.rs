@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
 use serde_json::json;
 
 use super::*;
+use crate::resources::Amounts;
 
 struct Fixed;
 
@@ -25,8 +26,9 @@ impl Lookup for Fixed {
         None
     }
     fn services(&self, namespace: &str) -> Vec<Service> {
+        let name = if namespace == "default" { "kubernetes" } else { "my-db" };
         let service = json!({
-            "metadata": {"name": "my-db", "namespace": namespace},
+            "metadata": {"name": name, "namespace": namespace},
             "spec": {"clusterIP": "10.9.0.7", "ports": [{"name": "sql", "port": 5432}]},
         });
         vec![serde_json::from_value(service).unwrap()]
@@ -52,7 +54,7 @@ fn services_config_maps_fields_and_references_become_variables() {
             {"name": "A", "value": "$(P_K)-$(NO)-$$(A)"},
             {"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}},
             {"name": "L", "valueFrom": {"fieldRef": {"fieldPath": "metadata.labels['app']"}}},
-            {"name": "C", "valueFrom": {"configMapKeyRef": {"name": "cm", "key": "K"}}},
+            {"name": "C", "value": "", "valueFrom": {"configMapKeyRef": {"name": "cm", "key": "K"}}},
             {"name": "O", "valueFrom": {
                 "secretKeyRef": {"name": "none", "key": "K", "optional": true}}},
         ],
@@ -62,6 +64,11 @@ fn services_config_maps_fields_and_references_become_variables() {
         ("MY_DB_SERVICE_HOST", "10.9.0.7"),
         ("MY_DB_SERVICE_PORT", "5432"),
         ("MY_DB_SERVICE_PORT_SQL", "5432"),
+        ("MY_DB_PORT", "tcp://10.9.0.7:5432"),
+        ("MY_DB_PORT_5432_TCP", "tcp://10.9.0.7:5432"),
+        ("MY_DB_PORT_5432_TCP_PROTO", "tcp"),
+        ("MY_DB_PORT_5432_TCP_PORT", "5432"),
+        ("MY_DB_PORT_5432_TCP_ADDR", "10.9.0.7"),
         ("P_K", "v"),
         ("A", "v-$(NO)-$(A)"),
         ("IP", "10.1.0.2"),
@@ -80,4 +87,55 @@ fn a_missing_reference_is_named() {
     let key = json!({"configMapKeyRef": {"name": "cm", "key": "no"}});
     let error = resolve(json!({"name": "c", "env": [{"name": "A", "valueFrom": key}]}));
     assert_eq!(error.unwrap_err(), "no key \"no\" in configmap \"cm\"");
+}
+
+#[test]
+fn a_file_key_is_refused() {
+    let file = json!({"fileKeyRef": {"volumeName": "v", "path": "p", "key": "K"}});
+    let error = resolve(json!({"name": "c", "env": [{"name": "A", "valueFrom": file}]}));
+    assert!(error.unwrap_err().contains("fileKeyRef is not supported"));
+}
+
+#[test]
+fn the_api_server_is_linked_even_without_service_links() {
+    let mut all = BTreeMap::new();
+    service_variables(&mut all, "d", false, &Fixed);
+    assert_eq!(all["KUBERNETES_PORT"], "tcp://10.9.0.7:5432");
+    assert!(all.keys().all(|name| name.starts_with("KUBERNETES_")), "{all:?}");
+}
+
+#[test]
+fn resource_fields_round_up_and_fall_back_to_the_pod_and_the_node() {
+    let pod: Pod = serde_json::from_value(json!({"spec": {
+        "resources": {"limits": {"memory": "1Gi"}},
+        "initContainers": [{"name": "bare", "resources": {"limits": {"cpu": "0"}}}],
+        "containers": [{"name": "c", "resources": {
+            "requests": {"cpu": "250m"}, "limits": {"cpu": "1500m", "memory": "64M"},
+        }}],
+    }}))
+    .unwrap();
+    let allocatable =
+        Amounts { cpu_millis: 3900, memory_bytes: 8 << 30, ephemeral_bytes: 10 << 30 };
+    let resources = NodeResources { allocatable, ..NodeResources::default() };
+    let node = NodeValues { resources, ..NodeValues::default() };
+    let value = |container: &str, resource: &str, divisor: &str| {
+        let selector =
+            json!({"containerName": container, "resource": resource, "divisor": divisor});
+        resource_field(&serde_json::from_value(selector).unwrap(), &pod, Some("c"), &node)
+    };
+    for (container, resource, divisor, expected) in [
+        ("", "limits.cpu", "0", "2"),
+        ("", "requests.cpu", "1m", "250"),
+        ("", "limits.memory", "1", "64000000"),
+        ("", "limits.memory", "1Mi", "62"),
+        ("", "requests.memory", "1", "0"),
+        ("", "limits.hugepages-2Mi", "1", "0"),
+        ("bare", "limits.memory", "1Mi", "1024"),
+        ("bare", "limits.cpu", "1", "4"),
+        ("bare", "limits.ephemeral-storage", "1Gi", "10"),
+    ] {
+        assert_eq!(value(container, resource, divisor).unwrap(), expected, "{resource}");
+    }
+    assert!(value("other", "limits.cpu", "1").unwrap_err().contains("no container"));
+    assert!(value("", "limits.pods", "1").unwrap_err().contains("unknown resource"));
 }

@@ -15,11 +15,13 @@ use tracing::warn;
 
 use super::volumes::paths::pod_dir;
 use crate::network::dns::{DOMAIN, resolv_conf};
-use crate::runtime::{Bind, Dns, MountSource};
+use crate::runtime::{Bind, Dns};
 
 const HOSTS_PATH: &str = "/etc/hosts";
 /// The limit of a DNS label.
 const MAX_HOSTNAME_BYTES: usize = 63;
+/// The kernel's limit for a hostname.
+const MAX_FQDN_BYTES: usize = 64;
 /// Kubernetes' limits for `resolv.conf`.
 const MAX_SERVERS: usize = 3;
 const MAX_SEARCH_DOMAINS: usize = 32;
@@ -77,8 +79,7 @@ pub fn binds(
     for (name, target) in [("resolv.conf", resolv_conf::PATH), ("hosts", HOSTS_PATH)] {
         let mut mounts = container.volume_mounts.iter().flatten();
         if !mounts.any(|mount| Path::new("/").join(&mount.mount_path) == Path::new(target)) {
-            let source = MountSource::Path(dir.join(name));
-            binds.push(Bind { source, target: target.to_owned(), read_only });
+            binds.push(Bind::of_path(dir.join(name), target, read_only));
         }
     }
     Ok(binds)
@@ -116,6 +117,22 @@ pub fn hostname(pod: &Pod) -> String {
     let (name, fqdn) = names(pod);
     let wants_fqdn = pod.spec.as_ref().and_then(|spec| spec.set_hostname_as_fqdn) == Some(true);
     fqdn.filter(|_| wants_fqdn).unwrap_or(name)
+}
+
+/// Checks that the kernel accepts the pod's hostname.
+///
+/// # Errors
+/// If it is too long.
+pub fn check_hostname(pod: &Pod) -> Result<(), String> {
+    let name = hostname(pod);
+    let host_network = pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true);
+    if host_network || name.len() <= MAX_FQDN_BYTES {
+        return Ok(());
+    }
+    Err(format!(
+        "the hostname {name} is longer than {MAX_FQDN_BYTES} characters; shorten spec.hostname or \
+         spec.subdomain, or unset spec.setHostnameAsFQDN"
+    ))
 }
 
 fn hosts(pod: &Pod, ip: &str, node_hosts: &str) -> String {

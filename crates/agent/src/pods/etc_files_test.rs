@@ -64,6 +64,11 @@ fn hosts_has_the_fqdn_and_the_aliases() {
     assert_eq!(hostname(&named), "db-0");
     let full = pod(json!({"subdomain": "db", "setHostnameAsFQDN": true}));
     assert_eq!(hostname(&full), "p.db.d.svc.cluster.local");
+    assert_eq!(check_hostname(&full), Ok(()));
+    let long = pod(json!({"subdomain": "x".repeat(50), "setHostnameAsFQDN": true}));
+    assert!(check_hostname(&long).unwrap_err().contains("setHostnameAsFQDN"));
+    let own = pod(json!({"hostname": "a", "subdomain": "db", "hostnameOverride": "b.example"}));
+    assert_eq!(hostname(&own), "b.example");
     let shared = pod(json!({"hostNetwork": true, "hostAliases": aliases}));
     assert!(hosts(&shared, "192.0.2.1", "node\n").ends_with(&format!(").\nnode\n{tail}")));
 }

@@ -1,0 +1,271 @@
+//! Runtime spec builder: converts a Pod into sandbox and container specs, with all references
+//! resolved and all defaults applied.
+
+mod isolation;
+mod security;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use quorate_objects::pod::is_sidecar;
+use quorate_objects::runtime_handler;
+
+pub use self::security::leaves_user_to_image;
+use super::env::{NodeValues, expand, variables};
+use super::volumes::{self, mounts, service_account};
+use super::{etc_files, termination};
+use crate::assignments::lookup::Lookup;
+use crate::resources::qos;
+use crate::runtime::{
+    Bind, ContainerSpec, Dns, HostInfo, HostPort, MountSource, PidNamespace, PodRef, PullPolicy,
+    Role, SandboxSpec, Security,
+};
+
+/// Kubernetes' default.
+const DEFAULT_GRACE_SECONDS: u32 = 30;
+
+/// Who a pod is.
+#[must_use]
+pub fn pod_ref(pod: &Pod) -> PodRef {
+    let text = |value: &Option<String>| value.clone().unwrap_or_default();
+    PodRef {
+        namespace: text(&pod.metadata.namespace),
+        name: text(&pod.metadata.name),
+        uid: text(&pod.metadata.uid),
+    }
+}
+
+/// Seconds that the pod's containers get to stop.
+#[must_use]
+pub fn grace(pod: &Pod) -> u32 {
+    let deleting = pod.metadata.deletion_grace_period_seconds;
+    let own = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds);
+    deleting.or(own).and_then(|s| u32::try_from(s).ok()).unwrap_or(DEFAULT_GRACE_SECONDS)
+}
+
+/// The OCI runtime that the pod's RuntimeClass selects.
+///
+/// # Errors
+/// If the pod has a class whose handler is unknown. It must not get a sandbox then.
+pub fn handler(pod: &Pod) -> Result<Option<String>, String> {
+    let Some(spec) = &pod.spec else { return Ok(None) };
+    Ok(runtime_handler::of_pod(spec)?.map(str::to_owned))
+}
+
+/// Checks that this node can give the pod a new sandbox with all the isolation that it asks for.
+///
+/// # Errors
+/// The message names the field and the remedy.
+pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), String> {
+    let Some(spec) = &pod.spec else { return Ok(()) };
+    isolation::check_pod(spec)?;
+    for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
+        isolation::check_container(pod, container, host)?;
+    }
+    etc_files::check_hostname(pod)
+}
+
+/// The ports that the pod publishes. A `hostPort` of 0 is the same as none.
+fn host_ports(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {
+    let sidecars = spec.init_containers.iter().flatten().filter(|init| is_sidecar(init));
+    let mut ports = Vec::new();
+    for port in spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten()) {
+        let Some(host_port) = port.host_port.filter(|number| *number > 0) else { continue };
+        let number = |n: i32| u16::try_from(n).unwrap_or_default();
+        let host_ip = port.host_ip.clone().filter(|ip| !ip.is_empty());
+        let port = HostPort {
+            // The node's own address: several nodes may share a host.
+            host_ip: host_ip.unwrap_or_else(|| node_ip.to_string()),
+            host_port: number(host_port),
+            container_port: number(port.container_port),
+            protocol: port.protocol.as_deref().unwrap_or("TCP").to_lowercase(),
+        };
+        if !ports.contains(&port) {
+            ports.push(port);
+        }
+    }
+    ports
+}
+
+/// The pod's sandbox. `server` is the node's name server for the cluster's names.
+#[must_use]
+pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr>) -> SandboxSpec {
+    let spec = pod.spec.clone().unwrap_or_default();
+    let host_network = spec.host_network == Some(true);
+    let ports = if host_network { Vec::new() } else { host_ports(&spec, host_ip) };
+    let aliases = spec.host_aliases.iter().flatten();
+    let extra_hosts = aliases
+        .flat_map(|a| a.hostnames.iter().flatten().map(move |name| format!("{name}:{}", a.ip)))
+        .collect();
+    SandboxSpec {
+        pod: pod_ref(pod),
+        attempt,
+        handler: handler(pod).unwrap_or_default(),
+        hostname: etc_files::hostname(pod),
+        host_network,
+        host_ipc: spec.host_ipc == Some(true),
+        cgroup_parent: None,
+        address: None,
+        ports,
+        extra_hosts,
+        dns: etc_files::resolver(pod, server, &Dns::default()),
+        sysctls: spec
+            .security_context
+            .and_then(|s| s.sysctls)
+            .unwrap_or_default()
+            .into_iter()
+            .map(|s| (s.name, s.value))
+            .collect(),
+        annotations: pod.metadata.annotations.clone().unwrap_or_default(),
+    }
+}
+
+/// When to pull a container's image: what it says, or Kubernetes' rule by the tag.
+#[must_use]
+pub fn pull_policy(container: &Container) -> PullPolicy {
+    let image = container.image.as_deref().unwrap_or_default();
+    let last = image.rsplit('/').next().unwrap_or_default();
+    match container.image_pull_policy.as_deref() {
+        Some("Always") => PullPolicy::Always,
+        Some("Never") => PullPolicy::Never,
+        Some(_) => PullPolicy::IfNotPresent,
+        None if last.ends_with(":latest") || !last.contains([':', '@']) => PullPolicy::Always,
+        None => PullPolicy::IfNotPresent,
+    }
+}
+
+/// Parameters of a container to create that do not come from the Pod.
+#[derive(Debug, Clone)]
+pub struct CreateParams<'a> {
+    /// Init or app.
+    pub role: Role,
+    /// See `ContainerInfo::attempt`.
+    pub attempt: u32,
+    /// See `ContainerInfo::failures`.
+    pub failures: u32,
+    /// Id of the sandbox.
+    pub sandbox: &'a str,
+}
+
+/// Inputs for preparing a pod's volumes.
+pub struct VolumeInputs<'a> {
+    /// The agent's data directory.
+    pub folder: &'a Path,
+    /// Where those of claims are.
+    pub claimed: BTreeMap<String, MountSource>,
+    /// Tokens of the pod's service account.
+    pub tokens: service_account::TokenFiles,
+    /// The node's cluster DNS server, for `/etc/resolv.conf`.
+    pub dns_server: Option<Ipv4Addr>,
+}
+
+/// A container of the pod. Makes or refreshes the pod's volumes on the way; a node that keeps
+/// nothing has none. `image_user`: as whom the image's program runs, where that counts.
+///
+/// # Errors
+/// What is missing or wrong, in words: the reason is CreateContainerConfigError.
+pub fn container(
+    volumes: Option<VolumeInputs<'_>>,
+    pod: &Pod,
+    container: &Container,
+    params: &CreateParams<'_>,
+    lookup: &dyn Lookup,
+    node: &NodeValues,
+    image_user: &str,
+) -> Result<ContainerSpec, String> {
+    let pod_spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
+    let env = variables(pod, container, lookup, node)?;
+    let binds = match volumes {
+        Some(VolumeInputs { folder, claimed, tokens, dns_server }) => {
+            let mut places = volumes::prepare(folder, pod, lookup, node, &tokens)?;
+            places.extend(claimed);
+            let mut binds = mounts::binds(folder, pod, container, &places, &env)?;
+            binds.push(termination_log(folder, pod, container, params.attempt)?);
+            let sandbox = etc_files::Sandbox { id: params.sandbox, ip: &node.pod_ip, dns_server };
+            let files = etc_files::binds(folder, pod, container, sandbox);
+            binds.extend(files.map_err(|e| format!("failed to write resolv.conf and hosts: {e}"))?);
+            binds
+        }
+        None => Vec::new(),
+    };
+    let words = |list: &Option<Vec<String>>| -> Vec<String> {
+        list.iter().flatten().map(|word| expand(word, &env)).collect()
+    };
+    Ok(ContainerSpec {
+        pod: pod_ref(pod),
+        role: params.role,
+        sidecar: params.role == Role::Init && is_sidecar(container),
+        name: container.name.clone(),
+        attempt: params.attempt,
+        failures: params.failures,
+        sandbox: params.sandbox.to_owned(),
+        host_network: pod_spec.host_network == Some(true),
+        // An unknown handler prevents new sandboxes, so this one is an older agent's, and has the
+        // default runtime.
+        handler: handler(pod).unwrap_or_default(),
+        pid: match (pod_spec.host_pid, pod_spec.share_process_namespace) {
+            (Some(true), _) => PidNamespace::Host,
+            (_, Some(true)) => PidNamespace::Of(params.sandbox.to_owned()),
+            _ => PidNamespace::Own,
+        },
+        grace: grace(pod),
+        image: container.image.clone().unwrap_or_default(),
+        command: words(&container.command),
+        args: words(&container.args),
+        working_dir: container.working_dir.clone().unwrap_or_default(),
+        env: env.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+        binds,
+        resources: qos::container_resources(pod, container),
+        cgroup_parent: None,
+        oom_score_adj: qos::oom_score_adj(pod, container, node.resources.capacity.memory_bytes),
+        host_ipc: pod_spec.host_ipc == Some(true),
+        stop_signal: container.lifecycle.as_ref().and_then(|hooks| hooks.stop_signal.clone()),
+        security: container_security(pod, container, params.role, &node.host, image_user)?,
+        tty: container.tty == Some(true),
+        stdin: container.stdin == Some(true),
+        stdin_once: container.stdin_once == Some(true),
+    })
+}
+
+/// The mount of a container's termination message file.
+fn termination_log(
+    folder: &Path,
+    pod: &Pod,
+    container: &Container,
+    attempt: u32,
+) -> Result<Bind, String> {
+    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+    let file = termination::prepare(folder, uid, &container.name, attempt);
+    let file = file.map_err(|e| format!("terminationMessagePath: {e}"))?;
+    let path = container.termination_message_path.clone().filter(|path| !path.is_empty());
+    Ok(Bind::of_path(file, path.unwrap_or_else(|| termination::PATH.to_owned()), false))
+}
+
+fn container_security(
+    pod: &Pod,
+    container: &Container,
+    role: Role,
+    host: &HostInfo,
+    image_user: &str,
+) -> Result<Security, String> {
+    // The others were checked before the sandbox started. In a sandbox of an older agent, they
+    // restart as they ran before.
+    if role == Role::Ephemeral {
+        isolation::check_container(pod, container, host)?;
+    }
+    let of_pod = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+    let mut security = security::security(of_pod, container.security_context.as_ref(), image_user)?;
+    if host.apparmor {
+        security.apparmor = isolation::apparmor_profile(pod, container);
+    }
+    if host.selinux {
+        security.selinux = isolation::selinux_label(pod, container);
+    }
+    Ok(security)
+}
+
+#[cfg(test)]
+#[path = "resolve_test.rs"]
+mod tests;

@@ -1,0 +1,71 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use serde_json::json;
+
+use super::*;
+
+fn parse<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+#[test]
+fn the_pull_policy_follows_the_tag_unless_said() {
+    for (image, said, policy) in [
+        ("a", None, PullPolicy::Always),
+        ("a:latest", None, PullPolicy::Always),
+        ("host:5000/a:1", None, PullPolicy::IfNotPresent),
+        ("host:5000/a", None, PullPolicy::Always),
+        ("a@sha256:00", None, PullPolicy::IfNotPresent),
+        ("a", Some("Never"), PullPolicy::Never),
+        ("a", Some("IfNotPresent"), PullPolicy::IfNotPresent),
+    ] {
+        let container: Container =
+            parse(json!({"name": "c", "image": image, "imagePullPolicy": said}));
+        assert_eq!(pull_policy(&container), policy, "{image} {said:?}");
+    }
+}
+
+#[test]
+fn host_ports_listen_at_the_nodes_address() {
+    let pod: Pod = parse(json!({
+        "metadata": {"name": "p", "namespace": "d", "uid": "u"},
+        "spec": {"containers": [{"name": "c", "ports": [
+            {"containerPort": 80, "hostPort": 8080}, {"containerPort": 81},
+            {"containerPort": 82, "hostPort": 0},
+        ]}]},
+    }));
+    let spec = sandbox(&pod, 0, "127.0.1.1".parse().unwrap(), None);
+    assert_eq!(spec.hostname, "p");
+    assert_eq!(spec.ports.len(), 1);
+    assert_eq!((spec.ports[0].host_ip.as_str(), spec.ports[0].host_port), ("127.0.1.1", 8080));
+}
+
+#[test]
+fn only_an_added_container_is_refused_in_a_running_sandbox() {
+    let pod: Pod = parse(json!({"spec": {"containers": [], "securityContext": {
+        "appArmorProfile": {"type": "Localhost", "localhostProfile": "web"},
+        "seLinuxOptions": {"level": "s0:c1"},
+    }}}));
+    let of =
+        |role, host: &HostInfo| container_security(&pod, &Container::default(), role, host, "");
+    assert_eq!(of(Role::App, &HostInfo::default()), Ok(Security::default()));
+    assert!(of(Role::Ephemeral, &HostInfo::default()).unwrap_err().contains("AppArmor"));
+    let host = HostInfo { apparmor: true, selinux: true, ..HostInfo::default() };
+    let confined = of(Role::Ephemeral, &host).unwrap();
+    assert_eq!(confined.apparmor.as_deref(), Some("web"));
+    assert_eq!(confined.selinux, ["level:s0:c1"]);
+}
+
+#[test]
+fn a_runtime_class_needs_exactly_one_handler() {
+    let of = |class: Option<&str>, selector: serde_json::Value| {
+        let spec = json!({"containers": [], "runtimeClassName": class, "nodeSelector": selector});
+        handler(&parse(json!({"spec": spec})))
+    };
+    let one = json!({"runtime.quorate.dev/runsc": "true"});
+    let two = json!({"runtime.quorate.dev/runsc": "true", "runtime.quorate.dev/runc": "true"});
+    assert_eq!(of(None, one.clone()), Ok(None));
+    assert_eq!(of(Some("gvisor"), one), Ok(Some("runsc".to_owned())));
+    assert!(of(Some("gvisor"), two).is_err());
+    assert!(of(Some("gvisor"), json!({})).is_err());
+}

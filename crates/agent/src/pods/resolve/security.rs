@@ -1,0 +1,101 @@
+//! A container's user, groups, capabilities and confinement.
+
+use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityContext};
+
+use crate::runtime::Security;
+
+/// Whether the image's user is needed: the container names no user, and either must not run as root
+/// or names a group.
+#[must_use]
+pub fn leaves_user_to_image(pod: &Pod, container: &Container) -> bool {
+    let pod = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
+    let identity = RunAs::of(pod, container.security_context.as_ref());
+    identity.user.is_none() && (identity.non_root || identity.group.is_some())
+}
+
+/// User and group of a container. Its security context overrides the pod's.
+struct RunAs {
+    user: Option<i64>,
+    group: Option<i64>,
+    non_root: bool,
+}
+
+impl RunAs {
+    fn of(pod: Option<&PodSecurityContext>, container: Option<&SecurityContext>) -> Self {
+        let non_root = container.and_then(|c| c.run_as_non_root);
+        Self {
+            user: container.and_then(|c| c.run_as_user).or(pod.and_then(|p| p.run_as_user)),
+            group: container.and_then(|c| c.run_as_group).or(pod.and_then(|p| p.run_as_group)),
+            non_root: non_root.or(pod.and_then(|p| p.run_as_non_root)) == Some(true),
+        }
+    }
+
+    /// In Docker's form: "uid" or "uid:gid"; empty: the image's.
+    ///
+    /// # Errors
+    /// When it would be root and must not be.
+    fn resolve(&self, image_user: &str) -> Result<String, String> {
+        match (self.user, self.non_root) {
+            (Some(0), true) => return Err("runAsNonRoot is set and runAsUser is 0".into()),
+            (None, true) => check_non_root(image_user)?,
+            _ => {}
+        }
+        // With only a group it stays the image's user, whose own group counts no more.
+        let image_user = image_user.split(':').next().filter(|user| !user.is_empty());
+        Ok(match (self.user, self.group) {
+            (Some(user), Some(group)) => format!("{user}:{group}"),
+            (Some(user), None) => user.to_string(),
+            (None, Some(group)) => format!("{}:{group}", image_user.unwrap_or("0")),
+            (None, None) => String::new(),
+        })
+    }
+}
+
+/// Is the user of an image, for all one can see, another one than root?
+///
+/// # Errors
+/// When it is root, or a name, behind which root may be; in Kubernetes' words, and what to do.
+fn check_non_root(user: &str) -> Result<(), String> {
+    let name = user.split(':').next().unwrap_or_default();
+    match name.parse::<u32>() {
+        Ok(number) if number > 0 => Ok(()),
+        Err(_) if !name.is_empty() && name != "root" => Err(format!(
+            "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user \
+             is non-root; set runAsUser"
+        )),
+        _ => Err("container has runAsNonRoot and image will run as root; set runAsUser".into()),
+    }
+}
+
+/// Everything but AppArmor and SELinux, which depend on the node.
+pub(super) fn security(
+    pod: Option<&PodSecurityContext>,
+    container: Option<&SecurityContext>,
+    image_user: &str,
+) -> Result<Security, String> {
+    let user = RunAs::of(pod, container).resolve(image_user)?;
+    let groups = pod.into_iter().flat_map(|p| {
+        p.supplemental_groups.iter().flatten().copied().chain(p.fs_group).map(|g| g.to_string())
+    });
+    let capabilities = container.and_then(|c| c.capabilities.clone()).unwrap_or_default();
+    let seccomp = container.and_then(|c| c.seccomp_profile.as_ref());
+    let seccomp = seccomp.or(pod.and_then(|p| p.seccomp_profile.as_ref()));
+    if seccomp.is_some_and(|profile| profile.type_ == "Localhost") {
+        return Err("seccompProfile of type Localhost is not supported; use RuntimeDefault".into());
+    }
+    Ok(Security {
+        unconfined: seccomp.is_some_and(|profile| profile.type_ == "Unconfined"),
+        user,
+        groups: groups.collect(),
+        privileged: container.and_then(|c| c.privileged) == Some(true),
+        read_only: container.and_then(|c| c.read_only_root_filesystem) == Some(true),
+        no_new_privileges: container.and_then(|c| c.allow_privilege_escalation) == Some(false),
+        cap_add: capabilities.add.unwrap_or_default(),
+        cap_drop: capabilities.drop.unwrap_or_default(),
+        ..Security::default()
+    })
+}
+
+#[cfg(test)]
+#[path = "security_test.rs"]
+mod tests;
