@@ -1,0 +1,121 @@
+//! Measures what a pod uses of each resource.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Pod;
+use tracing::debug;
+
+use super::{Monitor, blocking, uid};
+use crate::eviction::thresholds::Signal;
+use crate::pods::volumes::disk_volumes;
+use crate::resources::storage::{PodStorage, log_bytes, tree_usage};
+use crate::resources::{Cgroup, CgroupUsage};
+use crate::runtime::{ContainerInfo, Role};
+
+/// The newest instance of each of the pod's containers. Ended init containers are left out, because
+/// a pod's limit covers only what runs at the same time.
+fn containers<'a>(pod: &Pod, records: &'a [ContainerInfo]) -> Vec<&'a ContainerInfo> {
+    let mut own: Vec<&ContainerInfo> = records
+        .iter()
+        .filter(|record| record.pod.uid == uid(pod) && record.role != Role::Sandbox)
+        .filter(|record| record.role != Role::Init || !record.ended())
+        .collect();
+    own.sort_by_key(|record| record.attempt);
+    let newest: BTreeMap<&str, &ContainerInfo> =
+        own.into_iter().map(|record| (record.container.as_str(), record)).collect();
+    newest.into_values().collect()
+}
+
+impl Monitor {
+    /// The pod's usage of the signal's resource. `records` may include other pods' containers.
+    pub(super) async fn usage(
+        self: &Arc<Self>,
+        pod: &Arc<Pod>,
+        records: &[ContainerInfo],
+        signal: Signal,
+    ) -> u64 {
+        let pids: Vec<u32> = containers(pod, records).iter().filter_map(|r| r.pid).collect();
+        let (monitor, own) = (Arc::clone(self), Arc::clone(pod));
+        match signal {
+            Signal::Memory => {
+                blocking(move || monitor.cgroup_usage(&own, &pids, |u| u.working_set_bytes)).await
+            }
+            Signal::Pids => blocking(move || monitor.cgroup_usage(&own, &pids, |u| u.pids)).await,
+            Signal::NodeInodes | Signal::ImageInodes => {
+                blocking(move || monitor.inodes(&own, &pids, signal)).await
+            }
+            Signal::NodeBytes | Signal::ImageBytes => {
+                let with_layers = self.is_engine_disk(signal);
+                let storage = self.measure_storage(pod, records, with_layers).await;
+                let engine: u64 = storage.layers.values().chain(storage.logs.values()).sum();
+                let volumes: u64 = storage.volumes.values().sum();
+                engine * u64::from(with_layers) + volumes * u64::from(self.is_volume_disk(signal))
+            }
+        }
+    }
+
+    /// The pod's cgroup also counts its tmpfs volumes, but containers that an older agent started
+    /// are outside it.
+    fn cgroup_usage(&self, pod: &Pod, pids: &[u32], pick: fn(CgroupUsage) -> u64) -> u64 {
+        let read = |cgroup: Cgroup| cgroup.usage().map_or(0, pick);
+        let sum: u64 = pids.iter().filter_map(|pid| Cgroup::of_process(*pid).ok()).map(read).sum();
+        self.context.cgroups.pod(uid(pod)).map_or(0, read).max(sum)
+    }
+
+    /// The engine does not count a writable layer's inodes, so a container is charged for its whole
+    /// root file system. An image has few files compared with what exhausts a disk's inodes.
+    fn inodes(&self, pod: &Pod, pids: &[u32], signal: Signal) -> u64 {
+        let mut trees = Vec::new();
+        if self.is_volume_disk(signal) {
+            trees.extend(disk_volumes(&self.data_dir, pod).into_iter().map(|(_, path)| path));
+        }
+        if self.is_engine_disk(signal) {
+            trees.extend(pids.iter().map(|pid| PathBuf::from(format!("/proc/{pid}/root/"))));
+        }
+        trees.iter().map(|tree| tree_usage(tree).inodes).sum()
+    }
+
+    /// Blocks.
+    pub(super) fn has_volume_data(&self, pod: &Pod) -> bool {
+        let mut volumes = disk_volumes(&self.data_dir, pod).into_iter();
+        volumes.any(|(_, path)| std::fs::read_dir(path).is_ok_and(|mut dir| dir.next().is_some()))
+    }
+
+    /// Measures the pod's ephemeral storage and publishes the result. Writable layers cost the
+    /// most, so without `with_layers` they keep their last size.
+    pub(super) async fn measure_storage(
+        &self,
+        pod: &Arc<Pod>,
+        records: &[ContainerInfo],
+        with_layers: bool,
+    ) -> PodStorage {
+        let last = self.context.evictions.storage(uid(pod)).unwrap_or_default();
+        let (mut layers, mut logs) = (BTreeMap::new(), Vec::new());
+        for record in containers(pod, records) {
+            let name = &record.container;
+            let mut bytes = last.layers.get(name).copied();
+            if with_layers {
+                match self.context.runtime.writable_layer_bytes(&record.id).await {
+                    Ok(measured) => bytes = Some(measured),
+                    Err(error) => debug!(id = record.id, %error, "failed to measure a container"),
+                }
+            }
+            layers.extend(bytes.map(|bytes| (name.clone(), bytes)));
+            logs.extend(record.log_path.clone().map(|path| (name.clone(), path)));
+        }
+        let (data_dir, own) = (self.data_dir.clone(), Arc::clone(pod));
+        let storage = blocking(move || {
+            let volumes = disk_volumes(&data_dir, &own).into_iter();
+            PodStorage {
+                layers,
+                logs: logs.into_iter().map(|(name, path)| (name, log_bytes(&path))).collect(),
+                volumes: volumes.map(|(name, path)| (name, tree_usage(&path).bytes)).collect(),
+            }
+        })
+        .await;
+        self.context.evictions.state.lock().storage.insert(uid(pod).to_owned(), storage.clone());
+        storage
+    }
+}

@@ -1,0 +1,109 @@
+//! Disk usage of file systems, directory trees and container logs. Every function here blocks.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// Unit of `st_blocks`, independent of the file system's block size.
+const BLOCK_BYTES: u64 = 512;
+/// A walk that takes longer than this reports what it has counted so far.
+const WALK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Size and free space of a file system.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Filesystem {
+    /// Total bytes.
+    pub capacity: u64,
+    /// Bytes that an unprivileged process can still write.
+    pub available: u64,
+    /// Bytes in use.
+    pub used: u64,
+    /// Total inodes; 0 if the file system has no fixed number.
+    pub inodes: u64,
+    /// Free inodes.
+    pub inodes_free: u64,
+}
+
+/// Measures the file system that holds `path`.
+///
+/// # Errors
+/// When the path is not accessible.
+pub fn filesystem(path: &Path) -> io::Result<Filesystem> {
+    let stats = nix::sys::statvfs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
+    Ok(Filesystem {
+        capacity: bytes(stats.blocks()),
+        available: bytes(stats.blocks_available()),
+        used: bytes(stats.blocks().saturating_sub(stats.blocks_free())),
+        inodes: stats.files(),
+        inodes_free: stats.files_free(),
+    })
+}
+
+/// Bytes of a pod's ephemeral storage.
+#[derive(Debug, Clone, Default)]
+pub struct PodStorage {
+    /// Writable layers, by container name.
+    pub layers: BTreeMap<String, u64>,
+    /// Logs, by container name.
+    pub logs: BTreeMap<String, u64>,
+    /// emptyDir volumes on disk, by volume name.
+    pub volumes: BTreeMap<String, u64>,
+}
+
+/// Disk usage of a directory tree.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct TreeUsage {
+    /// Allocated bytes.
+    pub bytes: u64,
+    /// Files and directories.
+    pub inodes: u64,
+}
+
+/// Measures a directory tree like `du -x`: it follows no symbolic links, enters no other file
+/// system, and counts hard-linked files once. Entries that cannot be read are skipped.
+#[must_use]
+pub fn tree_usage(root: &Path) -> TreeUsage {
+    let Ok(top) = fs::symlink_metadata(root) else { return TreeUsage::default() };
+    let mut usage = TreeUsage { bytes: top.blocks() * BLOCK_BYTES, inodes: 1 };
+    let (started, mut linked) = (Instant::now(), HashSet::new());
+    // Not recursive: a container can nest directories deeper than the stack allows.
+    let mut pending = if top.is_dir() { vec![root.to_owned()] } else { Vec::new() };
+    while let Some(directory) = pending.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            if started.elapsed() > WALK_TIMEOUT {
+                return usage;
+            }
+            let Ok(found) = entry.metadata() else { continue };
+            if found.is_dir() {
+                if found.dev() != top.dev() {
+                    continue;
+                }
+                pending.push(entry.path());
+            } else if found.nlink() > 1 && !linked.insert(found.ino()) {
+                continue;
+            }
+            usage.bytes += found.blocks() * BLOCK_BYTES;
+            usage.inodes += 1;
+        }
+    }
+    usage
+}
+
+/// Bytes of a log file and of its rotated predecessors, `PATH.1`, `PATH.2` and so on.
+#[must_use]
+pub fn log_bytes(path: &Path) -> u64 {
+    let rotated = (1_u32..).map_while(|number| {
+        let mut name = path.as_os_str().to_owned();
+        name.push(format!(".{number}"));
+        fs::metadata(name).ok()
+    });
+    fs::metadata(path).into_iter().chain(rotated).map(|file| file.len()).sum()
+}
+
+#[cfg(test)]
+#[path = "storage_test.rs"]
+mod tests;
