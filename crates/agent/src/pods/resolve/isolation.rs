@@ -1,5 +1,5 @@
-//! Isolation that a node may be unable to give, and the AppArmor profile and SELinux label of a
-//! container.
+//! Isolation and devices that a node may be unable to give, and the AppArmor profile and SELinux
+//! label of a container.
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, PodSecurityContext, PodSpec};
 
@@ -107,6 +107,10 @@ pub(super) fn check_pod(spec: &PodSpec) -> Result<(), &'static str> {
             context.and_then(|c| c.supplemental_groups_policy.as_deref()) == Some("Strict"),
             "spec.securityContext.supplementalGroupsPolicy: Strict is not supported; use Merge",
         ),
+        (
+            spec.resource_claims.as_ref().is_some_and(|claims| !claims.is_empty()),
+            "spec.resourceClaims: dynamic resource allocation is not supported; remove the field",
+        ),
     ])
 }
 
@@ -139,6 +143,10 @@ pub(super) fn check_container(
         (
             mounts().any(|mount| mount.bind_mount_options.as_ref().is_some_and(|o| !o.is_empty())),
             "volumeMounts.bindMountOptions is not supported; remove the field",
+        ),
+        (
+            container.volume_devices.as_ref().is_some_and(|devices| !devices.is_empty()),
+            "volumeDevices: block volumes are not supported; use volumeMounts",
         ),
         (
             recursive && !host.recursive_read_only,

@@ -24,12 +24,14 @@ fn capable() -> HostInfo {
 }
 
 #[test]
-fn some_isolation_is_never_available() {
+fn some_settings_are_never_available() {
     let seccomp = json!({"seccompProfile": {"type": "Localhost", "localhostProfile": "p"}});
     for (spec, container, field) in [
         (json!({"hostUsers": false}), json!({}), "hostUsers"),
         (json!({"os": {"name": "windows"}}), json!({}), "os.name"),
         (context(json!({"supplementalGroupsPolicy": "Strict"})), json!({}), "GroupsPolicy"),
+        (json!({"resourceClaims": [{"name": "gpu"}]}), json!({}), "resourceClaims"),
+        (json!({}), json!({"volumeDevices": [{"name": "v", "devicePath": "/d"}]}), "volumeDevices"),
         (context(seccomp), json!({}), "seccompProfile"),
         (json!({}), mount("bindMountOptions", json!(["noexec"])), "bindMountOptions"),
     ] {
