@@ -96,8 +96,15 @@ pub fn pod_ip(pod: &Pod) -> Option<&str> {
 }
 
 /// The conditions that a pod's agent sets. Others belong to others: readiness gates, disruptions.
-pub const AGENT_CONDITIONS: [&str; 5] =
-    ["PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"];
+pub const AGENT_CONDITIONS: [&str; 7] = [
+    "PodScheduled",
+    "PodReadyToStartContainers",
+    "Initialized",
+    "ContainersReady",
+    "Ready",
+    "PodResizePending",
+    "PodResizeInProgress",
+];
 
 /// The condition of a pod that goes for no fault of its own.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
