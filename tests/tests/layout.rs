@@ -10,6 +10,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("base2histogram", &[]),
     ("quorate-clock", &[]),
     ("quorate-fs-util", &[]),
+    ("quorate-metrics", &[]),
     ("quorate-net-util", &[]),
     ("quorate-objects", &["quorate-clock"]),
     ("quorate-pki", &[]),
@@ -63,7 +64,7 @@ const LAYERS: &[(&str, &[&str])] = &[
 ];
 
 /// Crates of ours that depend on no other, and that any may use.
-const UTILITIES: &[&str] = &["quorate-fs-util", "quorate-net-util"];
+const UTILITIES: &[&str] = &["quorate-fs-util", "quorate-metrics", "quorate-net-util"];
 
 /// What tests inside a crate may use beyond that.
 const TESTS_ONLY: &[(&str, &str)] = &[("quorate-api", "quorate-client")];

@@ -34,8 +34,6 @@ const PROBE_READ_TIMEOUT: Duration = Duration::from_millis(1_500);
 const PROBE_PEER_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long a compaction may take. It rewrites the whole state.
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
-/// Linux' page size on the machines that we run on.
-const PAGE_BYTES: u64 = 4096;
 
 /// What a master needs in order to let other machines join.
 #[derive(Debug)]
@@ -249,7 +247,7 @@ impl ClusterService {
             nodes_ready: u32::try_from(ready).unwrap_or(u32::MAX),
             nodes_total: u32::try_from(nodes.len()).unwrap_or(u32::MAX),
             disk_bytes: s.disk_bytes,
-            resident_bytes: resident_bytes(),
+            resident_bytes: quorate_metrics::process::resident_bytes(),
             leader_work_running: s.leadership.ready.is_some(),
             alarms: s.own_alarms().map(|kind| alarm_name(kind).to_owned()).collect(),
             cluster_version: s.cluster_version,
@@ -349,11 +347,4 @@ fn role(role: Role) -> &'static str {
 
 pub(crate) fn is_ready(object: &Object) -> bool {
     object.typed::<Node>().is_ok_and(|node| node::is_ready(&node))
-}
-
-/// From the second number of `/proc/self/statm`, which counts pages; 0 when unknown.
-pub(crate) fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or(0) * PAGE_BYTES
 }

@@ -10,17 +10,13 @@ use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use quorate_metrics::CONTENT_TYPE as FORMAT;
 use quorate_registry::Registry;
 use quorate_store::metrics::TextEncoder;
 use quorate_store::{Role, SharedStore, StoreStatus};
 
 use crate::concurrency::Metrics;
 use crate::etcd::has_leader;
-
-/// The text format's version.
-const FORMAT: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// Unit of CPU times in /proc (Linux's `USER_HZ`, the same on all machines).
-const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Adds the routes.
 pub(crate) fn routes(
@@ -51,7 +47,7 @@ fn render(status: &StoreStatus, has_leader: bool, metrics: &Metrics) -> TextEnco
     text.gauge("etcd_server_has_leader", help, u8::from(has_leader));
     store(&mut text, status);
     requests(&mut text, metrics);
-    process(&mut text);
+    quorate_metrics::process::write(&mut text);
     text
 }
 
@@ -102,26 +98,6 @@ fn requests(text: &mut TextEncoder, metrics: &Metrics) {
         "Open watch, session and log streams.",
         metrics.open_streams(),
     );
-}
-
-/// The names that Prometheus' own libraries use.
-fn process(text: &mut TextEncoder) {
-    let resident = crate::grpc::cluster::resident_bytes();
-    text.gauge("process_resident_memory_bytes", "Resident memory.", resident);
-    if let Some(seconds) = cpu_seconds() {
-        text.counter("process_cpu_seconds_total", "User and system CPU time.", seconds);
-    }
-    if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
-        text.gauge("process_open_fds", "Open file descriptors.", files.count());
-    }
-}
-
-/// utime and stime: fields 14 and 15 of /proc/self/stat, counted behind the name in brackets.
-fn cpu_seconds() -> Option<f64> {
-    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
-    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
-    let mut ticks = || fields.next()?.parse::<f64>().ok();
-    Some((ticks()? + ticks()?) / TICKS_PER_SECOND)
 }
 
 #[cfg(test)]

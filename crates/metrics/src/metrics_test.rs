@@ -49,3 +49,10 @@ fn what_stands_in_a_label_cannot_end_it() {
     text.family("m", Kind::Gauge, "Help.", [sample]);
     assert_eq!(text.finish().lines().last(), Some(r#"m{a="x\"} 1\n\\"} 2"#));
 }
+
+#[test]
+fn other_characters_in_a_label_are_not_escaped() {
+    let mut text = TextEncoder::default();
+    text.sample("m", [("a", "\t\u{301}'"), ("b", "")], 1);
+    assert_eq!(text.finish(), "m{a=\"\t\u{301}'\",b=\"\"} 1\n");
+}

@@ -1,0 +1,36 @@
+//! Metrics of the running process, read from `/proc/self`.
+
+use crate::TextEncoder;
+
+/// Unit of CPU times in /proc (Linux's `USER_HZ`, the same on all machines).
+const TICKS_PER_SECOND: f64 = 100.0;
+/// Linux' page size on the machines that we run on.
+const PAGE_BYTES: u64 = 4096;
+
+/// Adds the `process_*` metrics, under the names that Prometheus' own libraries use.
+pub fn write(text: &mut TextEncoder) {
+    let resident = resident_bytes();
+    text.gauge("process_resident_memory_bytes", "Resident memory.", resident);
+    if let Some(seconds) = cpu_seconds() {
+        text.counter("process_cpu_seconds_total", "User and system CPU time.", seconds);
+    }
+    if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
+        text.gauge("process_open_fds", "Open file descriptors.", files.count());
+    }
+}
+
+/// utime and stime: fields 14 and 15 of /proc/self/stat, counted behind the name in brackets.
+fn cpu_seconds() -> Option<f64> {
+    let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
+    let mut fields = stat.rsplit_once(')')?.1.split_whitespace().skip(11);
+    let mut ticks = || fields.next()?.parse::<f64>().ok();
+    Some((ticks()? + ticks()?) / TICKS_PER_SECOND)
+}
+
+/// Resident memory, from the second number of `/proc/self/statm`, which counts pages; 0 when unknown.
+#[must_use]
+pub fn resident_bytes() -> u64 {
+    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok());
+    pages.unwrap_or(0) * PAGE_BYTES
+}
