@@ -1,6 +1,6 @@
-//! Streaming handlers for logs, exec, attach and port-forward, which a master requests over its
-//! session. Each stream is a separate gRPC call on the session's connection, so HTTP/2 flow control
-//! keeps a slow reader from blocking other streams.
+//! Streaming handlers for logs, exec, attach, port-forward and node metrics, which a master requests
+//! over its session. Each stream is a separate gRPC call on the session's connection, so HTTP/2 flow
+//! control keeps a slow reader from blocking other streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,7 @@ use crate::runtime::{
     Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, RunState,
     Runtime, RuntimeError,
 };
+use crate::stats::{Endpoint, Stats};
 
 /// Maximum payload of one message.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -106,6 +107,7 @@ pub async fn serve(
     channel: Channel,
     pod: Option<Arc<Pod>>,
     request: v1::StreamRequest,
+    stats: Arc<Stats>,
 ) {
     let (sender, receiver) = mpsc::channel(OUTGOING_QUEUE_LEN);
     let sink = Sink(sender);
@@ -120,7 +122,14 @@ pub async fn serve(
         }
         Err(_) => return debug!("timed out opening stream to master"),
     };
-    let result = dispatch(&runtime, pod.as_deref(), request, &mut input, &sink).await;
+    let result = if let Some(Kind::NodeRead(options)) = &request.kind {
+        tokio::select! {
+            result = read_node(&stats, options, &sink) => result,
+            () = until_gone(&mut input) => Ok(()),
+        }
+    } else {
+        dispatch(&runtime, pod.as_deref(), request, &mut input, &sink).await
+    };
     if let Err(StreamError { reason, message }) = result {
         let failure = v1::StreamFailure { reason: reason.to_owned(), message };
         sink.frame(Frame::Failure(failure)).await;
@@ -165,10 +174,25 @@ async fn dispatch(
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
-        None => {
-            Err(StreamError::bad_request("this agent is too old for this kind of stream".into()))
-        }
+        Some(Kind::NodeRead(_)) | None => Err(unknown_kind()),
     }
+}
+
+fn unknown_kind() -> StreamError {
+    StreamError::bad_request("this agent is too old for this kind of stream".into())
+}
+
+async fn read_node(
+    stats: &Stats,
+    options: &v1::NodeReadOptions,
+    sink: &Sink,
+) -> Result<(), StreamError> {
+    let endpoint = Endpoint::of(options).ok_or_else(unknown_kind)?;
+    // Never "NotFound", which the master takes for the reply of an older agent.
+    let failed = |error: RuntimeError| StreamError { reason: "Failed", message: error.to_string() };
+    let body = stats.read(endpoint).await.map_err(failed)?;
+    sink.bytes(Output::Stdout, Bytes::from(body)).await;
+    Ok(())
 }
 
 fn gone(message: String) -> StreamError {

@@ -5,7 +5,8 @@ use quorate_proto::v1::stream_request::Kind;
 use quorate_registry::{ObjectKey, Registry, RegistryError, WriteOptions};
 use serde_json::{Value, json};
 
-/// Passes a pod stream through admission. Reading logs is not a connection.
+/// Passes a pod stream through admission. Reading logs is not a connection, and node reads
+/// are admitted as `nodes/proxy`.
 pub(crate) async fn admit(
     registry: &Registry,
     namespace: &str,
@@ -14,7 +15,7 @@ pub(crate) async fn admit(
     options: &WriteOptions,
 ) -> Result<(), RegistryError> {
     let (subresource, connection) = match kind {
-        Kind::Logs(_) => return Ok(()),
+        Kind::Logs(_) | Kind::NodeRead(_) => return Ok(()),
         Kind::Exec(exec) => {
             let connection = json!({
                 "apiVersion": "v1", "kind": "PodExecOptions", "container": exec.container,

@@ -84,6 +84,7 @@ impl Shared {
             Kind::Exec(_) => ("create", "exec"),
             Kind::Attach(_) => ("create", "attach"),
             Kind::PortForward(_) => ("create", "portforward"),
+            Kind::NodeRead(_) => return Err(streams::not_a_pod_stream()),
         };
         let wanted = Attributes {
             verb: verb.into(),

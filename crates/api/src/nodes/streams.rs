@@ -1,4 +1,4 @@
-//! Pod stream relay for logs, exec, attach and port-forward.
+//! Pod stream relay for logs, exec, attach and port-forward, which also carries node metrics.
 //!
 //! The master requests a stream over the node's session, and the agent opens a `Nodes.Stream` call
 //! on the same connection. HTTP/2 then provides flow control in both directions. Closing either end
@@ -37,6 +37,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Messages buffered for the container before the sender blocks.
 const INPUT_BUFFER: usize = 8;
+/// Limit of a response from a node's kubelet endpoints.
+const MAX_NODE_RESPONSE_BYTES: usize = 32 << 20;
 
 /// A stream with a pod. Dropping it ends the agent's side.
 pub(crate) struct PodStream {
@@ -113,6 +115,42 @@ pub(crate) async fn open(
         kind: Some(kind),
     };
     ask_agent(&session, ask).await
+}
+
+/// Reads one of a node's kubelet endpoints. The caller sets the timeout.
+pub(crate) async fn read_node(
+    shared: &Shared,
+    node: &str,
+    options: v1::NodeReadOptions,
+) -> Result<Vec<u8>, Status> {
+    // Only a node without a session costs a linearizable read.
+    if shared.table.now(node).is_none() {
+        let read = shared.registry.get(&kinds::NODE, "", node, Consistency::Linearizable);
+        read.await.map_err(registry_status)?;
+    }
+    let session = shared.table.find(node, RECONNECT_TIMEOUT).await.ok_or_else(|| {
+        status(Code::Unavailable, "NodeNotConnected", format!("node {node:?} is not connected"))
+    })?;
+    let ask = v1::StreamRequest { kind: Some(Kind::NodeRead(options)), ..Default::default() };
+    let mut stream = ask_agent(&session, ask).await?;
+    let mut body = Vec::new();
+    while let Some(chunk) = stream.output.next().await {
+        let chunk = chunk.map_err(|error| match error.code() {
+            // It has looked for a pod without a name.
+            Code::NotFound => unavailable(format!(
+                "the agent of node {node:?} is too old to serve nodes/proxy; upgrade it"
+            )),
+            _ => error,
+        })?;
+        let v1::output::Data::Stdout(data) = chunk else { continue };
+        if body.len() + data.len() > MAX_NODE_RESPONSE_BYTES {
+            let text =
+                format!("the response of node {node:?} exceeds {MAX_NODE_RESPONSE_BYTES} bytes");
+            return Err(status(Code::Internal, "StreamFailed", text));
+        }
+        body.extend_from_slice(&data);
+    }
+    Ok(body)
 }
 
 async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<PodStream, Status> {
@@ -278,8 +316,13 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
             }
             running(pod, name)?;
         }
+        Kind::NodeRead(_) => return Err(not_a_pod_stream()),
     }
     Ok(())
+}
+
+pub(super) fn not_a_pod_stream() -> Status {
+    bad_request("a node's endpoints cannot be read through a pod")
 }
 
 fn running(pod: &Pod, name: &str) -> Result<(), Status> {

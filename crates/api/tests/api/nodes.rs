@@ -310,6 +310,11 @@ impl Stream {
         self.frames.send(frame(Frame::Output(output))).await.unwrap();
     }
 
+    pub async fn fail(&self, reason: &str, message: &str) {
+        let failure = v1::StreamFailure { reason: reason.into(), message: message.into() };
+        self.frames.send(frame(Frame::Failure(failure))).await.unwrap();
+    }
+
     pub async fn hear(&mut self) -> Option<input::Data> {
         let input = soon("input", self.input.message()).await.unwrap()?;
         input.data

@@ -212,3 +212,21 @@ async fn requests_that_cannot_be_passed_on_are_told_why() {
     // Links of a page are relative to a folder.
     assert_eq!(get("pods/p/proxy").await.0, StatusCode::MOVED_PERMANENTLY);
 }
+
+#[tokio::test]
+async fn the_node_proxy_reports_an_agent_that_is_too_old() {
+    let (master, mut session) = with_pod().await;
+    let http = Http::new(&master);
+    // Such an agent takes every request for one about a pod.
+    let agent = async {
+        let stream = Stream::open(&master, &mut session).await;
+        stream.fail("NotFound", "pod \"\" is not on its node yet, or was removed").await;
+        stream
+    };
+    let get = http.get("/api/v1/nodes/n1:10250/proxy/metrics/cadvisor");
+    let ((code, status), stream) = tokio::join!(get, agent);
+    let Some(Kind::NodeRead(options)) = &stream.request.kind else { panic!("{status}") };
+    assert_eq!(options.path, "metrics/cadvisor");
+    assert_eq!(code, StatusCode::SERVICE_UNAVAILABLE);
+    assert!(status["message"].as_str().unwrap().contains("too old"), "{status}");
+}

@@ -136,6 +136,7 @@ pub(crate) fn request_json(request: &AdmissionRequest<'_>, sent: &'static str) -
             "attach" => ("", "v1", "PodAttachOptions"),
             "portforward" => ("", "v1", "PodPortForwardOptions"),
             "proxy" if *own == kinds::POD => ("", "v1", "PodProxyOptions"),
+            "proxy" if *own == kinds::NODE => ("", "v1", "NodeProxyOptions"),
             "proxy" => ("", "v1", "ServiceProxyOptions"),
             _ => (group, version, own.kind),
         };

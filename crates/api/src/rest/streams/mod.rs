@@ -2,6 +2,7 @@
 //! protocols of Kubernetes clients to the agent streams in [`crate::nodes`].
 
 mod forward;
+mod node_proxy;
 mod proxy;
 mod remote;
 mod session;
@@ -184,6 +185,9 @@ impl Call {
 
     /// Passes a request for the `proxy` subresource through admission, and then forwards it.
     pub(super) async fn admitted_proxy(&self, parts: Parts, body: Body) -> Result<Response> {
+        if self.kind == &kinds::NODE {
+            return Box::pin(self.node_proxy(parts)).await;
+        }
         let options = self.client_options();
         if [&kinds::POD, &kinds::SERVICE].contains(&self.kind) {
             // What follows `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy/`.

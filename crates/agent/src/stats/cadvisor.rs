@@ -1,0 +1,225 @@
+//! `/metrics/cadvisor`, with cAdvisor's metric names and labels. Queries tell the levels apart by
+//! empty labels: a pod has no `container` and no `image`, and the machine has `id="/"`.
+
+use quorate_metrics::Kind::{Counter, Gauge};
+use quorate_metrics::{Kind, TextEncoder};
+
+use super::procfs::{Interface, Traffic};
+use super::seconds;
+use super::snapshot::{Disk, PodStats, Snapshot};
+use crate::resources::CgroupUsage;
+use crate::runtime::{ContainerInfo, PodRef};
+
+/// The period of CPU quotas, in microseconds.
+const CPU_PERIOD: f64 = 100_000.0;
+
+/// What a series describes: the machine, a pod, its sandbox or a container.
+#[derive(Default)]
+struct Subject<'a> {
+    /// The path of the cgroup.
+    id: &'a str,
+    pod: Option<&'a PodRef>,
+    record: Option<&'a ContainerInfo>,
+    /// Valid in its CPU time and working set.
+    usage: Option<CgroupUsage>,
+    /// Valid in all its fields.
+    cgroup: Option<CgroupUsage>,
+    network: &'a [Interface],
+    /// The file systems that it writes to, and the bytes that it uses on each.
+    disks: Vec<(&'a Disk, u64)>,
+}
+
+impl<'a> Subject<'a> {
+    fn labels(&self) -> [(&'a str, &'a str); 6] {
+        let (record, pod) = (self.record, self.pod);
+        [
+            ("container", record.map_or("", |record| record.container.as_str())),
+            ("id", self.id),
+            ("image", record.map_or("", |record| record.image.as_str())),
+            ("name", record.map_or("", |record| record.id.as_str())),
+            ("namespace", pod.map_or("", |pod| pod.namespace.as_str())),
+            ("pod", pod.map_or("", |pod| pod.name.as_str())),
+        ]
+    }
+
+    /// Its record, unless it is a sandbox.
+    fn container(&self) -> Option<&'a ContainerInfo> {
+        self.usage.and(self.record)
+    }
+
+    /// Its cgroup's figures, if a CPU quota applies.
+    fn limited(&self) -> Option<CgroupUsage> {
+        let quota = self.record.is_some_and(|record| record.resources.cpu.quota.is_some());
+        self.cgroup.filter(|usage| quota || usage.cpu_periods > 0)
+    }
+}
+
+struct Writer<'a> {
+    text: TextEncoder,
+    subjects: Vec<Subject<'a>>,
+}
+
+/// Renders the endpoint.
+pub fn metrics(snapshot: &Snapshot) -> String {
+    let mut subjects = vec![machine(snapshot)];
+    for pod in &snapshot.pods {
+        add_pod(&mut subjects, pod, snapshot.node.image_fs.as_ref());
+    }
+    let mut writer = Writer { text: TextEncoder::default(), subjects };
+    writer.cpu();
+    writer.memory();
+    writer.specs();
+    writer.network("receive", |interface| interface.received);
+    writer.network("transmit", |interface| interface.transmitted);
+    writer.disks();
+    let now = snapshot.time.as_second() as f64;
+    let help = "Time of this measurement, in Unix time.";
+    writer.family("container_last_seen", Gauge, help, |_| Some(now));
+    let (mut text, capacity) = (writer.text, snapshot.node.capacity);
+    text.gauge("machine_cpu_cores", "Logical CPUs.", capacity.cpu_millis as f64 / 1e3);
+    text.gauge("machine_memory_bytes", "Memory capacity.", capacity.memory_bytes);
+    text.finish()
+}
+
+fn machine(snapshot: &Snapshot) -> Subject<'_> {
+    let node = &snapshot.node;
+    let disks = node.node_fs.iter().chain(&node.image_fs).map(|disk| (disk, disk.usage.used));
+    let mut disks: Vec<(&Disk, u64)> = disks.collect();
+    disks.dedup_by(|a, b| a.0.device == b.0.device);
+    let usage = Some(snapshot.node_usage());
+    Subject { id: "/", usage, network: &node.network, disks, ..Subject::default() }
+}
+
+fn add_pod<'a>(subjects: &mut Vec<Subject<'a>>, stats: &'a PodStats, image_fs: Option<&'a Disk>) {
+    let pod = Some(&stats.pod);
+    if let Some((id, usage)) = &stats.cgroup {
+        let usage = Some(*usage);
+        subjects.push(Subject { id, pod, usage, cgroup: usage, ..Subject::default() });
+    }
+    if let Some(sandbox) = &stats.sandbox {
+        let (record, network) = (Some(sandbox), stats.network.as_slice());
+        subjects.push(Subject { id: &sandbox.id, pod, record, network, ..Subject::default() });
+    }
+    for container in &stats.containers {
+        let record = &container.record;
+        let layer = stats.storage.as_ref().and_then(|s| s.layers.get(&record.container).copied());
+        subjects.push(Subject {
+            id: container.cgroup.as_deref().unwrap_or(&record.id),
+            pod,
+            record: Some(record),
+            usage: Some(container.usage),
+            cgroup: container.cgroup.is_some().then_some(container.usage),
+            network: &[],
+            disks: image_fs.zip(layer).into_iter().collect(),
+        });
+    }
+}
+
+impl Writer<'_> {
+    /// Adds a metric with one sample for each subject that has a value.
+    fn family(
+        &mut self,
+        name: &str,
+        kind: Kind,
+        help: &str,
+        value: impl Fn(&Subject<'_>) -> Option<f64>,
+    ) {
+        self.text.header(name, kind, help);
+        self.samples(name, &[], value);
+    }
+
+    fn samples(
+        &mut self,
+        name: &str,
+        extra: &[(&'static str, &'static str)],
+        value: impl Fn(&Subject<'_>) -> Option<f64>,
+    ) {
+        for subject in &self.subjects {
+            if let Some(value) = value(subject) {
+                let mut labels = subject.labels().to_vec();
+                labels.extend_from_slice(extra);
+                self.text.sample(name, labels, value);
+            }
+        }
+    }
+
+    fn cpu(&mut self) {
+        let name = "container_cpu_usage_seconds_total";
+        self.text.header(name, Counter, "CPU time used.");
+        self.samples(name, &[("cpu", "total")], |s| Some(seconds(s.usage?.cpu_nanos)));
+        let (name, help) = ("container_cpu_cfs_periods_total", "Elapsed CPU quota periods.");
+        self.family(name, Counter, help, |s| Some(s.limited()?.cpu_periods as f64));
+        let (name, help) = ("container_cpu_cfs_throttled_periods_total", "Throttled periods.");
+        self.family(name, Counter, help, |s| Some(s.limited()?.throttled_periods as f64));
+        let (name, help) = ("container_cpu_cfs_throttled_seconds_total", "Time spent throttled.");
+        self.family(name, Counter, help, |s| Some(seconds(s.limited()?.throttled_nanos)));
+        self.family("container_threads", Gauge, "Threads.", |s| Some(s.cgroup?.pids as f64));
+    }
+
+    fn memory(&mut self) {
+        let (name, help) = ("container_memory_working_set_bytes", "Working set.");
+        self.family(name, Gauge, help, |s| Some(s.usage?.working_set_bytes as f64));
+        let (name, help) = ("container_memory_usage_bytes", "Memory in use, page cache included.");
+        self.family(name, Gauge, help, |s| Some(s.cgroup?.memory_bytes as f64));
+        let (name, help) = ("container_memory_rss", "Anonymous memory, in bytes.");
+        self.family(name, Gauge, help, |s| Some(s.cgroup?.rss_bytes as f64));
+        let (name, help) = ("container_memory_cache", "Page cache, in bytes.");
+        self.family(name, Gauge, help, |s| Some(s.cgroup?.cache_bytes as f64));
+        let name = "container_memory_failures_total";
+        self.text.header(name, Counter, "Page faults.");
+        let labels = |kind: &'static str| [("failure_type", kind), ("scope", "hierarchy")];
+        self.samples(name, &labels("pgfault"), |s| Some(s.cgroup?.page_faults as f64));
+        self.samples(name, &labels("pgmajfault"), |s| Some(s.cgroup?.major_page_faults as f64));
+    }
+
+    fn specs(&mut self) {
+        let (name, help) = ("container_spec_cpu_period", "CPU quota period, in microseconds.");
+        self.family(name, Gauge, help, |s| s.container().map(|_| CPU_PERIOD));
+        let (name, help) = ("container_spec_cpu_quota", "CPU time per period, in microseconds.");
+        self.family(name, Gauge, help, |s| Some(s.container()?.resources.cpu.quota? as f64));
+        let (name, help) = ("container_spec_cpu_shares", "CPU weight; 1024 is one core.");
+        self.family(name, Gauge, help, |s| Some(s.container()?.resources.cpu.shares? as f64));
+        let (name, help) = ("container_spec_memory_limit_bytes", "Memory limit; 0 if unlimited.");
+        self.family(name, Gauge, help, |s| match s.container() {
+            Some(record) => Some(record.resources.memory_limit.unwrap_or(0) as f64),
+            None => Some(s.cgroup?.memory_limit.unwrap_or(0) as f64),
+        });
+        let (name, help) = ("container_start_time_seconds", "Start, in Unix time.");
+        self.family(name, Gauge, help, |s| Some(s.record?.started_at?.as_second() as f64));
+    }
+
+    fn network(&mut self, direction: &str, traffic: fn(&Interface) -> Traffic) {
+        let mut counter = |suffix: &str, what: &str, value: fn(Traffic) -> u64| {
+            let name = format!("container_network_{direction}_{suffix}_total");
+            self.text.header(&name, Counter, &format!("{what} on {direction}."));
+            for subject in &self.subjects {
+                for interface in subject.network {
+                    let extra = [("interface", interface.name.as_str())];
+                    let labels = subject.labels().into_iter().chain(extra);
+                    self.text.sample(&name, labels, value(traffic(interface)));
+                }
+            }
+        };
+        counter("bytes", "Bytes", |traffic| traffic.bytes);
+        counter("packets", "Packets", |traffic| traffic.packets);
+        counter("errors", "Errors", |traffic| traffic.errors);
+        counter("packets_dropped", "Packets dropped", |traffic| traffic.dropped);
+    }
+
+    fn disks(&mut self) {
+        let mut gauge = |name: &str, help: &str, value: fn(&Disk, u64) -> u64| {
+            self.text.header(name, Gauge, help);
+            for subject in &self.subjects {
+                for &(disk, used) in &subject.disks {
+                    let extra = [("device", disk.device.as_str())];
+                    let labels = subject.labels().into_iter().chain(extra);
+                    self.text.sample(name, labels, value(disk, used));
+                }
+            }
+        };
+        gauge("container_fs_usage_bytes", "Space used on the file system.", |_, used| used);
+        gauge("container_fs_limit_bytes", "Size of the file system.", |d, _| d.usage.capacity);
+        gauge("container_fs_inodes_total", "Inodes of the file system.", |d, _| d.usage.inodes);
+        gauge("container_fs_inodes_free", "Free inodes.", |d, _| d.usage.inodes_free);
+    }
+}

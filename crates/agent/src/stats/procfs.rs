@@ -1,0 +1,79 @@
+//! Parsers for the files in `/proc` that statistics need beside the cgroup files.
+
+use std::path::Path;
+
+use jiff::Timestamp;
+
+/// The counters of one direction of a network interface.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Traffic {
+    pub bytes: u64,
+    pub packets: u64,
+    pub errors: u64,
+    pub dropped: u64,
+}
+
+/// A network interface.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Interface {
+    pub name: String,
+    pub received: Traffic,
+    pub transmitted: Traffic,
+}
+
+/// The content of `/proc/FILE`; empty if it cannot be read.
+pub fn read(file: &str) -> String {
+    std::fs::read_to_string(Path::new("/proc").join(file)).unwrap_or_default()
+}
+
+/// The interfaces in `net/dev`, without the loopback and the host's ends of container links.
+pub fn interfaces(net_dev: &str) -> Vec<Interface> {
+    let parse = |line: &str| {
+        let (name, counters) = line.rsplit_once(':')?;
+        let name = name.trim();
+        if name == "lo" || name.starts_with("veth") || name.starts_with("docker") {
+            return None;
+        }
+        let counters: Vec<u64> =
+            counters.split_whitespace().map_while(|number| number.parse().ok()).collect();
+        let traffic = |first: usize| match *counters.get(first..)? {
+            [bytes, packets, errors, dropped, ..] => {
+                Some(Traffic { bytes, packets, errors, dropped })
+            }
+            _ => None,
+        };
+        Some(Interface { name: name.to_owned(), received: traffic(0)?, transmitted: traffic(8)? })
+    };
+    net_dev.lines().filter_map(parse).collect()
+}
+
+/// The interface of the default route in `net/route`.
+pub fn default_interface(net_route: &str) -> Option<&str> {
+    net_route.lines().find_map(|line| {
+        let mut fields = line.split_whitespace();
+        let (name, destination) = (fields.next()?, fields.next()?);
+        (destination == "00000000").then_some(name)
+    })
+}
+
+/// The path of a container's cgroup in `PID/cgroup`. None if the process is not the container's.
+pub fn container_cgroup<'a>(cgroups: &'a str, id: &str) -> Option<&'a str> {
+    cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).find(|path| path.contains(id))
+}
+
+/// The source of the mount in `mounts` that holds `path`.
+pub fn device<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
+    let holding = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ');
+        let (source, point) = (fields.next()?, fields.next()?);
+        path.starts_with(point.replace("\\040", " ")).then_some((source, point.len()))
+    });
+    // Of equal ones the last, which covers the others.
+    holding.max_by_key(|(_, length)| *length).map(|(source, _)| source)
+}
+
+/// The boot time in `stat`.
+pub fn boot_time(stat: &str) -> Option<Timestamp> {
+    let second = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
+    Timestamp::from_second(second.trim().parse().ok()?).ok()
+}

@@ -1,0 +1,25 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use super::*;
+
+#[test]
+fn only_the_kubelet_port_is_a_target() {
+    for target in ["n1", "n1:", "n1:10250", "https:n1:10250", "https:n1:"] {
+        assert_eq!(node_name(target).ok(), Some("n1"), "{target}");
+    }
+    for target in ["n1:9100", "ftp:n1:10250", "https:n1:10250:1"] {
+        assert_eq!(node_name(target).err().unwrap().code, StatusCode::BAD_REQUEST, "{target}");
+    }
+}
+
+#[test]
+fn only_the_read_only_endpoints_are_served() {
+    let find = |path: &str| endpoint(&format!("/api/v1/nodes/n1/proxy{path}"));
+    assert_eq!(find("/metrics/cadvisor").ok().unwrap().0, "metrics/cadvisor");
+    assert_eq!(find("/stats/summary/").ok(), Some(("stats/summary", "application/json")));
+    for path in ["", "/", "/logs/syslog", "/metrics/probes"] {
+        let error = find(path).err().unwrap();
+        assert_eq!(error.code, StatusCode::NOT_FOUND);
+        assert!(error.message.contains("metrics/resource"), "{}", error.message);
+    }
+}
