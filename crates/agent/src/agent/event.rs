@@ -2,6 +2,7 @@
 
 use quorate_proto::v1;
 
+use crate::eviction::monitor::Notice;
 use crate::runtime::ContainerInfo;
 
 /// An event from a background task.
@@ -16,4 +17,6 @@ pub(crate) enum InternalEvent {
     Containers(Vec<ContainerInfo>),
     /// What the node and its containers use.
     Usage(v1::UsageReport),
+    /// A decision of the eviction monitor.
+    Eviction(Notice),
 }

@@ -6,7 +6,6 @@ mod background;
 mod event;
 mod leader;
 mod report;
-mod usage;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -29,6 +28,9 @@ use self::report::InFlight;
 use crate::AgentOptions;
 use crate::assignments::{Assignments, SharedAssignments};
 use crate::error::AgentError;
+use crate::eviction::PulledImages;
+use crate::eviction::monitor::{self, Notice};
+use crate::log_links::LogLinks;
 use crate::machine::MachineId;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
@@ -38,8 +40,10 @@ use crate::pods::context::Context;
 use crate::pods::manager::Manager;
 use crate::pods::outbox::Outbox;
 use crate::pods::volumes::service_account::TokenCache;
-use crate::runtime::Runtime;
+use crate::resources::{NodeResources, PodCgroups};
+use crate::runtime::{HostInfo, Runtime};
 use crate::session::{SessionEvent, Sessions, streams};
+use crate::stats::{self, Stats};
 
 /// Interval between scans for orphaned containers and pod directories.
 const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_secs(30);
@@ -64,6 +68,7 @@ pub(crate) struct Agent {
     shared: SharedAssignments,
     outbox: Arc<Outbox>,
     manager: Manager,
+    stats: Arc<Stats>,
     machine_id: Arc<MachineId>,
     sessions: Sessions,
     /// URLs of masters that the agent was started with.
@@ -104,6 +109,49 @@ pub(crate) struct Machine {
     pub network: bool,
     /// Tells it from other machines.
     pub id: Arc<MachineId>,
+    /// What its engine supports.
+    pub host: HostInfo,
+    /// Its capacity, and how much of it pods may use.
+    pub resources: NodeResources,
+    /// The cgroups of its pods.
+    pub cgroups: Arc<PodCgroups>,
+}
+
+/// Builds what the pod workers share.
+fn pod_context(
+    options: &AgentOptions,
+    machine: &Machine,
+    cluster: &str,
+    runtime: &Arc<dyn Runtime>,
+    objects: &SharedAssignments,
+    net: &NetworkManager,
+    tokens: TokenCache,
+) -> Arc<Context> {
+    let (log_links, pulled) = match &machine.data_dir {
+        Some(data_dir) => (
+            LogLinks::new(&options.log_dir, cluster, &options.node_name),
+            PulledImages::load(data_dir, Arc::clone(runtime)),
+        ),
+        None => (LogLinks::default(), PulledImages::default()),
+    };
+    Arc::new(Context {
+        runtime: Arc::clone(runtime),
+        objects: Arc::clone(objects),
+        outbox: Arc::default(),
+        node_name: options.node_name.clone(),
+        node_address: options.node_address,
+        tokens,
+        addresses: IpAllocator::default(),
+        data_dir: machine.data_dir.clone(),
+        network: net.state.clone(),
+        policy: Arc::clone(&net.policy),
+        host: machine.host.clone(),
+        resources: machine.resources,
+        cgroups: Arc::clone(&machine.cgroups),
+        evictions: Arc::default(),
+        log_links,
+        pulled,
+    })
 }
 
 fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
@@ -144,22 +192,14 @@ impl Agent {
         if let Some(folder) = &machine.data_dir {
             background::save_masters(named, folder.clone(), cancel.clone());
         }
-        let outbox = Arc::new(Outbox::default());
         let dirty = Arc::new(Notify::new());
-        let context = Arc::new(Context {
-            runtime: runtime.clone(),
-            objects: shared.clone(),
-            outbox: outbox.clone(),
-            node_name: options.node_name.clone(),
-            node_address: options.node_address,
-            tokens: TokenCache::new(channel_receiver),
-            addresses: IpAllocator::default(),
-            data_dir: machine.data_dir,
-            network: net.state.clone(),
-            policy: Arc::clone(&net.policy),
-        });
+        let tokens = TokenCache::new(channel_receiver);
+        let context = pod_context(options, &machine, cluster, &runtime, &shared, &net, tokens);
         background::events(runtime.clone(), internal.clone(), cancel.clone());
-        usage::measure(runtime.clone(), internal.clone(), cancel.clone());
+        let stats =
+            stats::start(context.clone(), internal.clone(), InternalEvent::Usage, cancel.clone());
+        let out = internal.clone();
+        monitor::start(context.clone(), &options.eviction, out, InternalEvent::Eviction, &cancel);
         let volume_deletions = Arc::new(Notify::new());
         background::remove_data(context.clone(), volume_deletions.clone(), cancel.clone());
         if let Some(file) = file {
@@ -170,8 +210,9 @@ impl Agent {
             cluster: cluster.to_owned(),
             runtime,
             shared,
-            outbox,
+            outbox: context.outbox.clone(),
             manager: Manager::new(context),
+            stats,
             machine_id: machine.id,
             sessions,
             configured: options.masters.clone(),
@@ -389,8 +430,17 @@ impl Agent {
 
     fn internal(&mut self, message: InternalEvent) {
         match message {
-            InternalEvent::Pod(uid) => self.manager.wake(&uid),
-            InternalEvent::Resync => self.manager.wake_all(),
+            InternalEvent::Pod(uid) | InternalEvent::Eviction(Notice::Wake(uid)) => {
+                self.manager.wake(&uid);
+            }
+            InternalEvent::Resync | InternalEvent::Eviction(Notice::WakeAll) => {
+                self.manager.wake_all();
+            }
+            InternalEvent::Eviction(Notice::Pressure(pressure)) => {
+                self.problems.memory_pressure = pressure.memory;
+                self.problems.disk_pressure = pressure.disk;
+                self.problems.pid_pressure = pressure.pids;
+            }
             InternalEvent::Runtime(trouble) => self.problems.runtime = trouble,
             InternalEvent::Containers(records) => self.manager.remove_orphans(&records),
             InternalEvent::Usage(report) => {
@@ -406,7 +456,7 @@ impl Agent {
         let Some(channel) = self.up.get(&session).map(|s| s.channel.clone()) else { return };
         let pod = self.shared.read().pod(&request.namespace, &request.pod);
         let (runtime, node) = (self.runtime.clone(), self.node_name.clone());
-        let serve = streams::serve(runtime, node, channel, pod, request);
+        let serve = streams::serve(runtime, node, channel, pod, request, self.stats.clone());
         // Serves one stream; its failure is told to whoever asked for it.
         tokio::spawn(self.cancel.clone().run_until_cancelled_owned(serve));
     }

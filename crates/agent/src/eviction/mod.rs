@@ -135,7 +135,7 @@ impl Evictions {
     }
 
     /// Publishes a verdict. The caller wakes the pod's worker.
-    pub(crate) fn evict(&self, uid: &str, eviction: Eviction) {
+    fn evict(&self, uid: &str, eviction: Eviction) {
         self.state.lock().verdicts.insert(uid.to_owned(), eviction);
         self.evicted.notify_waiters();
     }

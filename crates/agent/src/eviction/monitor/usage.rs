@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use tracing::debug;
 
 use super::{Monitor, blocking, uid};
+use crate::eviction::limits::disk_volume_bytes;
 use crate::eviction::thresholds::Signal;
 use crate::pods::volumes::disk_volumes;
 use crate::resources::storage::{PodStorage, log_bytes, tree_usage};
@@ -50,7 +51,7 @@ impl Monitor {
                 let with_layers = self.is_engine_disk(signal);
                 let storage = self.measure_storage(pod, records, with_layers).await;
                 let engine: u64 = storage.layers.values().chain(storage.logs.values()).sum();
-                let volumes: u64 = storage.volumes.values().sum();
+                let volumes = disk_volume_bytes(pod, &storage);
                 engine * u64::from(with_layers) + volumes * u64::from(self.is_volume_disk(signal))
             }
         }
