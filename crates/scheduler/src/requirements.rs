@@ -180,7 +180,7 @@ impl PodRequirements {
         let Some(spec) = object.spec.as_ref() else { return needs };
         needs.node_name = pod::node_name(object).map(str::to_owned);
         needs.node_selector = spec.node_selector.clone().unwrap_or_default();
-        needs.tolerations = spec.tolerations.clone().unwrap_or_default();
+        needs.tolerations = tolerations(spec);
         needs.priority = spec.priority.unwrap_or_default();
         needs.never_preempts = spec.preemption_policy.as_deref() == Some("Never");
         needs.host_ports = host_ports(spec);
@@ -302,6 +302,20 @@ impl PodRequirements {
 /// Validation has refused what is no selector.
 fn selector(object: &LabelSelector) -> Selector {
     Selector::from_label_selector(object).unwrap_or_else(|_| Selector::nothing())
+}
+
+/// The pod's tolerations. As in Kubernetes, memory pressure keeps only BestEffort pods away.
+fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
+    let mut all = spec.tolerations.clone().unwrap_or_default();
+    if pod::qos_class(spec) != "BestEffort" {
+        all.push(Toleration {
+            key: Some("node.kubernetes.io/memory-pressure".to_owned()),
+            operator: Some("Exists".to_owned()),
+            effect: Some("NoSchedule".to_owned()),
+            ..Toleration::default()
+        });
+    }
+    all
 }
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {

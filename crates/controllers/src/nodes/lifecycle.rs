@@ -16,7 +16,7 @@ use quorate_objects::{kinds, time};
 use quorate_registry::{EventKind, EventType, Heartbeats, ObjectEvent};
 use quorate_store::MemberId;
 
-use super::{NO_NETWORK, NOT_READY, has_taint};
+use super::{NO_NETWORK, NOT_READY, PRESSURES, has_taint};
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -321,10 +321,21 @@ pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
             vec![(UNREACHABLE, "NoSchedule")]
         }
     };
-    if node::condition(node, NETWORK_UNAVAILABLE).is_some_and(|c| c.status == "True") {
-        wanted.push((NO_NETWORK, "NoSchedule"));
+    for (kind, key) in [(NETWORK_UNAVAILABLE, NO_NETWORK)].into_iter().chain(PRESSURES) {
+        if node::condition(node, kind).is_some_and(|c| c.status == "True") {
+            wanted.push((key, "NoSchedule"));
+        }
     }
-    let ours = |taint: &Taint| [UNREACHABLE, NOT_READY, NO_NETWORK].contains(&taint.key.as_str());
+    // Older agents report no pressure conditions, so such a taint on their nodes is the operator's.
+    let ours = |taint: &Taint| {
+        let follows = |(kind, key): &(&str, &str)| {
+            taint.key == *key
+                && taint.effect == "NoSchedule"
+                && node::condition(node, kind).is_some()
+        };
+        [UNREACHABLE, NOT_READY, NO_NETWORK].contains(&taint.key.as_str())
+            || PRESSURES.iter().any(follows)
+    };
     let present = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
     let right = present.iter().filter(|taint| ours(taint)).count() == wanted.len()
         && wanted.iter().all(|(key, effect)| has_taint(node, key, effect));

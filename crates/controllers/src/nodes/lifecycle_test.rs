@@ -198,3 +198,23 @@ async fn a_node_that_is_heard_is_judged_without_a_look_at_all_others() {
     let verdict = lifecycle.verdict(&tainted(json!([])), all, Instant::now());
     assert_eq!(verdict, NodeHealth::Ready);
 }
+
+#[test]
+fn pressure_taints_follow_the_conditions_that_an_agent_reports() {
+    for (kind, key) in PRESSURES {
+        let status = |value: &str| {
+            serde_json::from_value(json!({"conditions": [{"type": kind, "status": value}]}))
+                .unwrap()
+        };
+        let mut node = tainted(json!([]));
+        node.status = Some(status("True"));
+        let wanted = taints(&node, NodeHealth::Ready);
+        assert_eq!(effects(wanted.clone()).unwrap(), [format!("{key}:NoSchedule")]);
+        node.spec.get_or_insert_default().taints = wanted;
+        assert_eq!(effects(taints(&node, NodeHealth::Ready)), None);
+        node.status = Some(status("False"));
+        assert_eq!(effects(taints(&node, NodeHealth::Ready)).unwrap(), [""; 0]);
+        node.status = None;
+        assert_eq!(effects(taints(&node, NodeHealth::Ready)), None, "set by the operator");
+    }
+}

@@ -22,6 +22,12 @@ use crate::framework::error::ControllerError;
 pub(crate) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// The taint of a node that has no network for pods.
 pub(crate) const NO_NETWORK: &str = "node.kubernetes.io/network-unavailable";
+/// The node conditions that report a shortage, and the taint that each causes.
+pub(crate) const PRESSURES: [(&str, &str); 3] = [
+    ("MemoryPressure", "node.kubernetes.io/memory-pressure"),
+    ("DiskPressure", "node.kubernetes.io/disk-pressure"),
+    ("PIDPressure", "node.kubernetes.io/pid-pressure"),
+];
 /// The taint by which an administrator says that a node is off for certain.
 pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 

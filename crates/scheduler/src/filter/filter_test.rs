@@ -168,3 +168,22 @@ fn host_ports() {
         assert_eq!(check(&needs, view, None).is_ok(), free, "{protocol} {ip}");
     }
 }
+
+#[test]
+fn memory_pressure_keeps_only_best_effort_pods_away() {
+    let mut n1 = node("n1", "1", "1Gi");
+    for (pressure, admits_burstable) in [("memory", true), ("disk", false), ("pid", false)] {
+        let key = format!("node.kubernetes.io/{pressure}-pressure");
+        n1["spec"]["taints"] = json!([{"key": key, "effect": "NoSchedule"}]);
+        assert!(reason(&n1, &pod("best-effort", "0", "0")).contains(&key));
+        assert_eq!(reason(&n1, &pod("burstable", "1m", "0")).is_empty(), admits_burstable, "{key}");
+    }
+}
+
+#[test]
+fn pod_level_requests_replace_those_of_the_containers() {
+    let mut p = pod("p", "100m", "64Mi");
+    p["spec"]["resources"] = json!({"requests": {"memory": "2Gi"}});
+    assert_eq!(reason(&node("n1", "1", "1Gi"), &p), "Insufficient memory");
+    assert_eq!(reason(&node("n1", "1", "2Gi"), &p), "");
+}
