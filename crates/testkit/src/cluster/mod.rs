@@ -3,6 +3,7 @@
 
 mod faults;
 pub mod installed;
+mod leftovers;
 pub mod membership;
 mod nodes;
 mod state;
@@ -20,7 +21,7 @@ use nix::unistd::Pid;
 use quorate_client::{ClusterFile, ListOptions};
 use quorate_objects::node;
 
-use crate::host::Hosts;
+use crate::host::{HostLimits, Hosts};
 use crate::net::links::Links;
 use crate::net::ports::{PROXY_PORT_OFFSET, PortBase};
 use crate::process::{self, Output};
@@ -42,6 +43,8 @@ pub struct Options {
     /// Give each node a host of its own, with a Docker daemon, instead of this machine's: see
     /// [`crate::host`]. Needs root, `links` and `insecure`.
     pub own_docker: bool,
+    /// With `own_docker`: the disk and memory of each host.
+    pub host_limits: Option<HostLimits>,
     /// Build it with `quorate init` and `quorate join`, every master and node on a host of its own:
     /// see [`crate::installed`]. Needs root.
     pub installed: bool,
@@ -75,6 +78,7 @@ impl Default for Options {
             masters: 3,
             nodes: 2,
             own_docker: false,
+            host_limits: None,
             installed: false,
             spare_host: false,
             hollow: 0,
@@ -362,6 +366,32 @@ impl TestCluster {
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
+        // `down` deletes the file that lists them.
+        let nodes = self.file().map(|file| file.nodes).unwrap_or_default();
+        self.shut_down();
+        if !self.owned {
+            return;
+        }
+        let hosts = self.hosts.iter().flat_map(Hosts::all);
+        let mut dirs: Vec<PathBuf> = hosts.filter_map(|(_, host)| host.agent_dir()).collect();
+        dirs.push(self.dir.clone());
+        // Their agents must be gone first.
+        self.hosts = None;
+        for dir in &dirs {
+            leftovers::remove_memory_dirs(dir);
+        }
+        if !self.cluster_id.is_empty() {
+            leftovers::remove_log_links(&self.cluster_id);
+            for node in &nodes {
+                leftovers::remove_cgroups(&self.cluster_id, &node.name);
+            }
+        }
+    }
+}
+
+impl TestCluster {
+    /// Stops the processes and removes the containers, except those on simulated hosts.
+    fn shut_down(&self) {
         let run = |program: &OsStr, args: &[&str]| {
             std::process::Command::new(program)
                 .args(args)

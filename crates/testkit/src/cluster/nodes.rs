@@ -51,7 +51,9 @@ pub(crate) async fn start_hosts(
         "nodes on simulated hosts need the proxy (`links`) and plain HTTP (`insecure`)"
     );
     let ports = public_ports(port_base, slots);
-    Hosts::start(port_base, &names(options.nodes), &ports).await.map(Some)
+    Hosts::start_limited(port_base, &names(options.nodes), &ports, options.host_limits)
+        .await
+        .map(Some)
 }
 
 impl TestCluster {
@@ -157,7 +159,9 @@ impl TestCluster {
         let masters: Vec<String> = self.file()?.masters.into_iter().map(|m| m.url).collect();
         let masters = masters.join(",");
         for (node, host) in hosts.all() {
-            let data = self.dir.join(node).join("data");
+            // The agent's log and process id are kept here, wherever its data is.
+            std::fs::create_dir_all(self.dir.join(node))?;
+            let data = host.agent_dir().unwrap_or_else(|| self.dir.join(node).join("data"));
             std::fs::create_dir_all(&data)?;
             let (data, address) = (data.display().to_string(), host.address().to_string());
             let socket = format!("unix://{}", host.socket().display());

@@ -14,12 +14,12 @@ use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::network;
+use super::{limits, network};
 use crate::net::ports;
 use crate::process;
 
 const NAMESPACES: &str = "/var/run/netns";
-const CGROUP_ROOT: &str = "/sys/fs/cgroup";
+pub(super) const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// Timeout for killed processes to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between checks whether they have exited.
@@ -61,13 +61,12 @@ pub(super) fn remove(bridge: &str) -> Result<()> {
     for name in hosts_of(bridge) {
         kill_all(&name)?;
         let dir = dir(&name);
+        unmount_under(&dir, None)?;
         if dir.exists() {
             fs::remove_dir_all(&dir)
                 .with_context(|| format!("failed to remove {}", dir.display()))?;
         }
-        for hierarchy in entries(Path::new(CGROUP_ROOT)).into_iter().chain([String::new()]) {
-            remove_groups(&Path::new(CGROUP_ROOT).join(hierarchy).join(&name));
-        }
+        remove_cgroup(&name);
         if namespace(&name).exists() {
             run(&["ip", "netns", "delete", &name])?;
         }
@@ -113,10 +112,14 @@ pub(super) fn kill_all(name: &str) -> Result<()> {
         }
         std::thread::sleep(POLL_INTERVAL);
     }
-    let dir = dir(name);
+    unmount_under(&dir(name), Some(&limits::disk(name)))
+}
+
+fn unmount_under(dir: &Path, except: Option<&Path>) -> Result<()> {
     let table =
         fs::read_to_string("/proc/self/mounts").context("failed to read /proc/self/mounts")?;
-    for at in mounts_under(&table, &dir).into_iter().rev() {
+    for at in mounts_under(&table, dir).into_iter().rev().filter(|at| Some(at.as_path()) != except)
+    {
         umount2(&at, MntFlags::MNT_DETACH)
             .with_context(|| format!("failed to unmount {}", at.display()))?;
     }
@@ -124,7 +127,7 @@ pub(super) fn kill_all(name: &str) -> Result<()> {
 }
 
 /// In the order in which they were made.
-pub(super) fn mounts_under(table: &str, dir: &Path) -> Vec<PathBuf> {
+pub(crate) fn mounts_under(table: &str, dir: &Path) -> Vec<PathBuf> {
     let mount_points = table.lines().filter_map(|line| line.split(' ').nth(1));
     mount_points.map(PathBuf::from).filter(|at| at.starts_with(dir)).collect()
 }
@@ -145,6 +148,13 @@ fn processes(name: &str) -> Vec<i32> {
 /// Lines like `8:pids:/qrh21000-n1/0123456789ab`.
 pub(super) fn is_in_group(groups: &str, name: &str) -> bool {
     groups.lines().any(|line| line.split('/').nth(1) == Some(name))
+}
+
+/// Removes a top-level cgroup and its descendants from every hierarchy.
+pub(crate) fn remove_cgroup(name: &str) {
+    for hierarchy in entries(Path::new(CGROUP_ROOT)).into_iter().chain([String::new()]) {
+        remove_groups(&Path::new(CGROUP_ROOT).join(hierarchy).join(name));
+    }
 }
 
 /// From the leaves to the root: the kernel removes empty groups only.

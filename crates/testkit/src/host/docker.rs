@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Host, cleanup};
+use super::{Host, cleanup, limits};
 use crate::docker::{Daemon, docker};
 use crate::process;
 use crate::wait::wait_for;
@@ -53,7 +53,7 @@ impl Engine {
         let mut config = serde_json::json!({
             "hosts": [format!("unix://{}", self.socket().display())],
             "containerd": path("containerd.sock"),
-            "data-root": path("images"),
+            "data-root": limits::disk(&self.name).join("images"),
             "exec-root": path("run"),
             "pidfile": path("docker.pid"),
             "bip": OWN_NETWORK,

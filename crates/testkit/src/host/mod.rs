@@ -11,8 +11,9 @@
 //! cluster exists. A resource named after an unlocked range was left by a killed process, and the
 //! next run removes it.
 
-mod cleanup;
+pub(crate) mod cleanup;
 mod docker;
+mod limits;
 mod network;
 
 use std::collections::BTreeMap;
@@ -25,6 +26,7 @@ use tokio::process::Command;
 
 use crate::process;
 use docker::Engine;
+pub use limits::HostLimits;
 
 /// What it takes, and which package of Debian has it.
 const PROGRAMS: [(&str, &str); 7] = [
@@ -42,6 +44,7 @@ const PROGRAMS: [(&str, &str); 7] = [
 pub struct Hosts {
     bridge: String,
     gateway: Ipv4Addr,
+    limits: Option<HostLimits>,
     by_node: BTreeMap<String, Host>,
     /// Hosts that are not nodes.
     others: BTreeMap<String, Host>,
@@ -54,6 +57,16 @@ impl Hosts {
     /// # Errors
     /// When a program is missing, or this process may not do it.
     pub async fn start(base: u16, nodes: &[String], ports: &[u16]) -> Result<Self> {
+        Self::start_limited(base, nodes, ports, None).await
+    }
+
+    /// [`Self::start`], optionally with hosts of a limited size.
+    pub(crate) async fn start_limited(
+        base: u16,
+        nodes: &[String],
+        ports: &[u16],
+        limits: Option<HostLimits>,
+    ) -> Result<Self> {
         check_programs()?;
         let bridge = network::bridge(base);
         let stale = tokio::task::spawn_blocking(move || cleanup::remove_stale(base)).await??;
@@ -62,7 +75,8 @@ impl Hosts {
         }
         let gateway = network::gateway(base);
         // From here on, dropping it cleans up.
-        let mut hosts = Self { bridge, gateway, by_node: BTreeMap::new(), others: BTreeMap::new() };
+        let mut hosts =
+            Self { bridge, gateway, limits, by_node: BTreeMap::new(), others: BTreeMap::new() };
         network::make_bridge(&hosts.bridge, gateway).await?;
         for node in nodes {
             let host = hosts.make(node, true, ports).await?;
@@ -87,8 +101,14 @@ impl Hosts {
             // By turns, so that both ways of Docker to come back are met.
             engine: Engine::new(&name, number % 2 == 0)?,
             has_docker,
+            limited: self.limits.is_some(),
             name,
         };
+        std::fs::create_dir_all(limits::cgroup(&host.name))
+            .context("failed to create a host's cgroup")?;
+        if let Some(limits) = self.limits {
+            limits.apply(&host.name).await?;
+        }
         network::make(&host, &self.bridge, self.gateway, ports).await?;
         host.start_docker().await?;
         Ok(host)
@@ -144,6 +164,7 @@ pub struct Host {
     address: Ipv4Addr,
     engine: Engine,
     has_docker: bool,
+    limited: bool,
 }
 
 impl Host {
@@ -165,6 +186,11 @@ impl Host {
         self.engine.socket()
     }
 
+    /// The data directory for its agent, if it has a disk of its own.
+    pub(crate) fn agent_dir(&self) -> Option<PathBuf> {
+        self.limited.then(|| limits::disk(&self.name).join("agent"))
+    }
+
     /// Do its containers outlive its daemon (Docker's option `live-restore`)?
     #[must_use]
     pub fn keeps_containers(&self) -> bool {
@@ -177,6 +203,8 @@ impl Host {
         let mut command = Command::new("nsenter");
         // Not `ip netns exec`, which hides the mounts of control groups.
         command.arg(format!("--net={}", cleanup::namespace(&self.name).display())).arg(program);
+        // An agent keeps its pods in the host's cgroup. Not a flag, which older agents would refuse.
+        command.env("QUORATE_CGROUP_ROOT", format!("/{}", self.name));
         command
     }
 
