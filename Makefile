@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale bench-network build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -127,6 +127,10 @@ bench-scale: ## Three masters, many hollow nodes, 30 pods each; SCALE="--nodes 5
 bench-network: deps ## Services against direct connections, and floating addresses; NETWORK=... for its options
 	$(CARGO_BUILD)
 	$(BIN)/quorate-bench-network --json $(CARGO_TARGET_DIR)/bench-network.json $(NETWORK)
+
+bench-node: deps ## Pod start latency against docker run, and an idle agent; BENCH_NODE=... for its options
+	$(CARGO_BUILD)
+	$(BIN)/quorate-bench-node --json $(CARGO_TARGET_DIR)/bench-node.json $(BENCH_NODE)
 
 build: ## Builds the binary
 	deploy/install-deps.sh --build

@@ -1,5 +1,7 @@
 //! Utilities shared by the demo and the benchmarks.
 
+pub mod report;
+
 use anyhow::{Context as _, Result, anyhow};
 use tokio::signal::unix::{SignalKind, signal};
 

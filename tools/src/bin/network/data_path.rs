@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Result;
+use quorate_tools::report::{Report, Row, Target};
 
 use crate::comparison::Comparison;
-use crate::report::{Report, Row, Target};
 use crate::testbed::{GREETER, Ports, SINK, Testbed};
 use crate::traffic;
 

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::kinds;
+use quorate_tools::report::{Report, Row};
 use serde_json::json;
 
-use crate::report::{Report, Row};
 use crate::testbed::{GREETER, NODES, Namespace, Testbed};
 use crate::traffic;
 

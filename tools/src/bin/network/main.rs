@@ -5,7 +5,6 @@
 mod comparison;
 mod data_path;
 mod floating;
-mod report;
 mod scale;
 mod testbed;
 mod traffic;
@@ -14,9 +13,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
 use clap::{Parser, value_parser};
+use quorate_tools::report::Report;
 use quorate_tools::until_interrupted;
 
-use report::Report;
 use testbed::Testbed;
 
 /// Measures Services and floating addresses.
@@ -42,13 +41,7 @@ async fn main() -> Result<()> {
     let mut report = Report::default();
     let outcome = until_interrupted(Box::pin(measure(&args, &mut report))).await;
     // A failure does not discard what was measured before it.
-    if !report.rows.is_empty() {
-        print!("{report}");
-        if let Some(path) = &args.json {
-            std::fs::write(path, format!("{:#}\n", report.to_json()))
-                .with_context(|| format!("failed to write {}", path.display()))?;
-        }
-    }
+    report.publish("network", args.json.as_deref())?;
     outcome
 }
 

@@ -8,10 +8,10 @@ use anyhow::{Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_client::ListOptions;
 use quorate_objects::kinds;
+use quorate_tools::report::{Report, Row, Target};
 use serde_json::json;
 
 use crate::comparison::Comparison;
-use crate::report::{Report, Row, Target};
 use crate::testbed::{GREETER, Testbed};
 use crate::traffic::{self, IO_TIMEOUT};
 

@@ -1,27 +1,36 @@
 //! Benchmark report: results against their targets, as a Markdown table and as JSON.
 
 use std::fmt;
+use std::path::Path;
 
-use quorate_tools::median;
+use anyhow::{Context as _, Result};
 use serde_json::{Value, json};
+
+use crate::median;
 
 /// The bound on a result.
 #[derive(Clone, Copy, Debug)]
 pub enum Target {
+    /// A lower bound.
     AtLeast(f64),
+    /// An upper bound.
     AtMost(f64),
 }
 
 /// One result.
 #[derive(Debug)]
 pub struct Row {
+    /// What was measured.
     pub measure: String,
+    /// The result.
     pub value: f64,
     /// Suffix of the value and of the target.
     pub unit: &'static str,
     /// The figures behind the value.
     pub detail: String,
+    /// Its bound.
     pub target: Target,
+    /// The raw measurements.
     pub samples: Value,
 }
 
@@ -65,14 +74,29 @@ impl Row {
 /// All results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
+    /// In the order of measurement.
     pub rows: Vec<Row>,
 }
 
 impl Report {
-    pub fn to_json(&self) -> Value {
+    /// Prints the table, and writes the JSON to `file`. Does nothing if there are no results.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn publish(&self, bench: &str, file: Option<&Path>) -> Result<()> {
+        if self.rows.is_empty() {
+            return Ok(());
+        }
+        print!("{self}");
+        let Some(file) = file else { return Ok(()) };
+        std::fs::write(file, format!("{:#}\n", self.to_json(bench)))
+            .with_context(|| format!("failed to write {}", file.display()))
+    }
+
+    fn to_json(&self, bench: &str) -> Value {
         let results: Vec<Value> = self.rows.iter().map(Row::to_json).collect();
         let processors = std::thread::available_parallelism().map_or(0, usize::from);
-        json!({"bench": "network", "processors": processors, "results": results})
+        json!({"bench": bench, "processors": processors, "results": results})
     }
 }
 
