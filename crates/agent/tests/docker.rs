@@ -100,6 +100,19 @@ async fn exits_are_told_and_crashes_restarted() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_sandbox_reaps_orphans_and_a_mount_path_may_have_a_colon() {
+    let mut cluster = Cluster::start("reap", 90).await;
+    let script = "p=`sh -c 'sleep 0.1 > /dev/null & echo $!'`; \
+                  while [ -e /proc/$p ]; do sleep 0.1; done; test -d /a:b";
+    let mut shared = pod("shared", "Never", &[("c", script)]);
+    shared["spec"]["shareProcessNamespace"] = json!(true);
+    shared["spec"]["volumes"] = json!([{"name": "v", "emptyDir": {}}]);
+    shared["spec"]["containers"][0]["volumeMounts"] = json!([{"name": "v", "mountPath": "/a:b"}]);
+    cluster.assign(&[shared]).await;
+    cluster.status("shared", "succeeded", |s, _| s["phase"] == "Succeeded").await;
+}
+
 /// Id and time of start of all containers.
 fn starts(cluster: &Cluster) -> Vec<String> {
     let mut all: Vec<String> = cluster

@@ -261,7 +261,7 @@ pub struct RuntimeInfo {
     pub name: String,
     /// Its version.
     pub version: String,
-    /// The OCI runtimes that it offers. Read only at startup, so [`Runtime::info`] leaves it empty.
+    /// The OCI runtimes that it offers. Read only at startup.
     pub handlers: Vec<String>,
     /// Like `handlers`, read only at startup.
     pub host: HostInfo,

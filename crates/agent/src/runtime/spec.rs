@@ -114,10 +114,12 @@ pub struct Bind {
     pub recursive_read_only: bool,
     /// Which later mounts are visible on the other side.
     pub propagation: Propagation,
+    /// The source belongs to the agent, so an engine with SELinux may relabel it for containers.
+    pub relabel: bool,
 }
 
 impl Bind {
-    /// A private mount of a file or directory.
+    /// A private mount of one of the agent's own files or directories.
     #[must_use]
     pub fn of_path(path: PathBuf, target: impl Into<String>, read_only: bool) -> Self {
         Self {
@@ -126,6 +128,7 @@ impl Bind {
             read_only,
             recursive_read_only: false,
             propagation: Propagation::None,
+            relabel: true,
         }
     }
 }

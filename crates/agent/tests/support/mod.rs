@@ -270,12 +270,13 @@ impl Cluster {
     }
 
     pub fn start_agent(&mut self) {
-        let options = AgentOptions::new(
+        let mut options = AgentOptions::new(
             "n1",
             vec![self.url.clone()],
             self.folder.path().to_owned(),
             "127.0.1.9".parse().unwrap(),
         );
+        options.log_dir = self.folder.path().join("log");
         let cancel = CancellationToken::new();
         let task = tokio::spawn(quorate_agent::run(options, cancel.clone()));
         self.agent = Some((cancel, task));

@@ -1,8 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::net::Ipv4Addr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -14,6 +13,10 @@ use super::*;
 /// No answer takes longer, if one comes.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
+const INSPECTED: &str = r#"{"Id": "made", "Image": "sha256:1", "State": {"Running": true},
+    "Config": {"Image": "img:1",
+        "Labels": {"quorate.dev/role": "app", "quorate.dev/container": "c"}}}"#;
+
 /// An engine that runs everything and pulls nothing from the registry "dead", which is silent.
 struct Engine {
     /// Its address.
@@ -22,6 +25,8 @@ struct Engine {
     pause: AtomicBool,
     /// Somebody else has the address of the container that is started next.
     taken: AtomicBool,
+    /// How often its one container was inspected.
+    inspections: AtomicUsize,
     /// The user whom registries know, as a part of the header.
     known: String,
     /// The heads of requests for pulls.
@@ -34,7 +39,8 @@ impl Engine {
         let host = format!("tcp://{}", listener.local_addr().unwrap());
         let (pulls, receiver) = mpsc::unbounded_channel();
         let (pause, taken) = (AtomicBool::new(false), AtomicBool::new(false));
-        let engine = Arc::new(Self { host, pause, taken, known: known.into(), pulls });
+        let inspections = AtomicUsize::new(0);
+        let engine = Arc::new(Self { host, pause, taken, inspections, known: known.into(), pulls });
         let serving = Arc::clone(&engine);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -47,7 +53,7 @@ impl Engine {
 
     async fn connect(&self) -> Arc<Docker> {
         let connecting = tokio::time::timeout(TEST_TIMEOUT, Docker::connect(&self.host, "c", "n"));
-        Arc::new(connecting.await.unwrap().unwrap())
+        Arc::new(Docker { logins: None, ..Box::pin(connecting).await.unwrap().unwrap() })
     }
 
     /// Takes one request and answers it.
@@ -61,7 +67,7 @@ impl Engine {
         }
         let head = String::from_utf8_lossy(&head).into_owned();
         let request = head.lines().next().unwrap();
-        if request.contains("/images/create") {
+        if request.contains("fromImage=") {
             self.pulls.send(head.clone()).unwrap();
             if request.contains("dead") {
                 return std::future::pending().await;
@@ -82,13 +88,28 @@ impl Engine {
         let sandbox = request.contains("name=qr_POD") && !self.pause.load(Ordering::Relaxed);
         if request.contains("/version") {
             ("200 OK", r#"{"Version": "1", "ApiVersion": "1.44", "Arch": "amd64"}"#)
-        } else if request.contains("/build") {
+        } else if !request.contains(" /v1.44/") {
+            ("400 Bad Request", r#"{"message": "no API version"}"#)
+        } else if request.contains("/info") {
+            ("200 OK", "{}")
+        } else if request.contains("/containers/json") {
+            ("200 OK", r#"[{"Id": "made", "ImageID": "sha256:1", "State": "running"}]"#)
+        } else if request.contains("/containers/made/json") {
+            self.inspections.fetch_add(1, Ordering::Relaxed);
+            ("200 OK", INSPECTED)
+        } else if request.contains("/images/sha256:1/json") {
+            ("200 OK", r#"{"Id": "sha256:1", "RepoDigests": ["img@sha256:2"]}"#)
+        } else if request.contains("/images/BAD/json") {
+            ("400 Bad Request", r#"{"message": "invalid reference format"}"#)
+        } else if request.contains("/images/damaged/json") {
+            ("500 Internal Server Error", r#"{"message": "layer does not exist"}"#)
+        } else if request.contains("fromSrc=-") {
             self.pause.store(true, Ordering::Relaxed);
-            ("200 OK", "{\"stream\": \"built\"}\n")
+            ("200 OK", "{\"status\": \"sha256:3\"}\n")
         } else if request.contains("/images/create") && !head.contains(&self.known) {
             ("500 Internal Server Error", r#"{"message": "unauthorized"}"#)
         } else if sandbox || request.contains("/images/quorate") {
-            ("404 Not Found", r#"{"message": "No such image: quorate/pause:1"}"#)
+            ("404 Not Found", r#"{"message": "No such image: quorate/pause:2"}"#)
         } else if request.contains("/containers/create") {
             ("201 Created", r#"{"Id": "made", "Warnings": []}"#)
         } else if request.contains("/start") && self.taken.swap(false, Ordering::Relaxed) {
@@ -159,4 +180,38 @@ async fn credentials_are_tried_until_the_registry_takes_some() {
     }
     assert!(pull(&[by("wrong")]).await.unwrap_err().contains("unauthorized"));
     assert!(pull(&[]).await.is_err());
+}
+
+#[tokio::test]
+async fn the_nodes_credentials_are_a_fallback() {
+    let (engine, _pulls) = Engine::start("eyJ1c2VybmFtZSI6InJpZ2h0").await;
+    let file = tempfile::NamedTempFile::new().unwrap();
+    // "right:p".
+    std::fs::write(&file, r#"{"auths": {"host:5000": {"auth": "cmlnaHQ6cA=="}}}"#).unwrap();
+    let mut docker = Arc::into_inner(engine.connect().await).unwrap();
+    docker.logins = Some(file.path().to_owned());
+    docker.pull_image("host:5000/a:1", &[]).await.unwrap();
+    assert!(docker.pull_image("host:5001/a:1", &[]).await.is_err());
+}
+
+#[tokio::test]
+async fn a_container_is_inspected_again_only_after_a_change() {
+    let (engine, _pulls) = Engine::start("").await;
+    let docker = engine.connect().await;
+    for inspections in 1..=2 {
+        for pod in [None, Some("u1"), None] {
+            assert_eq!(docker.list(pod).await.unwrap()[0].image_id, "img@sha256:2");
+        }
+        assert_eq!(engine.inspections.load(Ordering::Relaxed), inspections);
+        docker.update("made", &Resources::default()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn only_a_malformed_name_fails_an_image_lookup() {
+    let (engine, _pulls) = Engine::start("").await;
+    let docker = engine.connect().await;
+    assert!(matches!(docker.image("BAD").await, Err(RuntimeError::Failed(_))));
+    assert!(matches!(docker.image("damaged").await, Err(RuntimeError::Unavailable(_))));
+    assert_eq!(docker.image("quorate/absent").await.unwrap(), None);
 }

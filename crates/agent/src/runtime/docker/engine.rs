@@ -45,8 +45,9 @@ pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged,
     }
     crate::network::overlay::remove_unused().await;
     crate::network::services::remove_tables(cluster).await;
-    let volumes = if volumes { adapter.volumes(filter).await? } else { Vec::new() };
-    for volume in volumes {
+    // Volumes that exist only for a pod are removed in any case.
+    let of_pods = (!volumes).then(|| label::UID.to_owned());
+    for volume in adapter.volumes(filter.into_iter().chain(of_pods).collect()).await? {
         adapter.remove_volume(&volume).await?;
         purged.volumes += 1;
     }

@@ -2,34 +2,42 @@
 //! between the agent's types and Docker's.
 
 mod adapter;
+mod cache;
 mod engine;
+mod host;
+mod login;
+mod mounts;
+mod network;
 mod pause;
 pub mod spec;
 
 pub use adapter::Subnet;
 pub use engine::{Purged, purge, subnets};
 
+use std::collections::HashSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bollard::models::ImageInspect;
+use bollard::models::ContainerCreateBody;
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
-use quorate_objects::net::Ipv4Net;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::{info, warn};
 
 use self::adapter::Adapter;
+use self::cache::Cache;
+use self::host::Host;
 use self::spec::{Owner, label};
 use super::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
-    LogQuery, Process, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, VolumeSpec,
+    LogQuery, MountSource, Process, Propagation, Resources, Runtime, RuntimeError, RuntimeInfo,
+    Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
-use crate::network::bridge;
-use crate::network::{iptables, netns};
+use crate::network::{bridge, netns};
 
 /// Starts under way at the same time; more would only make each slower.
 const CONCURRENT_STARTS: usize = 4;
@@ -40,178 +48,190 @@ const CONCURRENT_PULLS: usize = 4;
 /// Measurements under way at the same time.
 const CONCURRENT_SAMPLES: usize = 4;
 
-/// Network option that keeps Docker from dropping packets to unpublished ports. Its nftables backend
-/// has no chain in which we could accept them.
-const UNPROTECTED: (&str, &str) =
-    ("com.docker.network.bridge.gateway_mode_ipv4", "nat-unprotected");
-
 /// Docker as the runtime of one node.
 pub struct Docker {
     adapter: Adapter,
     owner: Owner,
+    host: Host,
+    /// What the engine said of itself when we connected.
+    description: RuntimeInfo,
+    cache: Arc<Cache>,
+    /// The Docker CLI's configuration file, with the node's registry credentials.
+    logins: Option<PathBuf>,
     starts: Semaphore,
     pulls: Semaphore,
-    /// For who builds the sandbox image.
+    /// Held while the sandbox image is created.
     pause: Mutex<()>,
 }
 
 impl Docker {
-    /// Applies what Docker's network lacks for pods. Idempotent.
-    async fn configure_network(&self, nftables: bool) {
-        if !nftables {
-            iptables::allow_between_nodes().await;
-        }
-        bridge::enable_netfilter(&self.owner.bridge()).await;
-        bridge::enable_hairpin(&self.owner.bridge()).await;
-    }
-
     /// Finds the engine.
     ///
     /// # Errors
-    /// When it does not answer; the message says what to do.
-    pub async fn connect(host: &str, cluster: &str, node: &str) -> Result<Self, RuntimeError> {
+    /// When it does not answer or its version is not supported; the message says what to do.
+    pub async fn connect(address: &str, cluster: &str, node: &str) -> Result<Self, RuntimeError> {
+        let adapter = Adapter::connect(address).await?;
+        let system = adapter.system().await?;
+        let host = Host::detect(address, &system, adapter.api()).await;
+        let description = RuntimeInfo {
+            name: "docker".into(),
+            version: system.server_version.unwrap_or_default(),
+            handlers: system.runtimes.unwrap_or_default().into_keys().collect(),
+            host: host.info.clone(),
+        };
         Ok(Self {
-            adapter: Adapter::connect(host).await?,
+            adapter,
             owner: Owner { cluster: cluster.to_owned(), node: node.to_owned() },
+            host,
+            description,
+            cache: Arc::default(),
+            logins: login::config_file(),
             starts: Semaphore::new(CONCURRENT_STARTS),
             pulls: Semaphore::new(CONCURRENT_PULLS),
             pause: Mutex::default(),
         })
     }
 
-    /// [`Runtime::info`] with the engine's OCI runtimes, which are too slow to read in every health
-    /// check.
+    /// Describes the engine and its machine, and logs what it cannot do.
     ///
     /// # Errors
     /// When the engine does not answer.
     pub async fn describe(&self) -> Result<RuntimeInfo, RuntimeError> {
-        let mut info = self.adapter.info().await?;
-        match Box::pin(self.adapter.runtimes()).await {
-            Ok(handlers) => info.handlers = handlers,
-            Err(error) => warn!(%error, "failed to list runtimes; no RuntimeClass can be used"),
+        if !self.host.raises_limits {
+            warn!(
+                "Docker is remote or lacks CAP_SYS_RESOURCE: containers keep its limit of open \
+                 files, and negative OOM score adjustments are raised to 0"
+            );
         }
-        Ok(info)
+        self.info().await
     }
 
-    /// Builds the sandbox image unless it is there, from nothing but bytes that we carry along.
-    async fn build_pause(&self) -> Result<(), RuntimeError> {
-        // Whoever waited for another one's finds it.
+    /// Creates the sandbox image unless it is present.
+    async fn ensure_pause_image(&self) -> Result<(), RuntimeError> {
         let _one = self.pause.lock().await;
         if self.adapter.image(spec::PAUSE_IMAGE).await?.is_some() {
             return Ok(());
         }
-        let architecture = self.adapter.architecture().await?;
+        let architecture = self.adapter.version().await?.arch.unwrap_or_default();
         let program = pause::program(&architecture).ok_or_else(|| {
             RuntimeError::Failed(format!("no pause binary for architecture {architecture}"))
         })?;
-        let context = pause_context(&program)
+        let archive = pause::root_filesystem(&program)
             .map_err(|e| RuntimeError::Failed(format!("failed to pack the sandbox image: {e}")))?;
-        self.adapter.build(spec::PAUSE_IMAGE, context).await?;
-        info!(image = spec::PAUSE_IMAGE, "built the sandbox image");
+        self.adapter.import(spec::PAUSE_IMAGE, archive, &pause::IMAGE_CONFIG).await?;
+        info!(image = spec::PAUSE_IMAGE, "created the sandbox image");
         Ok(())
     }
 
+    /// Creates a container. One with the same name is left from an attempt whose response we never
+    /// got, and is replaced.
+    async fn create(&self, name: &str, body: &ContainerCreateBody) -> Result<String, RuntimeError> {
+        if let Some(id) = self.adapter.create(name, body).await? {
+            return Ok(id);
+        }
+        self.adapter.remove(name).await?;
+        let taken = || RuntimeError::Failed(format!("the container name {name} is in use"));
+        self.adapter.create(name, body).await?.ok_or_else(taken)
+    }
+
+    /// Creates and starts a container. The error has its id if only the start failed.
     async fn run(
         &self,
         name: &str,
-        body: bollard::models::ContainerCreateBody,
+        body: &ContainerCreateBody,
     ) -> Result<(), (Option<String>, RuntimeError)> {
-        let id = match self.adapter.create(name, body.clone()).await {
-            Ok(id) => id,
-            // Left from an attempt whose answer we never got.
-            Err(RuntimeError::Failed(message)) if message.contains("is already in use") => {
-                self.adapter.remove(name).await.map_err(|e| (None, e))?;
-                self.adapter.create(name, body).await.map_err(|e| (None, e))?
-            }
-            Err(e) => return Err((None, e)),
-        };
+        let id = self.create(name, body).await.map_err(|e| (None, e))?;
         self.adapter.start(&id).await.map_err(|e| (Some(id), e))
     }
-}
 
-fn pause_context(program: &[u8]) -> std::io::Result<Bytes> {
-    let dockerfile = format!(
-        "FROM scratch\nCOPY pause /pause\nLABEL quorate.dev/image=pause\nENTRYPOINT [\"/pause\"]\n\
-         STOPSIGNAL SIGTERM\n# {}\n",
-        spec::PAUSE_IMAGE
-    );
-    let mut archive = tar::Builder::new(Vec::new());
-    for (path, data, mode) in
-        [("Dockerfile", dockerfile.as_bytes(), 0o644), ("pause", program, 0o755)]
-    {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(data.len() as u64);
-        header.set_mode(mode);
-        header.set_cksum();
-        archive.append_data(&mut header, path, data)?;
+    /// Inspects a container and caches the result; none when it is gone or not ours.
+    async fn inspect(&self, id: &str) -> Result<Option<ContainerInfo>, RuntimeError> {
+        let ticket = self.cache.begin(id);
+        let inspected = self.adapter.inspect(id).await?;
+        let record = inspected.and_then(|found| spec::record(&self.owner, &self.host, found));
+        let Some(mut record) = record else { return Ok(None) };
+        // Nobody reads a sandbox's image.
+        if !record.container.is_empty() {
+            let digests = self.digests(&record.image_id).await?;
+            if let Some(name) = spec::digest_name(&record.image, &digests) {
+                record.image_id.clone_from(name);
+            }
+        }
+        self.cache.store(ticket, &record);
+        Ok(Some(record))
     }
-    Ok(archive.into_inner()?.into())
+
+    /// The "repository@digest" names of an image.
+    async fn digests(&self, image_id: &str) -> Result<Vec<String>, RuntimeError> {
+        if let Some(digests) = self.cache.digests(image_id) {
+            return Ok(digests);
+        }
+        let digests = match self.adapter.image(image_id).await {
+            Ok(image) => image.and_then(|image| image.repo_digests).unwrap_or_default(),
+            // A damaged image must not hide the node's containers.
+            Err(RuntimeError::Failed(_) | RuntimeError::Unavailable(_)) => return Ok(Vec::new()),
+            Err(error) => return Err(error),
+        };
+        self.cache.store_digests(image_id, digests.clone());
+        Ok(digests)
+    }
+
+    /// Pulls with each of the pod's credentials, then the node's, and without any if the pod has none.
+    /// Returns the first refusal if all fail.
+    async fn pull(&self, image: &str, of_pod: &[Credentials]) -> Result<(), RuntimeError> {
+        let mut attempts: Vec<_> = of_pod.iter().map(|c| Some(spec::credentials(c))).collect();
+        if let Some(file) = &self.logins {
+            attempts.extend(login::find(file, image).await.map(Some));
+        }
+        if of_pod.is_empty() {
+            attempts.push(None);
+        }
+        let mut refusal = None;
+        for credentials in attempts {
+            match self.adapter.pull(image, credentials).await {
+                // Only a registry that responds may accept the next.
+                Err(error @ (RuntimeError::Failed(_) | RuntimeError::NotFound(_))) => {
+                    refusal = refusal.or(Some(error));
+                }
+                other => return other,
+            }
+        }
+        refusal.map_or(Ok(()), Err)
+    }
+
+    /// Fails unless the engine's process ids are valid on this machine.
+    fn require_local(&self, what: &str) -> Result<(), RuntimeError> {
+        if self.host.info.local {
+            return Ok(());
+        }
+        let text = format!("cannot {what}: Docker does not run on the agent's machine");
+        Err(RuntimeError::Failed(text))
+    }
 }
 
 #[async_trait]
 impl Runtime for Docker {
     async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
-        self.adapter.info().await
+        self.adapter.ping().await?;
+        Ok(self.description.clone())
     }
 
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError> {
-        let name = self.owner.network();
-        let nftables = self.adapter.uses_nftables().await?;
-        if let Some(present) = self.adapter.network(&name).await? {
-            let subnets = present.ipam.and_then(|i| i.config).unwrap_or_default();
-            let blocked =
-                nftables && !present.options.is_some_and(|o| o.contains_key(UNPROTECTED.0));
-            if !blocked && subnets.iter().any(|c| c.subnet.as_deref() == Some(cidr)) {
-                self.configure_network(nftables).await;
-                return Ok(());
-            }
-            // A network cannot be changed, and Docker refuses to remove one that pods use.
-            self.adapter.remove_network(&name).await.map_err(|error| {
-                RuntimeError::Failed(format!(
-                    "failed to recreate pod network {name} for a new pod CIDR or Docker firewall \
-                     backend: {error}; drain the node"
-                ))
-            })?;
-        }
-        let mut request = spec::network(&self.owner, cidr);
-        if nftables {
-            let options = request.options.get_or_insert_default();
-            options.insert(UNPROTECTED.0.to_owned(), UNPROTECTED.1.to_owned());
-        }
-        if let Err(error) = self.adapter.create_network(request).await {
-            let overlaps = |other: &Subnet| {
-                cidr.parse().is_ok_and(|range: Ipv4Net| range.overlaps(&other.range))
-            };
-            let others = self.adapter.subnets().await.unwrap_or_default();
-            let others: Vec<String> = others
-                .iter()
-                .filter(|other| overlaps(other))
-                .map(|other| format!("{} ({})", other.network, other.range))
-                .collect();
-            let hint = if others.is_empty() {
-                String::new()
-            } else {
-                format!(
-                    "; it overlaps with the Docker network {}: if that is unused, \"docker \
-                     network rm\" it, else start the cluster with another pod CIDR",
-                    others.join(", ")
-                )
-            };
-            return Err(RuntimeError::Failed(format!(
-                "failed to create pod network {name} with {cidr}: {error}{hint}"
-            )));
-        }
-        info!(network = name, cidr, "created pod network");
-        self.configure_network(nftables).await;
-        Ok(())
+        self.reconcile_network(cidr).await
     }
 
     async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
+        let summaries = self.adapter.list(self.owner.filters(pod_uid)).await?;
+        if pod_uid.is_none() {
+            let ids = summaries.iter().flat_map(|summary| [&summary.id, &summary.image_id]);
+            self.cache.retain(&ids.filter_map(Option::as_deref).collect());
+        }
+        let listed: Vec<_> = summaries.into_iter().filter_map(|s| Some((s.id?, s.state))).collect();
         let mut records = Vec::new();
-        for summary in self.adapter.list(self.owner.filters(pod_uid)).await? {
-            let Some(id) = summary.id else { continue };
-            if let Some(inspected) = self.adapter.inspect(&id).await? {
-                records.extend(spec::record(&self.owner, inspected));
+        for (id, state) in listed {
+            match self.cache.get(&id, state) {
+                Some(record) => records.push(record),
+                None => records.extend(Box::pin(self.inspect(&id)).await?),
             }
         }
         Ok(records)
@@ -220,21 +240,23 @@ impl Runtime for Docker {
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<(), RuntimeError> {
         let _permit = self.starts.acquire().await;
         let name = spec::container_name(&spec.pod, "POD", spec.attempt);
-        let body = spec::sandbox(&self.owner, spec);
-        let mut started = self.run(&name, body.clone()).await;
+        let body = spec::sandbox(&self.owner, &self.host, spec);
+        let mut started = self.run(&name, &body).await;
         // The engine has never had the image, or "docker system prune -a" has taken it, as it does
         // when no container uses it.
         if matches!(started, Err((None, RuntimeError::NotFound(_)))) {
-            self.build_pause().await?;
-            started = self.run(&name, body).await;
+            Box::pin(self.ensure_pause_image()).await?;
+            started = self.run(&name, &body).await;
         }
         // Somebody else has the address, or the network has another range by now.
         if spec.address.is_some() && matches!(started, Err((_, RuntimeError::Failed(_)))) {
             let any = SandboxSpec { address: None, ..spec.clone() };
-            started = self.run(&name, spec::sandbox(&self.owner, &any)).await;
+            started = self.run(&name, &spec::sandbox(&self.owner, &self.host, &any)).await;
         }
         let Err((id, error)) = started else {
-            bridge::enable_hairpin(&self.owner.bridge()).await;
+            if !spec.host_network {
+                bridge::enable_hairpin(&self.owner.bridge()).await;
+            }
             return Ok(());
         };
         if let Some(id) = id {
@@ -247,21 +269,18 @@ impl Runtime for Docker {
     }
 
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {
-        let found = self.adapter.image(image).await?;
-        let user = |found: ImageInspect| found.config.and_then(|config| config.user);
-        Ok(found.map(|found| ImageInfo { user: user(found).unwrap_or_default() }))
+        let Some(found) = self.adapter.image(image).await? else { return Ok(None) };
+        let id = found.id.unwrap_or_default();
+        // Saves a call when the container that is about to start is listed.
+        self.cache.store_digests(&id, found.repo_digests.unwrap_or_default());
+        let user = found.config.and_then(|config| config.user).unwrap_or_default();
+        Ok(Some(ImageInfo { id, user }))
     }
 
     async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError> {
         let _permit = self.pulls.acquire().await;
-        let mut credentials = credentials.iter();
-        let mut pulled = self.adapter.pull(image, credentials.next()).await;
-        // Only a registry that answers may take the next.
-        while let (Err(RuntimeError::Failed(_) | RuntimeError::NotFound(_)), Some(next)) =
-            (&pulled, credentials.next())
-        {
-            pulled = self.adapter.pull(image, Some(next)).await;
-        }
+        let pulled = self.pull(image, credentials).await;
+        self.cache.invalidate_digests();
         match pulled {
             Ok(()) => Ok(()),
             Err(error @ RuntimeError::Unavailable(_)) => Err(error.into()),
@@ -274,10 +293,52 @@ impl Runtime for Docker {
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError> {
         let _permit = self.starts.acquire().await;
         let name = spec::container_name(&spec.pod, &spec.name, spec.attempt);
-        match self.run(&name, spec::container(&self.owner, spec)).await {
-            Ok(()) => Ok(()),
-            Err((_, error)) => Err(error),
+        for bind in &spec.binds {
+            if bind.propagation != Propagation::None
+                && let MountSource::Volume { name: volume, .. } = &bind.source
+            {
+                warn!(pod = %spec.pod, volume, "mountPropagation has no effect on a Docker volume");
+            }
         }
+        let body = spec::container(&self.owner, &self.host, spec);
+        self.run(&name, &body).await.map_err(|(_, error)| error)
+    }
+
+    async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {
+        let updated = self.adapter.update(id, spec::update(resources)).await;
+        self.cache.invalidate(id);
+        updated
+    }
+
+    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
+        self.adapter.layer_size(id).await
+    }
+
+    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        let images = self.adapter.images().await?;
+        let containers = self.adapter.list(Vec::new()).await?;
+        let used: HashSet<String> = containers.into_iter().filter_map(|c| c.image_id).collect();
+        let stored = images.into_iter().map(|image| {
+            let names = image.repo_tags.into_iter().chain(image.repo_digests);
+            StoredImage {
+                names: names.filter(|name| !name.starts_with("<none>")).collect(),
+                bytes: u64::try_from(image.size).unwrap_or(0),
+                in_use: used.contains(&image.id),
+                id: image.id,
+            }
+        });
+        Ok(stored.collect())
+    }
+
+    async fn remove_image(&self, name: &str) -> Result<(), RuntimeError> {
+        self.adapter.remove_image(name).await
+    }
+
+    async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError> {
+        for name in self.adapter.volumes(self.owner.filters(Some(pod_uid))).await? {
+            self.adapter.remove_volume(&name).await?;
+        }
+        Ok(())
     }
 
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
@@ -301,11 +362,15 @@ impl Runtime for Docker {
     }
 
     async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {
-        self.adapter.stop(id, grace).await
+        let stopped = self.adapter.stop(id, grace).await;
+        self.cache.invalidate(id);
+        stopped
     }
 
     async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
-        self.adapter.remove(id).await
+        let removed = self.adapter.remove(id).await;
+        self.cache.invalidate(id);
+        removed
     }
 
     async fn logs(
@@ -324,14 +389,22 @@ impl Runtime for Docker {
     }
 
     async fn exec_result(&self, exec: &str) -> Result<Option<i32>, RuntimeError> {
-        self.adapter.exec_state(exec).await.map(|(code, _)| code)
+        let state = self.adapter.exec_state(exec).await?;
+        let code = state.exit_code.filter(|_| state.running != Some(true));
+        Ok(code.and_then(|code| i32::try_from(code).ok()))
     }
 
     async fn exec_kill(&self, exec: &str) -> Result<(), RuntimeError> {
-        // Docker has no call for it; its process is one of this machine's.
-        let (None, pid) = self.adapter.exec_state(exec).await? else { return Ok(()) };
-        let pid = i32::try_from(pid).ok().filter(|pid| *pid > 1);
-        let Some(pid) = pid else { return Ok(()) };
+        let state = self.adapter.exec_state(exec).await?;
+        let pid = state.pid.filter(|pid| *pid > 1 && state.running == Some(true));
+        let Some(pid) = pid.and_then(|pid| i32::try_from(pid).ok()) else { return Ok(()) };
+        // Docker has no call for this, so the process is signalled directly.
+        self.require_local("kill the process")?;
+        // The id may have been reused, or the socket may lead to another machine after all.
+        let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
+        if !state.container_id.is_some_and(|id| cgroups.contains(&id)) {
+            return Ok(());
+        }
         match nix::sys::signal::kill(Pid::from_raw(pid), Signal::SIGKILL) {
             Ok(()) | Err(nix::errno::Errno::ESRCH) => Ok(()),
             Err(e) => Err(RuntimeError::Failed(format!("failed to kill process {pid}: {e}"))),
@@ -347,6 +420,7 @@ impl Runtime for Docker {
     }
 
     async fn connect(&self, sandbox: &str, port: u16) -> Result<Box<dyn Io>, RuntimeError> {
+        self.require_local("connect to the pod")?;
         let inspected = self.adapter.inspect(sandbox).await?;
         let pid = inspected.and_then(|i| i.state).and_then(|s| s.pid).filter(|pid| *pid > 0);
         let gone = || RuntimeError::NotFound("the pod sandbox is not running".into());
@@ -368,8 +442,16 @@ impl Runtime for Docker {
     }
 
     async fn events(&self) -> Result<BoxStream<'static, String>, RuntimeError> {
-        self.adapter.info().await?;
-        Ok(self.adapter.events(self.owner.filters(None), label::UID).boxed())
+        self.adapter.negotiate().await?;
+        // Changes since the last subscription are unknown.
+        self.cache.retain(&HashSet::new());
+        let cache = Arc::clone(&self.cache);
+        let events = self.adapter.events(self.owner.filters(None), label::UID);
+        let uids = events.map(move |(id, uid)| {
+            cache.invalidate(&id);
+            uid
+        });
+        Ok(uids.boxed())
     }
 }
 

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -11,12 +12,13 @@ use super::program;
 
 #[test]
 fn the_set_of_signals_lies_where_the_code_looks() {
-    // lea rsi: 14 bytes of code before the next instruction, and 41 from there.
+    // lea rsi: 14 bytes of code before the next instruction, and 76 from there.
     let file = program("amd64").unwrap();
-    assert_eq!(&file[120 + 14 + 41..], 0x4002u64.to_le_bytes());
+    assert_eq!(&file[120 + 14 + 76..], 0x1_4002u64.to_le_bytes());
+    assert_eq!(&file[120 + 60 + 30..], 0x1_4002u64.to_le_bytes());
     let file = program("arm64").unwrap();
-    assert_eq!(&file[120 + 4 + 60..], 0x4002u64.to_le_bytes());
-    assert_eq!(&file[120 + 24 + 40..], 0x4002u64.to_le_bytes());
+    assert_eq!(&file[120 + 4 + 100..], 0x1_4002u64.to_le_bytes());
+    assert_eq!(&file[120 + 56 + 48..], 0x1_4002u64.to_le_bytes());
 }
 
 #[test]
@@ -29,12 +31,18 @@ fn every_architecture_has_a_program_or_is_refused() {
 
 /// Runs it, so a wrong byte shows.
 #[test]
-fn it_waits_and_leaves_on_sigterm() {
+fn it_reaps_children_and_exits_on_sigterm() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("pause");
     std::fs::write(&path, program(std::env::consts::ARCH).unwrap()).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    let mut child = Command::new(&path).stdin(Stdio::null()).spawn().unwrap();
+    // It inherits the shell's child.
+    let mut shell = Command::new("sh");
+    shell.args(["-c", "sleep 30 & echo $!; exec \"$0\""]).arg(&path);
+    let mut child = shell.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut line = String::new();
+    BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
+    let orphan = Pid::from_raw(line.trim().parse().unwrap());
     let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
     // Once it sleeps in sigtimedwait its state is S; until then it must not have ended.
     let deadline = Instant::now() + Duration::from_secs(10);
@@ -42,12 +50,19 @@ fn it_waits_and_leaves_on_sigterm() {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
         let wchan = std::fs::read_to_string(format!("/proc/{pid}/syscall")).unwrap_or_default();
         assert!(!stat.contains(") Z "), "it ended by itself");
-        if stat.contains(") S ") && !wchan.starts_with("running") {
+        if stat.contains("(pause) S ") && !wchan.starts_with("running") {
             break;
         }
         assert!(Instant::now() < deadline, "it never slept: {stat}");
         std::thread::yield_now();
     }
+    kill(orphan, Signal::SIGKILL).unwrap();
+    // A zombie still accepts signals.
+    while kill(orphan, None).is_ok() {
+        assert!(Instant::now() < deadline, "the child was not reaped");
+        std::thread::yield_now();
+    }
+    assert!(child.try_wait().unwrap().is_none(), "it exited on SIGCHLD");
     kill(pid, Signal::SIGTERM).unwrap();
     assert!(child.wait().unwrap().success());
 }

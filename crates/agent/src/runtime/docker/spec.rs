@@ -6,16 +6,18 @@ use std::net::Ipv4Addr;
 
 use bollard::auth::DockerCredentials;
 use bollard::models::{
-    ContainerCreateBody, ContainerInspectResponse, EndpointIpamConfig, EndpointSettings,
-    HostConfig, HostConfigLogConfig, Ipam, IpamConfig, Mount, MountType, MountVolumeOptions,
-    NetworkCreateRequest, NetworkingConfig, PortBinding, VolumeCreateRequest,
+    ContainerCreateBody, ContainerInspectResponse, ContainerUpdateBody, EndpointIpamConfig,
+    EndpointSettings, HealthConfig, HostConfig, HostConfigLogConfig, Ipam, IpamConfig,
+    NetworkCreateRequest, NetworkingConfig, PortBinding, ResourcesUlimits, VolumeCreateRequest,
 };
 use jiff::Timestamp;
 use quorate_objects::fnv;
 
+use super::host::Host;
+use super::mounts;
 use crate::runtime::{
-    Bind, ContainerInfo, ContainerSpec, Credentials, MountSource, PidNamespace, PodRef, Role,
-    RunState, SandboxSpec, VolumeSpec,
+    ContainerInfo, ContainerSpec, Cpu, Credentials, PidNamespace, PodRef, Resources, Role,
+    RunState, SandboxSpec, Security, VolumeSpec,
 };
 
 /// Labels that we write; adoption reads them.
@@ -50,8 +52,14 @@ pub mod label {
 
 /// Docker Hub: the registry of images that name none.
 pub const HUB: &str = "docker.io";
-/// Image of the sandbox; the agent builds it.
-pub const PAUSE_IMAGE: &str = "quorate/pause:1";
+/// Other names of Docker Hub.
+const HUB_NAMES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
+/// Image of the sandbox; the agent creates it.
+pub const PAUSE_IMAGE: &str = "quorate/pause:2";
+/// The kernel should kill a sandbox last: it frees nothing, and takes the pod's network with it.
+const SANDBOX_OOM_SCORE_ADJ: i64 = -998;
+/// The lowest CPU weight.
+const SANDBOX_CPU_SHARES: i64 = 2;
 /// Each log file of a container, and how many of them.
 const LOG_SIZE: (&str, &str) = ("16m", "3");
 /// Docker's period for processor quotas, in microseconds.
@@ -121,15 +129,49 @@ pub fn split_reference(reference: &str) -> (&str, &str) {
     }
 }
 
+/// The registry that an image comes from.
+#[must_use]
+pub fn registry_of(image: &str) -> &str {
+    match image.split_once('/') {
+        Some((host, _)) if host.contains(['.', ':']) || host == "localhost" => registry_host(host),
+        _ => HUB,
+    }
+}
+
+/// The registry that an address such as `https://host/v1/` names.
+#[must_use]
+pub fn registry_host(address: &str) -> &str {
+    let address = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = address.split_once('/').map_or(address, |(host, _)| host);
+    if HUB_NAMES.contains(&host) { HUB } else { host }
+}
+
+/// The address by which Docker knows a registry.
+#[must_use]
+pub fn server_address(registry: &str) -> &str {
+    if registry == HUB { "https://index.docker.io/v1/" } else { registry }
+}
+
+/// Selects from an image's "repository@digest" names that of the repository in `image`, or else any.
+#[must_use]
+pub fn digest_name<'a>(image: &str, names: &'a [String]) -> Option<&'a String> {
+    // Docker abbreviates the names of Docker Hub. A reference may have a tag and a digest.
+    fn repository(reference: &str) -> &str {
+        let name = split_reference(split_reference(reference).0).0;
+        name.trim_start_matches("docker.io/").trim_start_matches("library/")
+    }
+    let same = || names.iter().filter(|name| repository(name) == repository(image));
+    let pinned = same().find(|name| split_reference(name).1 == split_reference(image).1);
+    pinned.or_else(|| same().next()).or(names.first())
+}
+
 /// A registry's credentials in Docker's words. Some engines send them only where they belong.
 #[must_use]
 pub fn credentials(of: &Credentials) -> DockerCredentials {
-    let hub = of.registry == HUB;
-    let address = if hub { "https://index.docker.io/v1/" } else { of.registry.as_str() };
     DockerCredentials {
         username: Some(of.username.clone()),
         password: Some(of.password.clone()),
-        serveraddress: Some(address.to_owned()),
+        serveraddress: Some(server_address(&of.registry).to_owned()),
         ..Default::default()
     }
 }
@@ -165,12 +207,18 @@ pub fn network(owner: &Owner, cidr: &str) -> NetworkCreateRequest {
 /// A volume in Docker's words.
 #[must_use]
 pub fn volume(owner: &Owner, spec: &VolumeSpec) -> VolumeCreateRequest {
+    let user = match &spec.pod_uid {
+        Some(uid) => (label::UID.to_owned(), uid.clone()),
+        None => (label::CLAIM.to_owned(), spec.claim.clone()),
+    };
     VolumeCreateRequest {
         name: Some(spec.name.clone()),
+        driver: spec.driver.clone(),
+        driver_opts: (!spec.options.is_empty()).then(|| spec.options.clone().into_iter().collect()),
         labels: Some(HashMap::from([
             (label::CLUSTER.to_owned(), owner.cluster.clone()),
             (label::NODE.to_owned(), owner.node.clone()),
-            (label::CLAIM.to_owned(), spec.claim.clone()),
+            user,
         ])),
         ..Default::default()
     }
@@ -193,7 +241,7 @@ fn log_config() -> HostConfigLogConfig {
 
 /// A sandbox in Docker's words.
 #[must_use]
-pub fn sandbox(owner: &Owner, spec: &SandboxSpec) -> ContainerCreateBody {
+pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCreateBody {
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
     for port in &spec.ports {
         let key = format!("{}/{}", port.container_port, port.protocol);
@@ -210,7 +258,10 @@ pub fn sandbox(owner: &Owner, spec: &SandboxSpec) -> ContainerCreateBody {
         dns_search: none_if_empty(spec.dns.searches.clone()),
         dns_options: none_if_empty(spec.dns.options.clone()),
         sysctls: (!spec.sysctls.is_empty()).then(|| spec.sysctls.clone().into_iter().collect()),
-        ipc_mode: Some("shareable".into()),
+        ipc_mode: Some(if spec.host_ipc { "host" } else { "shareable" }.into()),
+        cgroup_parent: spec.cgroup_parent.clone(),
+        cpu_shares: Some(SANDBOX_CPU_SHARES),
+        oom_score_adj: Some(engine.oom_score_adj(SANDBOX_OOM_SCORE_ADJ)),
         log_config: Some(log_config()),
         runtime: spec.handler.clone(),
         ..Default::default()
@@ -236,23 +287,20 @@ pub fn sandbox(owner: &Owner, spec: &SandboxSpec) -> ContainerCreateBody {
     }
 }
 
-/// A volume of the engine, mounted by its name. It is not filled with what the image has there: a
-/// pod's volume is empty at first.
-fn mount(bind: &Bind) -> Option<Mount> {
-    let MountSource::Volume { name, .. } = &bind.source else { return None };
-    Some(Mount {
-        target: Some(bind.target.clone()),
-        source: Some(name.clone()),
-        typ: Some(MountType::VOLUME),
-        read_only: Some(bind.read_only),
-        volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
-        ..Default::default()
-    })
+fn security_options(security: &Security) -> Vec<String> {
+    let flags = [
+        (security.no_new_privileges, "no-new-privileges"),
+        (security.unconfined, "seccomp=unconfined"),
+    ];
+    let flags = flags.into_iter().filter(|(wanted, _)| *wanted).map(|(_, flag)| flag.to_owned());
+    let apparmor = security.apparmor.iter().map(|profile| format!("apparmor={profile}"));
+    let selinux = security.selinux.iter().map(|part| format!("label={part}"));
+    flags.chain(apparmor).chain(selinux).collect()
 }
 
 /// A container in Docker's words.
 #[must_use]
-pub fn container(owner: &Owner, spec: &ContainerSpec) -> ContainerCreateBody {
+pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> ContainerCreateBody {
     let mut labels = owner.labels(&spec.pod, spec.role, spec.attempt);
     for (key, value) in [
         (label::CONTAINER, spec.name.clone()),
@@ -263,39 +311,37 @@ pub fn container(owner: &Owner, spec: &ContainerSpec) -> ContainerCreateBody {
     ] {
         labels.insert(key.to_owned(), value);
     }
-    let binds = spec.binds.iter().filter_map(|bind| match &bind.source {
-        MountSource::Path(path) => {
-            let mode = if bind.read_only { "ro" } else { "rw" };
-            Some(format!("{}:{}:{mode}", path.display(), bind.target))
-        }
-        MountSource::Volume { .. } => None,
-    });
-    let security = &spec.security;
-    let options = [
-        (security.no_new_privileges, "no-new-privileges"),
-        (security.unconfined, "seccomp=unconfined"),
-    ];
-    let options = options.into_iter().filter(|(wanted, _)| *wanted).map(|(_, o)| o.to_owned());
+    let mounts = mounts::convert(&spec.binds, engine.info.selinux);
+    let (security, Resources { cpu, memory_limit }) = (&spec.security, spec.resources);
+    let open_files = |limit| ResourcesUlimits {
+        name: Some("nofile".into()),
+        soft: Some(limit),
+        hard: Some(limit),
+    };
+    let sandbox = format!("container:{}", spec.sandbox);
     let host = HostConfig {
-        network_mode: Some(format!("container:{}", spec.sandbox)),
-        ipc_mode: Some(format!("container:{}", spec.sandbox)),
+        network_mode: Some(sandbox.clone()),
+        ipc_mode: Some(if spec.host_ipc { "host".to_owned() } else { sandbox }),
         pid_mode: match &spec.pid {
             PidNamespace::Own => None,
             PidNamespace::Host => Some("host".to_owned()),
             PidNamespace::Of(id) => Some(format!("container:{id}")),
         },
-        binds: none_if_empty(binds.collect()),
-        mounts: none_if_empty(spec.binds.iter().filter_map(mount).collect()),
-        cpu_shares: spec.cpu.shares,
-        cpu_period: spec.cpu.quota.map(|_| CPU_PERIOD),
-        cpu_quota: spec.cpu.quota,
-        memory: spec.memory_limit,
+        binds: none_if_empty(mounts.relabelled),
+        mounts: none_if_empty(mounts.structured),
+        cgroup_parent: spec.cgroup_parent.clone(),
+        cpu_shares: cpu.shares,
+        cpu_period: cpu.quota.map(|_| CPU_PERIOD),
+        cpu_quota: cpu.quota,
+        memory: memory_limit,
         // The same as the limit: no swap on top of it.
-        memory_swap: spec.memory_limit,
+        memory_swap: memory_limit,
+        oom_score_adj: Some(engine.oom_score_adj(spec.oom_score_adj)),
+        ulimits: engine.open_files.map(|limit| vec![open_files(limit)]),
         group_add: none_if_empty(security.groups.clone()),
         privileged: Some(security.privileged),
         readonly_rootfs: Some(security.read_only),
-        security_opt: none_if_empty(options.collect()),
+        security_opt: none_if_empty(security_options(security)),
         cap_add: none_if_empty(security.cap_add.clone()),
         cap_drop: none_if_empty(security.cap_drop.clone()),
         log_config: Some(log_config()),
@@ -320,14 +366,35 @@ pub fn container(owner: &Owner, spec: &ContainerSpec) -> ContainerCreateBody {
         // Else Docker ends an attached stream with its input, and the process reads on for ever.
         stdin_once: Some(spec.stdin_once),
         stop_timeout: Some(i64::from(spec.grace)),
+        stop_signal: spec.stop_signal.clone(),
+        // Pods have probes; Kubernetes never runs an image's HEALTHCHECK.
+        healthcheck: Some(HealthConfig { test: Some(vec!["NONE".into()]), ..Default::default() }),
         host_config: Some(host),
+        ..Default::default()
+    }
+}
+
+/// New limits for a running container. Docker cannot remove a memory limit.
+#[must_use]
+pub fn update(resources: &Resources) -> ContainerUpdateBody {
+    ContainerUpdateBody {
+        cpu_shares: resources.cpu.shares,
+        cpu_period: Some(CPU_PERIOD),
+        // An omitted value would keep the old quota.
+        cpu_quota: Some(resources.cpu.quota.unwrap_or(-1)),
+        memory: resources.memory_limit,
+        memory_swap: resources.memory_limit,
         ..Default::default()
     }
 }
 
 /// What Docker tells of one of our containers; none when the labels are not ours.
 #[must_use]
-pub fn record(owner: &Owner, inspected: ContainerInspectResponse) -> Option<ContainerInfo> {
+pub fn record(
+    owner: &Owner,
+    engine: &Host,
+    inspected: ContainerInspectResponse,
+) -> Option<ContainerInfo> {
     let config = inspected.config.unwrap_or_default();
     let labels = config.labels.unwrap_or_default();
     let text = |key: &str| labels.get(key).cloned().unwrap_or_default();
@@ -342,6 +409,9 @@ pub fn record(owner: &Owner, inspected: ContainerInspectResponse) -> Option<Cont
     };
     let networks = inspected.network_settings.and_then(|n| n.networks).unwrap_or_default();
     let ip = networks.get(&owner.network()).and_then(|n| n.ip_address.as_deref());
+    let limits = inspected.host_config.unwrap_or_default();
+    let set = |value: Option<i64>| value.filter(|value| *value > 0);
+    let local = engine.info.local;
     Some(ContainerInfo {
         id: inspected.id?,
         pod: PodRef {
@@ -366,6 +436,12 @@ pub fn record(owner: &Owner, inspected: ContainerInspectResponse) -> Option<Cont
         error: state.error.unwrap_or_default(),
         ip: ip.and_then(|text| text.parse().ok()),
         unready: false,
+        pid: set(state.pid).filter(|_| local && running).and_then(|pid| u32::try_from(pid).ok()),
+        resources: Resources {
+            cpu: Cpu { shares: set(limits.cpu_shares), quota: set(limits.cpu_quota) },
+            memory_limit: set(limits.memory),
+        },
+        log_path: inspected.log_path.filter(|path| local && !path.is_empty()).map(Into::into),
     })
 }
 

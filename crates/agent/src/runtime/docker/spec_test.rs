@@ -2,11 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use bollard::models::MountType;
+
 use super::*;
-use crate::runtime::{Cpu, Dns, HostPort, Security};
+use crate::runtime::{Bind, Dns, HostInfo, HostPort, MountSource};
 
 fn owner() -> Owner {
     Owner { cluster: "0123456789".into(), node: "n1".into() }
+}
+
+fn engine() -> Host {
+    let info = HostInfo { local: true, ..HostInfo::default() };
+    Host { info, raises_limits: true, open_files: Some(4096) }
 }
 
 fn pod() -> PodRef {
@@ -31,13 +38,15 @@ pub(crate) fn container_spec() -> ContainerSpec {
         args: vec![],
         working_dir: String::new(),
         env: vec!["A=1".into()],
-        binds: vec![Bind {
-            source: MountSource::Path("/d/v".into()),
-            target: "/v".into(),
-            read_only: true,
-        }],
-        cpu: Cpu { shares: Some(512), quota: Some(50_000) },
-        memory_limit: Some(1 << 20),
+        binds: vec![Bind::of_path("/d/v".into(), "/v", true)],
+        resources: Resources {
+            cpu: Cpu { shares: Some(512), quota: Some(50_000) },
+            memory_limit: Some(1 << 20),
+        },
+        cgroup_parent: Some("/pods/u1".into()),
+        oom_score_adj: -997,
+        host_ipc: false,
+        stop_signal: None,
         security: Security { user: "5".into(), no_new_privileges: true, ..Default::default() },
         tty: false,
         stdin: false,
@@ -58,6 +67,8 @@ pub(crate) fn sandbox_spec() -> SandboxSpec {
         handler: None,
         hostname: "web".into(),
         host_network: false,
+        host_ipc: false,
+        cgroup_parent: None,
         address: None,
         ports: vec![port],
         extra_hosts: vec![],
@@ -77,10 +88,13 @@ fn names_fit_the_kernel_and_tell_nodes_apart() {
 
 #[test]
 fn a_container_joins_its_sandbox_with_all_its_settings() {
-    let body = container(&owner(), &container_spec());
+    let body = container(&owner(), &engine(), &container_spec());
     let host = body.host_config.unwrap();
     assert_eq!(host.network_mode.as_deref(), Some("container:sb"));
-    assert_eq!(host.binds, Some(vec!["/d/v:/v:ro".to_owned()]));
+    assert_eq!(host.mounts.unwrap()[0].source.as_deref(), Some("/d/v"));
+    assert_eq!(host.cgroup_parent.as_deref(), Some("/pods/u1"));
+    assert_eq!((host.oom_score_adj, host.ulimits.unwrap()[0].soft), (Some(-997), Some(4096)));
+    assert_eq!(body.healthcheck.unwrap().test.unwrap(), ["NONE"]);
     assert_eq!((host.cpu_shares, host.cpu_quota), (Some(512), Some(50_000)));
     assert_eq!((host.memory, host.memory_swap), (Some(1 << 20), Some(1 << 20)));
     assert_eq!(host.security_opt, Some(vec!["no-new-privileges".to_owned()]));
@@ -88,15 +102,17 @@ fn a_container_joins_its_sandbox_with_all_its_settings() {
     assert_eq!(body.entrypoint, Some(vec!["/run".to_owned()]));
     assert_eq!(body.cmd, Some(vec![]), "a command drops the image's arguments");
     assert_eq!(body.stop_timeout, Some(7));
-    let bare = container(&owner(), &ContainerSpec { command: vec![], ..container_spec() });
+    let bare =
+        container(&owner(), &engine(), &ContainerSpec { command: vec![], ..container_spec() });
     assert_eq!((bare.entrypoint, bare.cmd), (None, None));
 }
 
 #[test]
 fn a_volume_of_the_engine_is_mounted_by_its_name() {
     let source = MountSource::Volume { name: "pvc-1".into(), folder: "/d/pvc-1".into() };
-    let binds = vec![Bind { source, target: "/data".into(), read_only: false }];
-    let host = container(&owner(), &ContainerSpec { binds, ..container_spec() }).host_config;
+    let binds = vec![Bind { source, ..Bind::of_path("/d".into(), "/data", false) }];
+    let host =
+        container(&owner(), &engine(), &ContainerSpec { binds, ..container_spec() }).host_config;
     let host = host.unwrap();
     let mount = &host.mounts.unwrap()[0];
     assert_eq!((mount.source.as_deref(), mount.typ), (Some("pvc-1"), Some(MountType::VOLUME)));
@@ -107,21 +123,21 @@ fn a_volume_of_the_engine_is_mounted_by_its_name() {
 #[test]
 fn a_sandbox_has_the_pods_name_and_ports() {
     let spec = sandbox_spec();
-    let body = sandbox(&owner(), &spec);
+    let body = sandbox(&owner(), &engine(), &spec);
     assert_eq!(body.hostname.as_deref(), Some("web"));
     let host = body.host_config.unwrap();
     assert_eq!(host.network_mode, Some(owner().network()));
     let bindings = host.port_bindings.unwrap()["80/tcp"].clone().unwrap();
     assert_eq!(bindings[0].host_port.as_deref(), Some("8080"));
     assert_eq!(body.networking_config, None);
-    let shared = sandbox(&owner(), &SandboxSpec { host_network: true, ..spec });
+    let shared = sandbox(&owner(), &engine(), &SandboxSpec { host_network: true, ..spec });
     assert_eq!(shared.host_config.unwrap().network_mode.as_deref(), Some("host"));
 }
 
 #[test]
 fn a_sandbox_asks_for_its_address_in_the_nodes_network() {
     let address = Some(Ipv4Addr::new(10, 1, 0, 9));
-    let body = sandbox(&owner(), &SandboxSpec { address, ..sandbox_spec() });
+    let body = sandbox(&owner(), &engine(), &SandboxSpec { address, ..sandbox_spec() });
     let endpoints = body.networking_config.unwrap().endpoints_config.unwrap();
     let asked = endpoints[&owner().network()].ipam_config.as_ref().unwrap();
     assert_eq!(asked.ipv4_address.as_deref(), Some("10.1.0.9"));
@@ -129,7 +145,7 @@ fn a_sandbox_asks_for_its_address_in_the_nodes_network() {
 
 #[test]
 fn labels_bring_a_record_back() {
-    let body = container(&owner(), &container_spec());
+    let body = container(&owner(), &engine(), &container_spec());
     let inspected = serde_json::from_value(serde_json::json!({
         "Id": "abc", "Created": "2026-01-01T00:00:00Z", "Image": "sha256:1",
         "Config": {"Image": "img:1", "Labels": body.labels},
@@ -137,7 +153,7 @@ fn labels_bring_a_record_back() {
             "StartedAt": "2026-01-01T00:00:01Z", "FinishedAt": "2026-01-01T00:00:02Z"},
     }))
     .unwrap();
-    let record = record(&owner(), inspected).unwrap();
+    let record = record(&owner(), &engine(), inspected).unwrap();
     assert_eq!(record.pod, pod());
     assert_eq!((record.attempt, record.failures, record.grace), (2, 1, 7));
     assert_eq!((record.sandbox.as_str(), record.container.as_str()), ("sb", "c"));
@@ -162,9 +178,54 @@ fn docker_hub_has_an_address_of_its_own() {
 #[test]
 fn the_handler_selects_the_runtime() {
     let handler = Some("runsc".to_owned());
-    let first = sandbox(&owner(), &SandboxSpec { handler: handler.clone(), ..sandbox_spec() });
+    let first =
+        sandbox(&owner(), &engine(), &SandboxSpec { handler: handler.clone(), ..sandbox_spec() });
     let second = ContainerSpec { handler: handler.clone(), ..container_spec() };
-    for body in [first, container(&owner(), &second)] {
+    for body in [first, container(&owner(), &engine(), &second)] {
         assert_eq!(body.host_config.unwrap().runtime, handler);
     }
+}
+
+#[test]
+fn an_unprivileged_engine_is_asked_for_no_limits_that_it_cannot_set() {
+    let host = container(&owner(), &Host::default(), &container_spec()).host_config.unwrap();
+    assert_eq!((host.oom_score_adj, host.ulimits), (Some(0), None));
+}
+
+#[test]
+fn isolation_settings_reach_docker() {
+    let security = Security {
+        apparmor: Some("strict".into()),
+        selinux: vec!["level:s0:c1,c2".into()],
+        ..Default::default()
+    };
+    let spec = ContainerSpec { security, host_ipc: true, ..container_spec() };
+    let host = container(&owner(), &engine(), &spec).host_config.unwrap();
+    assert_eq!(host.security_opt.unwrap(), ["apparmor=strict", "label=level:s0:c1,c2"]);
+    assert_eq!(host.ipc_mode.as_deref(), Some("host"));
+}
+
+#[test]
+fn pids_and_paths_of_a_remote_engine_are_not_reported() {
+    let inspected: ContainerInspectResponse = serde_json::from_value(serde_json::json!({
+        "Id": "abc", "LogPath": "/log", "State": {"Running": true, "Pid": 77},
+        "Config": {"Labels": owner().labels(&pod(), Role::App, 0)},
+        "HostConfig": {"CpuShares": 2, "CpuQuota": -1, "Memory": 0},
+    }))
+    .unwrap();
+    let local = record(&owner(), &engine(), inspected.clone()).unwrap();
+    assert_eq!((local.pid, local.log_path), (Some(77), Some("/log".into())));
+    let cpu = Cpu { shares: Some(2), quota: None };
+    assert_eq!(local.resources, Resources { cpu, memory_limit: None });
+    let remote = record(&owner(), &Host::default(), inspected).unwrap();
+    assert_eq!((remote.pid, remote.log_path), (None, None));
+}
+
+#[test]
+fn the_digest_is_that_of_the_pods_repository() {
+    let names = ["host:1/a@sha256:1", "a@sha256:2", "a@sha256:3"].map(str::to_owned);
+    for (image, index) in [("docker.io/library/a:1", 1), ("a:1@sha256:3", 2), ("retagged", 0)] {
+        assert_eq!(digest_name(image, &names), Some(&names[index]), "{image}");
+    }
+    assert_eq!(digest_name("a", &[]), None);
 }

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use super::*;
+use crate::runtime::docker::spec::split_reference;
 
 #[test]
 fn references_split_into_repository_and_tag() {
@@ -16,4 +17,19 @@ async fn a_missing_engine_is_named_with_advice() {
     let error = Adapter::connect("unix:///nowhere/docker.sock").await.err().unwrap().to_string();
     assert!(error.contains("/nowhere/docker.sock"), "{error}");
     assert!(error.contains("start Docker"), "{error}");
+}
+
+#[test]
+fn the_newest_common_api_is_selected() {
+    let select = |oldest: &str, newest: &str| {
+        common_api(&SystemVersion {
+            min_api_version: Some(oldest.into()),
+            api_version: Some(newest.into()),
+            ..Default::default()
+        })
+    };
+    assert_eq!(select("1.12", "1.41"), Ok((1, 41)));
+    assert_eq!(select("1.44", "1.100"), Ok(NEWEST_API));
+    assert!(select("1.12", "1.40").unwrap_err().contains("Docker 20.10 or later"));
+    assert!(select("1.99", "1.100").unwrap_err().contains("upgrade Quorate"));
 }

@@ -1,0 +1,155 @@
+//! Engine API calls for images.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use bollard::auth::DockerCredentials;
+use bollard::errors::Error;
+use bollard::models::{CreateImageInfo, ImageInspect, ImageSummary};
+use bollard::query_parameters::{CreateImageOptions, ListImagesOptions, RemoveImageOptions};
+use futures::stream::{Stream, StreamExt};
+use tokio::time::timeout;
+
+use super::{Adapter, CALL_TIMEOUT, SLOW_CALL_TIMEOUT, absent_is_none, explain};
+use crate::runtime::RuntimeError;
+use crate::runtime::docker::spec::split_reference;
+
+/// A pull that reports no progress for this long is aborted.
+const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
+/// The same for a pull that waits for one of the engine's download slots, which is silent.
+const PULL_QUEUE_TIMEOUT: Duration = Duration::from_mins(60);
+/// Timeout of a whole pull.
+const PULL_TIMEOUT: Duration = Duration::from_mins(4 * 60);
+
+/// The layers of a pull that are not downloaded yet.
+#[derive(Default)]
+struct Layers {
+    waiting: HashSet<String>,
+    downloading: HashSet<String>,
+}
+
+impl Layers {
+    fn observe(&mut self, progress: CreateImageInfo) {
+        let Some(layer) = progress.id else { return };
+        self.waiting.remove(&layer);
+        self.downloading.remove(&layer);
+        match progress.status.as_deref() {
+            Some("Waiting") => self.waiting.insert(layer),
+            Some("Downloading") => self.downloading.insert(layer),
+            _ => false,
+        };
+    }
+
+    fn idle_timeout(&self) -> Duration {
+        let queued = self.downloading.is_empty() && !self.waiting.is_empty();
+        if queued { PULL_QUEUE_TIMEOUT } else { PULL_IDLE_TIMEOUT }
+    }
+}
+
+/// Rejects a reference that would change the meaning of the URL that it is inserted in. The engine
+/// checks the rest of the grammar.
+fn check_reference(reference: &str) -> Result<(), RuntimeError> {
+    let allowed = |c: char| c.is_ascii_alphanumeric() || "._-/:@+[]".contains(c);
+    let segments_valid = reference.split('/').all(|part| !matches!(part, "" | "." | ".."));
+    if segments_valid && reference.chars().all(allowed) {
+        return Ok(());
+    }
+    Err(RuntimeError::Failed(format!("invalid reference format: {reference:?}")))
+}
+
+/// Reads the progress of a pull or an import to its end.
+async fn follow(
+    host: &str,
+    what: &'static str,
+    progress: impl Stream<Item = Result<CreateImageInfo, Error>>,
+) -> Result<(), RuntimeError> {
+    let mut progress = Box::pin(progress);
+    let mut layers = Layers::default();
+    loop {
+        let next = timeout(layers.idle_timeout(), progress.next()).await;
+        match next.map_err(|_| RuntimeError::Timeout(what))? {
+            Some(line) => layers.observe(line.map_err(|e| explain(host, what, e))?),
+            None => return Ok(()),
+        }
+    }
+}
+
+impl Adapter {
+    /// An image that is present; none when it is not. [`RuntimeError::Failed`] means that the
+    /// reference is malformed.
+    pub async fn image(&self, reference: &str) -> Result<Option<ImageInspect>, RuntimeError> {
+        let what = "inspect image";
+        check_reference(reference)?;
+        let response = timeout(CALL_TIMEOUT, self.docker.inspect_image(reference)).await;
+        match response.map_err(|_| RuntimeError::Timeout(what))? {
+            Ok(image) => Ok(Some(image)),
+            Err(Error::DockerResponseServerError { status_code: 400, message }) => {
+                Err(RuntimeError::Failed(message))
+            }
+            Err(error) => match explain(&self.host, what, error) {
+                RuntimeError::NotFound(_) => Ok(None),
+                RuntimeError::Failed(message) => Err(RuntimeError::Unavailable(format!(
+                    "Docker failed to inspect image {reference}: {message}"
+                ))),
+                other => Err(other),
+            },
+        }
+    }
+
+    /// All images, without intermediate ones.
+    pub async fn images(&self) -> Result<Vec<ImageSummary>, RuntimeError> {
+        let call = self.docker.list_images(None::<ListImagesOptions>);
+        self.call(SLOW_CALL_TIMEOUT, "list images", call).await
+    }
+
+    /// Removes a tag or digest without force; fine when it does not exist.
+    pub async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError> {
+        check_reference(reference)?;
+        let call = self.docker.remove_image(reference, None::<RemoveImageOptions>, None);
+        absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove image", call).await).map(drop)
+    }
+
+    /// Pulls an image.
+    pub async fn pull(
+        &self,
+        reference: &str,
+        credentials: Option<DockerCredentials>,
+    ) -> Result<(), RuntimeError> {
+        check_reference(reference)?;
+        let (repository, tag) = split_reference(reference);
+        let options = CreateImageOptions {
+            from_image: Some(repository.to_owned()),
+            tag: Some(tag.to_owned()),
+            ..Default::default()
+        };
+        let progress = self.docker.create_image(Some(options), None, credentials);
+        let pull = timeout(PULL_TIMEOUT, follow(&self.host, "pull image", progress));
+        pull.await.unwrap_or(Err(RuntimeError::Timeout("pull image")))
+    }
+
+    /// Creates an image from a tar archive of its files and Dockerfile instructions for its
+    /// configuration. This needs no builder.
+    pub async fn import(
+        &self,
+        reference: &str,
+        archive: Vec<u8>,
+        config: &[&str],
+    ) -> Result<(), RuntimeError> {
+        let (repository, tag) = split_reference(reference);
+        let options = CreateImageOptions {
+            from_src: Some("-".to_owned()),
+            repo: Some(repository.to_owned()),
+            tag: Some(tag.to_owned()),
+            changes: config.iter().map(|line| (*line).to_owned()).collect(),
+            ..Default::default()
+        };
+        let body = bollard::body_full(archive.into());
+        let progress = self.docker.create_image(Some(options), Some(body), None);
+        let import = timeout(SLOW_CALL_TIMEOUT, follow(&self.host, "import image", progress));
+        import.await.unwrap_or(Err(RuntimeError::Timeout("import image")))
+    }
+}
+
+#[cfg(test)]
+#[path = "images_test.rs"]
+mod tests;

@@ -1,0 +1,102 @@
+//! Detects what the engine and its machine support.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum};
+use tokio::net::UnixStream;
+
+use super::adapter::ApiVersion;
+use crate::runtime::HostInfo;
+
+/// Limit of open files in a container. It was Docker's default for years; since Docker 29 containers
+/// inherit a soft limit of 1024, which many servers exceed.
+const OPEN_FILES: i64 = 1 << 20;
+const CAP_SYS_RESOURCE: u32 = 24;
+/// The first API and kernel with recursively read-only mounts.
+const RECURSIVE_READ_ONLY_API: ApiVersion = (1, 44);
+const RECURSIVE_READ_ONLY_KERNEL: (u32, u32) = (5, 12);
+
+/// The properties of an engine that affect how containers are created.
+#[derive(Debug, Clone, Default)]
+pub struct Host {
+    /// Those that the rest of the agent needs.
+    pub info: HostInfo,
+    /// The engine may raise resource limits and lower OOM scores. If it may not and is asked to, the
+    /// container does not start.
+    pub raises_limits: bool,
+    /// The limit of open files for containers; none: the engine's default.
+    pub open_files: Option<i64>,
+}
+
+impl Host {
+    /// Examines the engine at `address`.
+    pub async fn detect(address: &str, system: &SystemInfo, api: ApiVersion) -> Self {
+        let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
+        // The socket may be forwarded to a virtual machine.
+        let kernel = read("/proc/sys/kernel/osrelease");
+        let same_kernel = system.kernel_version.as_deref() == Some(kernel.trim());
+        let pid = engine_pid(address).await.filter(|_| same_kernel);
+        let raises_limits = pid.is_some_and(|pid| {
+            can_raise_limits(
+                &read(&format!("/proc/{pid}/status")),
+                &read(&format!("/proc/{pid}/uid_map")),
+            )
+        });
+        let most = read("/proc/sys/fs/nr_open").trim().parse().unwrap_or(OPEN_FILES);
+        Self {
+            info: describe(system, api, pid.is_some()),
+            raises_limits,
+            open_files: raises_limits.then_some(OPEN_FILES.min(most)),
+        }
+    }
+
+    /// The OOM score adjustment nearest to `wanted` that the engine can set.
+    #[must_use]
+    pub fn oom_score_adj(&self, wanted: i64) -> i64 {
+        if self.raises_limits { wanted } else { wanted.max(0) }
+    }
+}
+
+/// The process that has the engine's privileges; none if it is on another machine or outside our PID
+/// namespace. A TCP connection does not identify its peer, so init stands in for it.
+async fn engine_pid(address: &str) -> Option<i32> {
+    if let Some(rest) = address.strip_prefix("tcp://").or(address.strip_prefix("http://")) {
+        let name = rest.rsplit_once(':').map_or(rest, |(name, _)| name).trim_matches(['[', ']']);
+        let loopback = name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        return loopback.then_some(1);
+    }
+    let socket = UnixStream::connect(address.trim_start_matches("unix://")).await.ok()?;
+    socket.peer_cred().ok()?.pid().filter(|pid| *pid > 0)
+}
+
+/// Whether a process has `CAP_SYS_RESOURCE` in the initial user namespace, given its files in /proc.
+fn can_raise_limits(status: &str, uid_map: &str) -> bool {
+    let effective = status.lines().find_map(|line| line.strip_prefix("CapEff:"));
+    let effective = effective.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
+    // A kernel without user namespaces has no map.
+    let initial = uid_map.is_empty() || uid_map.split_whitespace().eq(["0", "0", "4294967295"]);
+    initial && effective.is_some_and(|set| set & (1 << CAP_SYS_RESOURCE) != 0)
+}
+
+fn describe(system: &SystemInfo, api: ApiVersion, local: bool) -> HostInfo {
+    let has = |wanted: &str| {
+        let options = system.security_options.iter().flatten();
+        options.flat_map(|option| option.split(',')).any(|part| part == wanted)
+    };
+    let kernel = system.kernel_version.as_deref().unwrap_or_default();
+    let mut numbers = kernel.split(['.', '-']).map(|number| number.parse::<u32>().unwrap_or(0));
+    let kernel = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    HostInfo {
+        local,
+        systemd_cgroups: system.cgroup_driver == Some(SystemInfoCgroupDriverEnum::SYSTEMD),
+        root_dir: system.docker_root_dir.as_deref().map(PathBuf::from),
+        apparmor: has("name=apparmor"),
+        selinux: has("name=selinux"),
+        recursive_read_only: api >= RECURSIVE_READ_ONLY_API && kernel >= RECURSIVE_READ_ONLY_KERNEL,
+    }
+}
+
+#[cfg(test)]
+#[path = "host_test.rs"]
+mod tests;

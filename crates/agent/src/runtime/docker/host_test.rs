@@ -1,0 +1,32 @@
+use super::*;
+
+#[test]
+fn features_follow_the_engine_and_its_kernel() {
+    let system = |kernel: &str| SystemInfo {
+        kernel_version: Some(kernel.into()),
+        cgroup_driver: Some(SystemInfoCgroupDriverEnum::SYSTEMD),
+        security_options: Some(vec!["name=seccomp,profile=builtin".into(), "name=apparmor".into()]),
+        ..Default::default()
+    };
+    let info = describe(&system("6.1.0-9-amd64"), (1, 52), true);
+    assert!(info.apparmor && !info.selinux && info.systemd_cgroups && info.recursive_read_only);
+    assert!(!describe(&system("6.1.0"), (1, 41), true).recursive_read_only);
+    assert!(!describe(&system("5.4.0"), (1, 52), true).recursive_read_only);
+}
+
+#[test]
+fn raising_limits_needs_the_capability_outside_of_a_user_namespace() {
+    let (all, identity) = ("CapEff:\t000001ffffffffff\n", "   0   0 4294967295\n");
+    assert!(can_raise_limits(all, identity));
+    assert!(!can_raise_limits("CapEff:\t000001fffeffffff\n", identity));
+    assert!(!can_raise_limits(all, "0 1000 1\n"));
+}
+
+#[tokio::test]
+async fn only_a_loopback_address_is_local() {
+    for (address, local) in
+        [("tcp://127.0.0.1:2375", true), ("tcp://[::1]:2375", true), ("tcp://other:2375", false)]
+    {
+        assert_eq!(engine_pid(address).await.is_some(), local, "{address}");
+    }
+}

@@ -1,0 +1,90 @@
+//! Converts a container's mounts to Docker's. No I/O.
+
+use bollard::models::{
+    Mount, MountBindOptions, MountBindOptionsPropagationEnum as Mode, MountType, MountVolumeOptions,
+};
+
+use crate::runtime::{Bind, MountSource, Propagation};
+
+/// A container's mounts, in the two forms that Docker takes.
+#[derive(Debug, Default)]
+pub struct Mounts {
+    /// For `HostConfig.Mounts`.
+    pub structured: Vec<Mount>,
+    /// For `HostConfig.Binds`, the only form that can ask for SELinux relabelling.
+    pub relabelled: Vec<String>,
+}
+
+/// Converts `binds`; `selinux` says whether the engine applies SELinux labels.
+#[must_use]
+pub fn convert(binds: &[Bind], selinux: bool) -> Mounts {
+    let mut mounts = Mounts::default();
+    for bind in binds {
+        match relabelled(bind).filter(|_| selinux) {
+            Some(text) => mounts.relabelled.push(text),
+            None => mounts.structured.push(structured(bind)),
+        }
+    }
+    mounts
+}
+
+/// Kubernetes resolves a relative mount path against the root; Docker rejects it.
+fn target(bind: &Bind) -> String {
+    format!("/{}", bind.target.trim_start_matches('/'))
+}
+
+/// The text form of a mount of the agent's own files; none for others, and where a colon would be
+/// ambiguous.
+fn relabelled(bind: &Bind) -> Option<String> {
+    let MountSource::Path(path) = &bind.source else { return None };
+    let source = path.to_str().filter(|_| bind.relabel)?;
+    if source.contains(':') || bind.target.contains(':') {
+        return None;
+    }
+    // An engine that supports it makes "ro" recursive.
+    let access = if bind.read_only { "ro" } else { "rw" };
+    let propagation = match bind.propagation {
+        Propagation::None => "",
+        Propagation::HostToContainer => ",rslave",
+        Propagation::Bidirectional => ",rshared",
+    };
+    // The shared label, because a pod's containers may have different levels.
+    Some(format!("{source}:{}:{access},z{propagation}", target(bind)))
+}
+
+fn structured(bind: &Bind) -> Mount {
+    let mount =
+        Mount { target: Some(target(bind)), read_only: Some(bind.read_only), ..Default::default() };
+    match &bind.source {
+        MountSource::Volume { name, .. } => Mount {
+            source: Some(name.clone()),
+            typ: Some(MountType::VOLUME),
+            // A pod's volume starts empty, without the image's files.
+            volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
+            ..mount
+        },
+        MountSource::Path(path) => Mount {
+            source: Some(path.to_string_lossy().into_owned()),
+            typ: Some(MountType::BIND),
+            bind_options: Some(MountBindOptions {
+                propagation: match bind.propagation {
+                    // Docker's default. It rejects an explicit "rprivate" for paths that are in or
+                    // above its root directory, such as "/".
+                    Propagation::None => None,
+                    Propagation::HostToContainer => Some(Mode::RSLAVE),
+                    Propagation::Bidirectional => Some(Mode::RSHARED),
+                },
+                read_only_force_recursive: bind.recursive_read_only.then_some(true),
+                // Since Docker 25 the default is recursive, unlike in Kubernetes.
+                read_only_non_recursive: (bind.read_only && !bind.recursive_read_only)
+                    .then_some(true),
+                ..Default::default()
+            }),
+            ..mount
+        },
+    }
+}
+
+#[cfg(test)]
+#[path = "mounts_test.rs"]
+mod tests;

@@ -1,0 +1,31 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use serde_json::json;
+
+use super::*;
+
+#[test]
+fn paths_keep_their_colons_and_options() {
+    let plain = Bind::of_path("/d/a:b".into(), "data", true);
+    let slave = Bind { propagation: Propagation::HostToContainer, ..plain.clone() };
+    let recursive = Bind { recursive_read_only: true, ..plain.clone() };
+    let mounts = convert(&[plain, slave, recursive], false).structured;
+    let mounts = serde_json::to_value(mounts).unwrap();
+    let expected = json!({
+        "Type": "bind", "Source": "/d/a:b", "Target": "/data", "ReadOnly": true,
+        "BindOptions": {"ReadOnlyNonRecursive": true},
+    });
+    assert_eq!(mounts[0], expected);
+    assert_eq!(mounts[1]["BindOptions"]["Propagation"], "rslave");
+    assert_eq!(mounts[2]["BindOptions"], json!({"ReadOnlyForceRecursive": true}));
+}
+
+#[test]
+fn only_the_agents_own_files_are_relabelled() {
+    let own = Bind::of_path("/d/v".into(), "/v", true);
+    let binds = [own, Bind { relabel: false, ..Bind::of_path("/etc".into(), "/host", false) }];
+    let mounts = convert(&binds, true);
+    assert_eq!(mounts.relabelled, ["/d/v:/v:ro,z"]);
+    assert_eq!(mounts.structured[0].source.as_deref(), Some("/etc"));
+    assert!(convert(&binds, false).relabelled.is_empty());
+}
