@@ -7,6 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_objects::fields::{TABLE, Verdict, When};
 use quorate_testkit::{Options, TestCluster, http, process};
 
 const NOTICE: &str = "<!-- Generated from the binary by `make reference`. Do not edit. -->";
@@ -50,6 +51,60 @@ fn the_cli_reference_is_current() -> Result<()> {
     describe(&[], &mut page)?;
     ensure!(page.contains("## quorate snapshot restore"), "subcommands were not followed");
     check("cli.md", &page)
+}
+
+/// The sections of the field reference: verdict, heading and introduction.
+const VERDICTS: [(Verdict, &str, &str); 5] = [
+    (
+        Verdict::Refused,
+        "Refused",
+        "A stored object that has such a value can still be updated, and still creates pods.",
+    ),
+    (
+        Verdict::Blocked,
+        "Accepted with a warning; the pod does not start",
+        "The pod's status gives the reason.",
+    ),
+    (
+        Verdict::Ignored,
+        "Accepted with a warning; no effect",
+        "The client gets the warning at every create and update.",
+    ),
+    (
+        Verdict::Conditional,
+        "Honoured where the node or the storage can",
+        "Elsewhere the pod does not start.",
+    ),
+    (Verdict::Honoured, "Honoured with a limit", "These cause no warning."),
+];
+
+#[test]
+fn the_field_reference_is_current() -> Result<()> {
+    let code = |fields: &str| format!("`{}`", fields.replace(' ', "`, `"));
+    let mut page = format!(
+        "# Pod and Service fields\n\n{NOTICE}\n\nEvery field of a pod spec and of a Service spec, by \
+         its API type. A value that no row names is honoured.\n"
+    );
+    for (verdict, heading, text) in VERDICTS {
+        writeln!(page, "\n## {heading}\n\n{text}\n")?;
+        writeln!(page, "| type | fields | value | note |\n|---|---|---|---|")?;
+        for entry in TABLE {
+            for rule in entry.rules.iter().filter(|rule| rule.verdict == verdict) {
+                let value = match rule.when {
+                    When::Set => "any".to_owned(),
+                    When::Is(value) => format!("`{value}`"),
+                    When::If(description, _) => description.to_owned(),
+                };
+                let fields = code(rule.fields);
+                writeln!(page, "| {} | {fields} | {value} | {} |", entry.name, rule.note)?;
+            }
+        }
+    }
+    writeln!(page, "\n## Honoured\n\n| type | fields |\n|---|---|")?;
+    for entry in TABLE.iter().filter(|entry| !entry.honoured.is_empty()) {
+        writeln!(page, "| {} | {} |", entry.name, code(entry.honoured))?;
+    }
+    check("fields.md", &page)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -108,8 +108,6 @@ pub trait Typed:
 {
     /// Set for kinds with the subresource `scale`.
     const SCALE: Option<ScalePaths> = None;
-    /// Set for kinds that are stored but have no effect: the warning for clients that write one.
-    const NO_EFFECT_WARNING: Option<&'static str> = None;
 
     /// The kind.
     fn kind() -> &'static Kind;
@@ -370,15 +368,6 @@ impl Kind {
         match &self.ops {
             Ops::Typed(ops) => ops.scale,
             Ops::Custom(custom) => custom.scale(),
-        }
-    }
-
-    /// The warning for clients that write such an object, if the kind is stored but has no effect.
-    #[must_use]
-    pub fn no_effect_warning(&self) -> Option<&'static str> {
-        match &self.ops {
-            Ops::Typed(ops) => ops.no_effect_warning,
-            Ops::Custom(_) => None,
         }
     }
 

@@ -35,7 +35,6 @@ pub(crate) struct TypedOps {
     pub parse: fn(&[u8]) -> Result<Decoded, serde_json::Error>,
     pub cells: fn(&(dyn Any + Send + Sync), Timestamp) -> Option<Vec<String>>,
     pub scale: Option<ScalePaths>,
-    pub no_effect_warning: Option<&'static str>,
     pub schema: fn(&mut SchemaGenerator) -> Schema,
 }
 
@@ -51,7 +50,6 @@ impl Ops {
             parse: parse_json::<T>,
             cells: cells_of::<T>,
             scale: T::SCALE,
-            no_effect_warning: T::NO_EFFECT_WARNING,
             schema: SchemaGenerator::subschema_for::<T>,
         })
     }

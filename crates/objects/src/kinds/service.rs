@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec, ratchet, unsupported};
+use crate::validation::{fields, names, pod_spec, ratchet};
 use crate::values::time;
 
 /// Default and maximum of `sessionAffinityConfig.clientIP.timeoutSeconds`.
@@ -129,7 +129,6 @@ impl Typed for Service {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        unsupported::validate_service(self, old, errors);
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
@@ -202,6 +201,7 @@ fn is_externally_accessible(spec: &ServiceSpec) -> bool {
 fn validate_ratcheted(service: &Service, errors: &mut Errors) {
     const POLICIES: [&str; 2] = ["Cluster", "Local"];
     let Some(spec) = &service.spec else { return };
+    fields::refuse_in_service(spec, errors);
     let name = spec.external_name.as_deref().unwrap_or_default();
     if spec.type_.as_deref() == Some("ExternalName")
         && !name.is_empty()
@@ -268,12 +268,26 @@ fn validate_addresses(spec: &ServiceSpec, errors: &mut Errors) {
     {
         errors.invalid("spec.clusterIPs", addresses, "must be omitted, or list only `clusterIP`");
     }
+    errors.one_of(
+        "spec.ipFamilyPolicy",
+        spec.ip_family_policy.as_deref(),
+        &["PreferDualStack", "RequireDualStack", "SingleStack"],
+    );
+    for (index, family) in families.iter().enumerate() {
+        errors.one_of(
+            format!("spec.ipFamilies[{index}]"),
+            Some(family.as_str()),
+            &["IPv4", "IPv6"],
+        );
+    }
     if families.iter().filter(|family| *family == "IPv4").count() > 1 {
         errors.push(FieldError::duplicate("spec.ipFamilies[1]", "IPv4"));
     }
     for (index, address) in spec.external_ips.iter().flatten().enumerate() {
         let path = format!("spec.externalIPs[{index}]");
-        if address.parse::<Ipv4Addr>().is_ok_and(|address| address.is_loopback()) {
+        if address.parse::<IpAddr>().is_err() {
+            errors.invalid(path, address, "must be a valid IP address, (e.g. 10.9.8.7)");
+        } else if address.parse::<Ipv4Addr>().is_ok_and(|address| address.is_loopback()) {
             errors.invalid(path, address, "may not be in the loopback range (127.0.0.0/8)");
         } else {
             errors.check(path, Some(address), names::routable_ip);

@@ -1,5 +1,6 @@
 //! Validation and defaulting rules that several kinds share.
 
+pub mod fields;
 pub(crate) mod meta;
 pub mod names;
 pub(crate) mod pod_fields;
@@ -8,5 +9,4 @@ pub(crate) mod ratchet;
 pub mod rbac;
 pub(crate) mod replicas;
 pub(crate) mod resource_names;
-pub(crate) mod unsupported;
 pub(crate) mod webhook;

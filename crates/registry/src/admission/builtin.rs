@@ -11,7 +11,7 @@ use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use quorate_objects::quantity::parsed;
-use quorate_objects::{Kind, Typed, kinds, pod, storage};
+use quorate_objects::{Kind, Typed, fields, kinds, pod, storage};
 use serde_json::{Value, json};
 
 use super::network;
@@ -114,8 +114,10 @@ impl Admitter<'_> {
         if !warnings.is_collecting() {
             return;
         }
-        if let Some(text) = object.kind.no_effect_warning() {
-            warnings.add(text);
+        if fields::is_covered(object.kind) {
+            for text in fields::warnings(object.kind, &object.value()) {
+                warnings.add(&text);
+            }
         }
         if let Some(schema) = object.kind.structure() {
             for text in quorate_objects::cel::unenforced_rules(&schema, &object.value()) {

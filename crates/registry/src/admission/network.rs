@@ -83,9 +83,6 @@ fn warn_ingress(cache: &Cache, ingress: &Value, warnings: &Warnings) {
 }
 
 fn warn_service(service: &Value, warnings: &Warnings) {
-    if service["spec"]["trafficDistribution"].is_string() {
-        warnings.add(&format!("spec.trafficDistribution is ignored: {NO_TOPOLOGY}"));
-    }
     for name in TOPOLOGY_ANNOTATIONS {
         let mode = service["metadata"]["annotations"][name].as_str();
         if mode.is_some_and(|mode| !mode.eq_ignore_ascii_case("disabled")) {

@@ -149,7 +149,7 @@ impl Registry {
     ) -> Result<Arc<Object>, RegistryError> {
         let done = |object: Arc<Object>| {
             // The writer of a status is a controller, which cannot act on a warning.
-            if subresource == Subresource::Main {
+            if matches!(subresource, Subresource::Main | Subresource::EphemeralContainers) {
                 self.admitter().warn(&object, &options.warnings);
             }
             object

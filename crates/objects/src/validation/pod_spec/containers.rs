@@ -5,9 +5,12 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 
-use super::path::{Path, indexed};
+use super::path::{Path, count, indexed};
 use super::{env, network, os, probes, resources, security, volumes};
 use crate::error::{Errors, FieldError};
+
+const MAX_RESTART_RULES: usize = 20;
+const MAX_EXIT_CODES: usize = 255;
 
 /// The init containers and the regular containers.
 pub(super) fn all(spec: &PodSpec) -> impl Iterator<Item = &Container> {
@@ -27,9 +30,6 @@ pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         let path = path.item("containers", index);
         check_container(container, spec, path, errors);
         network::check_ports(container, spec, &mut host_ports, path, errors);
-        if container.restart_policy.is_some() {
-            path.field("restartPolicy").forbid("may not be set for non-init containers", errors);
-        }
     }
 }
 
@@ -39,6 +39,7 @@ pub(super) fn check_container(
     path: Path<'_>,
     errors: &mut Errors,
 ) {
+    check_restart_policy(container, path, errors);
     env::check(container, path, errors);
     volumes::check_mounts(container, spec, path, errors);
     probes::check(container, spec, path, errors);
@@ -70,10 +71,30 @@ pub(super) fn check_container(
     }
 }
 
-fn check_init_container(container: &Container, path: Path<'_>, errors: &mut Errors) {
+fn check_restart_policy(container: &Container, path: Path<'_>, errors: &mut Errors) {
     let policy = container.restart_policy.as_deref();
-    errors.one_of(path.field("restartPolicy"), policy, &["Always"]);
-    if policy == Some("Always") {
+    errors.one_of(path.field("restartPolicy"), policy, &["Always", "Never", "OnFailure"]);
+    let rules = count(&container.restart_policy_rules);
+    if rules > 0 && policy.is_none() {
+        errors.required(path.field("restartPolicy"), "must be set when restartPolicyRules is");
+    }
+    errors.at_most(path.field("restartPolicyRules"), rules, MAX_RESTART_RULES);
+    for (index, rule) in indexed(&container.restart_policy_rules) {
+        let path = path.item("restartPolicyRules", index);
+        let actions = ["Restart", "RestartAllContainers"];
+        errors.one_of(path.field("action"), Some(rule.action.as_str()), &actions);
+        let path = path.field("exitCodes");
+        let Some(codes) = &rule.exit_codes else {
+            errors.required(path, "");
+            continue;
+        };
+        errors.one_of(path.field("operator"), Some(codes.operator.as_str()), &["In", "NotIn"]);
+        errors.at_most(path.field("values"), count(&codes.values), MAX_EXIT_CODES);
+    }
+}
+
+fn check_init_container(container: &Container, path: Path<'_>, errors: &mut Errors) {
+    if container.restart_policy.as_deref() == Some("Always") {
         return;
     }
     for (field, set) in [

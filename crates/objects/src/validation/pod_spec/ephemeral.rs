@@ -1,8 +1,8 @@
-//! Rules for ephemeral containers.
+//! Rules for ephemeral containers. The fields that they may not have are in the field table.
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::{Container, EphemeralContainer, PodSpec, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, EphemeralContainer, PodSpec};
 
 use super::path::{Path, count, given, indexed};
 use super::{containers, structure};
@@ -29,26 +29,11 @@ pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         if let Some(target) = target.filter(|target| !targets.contains(*target)) {
             errors.push(FieldError::not_found(path.field("targetContainerName"), target));
         }
-        check_forbidden(ephemeral, path, errors);
+        check_sub_paths(ephemeral, path, errors);
     }
 }
 
-fn check_forbidden(container: &EphemeralContainer, path: Path<'_>, errors: &mut Errors) {
-    let resources = container.resources.as_ref();
-    for (field, set) in [
-        ("ports", count(&container.ports) > 0),
-        ("resources", resources.is_some_and(|all| *all != ResourceRequirements::default())),
-        ("resizePolicy", count(&container.resize_policy) > 0),
-        ("restartPolicy", container.restart_policy.is_some()),
-        ("lifecycle", container.lifecycle.is_some()),
-        ("livenessProbe", container.liveness_probe.is_some()),
-        ("readinessProbe", container.readiness_probe.is_some()),
-        ("startupProbe", container.startup_probe.is_some()),
-    ] {
-        if set {
-            path.field(field).forbid(FORBIDDEN, errors);
-        }
-    }
+fn check_sub_paths(container: &EphemeralContainer, path: Path<'_>, errors: &mut Errors) {
     for (index, mount) in indexed(&container.volume_mounts) {
         for (field, value) in [("subPath", &mount.sub_path), ("subPathExpr", &mount.sub_path_expr)]
         {

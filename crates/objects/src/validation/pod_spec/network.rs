@@ -107,13 +107,5 @@ pub(super) fn check_ports<'a>(
             let text = "must match `containerPort` when `hostNetwork` is true";
             errors.invalid(path.field("hostPort"), host_port, text);
         }
-        // Nodes do not forward SCTP. On the host network nothing is forwarded.
-        if !host_network && protocol == "SCTP" {
-            let text = format!(
-                "SCTP is not supported for host port {host_port}; use TCP or UDP, or set \
-                 `hostNetwork: true`"
-            );
-            errors.invalid(path.field("protocol"), "SCTP", text);
-        }
     }
 }

@@ -10,7 +10,7 @@ use super::{
     annotations, containers, ephemeral, network, os, resources, scheduling, security, volumes,
 };
 use crate::error::Errors;
-use crate::validation::{names, ratchet};
+use crate::validation::{fields, names, ratchet};
 
 /// The type of object that contains a pod template.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -97,6 +97,7 @@ fn check_template(template: &PodTemplateSpec, owner: Owner, errors: &mut Errors)
 }
 
 fn check_spec(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
+    fields::refuse_in_pod(spec, path, errors);
     containers::check(spec, path, errors);
     volumes::check(spec, path, errors);
     network::check(spec, path, errors);

@@ -166,6 +166,30 @@ fn pod_level_resources_must_cover_the_containers() {
 }
 
 #[test]
+fn containers_may_have_a_restart_policy_and_rules() {
+    let rule = json!({"action": "Restart", "exitCodes": {"operator": "In", "values": [42]}});
+    let container = |rules: Value| json!({"restartPolicy": "Never", "restartPolicyRules": rules});
+    let init =
+        json!({"initContainers": [{"name": "i", "image": "a", "restartPolicy": "OnFailure"}]});
+    assert_eq!(wrong(pod(spec(&container(json!([rule])), &init))), NONE);
+    let changed = |pointer, value| container(json!([with(rule.clone(), pointer, value)]));
+    for (container, path) in [
+        (json!({"restartPolicy": "Sometimes"}), "restartPolicy"),
+        (json!({"restartPolicyRules": [rule]}), "restartPolicy"),
+        (container(json!(vec![rule.clone(); 21])), "restartPolicyRules"),
+        (container(json!([{"action": "Restart"}])), "restartPolicyRules[0].exitCodes"),
+        (changed("/action", json!("Stop")), "restartPolicyRules[0].action"),
+        (changed("/exitCodes/operator", json!("Is")), "restartPolicyRules[0].exitCodes.operator"),
+        (
+            changed("/exitCodes/values", json!(vec![1; 256])),
+            "restartPolicyRules[0].exitCodes.values",
+        ),
+    ] {
+        assert_ratcheted(spec(&container, &json!({})), &format!("containers[0].{path}"));
+    }
+}
+
+#[test]
 fn annotations_and_ephemeral_containers_of_pods_are_checked() {
     let valid = pod(spec(&json!({}), &json!({})));
     let (notes, debug) = ("/metadata/annotations", "/spec/ephemeralContainers");

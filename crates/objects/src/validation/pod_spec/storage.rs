@@ -108,15 +108,6 @@ fn check_claim_template(
     if let Some(meta) = &template.metadata {
         let path = path.field("metadata");
         validate_labels(meta.labels.as_ref(), &path.field("labels").to_string(), errors);
-        for (field, value) in [
-            ("name", &meta.name),
-            ("generateName", &meta.generate_name),
-            ("namespace", &meta.namespace),
-        ] {
-            if given(value).is_some() {
-                path.field(field).forbid("only labels and annotations may be set", errors);
-            }
-        }
     }
     let mut spec = template.spec.clone();
     // Ratcheting compares messages, so they must not depend on the notation that was stored.

@@ -51,7 +51,7 @@ fn a_stored_sctp_port_may_move_but_another_is_rejected() {
     let old = service("ports", json!([port("a", 1)]));
     let new = service("ports", json!([port("b", 2), port("a", 1)]));
     let text = "spec.ports[0].protocol: Invalid value: \"SCTP\": SCTP is not supported; use TCP or \
-                UDP for port 2";
+                UDP (port 2)";
     assert_eq!(wrong_update(new, old), [text]);
 }
 
