@@ -4,7 +4,7 @@ use bollard::models::{
     Mount, MountBindOptions, MountBindOptionsPropagationEnum as Mode, MountType, MountVolumeOptions,
 };
 
-use crate::runtime::{Bind, MountSource, Propagation};
+use crate::runtime::{Bind, HostInfo, MountSource, Propagation};
 
 /// A container's mounts, in the two forms that Docker takes.
 #[derive(Debug, Default)]
@@ -15,14 +15,15 @@ pub struct Mounts {
     pub relabelled: Vec<String>,
 }
 
-/// Converts `binds`; `selinux` says whether the engine applies SELinux labels.
+/// Converts `binds` for an engine. Read-only mounts are recursive only where it supports that; a pod
+/// that requires it has been refused before.
 #[must_use]
-pub fn convert(binds: &[Bind], selinux: bool) -> Mounts {
+pub fn convert(binds: &[Bind], host: &HostInfo) -> Mounts {
     let mut mounts = Mounts::default();
     for bind in binds {
-        match relabelled(bind).filter(|_| selinux) {
+        match relabelled(bind).filter(|_| host.selinux) {
             Some(text) => mounts.relabelled.push(text),
-            None => mounts.structured.push(structured(bind)),
+            None => mounts.structured.push(structured(bind, host)),
         }
     }
     mounts
@@ -52,7 +53,8 @@ fn relabelled(bind: &Bind) -> Option<String> {
     Some(format!("{source}:{}:{access},z{propagation}", target(bind)))
 }
 
-fn structured(bind: &Bind) -> Mount {
+fn structured(bind: &Bind, host: &HostInfo) -> Mount {
+    let recursive = bind.recursive_read_only && host.recursive_read_only;
     let mount =
         Mount { target: Some(target(bind)), read_only: Some(bind.read_only), ..Default::default() };
     match &bind.source {
@@ -74,10 +76,9 @@ fn structured(bind: &Bind) -> Mount {
                     Propagation::HostToContainer => Some(Mode::RSLAVE),
                     Propagation::Bidirectional => Some(Mode::RSHARED),
                 },
-                read_only_force_recursive: bind.recursive_read_only.then_some(true),
+                read_only_force_recursive: recursive.then_some(true),
                 // Since Docker 25 the default is recursive, unlike in Kubernetes.
-                read_only_non_recursive: (bind.read_only && !bind.recursive_read_only)
-                    .then_some(true),
+                read_only_non_recursive: (bind.read_only && !recursive).then_some(true),
                 ..Default::default()
             }),
             ..mount

@@ -9,7 +9,11 @@ fn paths_keep_their_colons_and_options() {
     let plain = Bind::of_path("/d/a:b".into(), "data", true);
     let slave = Bind { propagation: Propagation::HostToContainer, ..plain.clone() };
     let recursive = Bind { recursive_read_only: true, ..plain.clone() };
-    let mounts = convert(&[plain, slave, recursive], false).structured;
+    let binds = [plain, slave, recursive];
+    let old = convert(&binds, &HostInfo::default()).structured;
+    assert_eq!(old[2], old[0], "an engine without recursive mounts is not asked for one");
+    let host = HostInfo { recursive_read_only: true, ..HostInfo::default() };
+    let mounts = convert(&binds, &host).structured;
     let mounts = serde_json::to_value(mounts).unwrap();
     let expected = json!({
         "Type": "bind", "Source": "/d/a:b", "Target": "/data", "ReadOnly": true,
@@ -24,8 +28,8 @@ fn paths_keep_their_colons_and_options() {
 fn only_the_agents_own_files_are_relabelled() {
     let own = Bind::of_path("/d/v".into(), "/v", true);
     let binds = [own, Bind { relabel: false, ..Bind::of_path("/etc".into(), "/host", false) }];
-    let mounts = convert(&binds, true);
+    let mounts = convert(&binds, &HostInfo { selinux: true, ..HostInfo::default() });
     assert_eq!(mounts.relabelled, ["/d/v:/v:ro,z"]);
     assert_eq!(mounts.structured[0].source.as_deref(), Some("/etc"));
-    assert!(convert(&binds, false).relabelled.is_empty());
+    assert!(convert(&binds, &HostInfo::default()).relabelled.is_empty());
 }

@@ -311,7 +311,7 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
     ] {
         labels.insert(key.to_owned(), value);
     }
-    let mounts = mounts::convert(&spec.binds, engine.info.selinux);
+    let mounts = mounts::convert(&spec.binds, &engine.info);
     let (security, Resources { cpu, memory_limit }) = (&spec.security, spec.resources);
     let open_files = |limit| ResourcesUlimits {
         name: Some("nofile".into()),
