@@ -11,7 +11,7 @@ use tracing::{Instrument as _, error, info, info_span};
 
 use super::context::Context;
 use super::resolve::pod_ref;
-use super::worker::{Desired, Worker};
+use super::worker::{Allocations, Desired, Worker};
 use crate::data_dir;
 use crate::runtime::{ContainerInfo, PodRef};
 
@@ -27,13 +27,19 @@ pub struct Manager {
     context: Arc<Context>,
     workers: BTreeMap<String, Handle>,
     tasks: JoinSet<()>,
+    allocations: Arc<Allocations>,
 }
 
 impl Manager {
     /// No workers yet.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, workers: BTreeMap::new(), tasks: JoinSet::new() }
+        Self {
+            context,
+            workers: BTreeMap::new(),
+            tasks: JoinSet::new(),
+            allocations: Arc::default(),
+        }
     }
 
     /// These pods are assigned, and no others.
@@ -89,7 +95,13 @@ impl Manager {
         }
         let (sender, receiver) = watch::channel(desired);
         let wake = Arc::new(Notify::new());
-        let worker = Worker::new(self.context.clone(), pod.clone(), receiver, wake.clone());
+        let worker = Worker::new(
+            self.context.clone(),
+            pod.clone(),
+            receiver,
+            wake.clone(),
+            self.allocations.clone(),
+        );
         let span = info_span!("pod worker", pod = %pod);
         let task = self.tasks.spawn(worker.run().instrument(span)).id();
         self.workers.insert(pod.uid.clone(), Handle { pod, desired: sender, wake, task });

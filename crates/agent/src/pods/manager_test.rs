@@ -9,12 +9,18 @@ use tokio::time::Instant;
 
 use super::*;
 use crate::assignments::{Assignments, SharedAssignments};
+use crate::eviction::PulledImages;
+use crate::log_links::LogLinks;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
 use crate::pods::fake::{Fake, pod, record};
 use crate::pods::outbox::Outbox;
 use crate::pods::volumes::service_account::TokenCache;
-use crate::runtime::{Role, RunState};
+use crate::resources::{Amounts, NodeResources, PodCgroups};
+use crate::runtime::{HostInfo, Role, RunState};
+
+#[path = "worker/worker_test.rs"]
+mod worker;
 
 struct Fixture {
     fake: Arc<Fake>,
@@ -26,7 +32,12 @@ struct Fixture {
 }
 
 fn fixture(fake: Arc<Fake>) -> Fixture {
-    let folder = tempfile::tempdir().unwrap();
+    fixture_in(fake, tempfile::tempdir().unwrap())
+}
+
+/// A node with two cores and 1 GiB of memory.
+fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
+    let amounts = Amounts { cpu_millis: 2000, memory_bytes: 1 << 30, ephemeral_bytes: 1 << 30 };
     let (sender, network) = watch::channel(NetworkState::Ready);
     let outbox = Arc::new(Outbox::default());
     let objects: SharedAssignments = Arc::new(RwLock::new(Assignments::default()));
@@ -41,6 +52,12 @@ fn fixture(fake: Arc<Fake>) -> Fixture {
         data_dir: Some(folder.path().to_owned()),
         network,
         policy: Arc::default(),
+        host: HostInfo::default(),
+        resources: NodeResources { capacity: amounts, allocatable: amounts },
+        cgroups: Arc::new(PodCgroups::disabled()),
+        evictions: Arc::default(),
+        log_links: LogLinks::default(),
+        pulled: PulledImages::default(),
     };
     let manager = Manager::new(Arc::new(context));
     Fixture { fake, outbox, manager, objects, _network: sender, folder }

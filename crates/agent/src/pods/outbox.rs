@@ -114,13 +114,19 @@ impl Outbox {
         let known = known.cloned().map(without_others);
         let mut entries = self.entries.lock();
         if let Some(entry) = entries.get_mut(uid)
-            && (entry.terminated || known.as_ref() != Some(&entry.status))
+            && (entry.terminated || known != Some(without_others(entry.status.clone())))
             && entry.acked == entry.version
         {
             entry.acked = entry.version - 1;
             drop(entries);
             self.changed.notify_one();
         }
+    }
+
+    /// Whether the leader has stored the pod's latest status.
+    #[must_use]
+    pub fn is_acknowledged(&self, uid: &str) -> bool {
+        self.entries.lock().get(uid).is_some_and(|entry| entry.acked == entry.version)
     }
 
     /// What to send next, if anything.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use k8s_openapi::api::core::v1::{Pod, PodCondition, PodStatus};
-use quorate_objects::pod::AGENT_CONDITIONS;
+use quorate_objects::pod::{AGENT_CONDITIONS, DISRUPTION_TARGET};
 use quorate_objects::{FieldError, Invalid, kinds};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -29,7 +29,8 @@ impl PodStatusPatch {
     }
 
     /// Of a status that the agent of `old` has sent. It sets its own conditions only: those of
-    /// others stay, and what it says of them is what it saw of them at some time.
+    /// others stay, and what it says of them is what it saw of them at some time. It may also
+    /// mark a pod that it evicts as a disruption target, unless the pod has that condition already.
     pub fn read(key: &ObjectKey, status: &[u8], old: &Object) -> Result<Self, RegistryError> {
         let mut status: PodStatus = serde_json::from_slice(status).map_err(|error| {
             let error = FieldError::invalid("status", "", error.to_string());
@@ -37,7 +38,12 @@ impl PodStatusPatch {
         })?;
         let others = others(old)?;
         let mut conditions = status.conditions.take().unwrap_or_default();
-        conditions.retain(|one| AGENT_CONDITIONS.contains(&one.type_.as_str()));
+        let marked = others.iter().any(|one| one.type_ == DISRUPTION_TARGET);
+        conditions.retain(|one| {
+            let evicts = one.type_ == DISRUPTION_TARGET
+                && one.reason.as_deref() == Some("TerminationByKubelet");
+            AGENT_CONDITIONS.contains(&one.type_.as_str()) || (evicts && !marked)
+        });
         conditions.extend(others);
         status.conditions = (!conditions.is_empty()).then_some(conditions);
         Self::new(&status, None)

@@ -5,6 +5,7 @@ pub mod prober;
 pub mod results;
 mod tls;
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::net::IpAddr;
@@ -27,6 +28,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tracing::debug;
 
+use super::env::expand;
 use crate::runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, RuntimeError};
 
 /// Kubernetes' defaults.
@@ -182,6 +184,7 @@ pub async fn watch(
 async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), ProbeError> {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
+        let action = &expanded(action, &target.container);
         // The limit is the program's: how long the engine takes to start it does not count.
         let mut program = match ExecProcess::start(target, action).await {
             // An engine that answers otherwise can start nothing in this container.
@@ -212,6 +215,18 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Pro
         }
     };
     timeout(limit, Box::pin(check)).await.unwrap_or_else(|_| Err(late().into()))
+}
+
+/// Expands `$(NAME)` in a probe's command. As in Kubernetes, only variables with a literal value
+/// are available.
+fn expanded(action: &ExecAction, container: &Container) -> ExecAction {
+    let mut variables = BTreeMap::new();
+    for variable in container.env.iter().flatten().filter(|one| one.value_from.is_none()) {
+        let value = expand(variable.value.as_deref().unwrap_or_default(), &variables);
+        variables.insert(variable.name.clone(), value);
+    }
+    let words = action.command.iter().flatten().map(|word| expand(word, &variables));
+    ExecAction { command: Some(words.collect()) }
 }
 
 /// Runs a hook. It has no limit of its own: whoever calls it has.

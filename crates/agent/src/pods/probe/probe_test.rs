@@ -208,3 +208,11 @@ async fn an_engine_that_goes_while_a_program_runs_says_nothing_of_it() {
     fake.state.lock().down = true;
     assert_eq!(probing.await, Err(ProbeError::Inconclusive("down".into())));
 }
+
+#[test]
+fn variables_are_expanded_in_an_exec_probe() {
+    let env = json!([{"name": "A", "value": "1"}, {"name": "B", "value": "$(A)2"}]);
+    let container: Container = serde_json::from_value(json!({"name": "c", "env": env})).unwrap();
+    let action = probe(json!({"exec": {"command": ["$(B)", "$(other)", "$$(A)"]}})).exec.unwrap();
+    assert_eq!(expanded(&action, &container).command.unwrap(), ["12", "$(other)", "$(A)"]);
+}

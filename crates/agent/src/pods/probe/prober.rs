@@ -4,14 +4,15 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
+use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, Probe};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use super::results::{ProbeResults, ProbeState};
+use super::results::{ProbeFailure, ProbeResults, ProbeState};
 use super::{Target, watch};
 use crate::pods::events::Recorder;
 use crate::pods::plan::{is_sidecar, sandbox_ip};
@@ -129,7 +130,7 @@ impl Task {
                     alive = result.is_ok();
                     match result {
                         Ok(()) => self.note(|probed| probed.started = true),
-                        Err(message) => self.mark_failed("startup", message),
+                        Err(message) => self.mark_failed("startup", probe, message),
                     }
                     true
                 },
@@ -147,7 +148,7 @@ impl Task {
                 |m| self.unhealthy("Liveness", m),
                 |result| {
                     let Err(message) = result else { return false };
-                    self.mark_failed("liveness", message);
+                    self.mark_failed("liveness", probe, message);
                     true
                 },
             )
@@ -185,7 +186,7 @@ impl Task {
         }
     }
 
-    fn mark_failed(&self, kind: &str, message: String) {
+    fn mark_failed(&self, kind: &str, probe: &Probe, message: String) {
         let container = &self.target.container.name;
         info!(
             pod = self.pod,
@@ -194,7 +195,11 @@ impl Task {
             error = message,
             "probe failed; killing container"
         );
-        let text = format!("Container {container} failed {kind} probe");
-        self.note(|probed| probed.failed = Some(text));
+        let seconds = probe.termination_grace_period_seconds.and_then(|s| u32::try_from(s).ok());
+        let failure = ProbeFailure {
+            message: format!("Container {container} failed {kind} probe"),
+            grace: seconds.map(|seconds| Duration::from_secs(seconds.into())),
+        };
+        self.note(|probed| probed.failed = Some(failure));
     }
 }

@@ -2,6 +2,16 @@
 //! status computation.
 
 use std::collections::HashMap;
+use std::time::Duration;
+
+/// A failed startup or liveness probe.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ProbeFailure {
+    /// For the Killing Event.
+    pub message: String,
+    /// The probe's own grace period, which replaces the pod's.
+    pub grace: Option<Duration>,
+}
 
 /// Probe results of one container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -11,7 +21,7 @@ pub struct ProbeState {
     /// Its readiness probe succeeds.
     pub ready: bool,
     /// Its startup or liveness probe has failed for good: it has to end.
-    pub failed: Option<String>,
+    pub failed: Option<ProbeFailure>,
 }
 
 /// Results by container id.

@@ -90,8 +90,8 @@ fn restart_policies() {
     ] {
         let pod = pod("p", policy, &["a"]);
         let record = ended("a", 0, code);
-        assert_eq!(restarts(&pod, Role::App, &record), restart, "{policy} {code}");
-        let outcome = outcome(&pod, &[sandbox(), record]);
+        assert_eq!(restarts(&pod, &record, &WorkerState::default()), restart, "{policy} {code}");
+        let outcome = outcome(&pod, &[sandbox(), record], &WorkerState::default());
         assert_eq!(outcome, (!restart).then_some(code == 0), "{policy} {code}");
     }
 }
@@ -261,12 +261,15 @@ fn a_sidecar_runs_beside_the_work_and_ends_after_it() {
     (crashed.state, crashed.exit_code, crashed.finished_at) = (RunState::Exited, 1, Some(now()));
     let working = record("p", Role::App, "a", 0);
     let records = [sandbox(), crashed, working];
-    assert_eq!(outcome(&pod, &records), None);
+    assert_eq!(outcome(&pod, &records, &WorkerState::default()), None);
     let later = plan(&pod, &records, &WorkerState::default(), now() + 1.seconds());
     assert!(matches!(later.step, Step::Start { role: Role::Init, attempt: 1, .. }), "{later:?}");
     // The work is done: the sidecar is stopped, then the network.
     let done = ended("a", 0, 0);
-    assert_eq!(outcome(&pod, &[sandbox(), side.clone(), done.clone()]), Some(true));
+    assert_eq!(
+        outcome(&pod, &[sandbox(), side.clone(), done.clone()], &WorkerState::default()),
+        Some(true)
+    );
     let records = [sandbox(), side.clone(), done.clone()];
     assert_eq!(step(&pod, &records), Step::Stop(vec![side.id.clone()]));
     let mut over = side;
@@ -306,8 +309,7 @@ fn what_a_probe_condemned_is_stopped() {
     let pod = pod("p", "Always", &["a"]);
     let running = record("p", Role::App, "a", 0);
     let mut memory = WorkerState::default();
-    let failed = ProbeState { failed: Some("no".into()), ..ProbeState::default() };
-    memory.probes.insert(running.id.clone(), failed);
+    memory.kills.insert(running.id.clone(), Kill::Unhealthy);
     let next = plan(&pod, &[sandbox(), running.clone()], &memory, now()).step;
     assert_eq!(next, Step::Stop(vec![running.id]));
 }
@@ -316,10 +318,41 @@ fn what_a_probe_condemned_is_stopped() {
 fn a_deadline_is_waited_for_and_ends_everything() {
     let mut pod = pod("p", "Always", &["a"]);
     pod.spec.as_mut().unwrap().active_deadline_seconds = Some(5);
-    let memory = WorkerState { started_at: Some(now()), ..WorkerState::default() };
+    let mut memory = WorkerState { started_at: Some(now()), ..WorkerState::default() };
     let records = [sandbox(), record("p", Role::App, "a", 0)];
     let early = plan(&pod, &records, &memory, now());
     assert_eq!(early, Plan { step: Step::Idle, wake: Some(now() + 5.seconds()) });
+    memory.termination = Some(Termination::DeadlineExceeded);
     let late = plan(&pod, &records, &memory, now() + 5.seconds());
     assert_eq!(late.step, Step::Stop(vec![records[1].id.clone()]));
+}
+
+#[test]
+fn a_liveness_kill_is_a_failure_whatever_the_exit_code() {
+    let killed = ended("a", 0, 0);
+    let mut memory = WorkerState::default();
+    memory.kills.insert(killed.id.clone(), Kill::Unhealthy);
+    assert!(restarts(&pod("p", "OnFailure", &["a"]), &killed, &memory));
+    assert!(!restarts(&pod("p", "Never", &["a"]), &killed, &memory));
+}
+
+#[test]
+fn a_containers_rules_and_policy_override_the_pods_policy() {
+    for (of_pod, own, operator, code, restart) in [
+        ("Always", "Never", "In", 1, false),
+        ("Always", "Never", "In", 42, true),
+        ("Never", "Never", "NotIn", 42, false),
+        ("Never", "Never", "NotIn", 1, true),
+        ("Never", "OnFailure", "In", 1, true),
+        ("Never", "Always", "In", 0, true),
+    ] {
+        let mut pod = pod("p", of_pod, &["a"]);
+        let container = &mut pod.spec.as_mut().unwrap().containers[0];
+        container.restart_policy = Some(own.into());
+        let rule =
+            json!({"action": "Restart", "exitCodes": {"operator": operator, "values": [42]}});
+        container.restart_policy_rules = serde_json::from_value(json!([rule])).unwrap();
+        let found = restarts(&pod, &ended("a", 0, code), &WorkerState::default());
+        assert_eq!(found, restart, "{of_pod} {own} {operator} {code}");
+    }
 }

@@ -1,26 +1,35 @@
 //! Pod status computation: derives the phase, conditions and container statuses from the pod's
 //! containers. No I/O.
 
+pub mod conditions;
+
 use std::net::IpAddr;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated,
-    ContainerStateWaiting, ContainerStatus, HostIP, Pod, PodCondition, PodIP, PodStatus,
+    ContainerStateWaiting, ContainerStatus, HostIP, Pod, PodIP, PodStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quorate_objects::pod::{AGENT_CONDITIONS, qos_class};
+use quorate_objects::pod::{is_terminal, qos_class};
 
 use super::cut;
 use super::plan::{
-    StepFailure, WorkerState, deadline, ephemeral, has_started, is_sidecar, newest, outcome,
-    previous, restart_delay, restarts, sandbox_ip,
+    Kill, StepFailure, Termination, WorkerState, ephemeral, has_started, is_over, is_sidecar,
+    newest, outcome, previous, restart_delay, restarts, sandbox_ip,
 };
 use crate::runtime::{ContainerInfo, Role, RunState};
 
 /// Total size of the termination and waiting messages of a pod's containers, as in Kubernetes. It
 /// keeps the status of a pod with many containers within the masters' message limit.
 const MAX_POD_MESSAGE_BYTES: usize = 12 * 1024;
+
+/// Reason of a container whose exit was not observed.
+pub const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
+/// Message of a container that was removed from the engine while it was known to be running.
+pub const VANISHED: &str = "The container was removed before its exit could be observed";
+/// Exit code of a container whose exit was not observed, as in Kubernetes.
+pub const UNKNOWN_EXIT_CODE: i32 = 137;
 
 /// What the status is computed from.
 pub struct Input<'a> {
@@ -47,8 +56,9 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     let ephemeral = ephemeral(input.pod);
     let count = spec.init_containers.iter().flatten().count() + spec.containers.len();
     let share = MAX_POD_MESSAGE_BYTES / (count + ephemeral.len()).max(1);
+    let over = is_over(input.pod, input.records, input.memory);
     let container_status = |container: &Container, role, initialized| {
-        let mut status = container_status(input, container, role, initialized);
+        let mut status = container_status(input, container, role, initialized, over);
         cut_messages(&mut status, share);
         status
     };
@@ -59,9 +69,12 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
         .map(|c| container_status(c, Role::Init, true))
         .collect();
     let specs = spec.init_containers.iter().flatten();
-    let initialized = inits.iter().zip(specs).all(|(status, init)| {
-        if is_sidecar(init) { status.started == Some(true) } else { status.ready }
-    });
+    // Once the app containers have started, a sidecar's crash does not undo the initialization.
+    let begun = input.records.iter().any(|record| record.role == Role::App);
+    let initialized = begun
+        || inits.iter().zip(specs).all(|(status, init)| {
+            if is_sidecar(init) { status.started == Some(true) } else { status.ready }
+        });
     let apps: Vec<ContainerStatus> =
         spec.containers.iter().map(|c| container_status(c, Role::App, initialized)).collect();
     let ephemeral: Vec<ContainerStatus> =
@@ -69,9 +82,11 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     set_phase(input, &mut status, initialized, &apps);
     let besides = spec.init_containers.iter().flatten().zip(&inits);
     let besides = besides.filter(|(init, _)| is_sidecar(init)).map(|(_, status)| status);
-    conditions(input, &mut status, initialized, &besides.chain(&apps).collect::<Vec<_>>());
-    status.init_container_statuses = (!inits.is_empty()).then_some(inits);
-    status.container_statuses = Some(apps);
+    conditions::update(input, &mut status, initialized, &besides.chain(&apps).collect::<Vec<_>>());
+    // A pod that was refused has no containers to show, so kubectl shows the pod's reason.
+    let refused = input.records.is_empty() && status.reason.as_deref() == Some("Evicted");
+    status.init_container_statuses = (!refused && !inits.is_empty()).then_some(inits);
+    status.container_statuses = (!refused).then_some(apps);
     status.ephemeral_container_statuses = (!ephemeral.is_empty()).then_some(ephemeral);
     status.qos_class.get_or_insert_with(|| qos_class(spec).to_owned());
     status.host_ip = Some(input.host_ip.to_string());
@@ -87,48 +102,49 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
 }
 
 /// Sets the phase, and the reason if the node terminated the pod.
+///
+/// Controllers replace a pod as soon as its phase is terminal, so that phase is reported only when
+/// none of its containers runs any more.
 fn set_phase(
     input: &Input<'_>,
     status: &mut PodStatus,
     initialized: bool,
     apps: &[ContainerStatus],
 ) {
-    let told = (input.previous.phase.as_deref(), input.previous.reason.as_deref());
-    // It stays so, with whatever exit codes its containers have ended since.
-    if let (Some("Failed"), Some("Evicted" | "DeadlineExceeded")) = told {
+    if let Some(stored) = input.pod.status.as_ref().filter(|_| is_terminal(input.pod)) {
+        status.phase.clone_from(&stored.phase);
+        status.reason.clone_from(&stored.reason);
+        status.message.clone_from(&stored.message);
         return;
-    }
-    status.phase = Some(phase(input, initialized, apps).to_owned());
-    let ended = outcome(input.pod, input.records).is_some();
-    if let Some(why) = input.memory.evicted.as_ref().filter(|_| !ended) {
-        status.phase = Some("Failed".to_owned());
-        status.reason = Some("Evicted".to_owned());
-        status.message = Some(why.clone());
-    } else if late(input) {
-        status.phase = Some("Failed".to_owned());
-        status.reason = Some("DeadlineExceeded".to_owned());
-        status.message =
-            Some("Pod was active on the node longer than the specified deadline".to_owned());
-    }
-}
-
-/// Has the pod been active for longer than it may?
-fn late(input: &Input<'_>) -> bool {
-    let ended = outcome(input.pod, input.records).is_some();
-    !ended && deadline(input.pod, input.memory.started_at).is_some_and(|at| at <= input.now)
-}
-
-fn phase(input: &Input<'_>, initialized: bool, apps: &[ContainerStatus]) -> &'static str {
-    match outcome(input.pod, input.records) {
-        Some(true) => return "Succeeded",
-        Some(false) => return "Failed",
-        None => {}
     }
     let begun = |s: &ContainerStatus| {
         let waiting = s.state.as_ref().is_none_or(|state| state.waiting.is_some());
-        !waiting || s.last_state.as_ref().is_some_and(|last| last.terminated.is_some())
+        s.container_id.is_some()
+            && (!waiting || s.last_state.as_ref().is_some_and(|last| last.terminated.is_some()))
     };
-    if initialized && apps.iter().all(begun) { "Running" } else { "Pending" }
+    let active = if initialized && apps.iter().all(begun) { "Running" } else { "Pending" };
+    let stopped = input.records.iter().all(|record| record.role == Role::Sandbox || record.ended());
+    let phase = match &input.memory.termination {
+        _ if !stopped => active,
+        Some(termination) => {
+            let (reason, message) = match termination {
+                Termination::DeadlineExceeded => (
+                    "DeadlineExceeded",
+                    "Pod was active on the node longer than the specified deadline",
+                ),
+                Termination::Evicted { message, .. } => ("Evicted", message.as_str()),
+            };
+            status.reason = Some(reason.to_owned());
+            status.message = Some(message.to_owned());
+            "Failed"
+        }
+        None => match outcome(input.pod, input.records, input.memory) {
+            Some(true) => "Succeeded",
+            Some(false) => "Failed",
+            None => active,
+        },
+    };
+    status.phase = Some(phase.to_owned());
 }
 
 /// Cuts what a container has said, or the engine of it.
@@ -145,6 +161,7 @@ fn container_status(
     container: &Container,
     role: Role,
     initialized: bool,
+    over: bool,
 ) -> ContainerStatus {
     let name = &container.name;
     let record = newest(input.records, role, name);
@@ -153,7 +170,7 @@ fn container_status(
         image: container.image.clone().unwrap_or_default(),
         ..Default::default()
     };
-    let failure = input.memory.containers.get(name);
+    let failure = input.memory.containers.get(name).filter(|_| !over);
     let waiting = failure.map(|f| waiting_for(f, container, input.now));
     let Some(record) = record else {
         status.state = Some(waiting.unwrap_or_else(|| not_begun(input, initialized)));
@@ -177,6 +194,7 @@ fn container_status(
         let counts = role == Role::App || (role == Role::Init && is_sidecar(container));
         status.started = Some(started);
         status.ready = counts
+            && !over
             && started
             && !record.unready
             && (container.readiness_probe.is_none() || probed());
@@ -185,12 +203,15 @@ fn container_status(
     status.started = Some(false);
     if !record.ended() {
         status.state = Some(not_begun(input, initialized));
-    } else if waiting.is_some() || restarts(input.pod, role, record) {
+    } else if waiting.is_some() || (!over && restarts(input.pod, record, input.memory)) {
         status.last_state = Some(terminated(input, record));
         status.state = Some(waiting.unwrap_or_else(|| back_off(input, container, record)));
     } else {
         status.state = Some(terminated(input, record));
-        status.ready = role == Role::Init && record.exit_code == 0;
+        status.ready = role == Role::Init
+            && !is_sidecar(container)
+            && record.exit_code == 0
+            && !record.start_failed();
     }
     status
 }
@@ -203,6 +224,15 @@ fn waiting(reason: &str, message: Option<String>) -> ContainerState {
 }
 
 fn not_begun(input: &Input<'_>, initialized: bool) -> ContainerState {
+    if input.memory.termination.is_some() {
+        let terminated = ContainerStateTerminated {
+            exit_code: UNKNOWN_EXIT_CODE,
+            reason: Some(STATUS_UNKNOWN.to_owned()),
+            message: Some("The pod was terminated before the container started".to_owned()),
+            ..Default::default()
+        };
+        return ContainerState { terminated: Some(terminated), ..Default::default() };
+    }
     match &input.memory.sandbox {
         Some(failure) => waiting(failure.reason, Some(failure.message.clone())),
         None if initialized => waiting("ContainerCreating", None),
@@ -222,6 +252,9 @@ fn waiting_for(failure: &StepFailure, container: &Container, now: Timestamp) -> 
 }
 
 fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) -> ContainerState {
+    if input.memory.kills.get(&record.id) == Some(&Kill::Resize) {
+        return waiting("ContainerCreating", None);
+    }
     if record.start_failed() && record.failures == 0 {
         return waiting("RunContainerError", Some(record.error.clone()));
     }
@@ -243,6 +276,8 @@ fn terminated(input: &Input<'_>, record: &ContainerInfo) -> ContainerState {
     let error = Some(&record.error).filter(|error| !error.is_empty()).cloned();
     let reason = if record.start_failed() {
         "StartError"
+    } else if record.error == VANISHED {
+        STATUS_UNKNOWN
     } else if record.oom_killed {
         "OOMKilled"
     } else if record.exit_code == 0 {
@@ -262,65 +297,6 @@ fn terminated(input: &Input<'_>, record: &ContainerInfo) -> ContainerState {
             finished_at: Some(Time(seconds(record.end_time()))),
         }),
         ..Default::default()
-    }
-}
-
-fn conditions(
-    input: &Input<'_>,
-    status: &mut PodStatus,
-    initialized: bool,
-    containers: &[&ContainerStatus],
-) {
-    let finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
-    let unready: Vec<&str> =
-        containers.iter().filter(|s| !s.ready).map(|s| s.name.as_str()).collect();
-    let reason = if finished { "PodCompleted" } else { "ContainersNotReady" };
-    let message = format!("containers with unready status: [{}]", unready.join(" "));
-    let not_ready = (!unready.is_empty()).then_some((reason, message));
-    let uninitialized = (!initialized)
-        .then(|| ("ContainersNotInitialized", "init containers have not all succeeded".to_owned()));
-    let mut list = status.conditions.take().unwrap_or_default();
-    // Those of others are theirs to tell.
-    list.retain(|condition| AGENT_CONDITIONS.contains(&condition.type_.as_str()));
-    set(&mut list, "PodScheduled", None, input.now);
-    set(&mut list, "Initialized", uninitialized, input.now);
-    set(&mut list, "ContainersReady", not_ready.clone(), input.now);
-    let not_ready = not_ready.or_else(|| gate(input.pod));
-    set(&mut list, "Ready", not_ready, input.now);
-    status.conditions = Some(list);
-}
-
-/// The first readiness gate that somebody keeps closed, as the pod was assigned.
-fn gate(pod: &Pod) -> Option<(&'static str, String)> {
-    let gates = pod.spec.iter().flat_map(|spec| spec.readiness_gates.iter().flatten());
-    let open = |kind: &str| {
-        let mut conditions = pod.status.iter().flat_map(|s| s.conditions.iter().flatten());
-        conditions.any(|c| c.type_ == kind && c.status == "True")
-    };
-    let closed = gates.map(|gate| gate.condition_type.as_str()).find(|kind| !open(kind))?;
-    let text = format!("the status of pod readiness gate \"{closed}\" is not \"True\"");
-    Some(("ReadinessGatesNotReady", text))
-}
-
-/// True, or false with reason and message. A condition that stays keeps its time.
-fn set(list: &mut Vec<PodCondition>, kind: &str, problem: Option<(&str, String)>, now: Timestamp) {
-    let value = if problem.is_none() { "True" } else { "False" };
-    let since = list
-        .iter()
-        .find(|c| c.type_ == kind && c.status == value)
-        .and_then(|c| c.last_transition_time.clone())
-        .unwrap_or_else(|| Time(seconds(now)));
-    let condition = PodCondition {
-        type_: kind.to_owned(),
-        status: value.to_owned(),
-        reason: problem.as_ref().map(|(reason, _)| (*reason).to_owned()),
-        message: problem.map(|(_, message)| message),
-        last_transition_time: Some(since),
-        ..Default::default()
-    };
-    match list.iter_mut().find(|c| c.type_ == kind) {
-        Some(present) => *present = condition,
-        None => list.push(condition),
     }
 }
 

@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use k8s_openapi::api::core::v1::PodCondition;
 use serde_json::json;
 
 use super::*;
@@ -174,43 +175,44 @@ fn a_readiness_gate_keeps_a_pod_from_being_ready() {
 }
 
 #[test]
-fn a_pod_that_runs_for_too_long_has_failed() {
-    let mut object = pod("p", "Always", &["a"]);
-    object.spec.as_mut().unwrap().active_deadline_seconds = Some(5);
-    let running = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
-    let memory = WorkerState { started_at: Some(now()), ..WorkerState::default() };
-    let early = status(&object, &running, &memory, now() + SignedDuration::from_secs(4));
-    assert_eq!((early.phase.as_deref(), early.reason), (Some("Running"), None));
-    let late = status(&object, &running, &memory, now() + SignedDuration::from_secs(5));
-    assert_eq!(late.phase.as_deref(), Some("Failed"));
-    assert_eq!(late.reason.as_deref(), Some("DeadlineExceeded"));
+fn a_terminated_pod_is_unready_at_once_and_fails_when_nothing_runs() {
+    let evicted = Termination::Evicted { message: "no memory".into(), node_pressure: true };
+    for (termination, word) in
+        [(Termination::DeadlineExceeded, "DeadlineExceeded"), (evicted, "Evicted")]
+    {
+        for policy in ["Always", "Never"] {
+            let object = pod("p", policy, &["a"]);
+            let memory =
+                WorkerState { termination: Some(termination.clone()), ..WorkerState::default() };
+            let mut records = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
+            let stopping = status(&object, &records, &memory, now());
+            assert_eq!(stopping.phase.as_deref(), Some("Running"));
+            assert_eq!(condition(&stopping, "Ready").status, "False");
+            let marked =
+                stopping.conditions.iter().flatten().any(|c| c.type_ == "DisruptionTarget");
+            assert_eq!(marked, word == "Evicted");
+            // It exits with 0 on the signal.
+            records[1].state = RunState::Exited;
+            let stopped = status(&object, &records, &memory, now());
+            assert_eq!(stopped.phase.as_deref(), Some("Failed"));
+            assert_eq!(stopped.reason.as_deref(), Some(word));
+            assert_eq!(condition(&stopped, "Ready").status, "False");
+            assert_eq!(reason(stopped.container_statuses.unwrap()[0].state.as_ref()), "Completed");
+        }
+    }
 }
 
 #[test]
-fn what_was_ended_for_a_reason_stays_so_whatever_its_containers_say() {
-    let mut object = pod("p", "Never", &["a"]);
-    object.spec.as_mut().unwrap().active_deadline_seconds = Some(5);
-    let mut records = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
-    let late = WorkerState { started_at: Some(now()), ..WorkerState::default() };
-    let large = WorkerState { evicted: Some("too large".into()), ..WorkerState::default() };
-    for (memory, reason) in [(late, "DeadlineExceeded"), (large, "Evicted")] {
-        let later = now() + SignedDuration::from_secs(6);
-        records[1].state = RunState::Running;
-        let told = status(&object, &records, &memory, later);
-        assert_eq!(told.reason.as_deref(), Some(reason));
-        // It has obeyed, and ended well.
-        (records[1].state, records[1].exit_code) = (RunState::Exited, 0);
-        let after = compute(&Input {
-            pod: &object,
-            records: &records,
-            memory: &memory,
-            previous: &told,
-            host_ip: "127.0.1.1".parse().unwrap(),
-            now: later,
-        });
-        assert_eq!(after.phase.as_deref(), Some("Failed"));
-        assert_eq!((after.reason, after.message), (told.reason, told.message));
-    }
+fn a_sidecars_crash_makes_a_pod_unready_but_not_pending() {
+    let mut object = pod("p", "Always", &["a"]);
+    let sidecar = json!([{"name": "s", "image": "img:1", "restartPolicy": "Always"}]);
+    object.spec.as_mut().unwrap().init_containers = serde_json::from_value(sidecar).unwrap();
+    let mut records = [record("p", Role::Init, "s", 0), record("p", Role::App, "a", 0)];
+    (records[0].state, records[0].exit_code) = (RunState::Exited, 1);
+    let told = status(&object, &records, &WorkerState::default(), now());
+    assert_eq!(told.phase.as_deref(), Some("Running"));
+    assert_eq!(condition(&told, "Initialized").status, "True");
+    assert_eq!(condition(&told, "Ready").status, "False");
 }
 
 #[test]

@@ -1,12 +1,18 @@
 //! Pod sync planner: a pure function from the Pod, its existing containers and its recorded
 //! failures to the next step. The worker executes that one step and then plans again.
 
-use std::collections::HashMap;
+mod restart;
+
+use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
+pub use quorate_objects::pod::is_sidecar;
+use quorate_objects::pod::is_terminal;
+use serde::{Deserialize, Serialize};
 
+pub use self::restart::{Kill, outcome, restart_delay, restarts};
 use super::backoff;
 use super::probe::results::ProbeResults;
 use crate::runtime::{ContainerInfo, Role, RunState};
@@ -46,6 +52,23 @@ fn after(start: Timestamp, wait: SignedDuration, now: Timestamp) -> Timestamp {
     start.saturating_add(wait).unwrap_or(start)
 }
 
+/// Reason of the `DisruptionTarget` condition of a pod that is evicted for node pressure.
+pub const TERMINATION_BY_NODE: &str = "TerminationByKubelet";
+
+/// The node's decision to end a pod. It is final: the pod fails once its containers have stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Termination {
+    /// `activeDeadlineSeconds` has passed.
+    DeadlineExceeded,
+    /// The pod is evicted, or was not admitted.
+    Evicted {
+        /// For the pod's status.
+        message: String,
+        /// The node is short of a resource; otherwise the pod exceeded a limit of its own.
+        node_pressure: bool,
+    },
+}
+
 /// Worker state that cannot be recovered from the containers.
 #[derive(Debug, Default)]
 pub struct WorkerState {
@@ -57,8 +80,10 @@ pub struct WorkerState {
     pub probes: ProbeResults,
     /// Last words of containers that have ended, by their ids.
     pub messages: HashMap<String, String>,
-    /// Why the pod may not go on.
-    pub evicted: Option<String>,
+    /// Containers that the agent stops, or has stopped, in order to restart them, by their ids.
+    pub kills: BTreeMap<String, Kill>,
+    /// Why the node ends the pod.
+    pub termination: Option<Termination>,
     /// When the pod began on this node.
     pub started_at: Option<Timestamp>,
 }
@@ -109,12 +134,6 @@ impl Plan {
     }
 }
 
-/// An init container with this policy goes on running beside the others.
-#[must_use]
-pub fn is_sidecar(container: &Container) -> bool {
-    container.restart_policy.as_deref() == Some("Always")
-}
-
 /// The newest container of a name.
 #[must_use]
 pub fn newest<'a>(
@@ -149,14 +168,6 @@ pub fn sandbox_ip(records: &[ContainerInfo]) -> Option<IpAddr> {
         .and_then(|r| r.ip)
 }
 
-/// Is the container of this record one that runs beside the others?
-#[must_use]
-pub fn is_sidecar_record(pod: &Pod, record: &ContainerInfo) -> bool {
-    let inits = pod.spec.iter().flat_map(|spec| spec.init_containers.iter().flatten());
-    let mut named = inits.filter(|container| container.name == record.container);
-    record.role == Role::Init && named.next().is_some_and(is_sidecar)
-}
-
 /// When the pod has been active for as long as it may.
 #[must_use]
 pub fn deadline(pod: &Pod, started_at: Option<Timestamp>) -> Option<Timestamp> {
@@ -164,56 +175,10 @@ pub fn deadline(pod: &Pod, started_at: Option<Timestamp>) -> Option<Timestamp> {
     started_at?.checked_add(SignedDuration::from_secs(seconds)).ok()
 }
 
-/// Does a container that ended start again?
+/// Whether the pod has come to its end, so that none of its containers starts again.
 #[must_use]
-pub fn restarts(pod: &Pod, role: Role, record: &ContainerInfo) -> bool {
-    if pod.metadata.deletion_timestamp.is_some() || role == Role::Ephemeral {
-        return false;
-    }
-    if is_sidecar_record(pod, record) {
-        return true;
-    }
-    let failed = record.start_failed() || record.exit_code != 0;
-    let policy = pod.spec.as_ref().and_then(|s| s.restart_policy.as_deref()).unwrap_or("Always");
-    match (policy, role) {
-        ("Never", _) => false,
-        ("OnFailure", _) | (_, Role::Init) => failed,
-        _ => true,
-    }
-}
-
-/// How long a container that ended waits before it starts again, and how many failures that
-/// makes.
-#[must_use]
-pub fn restart_delay(record: &ContainerInfo) -> (SignedDuration, u32) {
-    let ended = record.end_time();
-    let failures =
-        if backoff::resets_backoff(record.started_at, ended) { 0 } else { record.failures };
-    (backoff::delay(failures), failures + 1)
-}
-
-/// Did the pod come to its end, by what its containers show? Some(true): all succeeded.
-#[must_use]
-pub fn outcome(pod: &Pod, records: &[ContainerInfo]) -> Option<bool> {
-    let spec = pod.spec.as_ref()?;
-    for init in spec.init_containers.iter().flatten().filter(|init| !is_sidecar(init)) {
-        if let Some(record) = newest(records, Role::Init, &init.name)
-            && record.ended()
-            && (record.start_failed() || record.exit_code != 0)
-            && !restarts(pod, Role::Init, record)
-        {
-            return Some(false);
-        }
-    }
-    let mut success = true;
-    for container in &spec.containers {
-        let record = newest(records, Role::App, &container.name)?;
-        if !record.ended() || restarts(pod, Role::App, record) {
-            return None;
-        }
-        success &= record.exit_code == 0 && !record.start_failed();
-    }
-    Some(success)
+pub fn is_over(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState) -> bool {
+    memory.termination.is_some() || is_terminal(pod) || outcome(pod, records, memory).is_some()
 }
 
 /// The next step for a pod that shall run.
@@ -223,15 +188,17 @@ pub fn outcome(pod: &Pod, records: &[ContainerInfo]) -> Option<bool> {
 /// containers.
 #[must_use]
 pub fn plan(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> Plan {
-    let phase = pod.status.as_ref().and_then(|s| s.phase.as_deref());
-    let deadline = deadline(pod, memory.started_at);
-    let late = deadline.is_some_and(|deadline| deadline <= now) || memory.evicted.is_some();
-    if late || matches!(phase, Some("Succeeded" | "Failed")) || outcome(pod, records).is_some() {
+    if is_over(pod, records, memory) {
+        // An interrupted start may still be under way in the engine.
+        let unbegun = ids(records, |r| r.state == RunState::Created && !r.ended());
+        if !unbegun.is_empty() {
+            return Plan::now(Step::Remove(unbegun));
+        }
         // Its containers stay for their logs; its network has no more use.
         return Plan::now(next_to_stop(records).map_or(Step::Idle, Step::Stop));
     }
     let mut plan = plan_running(pod, records, memory, now);
-    plan.wake = plan.wake.into_iter().chain(deadline).min();
+    plan.wake = plan.wake.into_iter().chain(deadline(pod, memory.started_at)).min();
     plan
 }
 
@@ -258,10 +225,9 @@ fn plan_running(
     memory: &WorkerState,
     now: Timestamp,
 ) -> Plan {
-    let failed = |r: &ContainerInfo| memory.probes.get(&r.id).is_some_and(|p| p.failed.is_some());
-    let failed_probes = ids(records, |r| r.state == RunState::Running && failed(r));
-    if !failed_probes.is_empty() {
-        return Plan::now(Step::Stop(failed_probes));
+    let killed = ids(records, |r| r.state == RunState::Running && memory.kills.contains_key(&r.id));
+    if !killed.is_empty() {
+        return Plan::now(Step::Stop(killed));
     }
     let sandbox = match sandbox(records, memory, now) {
         Ok(sandbox) => sandbox,
@@ -351,9 +317,10 @@ fn containers(
             record.is_some_and(|r| has_started(init, r, memory))
         } else {
             // What they prepare may be in memory or in the network, which go with a sandbox.
-            record.is_some_and(|r| {
-                r.state == RunState::Exited && r.exit_code == 0 && r.sandbox == sandbox.id
-            })
+            begun
+                || record.is_some_and(|r| {
+                    r.state == RunState::Exited && r.exit_code == 0 && r.sandbox == sandbox.id
+                })
         };
         if passed && !is_sidecar(init) {
             continue;
@@ -425,11 +392,12 @@ fn step_for(
         let changed = container.image.as_deref().is_some_and(|image| image != record.image);
         return if changed { Ok(Step::Stop(vec![record.id.clone()])) } else { Err(None) };
     }
-    let again = restarts(pod, role, record);
+    let again = restarts(pod, record, memory);
     // A new network is no reason to do work again that is done.
     let lost_sandbox = record.sandbox != sandbox.id && (again || role != Role::App);
     let changed = container.image.as_deref().is_some_and(|image| image != record.image);
-    if lost_sandbox || changed {
+    let resized = memory.kills.get(&record.id) == Some(&Kill::Resize);
+    if lost_sandbox || changed || resized {
         return Ok(start(record.attempt + 1, record.failures));
     }
     if !again {

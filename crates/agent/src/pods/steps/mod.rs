@@ -1,96 +1,32 @@
 //! Sync step execution for a pod worker: creates the sandbox, pulls images, and starts, stops and
 //! removes containers, including their lifecycle hooks.
 
-use std::collections::HashMap;
+mod image;
+mod stop;
+
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use quorate_objects::pod::controller_of;
-use tracing::warn;
 
+use self::image::ensure_image;
+pub use self::stop::{FailedProbes, MIN_GRACE, stop_all};
 use super::context::{
     CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
 };
 use super::env::NodeValues;
 use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
+use super::probe;
 use super::resolve::{self, CreateParams, VolumeInputs};
 use super::volumes::{claims, service_account};
-use super::{probe, pull_secrets};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup as _;
 use crate::network::bridge::NetworkState;
 use crate::network::dns;
-use crate::runtime::{
-    ContainerInfo, ContainerSpec, ImageError, PidNamespace, PullPolicy, Role, RunState,
-    RuntimeError,
-};
-
-/// Minimum grace period left after a preStop hook or after stopping other containers.
-pub const MIN_GRACE: Duration = Duration::from_secs(2);
-
-/// Failure messages of containers that failed a liveness or startup probe, by container id.
-pub type FailedProbes = HashMap<String, String>;
-
-/// Stops containers at once, each after its preStop hook, which has the same grace.
-///
-/// # Errors
-/// When the engine fails.
-pub async fn stop_all(
-    context: &Context,
-    pod: Option<&Pod>,
-    records: &[ContainerInfo],
-    ids: &[String],
-    grace: Duration,
-    why: &FailedProbes,
-) -> Result<(), RuntimeError> {
-    let stops = ids.iter().map(|id| Box::pin(stop_one(context, pod, records, id, grace, why)));
-    join_all(stops).await.into_iter().collect()
-}
-
-async fn stop_one(
-    context: &Context,
-    pod: Option<&Pod>,
-    records: &[ContainerInfo],
-    id: &str,
-    mut grace: Duration,
-    why: &FailedProbes,
-) -> Result<(), RuntimeError> {
-    let begun = tokio::time::Instant::now();
-    let record = records.iter().find(|record| record.id == *id);
-    let of = record.filter(|record| record.role != Role::Sandbox);
-    let of = of.map(|record| (Recorder::new(context, record.pod.clone()), record));
-    if let Some((events, record)) = &of {
-        let text = why.get(id).map_or_else(
-            || format!("Stopping container {}", record.container),
-            |why| format!("{why}, will be restarted"),
-        );
-        events.normal(Some((record.role, &record.container)), "Killing", text);
-    }
-    if let (Some(pod), Some((events, record))) = (pod, &of)
-        && let Some(container) = find_container(pod, record.role, &record.container)
-        && let Some(hook) = container.lifecycle.as_ref().and_then(|l| l.pre_stop.clone())
-        && context.runtime.runs_processes()
-        && !grace.is_zero()
-    {
-        let target = target(context, container, record, records);
-        let failed = |text: String| {
-            let part = Some((record.role, record.container.as_str()));
-            events.warning(part, "FailedPreStopHook", text.clone());
-            warn!(pod = %record.pod, error = text, "preStop hook failed");
-        };
-        match tokio::time::timeout(grace, probe::hook(&target, &hook)).await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => failed(error),
-            Err(_) => failed("preStop hook did not finish within the grace period".to_owned()),
-        }
-        grace = grace.saturating_sub(begun.elapsed()).max(MIN_GRACE);
-    }
-    context.runtime.stop(id, grace).await
-}
+use crate::runtime::{ContainerInfo, ContainerSpec, PidNamespace, Role, RunState, RuntimeError};
 
 fn target(
     context: &Context,
@@ -113,13 +49,15 @@ pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
     matches!(owner, Some("StatefulSet" | "Job")) && !context.objects.read().is_confirmed()
 }
 
-/// Takes a step of a pod that shall run. `told` is its newest status.
+/// Takes a step of a pod that shall run. `told` is its newest status. `limits` is the pod as its
+/// cgroup is to be sized, which differs from `pod` during a resize.
 ///
 /// # Errors
 /// Why it cannot be taken now.
 pub async fn execute(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
+    limits: &Pod,
     told: Option<&PodStatus>,
     records: &[ContainerInfo],
     step: &Step,
@@ -137,11 +75,11 @@ pub async fn execute(
             }
             Ok(())
         }
-        Step::StartSandbox { attempt } => start_sandbox(context, pod, told, *attempt).await,
+        Step::StartSandbox { attempt } => start_sandbox(context, pod, limits, told, *attempt).await,
         Step::Start { role, name, attempt, failures, sandbox } => {
             let params =
                 CreateParams { role: *role, attempt: *attempt, failures: *failures, sandbox };
-            start_container(context, pod, records, name, params).await
+            start_container(context, pod, limits, records, name, params).await
         }
     }
 }
@@ -157,11 +95,13 @@ fn address(context: &Context, told: Option<&PodStatus>) -> Option<Ipv4Addr> {
 async fn start_sandbox(
     context: &Context,
     pod: &Pod,
+    limits: &Pod,
     told: Option<&PodStatus>,
     attempt: u32,
 ) -> Result<(), StepError> {
     let failed = |message| StepError::Failed { reason: "CreatePodSandboxError", message };
     resolve::handler(pod).map_err(failed)?;
+    resolve::check_supported(pod, &context.host).map_err(failed)?;
     let server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let mut spec = resolve::sandbox(pod, attempt, context.node_address, server);
     if let NetworkState::NotReady(why) = context.network.borrow().clone()
@@ -172,6 +112,7 @@ async fn start_sandbox(
     if !spec.host_network {
         spec.address = address(context, told);
     }
+    spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(failed)?;
     match context.runtime.start_sandbox(&spec).await {
         Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
             Err(failed(message))
@@ -201,56 +142,21 @@ async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFi
     }
 }
 
-/// Makes a container's image present, as its policy has it.
-async fn ensure_image(
-    context: &Context,
-    pod: &Pod,
-    container: &Container,
-    role: Role,
-    events: &Recorder,
-) -> Result<(), StepError> {
-    let image = container.image.clone().unwrap_or_default();
-    let part = Some((role, container.name.as_str()));
-    let policy = resolve::pull_policy(container);
-    if policy != PullPolicy::Always && context.runtime.image(&image).await?.is_some() {
-        let text = format!("Container image \"{image}\" already present on machine");
-        events.normal(part, "Pulled", text);
-        return Ok(());
-    }
-    let failed = |error: ImageError| {
-        let reason = match &error {
-            ImageError::NeverPull(_) => "ErrImageNeverPull",
-            ImageError::Pull { .. } => "ErrImagePull",
-            ImageError::Runtime(error) => return StepError::Runtime(error.clone()),
-        };
-        let name = if reason == "ErrImagePull" { "Failed" } else { reason };
-        events.warning(part, name, error.to_string());
-        StepError::Failed { reason, message: error.to_string() }
-    };
-    if policy == PullPolicy::Never {
-        return Err(failed(ImageError::NeverPull(image)));
-    }
-    events.normal(part, "Pulling", format!("Pulling image \"{image}\""));
-    let begun = tokio::time::Instant::now();
-    let credentials = pull_secrets::find(pod, &image, &SharedLookup(context.objects.clone()));
-    context.runtime.pull_image(&image, &credentials).await.map_err(failed)?;
-    let took = begun.elapsed().as_secs_f64();
-    events.normal(part, "Pulled", format!("Successfully pulled image \"{image}\" in {took:.3}s"));
-    Ok(())
-}
-
 /// What is known on the node only.
 pub fn node_values(context: &Context, status: Option<&PodStatus>) -> NodeValues {
     NodeValues {
         node_name: context.node_name.clone(),
         host_ip: context.node_address.to_string(),
         pod_ip: status.and_then(|s| s.pod_ip.clone()).unwrap_or_default(),
+        resources: context.resources,
+        host: context.host.clone(),
     }
 }
 
 async fn start_container(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
+    limits: &Pod,
     records: &[ContainerInfo],
     name: &str,
     params: CreateParams<'_>,
@@ -304,8 +210,19 @@ async fn start_container(
         let missing = || config_error(format!("target container \"{name}\" is not running"));
         spec.pid = PidNamespace::Of(running.ok_or_else(missing)?.id.clone());
     }
-    let part = Some((role, spec.name.as_str()));
-    match context.runtime.start_container(&spec).await {
+    spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(config_error)?;
+    Box::pin(launch(context, begun, &spec, &events)).await
+}
+
+/// Creates and starts a container whose spec is resolved, and runs its postStart hook.
+async fn launch(
+    context: &Context,
+    container: Container,
+    spec: &ContainerSpec,
+    events: &Recorder,
+) -> Result<(), StepError> {
+    let part = Some((spec.role, spec.name.as_str()));
+    match context.runtime.start_container(spec).await {
         // The engine keeps what it could not start, with the reason; back-off follows from
         // that. What it could not even make leaves no trace but this.
         Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
@@ -326,7 +243,7 @@ async fn start_container(
     }
     events.normal(part, "Created", format!("Created container: {}", spec.name));
     events.normal(part, "Started", format!("Started container {}", spec.name));
-    post_start(context, begun, &spec, &events).await
+    post_start(context, container, spec, events).await
 }
 
 /// Runs the hook of a container that was started just now, if it has one.

@@ -1,0 +1,98 @@
+//! Restart decisions: the pod's and the container's `restartPolicy`, `restartPolicyRules`, and the
+//! pod outcome that follows from them.
+
+use jiff::SignedDuration;
+use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod};
+use serde::{Deserialize, Serialize};
+
+use super::{WorkerState, is_sidecar, newest};
+use crate::pods::backoff;
+use crate::runtime::{ContainerInfo, Role};
+
+/// Why the agent stops a container of a running pod.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kill {
+    /// A liveness or startup probe failed. This is a failure whatever the exit code is.
+    Unhealthy,
+    /// Its `resizePolicy` asks for a restart, which has no backoff.
+    Resize,
+}
+
+/// Whether a container that ended starts again.
+#[must_use]
+pub fn restarts(pod: &Pod, record: &ContainerInfo, memory: &WorkerState) -> bool {
+    let Some(spec) = pod.spec.as_ref() else { return false };
+    if pod.metadata.deletion_timestamp.is_some() || record.role == Role::Ephemeral {
+        return false;
+    }
+    let init = record.role == Role::Init;
+    let inits = spec.init_containers.as_deref().unwrap_or_default();
+    let list: &[Container] = if init { inits } else { &spec.containers };
+    let Some(container) = list.iter().find(|c| c.name == record.container) else { return false };
+    let kill = memory.kills.get(&record.id);
+    if (init && is_sidecar(container)) || kill == Some(&Kill::Resize) {
+        return true;
+    }
+    if init && !failed(record) {
+        return false;
+    }
+    let code = if record.start_failed() { 128 } else { record.exit_code };
+    if container.restart_policy_rules.iter().flatten().any(|rule| asks_restart(rule, code)) {
+        return true;
+    }
+    match container.restart_policy.as_deref().or(spec.restart_policy.as_deref()) {
+        Some("Never") => false,
+        Some("OnFailure") => failed(record) || kill.is_some(),
+        _ => true,
+    }
+}
+
+fn failed(record: &ContainerInfo) -> bool {
+    record.start_failed() || record.exit_code != 0
+}
+
+fn asks_restart(rule: &ContainerRestartRule, code: i32) -> bool {
+    let Some(codes) = rule.exit_codes.as_ref().filter(|_| rule.action == "Restart") else {
+        return false;
+    };
+    let listed = codes.values.iter().flatten().any(|value| *value == code);
+    match codes.operator.as_str() {
+        "In" => listed,
+        "NotIn" => !listed,
+        _ => false,
+    }
+}
+
+/// How long a container that ended waits before it starts again, and how many failures that
+/// makes.
+#[must_use]
+pub fn restart_delay(record: &ContainerInfo) -> (SignedDuration, u32) {
+    let ended = record.end_time();
+    let failures =
+        if backoff::resets_backoff(record.started_at, ended) { 0 } else { record.failures };
+    (backoff::delay(failures), failures + 1)
+}
+
+/// Did the pod come to its end, by what its containers show? Some(true): all succeeded.
+#[must_use]
+pub fn outcome(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState) -> Option<bool> {
+    let spec = pod.spec.as_ref()?;
+    for init in spec.init_containers.iter().flatten().filter(|init| !is_sidecar(init)) {
+        if let Some(record) = newest(records, Role::Init, &init.name)
+            && record.ended()
+            && failed(record)
+            && !restarts(pod, record, memory)
+        {
+            return Some(false);
+        }
+    }
+    let mut success = true;
+    for container in &spec.containers {
+        let record = newest(records, Role::App, &container.name)?;
+        if !record.ended() || restarts(pod, record, memory) {
+            return None;
+        }
+        success &= !failed(record);
+    }
+    Some(success)
+}

@@ -1,0 +1,87 @@
+//! The pod conditions that the agent reports.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{ContainerStatus, Pod, PodCondition, PodStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_objects::pod::{AGENT_CONDITIONS, DISRUPTION_TARGET};
+
+use super::{Input, seconds};
+use crate::pods::plan::{TERMINATION_BY_NODE, Termination};
+
+/// Sets the conditions that follow from the state of the containers.
+pub(super) fn update(
+    input: &Input<'_>,
+    status: &mut PodStatus,
+    initialized: bool,
+    containers: &[&ContainerStatus],
+) {
+    let finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
+    let unready: Vec<&str> =
+        containers.iter().filter(|s| !s.ready).map(|s| s.name.as_str()).collect();
+    let reason = if finished { "PodCompleted" } else { "ContainersNotReady" };
+    let message = format!("containers with unready status: [{}]", unready.join(" "));
+    let not_ready = (!unready.is_empty()).then_some((reason, message));
+    let uninitialized = (!initialized)
+        .then(|| ("ContainersNotInitialized", "init containers have not all succeeded".to_owned()));
+    let mut list = status.conditions.take().unwrap_or_default();
+    // Those of others are theirs to tell.
+    list.retain(|condition| AGENT_CONDITIONS.contains(&condition.type_.as_str()));
+    set(&mut list, "PodScheduled", None, input.now);
+    set(&mut list, "Initialized", uninitialized, input.now);
+    set(&mut list, "ContainersReady", not_ready.clone(), input.now);
+    let not_ready = not_ready.or_else(|| gate(input.pod));
+    set(&mut list, "Ready", not_ready, input.now);
+    if let Some(Termination::Evicted { message, node_pressure: true }) = &input.memory.termination {
+        // It was dropped from the list above, but keeps its time.
+        let before = input.previous.conditions.iter().flatten();
+        list.extend(before.filter(|one| one.type_ == DISRUPTION_TARGET).cloned());
+        let cause = Some((TERMINATION_BY_NODE, message.clone()));
+        put(&mut list, DISRUPTION_TARGET, "True", cause, input.now);
+    }
+    status.conditions = Some(list);
+}
+
+/// The first readiness gate that somebody keeps closed, as the pod was assigned.
+fn gate(pod: &Pod) -> Option<(&'static str, String)> {
+    let gates = pod.spec.iter().flat_map(|spec| spec.readiness_gates.iter().flatten());
+    let open = |kind: &str| {
+        let mut conditions = pod.status.iter().flat_map(|s| s.conditions.iter().flatten());
+        conditions.any(|c| c.type_ == kind && c.status == "True")
+    };
+    let closed = gates.map(|gate| gate.condition_type.as_str()).find(|kind| !open(kind))?;
+    let text = format!("the status of pod readiness gate \"{closed}\" is not \"True\"");
+    Some(("ReadinessGatesNotReady", text))
+}
+
+/// True, or false with reason and message.
+fn set(list: &mut Vec<PodCondition>, kind: &str, problem: Option<(&str, String)>, now: Timestamp) {
+    let value = if problem.is_none() { "True" } else { "False" };
+    put(list, kind, value, problem, now);
+}
+
+/// Adds or replaces a condition. One that keeps its value keeps its time.
+pub fn put(
+    list: &mut Vec<PodCondition>,
+    kind: &str,
+    value: &str,
+    cause: Option<(&str, String)>,
+    now: Timestamp,
+) {
+    let since = list
+        .iter()
+        .find(|c| c.type_ == kind && c.status == value)
+        .and_then(|c| c.last_transition_time.clone())
+        .unwrap_or_else(|| Time(seconds(now)));
+    let condition = PodCondition {
+        type_: kind.to_owned(),
+        status: value.to_owned(),
+        reason: cause.as_ref().map(|(reason, _)| (*reason).to_owned()),
+        message: cause.map(|(_, message)| message),
+        last_transition_time: Some(since),
+        ..Default::default()
+    };
+    match list.iter_mut().find(|c| c.type_ == kind) {
+        Some(present) => *present = condition,
+        None => list.push(condition),
+    }
+}

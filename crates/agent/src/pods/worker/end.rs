@@ -1,0 +1,183 @@
+//! The end of a pod: termination by the node, deletion, and the release of what the pod held.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::pod::is_terminal;
+use tokio::time::Instant;
+use tracing::{info, warn};
+
+use super::{Desired, RESYNC_INTERVAL, Synced, Worker};
+use crate::pods::plan::{Step, Termination, deadline, is_over, plan_end};
+use crate::pods::steps::{FailedProbes, MIN_GRACE, stop_all};
+use crate::pods::{resolve, volumes};
+use crate::runtime::{ContainerInfo, Role, RuntimeError};
+
+/// Grace period of orphaned containers that carry none in their labels.
+const ORPHAN_GRACE_SECONDS: u32 = 10;
+
+impl Worker {
+    /// Decides whether the node ends the pod: it is not admitted, is evicted, or is past its
+    /// deadline.
+    pub(super) fn decide_termination(
+        &mut self,
+        pod: &Pod,
+        records: &[ContainerInfo],
+        now: Timestamp,
+    ) {
+        let stored = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
+        let started = self.memory.started_at.or(stored.map(|time| time.0));
+        self.memory.started_at = started.or(Some(now));
+        if is_over(pod, records, &self.memory) {
+            return;
+        }
+        let new = started.is_none() && records.is_empty();
+        let refusal = if new { self.context.evictions.admit(pod).err() } else { None };
+        let verdict = self.verdict.as_ref().map(|v| (v.message.clone(), v.node_pressure));
+        if let Some((message, node_pressure)) = refusal.map(|why| (why, true)).or(verdict) {
+            info!(pod = %self.pod, reason = message, "evicting pod");
+            self.events.warning(None, "Evicted", message.clone());
+            self.memory.termination = Some(Termination::Evicted { message, node_pressure });
+        } else if deadline(pod, self.memory.started_at).is_some_and(|due| due <= now) {
+            info!(pod = %self.pod, "pod exceeded its deadline");
+            self.memory.termination = Some(Termination::DeadlineExceeded);
+        }
+    }
+
+    /// Leads a pod that is deleted or unassigned to its end.
+    pub(super) async fn end(
+        &mut self,
+        assigned: Option<&Arc<Pod>>,
+        present: &[ContainerInfo],
+        now: Timestamp,
+    ) -> Synced {
+        self.ending.get_or_insert_with(Instant::now);
+        if let Some(pod) = assigned.filter(|_| !self.gone) {
+            let (pod, records) = self.observe(pod, present, now).await;
+            if records.iter().any(|r| r.role != Role::Sandbox) {
+                self.report_status(&pod, &records, now);
+            }
+        }
+        match plan_end(present) {
+            Step::Stop(ids) => self.stop_for_good(present, ids).await,
+            Step::Remove(ids) => {
+                for id in ids {
+                    self.context.runtime.remove(&id).await?;
+                }
+                Ok(None)
+            }
+            _ => self.finish(assigned).await,
+        }
+    }
+
+    /// Stops containers of a pod that ends, within what is left of its grace period. Only a shorter
+    /// grace period or an eviction interrupts that; the pod's own status coming back does not.
+    pub(super) async fn stop_for_good(
+        &mut self,
+        records: &[ContainerInfo],
+        ids: Vec<String>,
+    ) -> Synced {
+        let begun = *self.ending.get_or_insert_with(Instant::now);
+        let all = self.grace(records);
+        let grace = all.saturating_sub(begun.elapsed()).max(MIN_GRACE.min(all));
+        info!(pod = %self.pod, grace_seconds = grace.as_secs(), "stopping pod");
+        let (context, pod, none) = (self.context.clone(), self.object.clone(), FailedProbes::new());
+        let step = Step::Stop(ids.clone());
+        let stops = Box::pin(stop_all(&context, pod.as_deref(), records, &ids, grace, &none));
+        let shortened = move |desired: &Desired| match desired {
+            Desired::Removed => false,
+            Desired::Assigned(pod) => Duration::from_secs(u64::from(resolve::grace(pod))) < all,
+        };
+        self.supervise(&step, stops, shortened).await.transpose()?;
+        Ok(None)
+    }
+
+    fn grace(&self, records: &[ContainerInfo]) -> Duration {
+        let labelled = records.iter().filter(|r| r.role != Role::Sandbox).map(|r| r.grace).max();
+        let own = self.object.as_deref().map(resolve::grace);
+        let own = Duration::from_secs(u64::from(own.or(labelled).unwrap_or(ORPHAN_GRACE_SECONDS)));
+        self.verdict.as_ref().and_then(|verdict| verdict.grace).map_or(own, |grace| grace.min(own))
+    }
+
+    /// Frees what an idle pod no longer needs, once its state is recorded on the node or by the
+    /// masters. Returns whether containers were removed.
+    pub(super) async fn reclaim(
+        &mut self,
+        pod: &Arc<Pod>,
+        present: &[ContainerInfo],
+        over: bool,
+    ) -> Result<bool, RuntimeError> {
+        let recorded = self.history.is_saved()
+            || is_terminal(pod)
+            || self.context.outbox.is_acknowledged(&self.pod.uid);
+        if !recorded {
+            return Ok(false);
+        }
+        if over && !self.released {
+            self.context.cgroups.remove(&self.pod.uid).await;
+            self.context.tokens.forget(&self.pod.uid);
+            self.released = self.release_volumes(pod).await;
+        }
+        let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
+        let evicted = matches!(self.memory.termination, Some(Termination::Evicted { .. }))
+            || (over && reason == Some("Evicted"));
+        let mut removed = false;
+        if evicted || self.context.evictions.reclaims_containers() {
+            for record in present.iter().filter(|record| record.ended()) {
+                self.context.runtime.remove(&record.id).await?;
+                removed = true;
+            }
+        }
+        Ok(removed)
+    }
+
+    /// Returns whether there is nothing to retry.
+    async fn release_volumes(&self, pod: &Arc<Pod>) -> bool {
+        let Some(folder) = self.context.data_dir.clone() else { return true };
+        let pod = volumes::service_account::complete(pod);
+        let released = tokio::task::spawn_blocking(move || volumes::release(&folder, &pod)).await;
+        let Err(error) = released.unwrap_or_else(|e| Err(e.into())) else { return true };
+        warn!(pod = %self.pod, %error, "failed to free the volumes of an ended pod");
+        error.kind() == io::ErrorKind::PermissionDenied
+    }
+
+    /// Nothing runs any more.
+    async fn finish(&mut self, assigned: Option<&Arc<Pod>>) -> Synced {
+        let mut removed = self.remove_volumes().await;
+        if self.object.as_deref().is_none_or(volumes::has_engine_volumes)
+            && let Err(error) = self.context.runtime.remove_pod_volumes(&self.pod.uid).await
+        {
+            warn!(pod = %self.pod, %error, "failed to remove the pod's volumes from the runtime");
+            removed = false;
+        }
+        if !self.gone {
+            self.context.cgroups.remove(&self.pod.uid).await;
+            self.context.log_links.remove(&self.pod).await;
+            info!(pod = %self.pod, "pod terminated and removed");
+        }
+        self.gone = true;
+        let Some(pod) = assigned else {
+            self.context.outbox.forget(&self.pod.uid);
+            self.context.tokens.forget(&self.pod.uid);
+            self.context.evictions.forget(&self.pod.uid);
+            self.resize.forget(&self.pod.uid);
+            return Ok((!removed).then_some(RESYNC_INTERVAL));
+        };
+        let last = self.status.clone().or_else(|| pod.status.clone()).unwrap_or_default();
+        self.context.outbox.put(&self.pod, &last, true);
+        Ok(Some(RESYNC_INTERVAL))
+    }
+
+    /// Says whether there is nothing more to do: what is not permitted now will not be later.
+    async fn remove_volumes(&self) -> bool {
+        let Some(folder) = self.context.data_dir.clone() else { return true };
+        let uid = self.pod.uid.clone();
+        let removed = tokio::task::spawn_blocking(move || volumes::remove(&folder, &uid)).await;
+        let Err(error) = removed.unwrap_or_else(|e| Err(e.into())) else { return true };
+        warn!(pod = %self.pod, %error, "failed to remove pod volumes");
+        error.kind() == io::ErrorKind::PermissionDenied
+    }
+}

@@ -1,0 +1,312 @@
+//! Pod worker: the task that reconciles one pod. It lists the containers, reports the status,
+//! executes one step, and waits for a change. No other task modifies the pod's containers, so steps
+//! never race.
+
+mod end;
+mod history;
+mod observe;
+mod resize;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use quorate_objects::pod::is_deleting;
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use self::history::History;
+pub use self::resize::Allocations;
+use self::resize::Resize;
+use super::context::{
+    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
+};
+use super::events::Recorder;
+use super::plan::{Plan, Step, StepFailure, WorkerState, is_over, plan, sandbox_ip};
+use super::probe::prober::Prober;
+use super::steps::{FailedProbes, execute, needs_leader_confirmation, node_values};
+use super::volumes::{self, service_account};
+use crate::assignments::SharedLookup;
+use crate::eviction::Eviction;
+use crate::network::bridge::NetworkState;
+use crate::runtime::{ContainerInfo, PodRef, RuntimeError};
+
+/// Interval of syncs without a trigger, in case an event was lost.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// Delay before retrying after a runtime error.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Attempts before a FailedMount Event; a PVC's volume is usually available by then.
+const FAILED_MOUNT_THRESHOLD: u32 = 2;
+
+/// How long to wait after a sync; `None`: sync again at once.
+type Synced = Result<Option<Duration>, RuntimeError>;
+
+/// What shall become of a pod.
+#[derive(Debug, Clone)]
+pub enum Desired {
+    /// It is assigned. With a deletion timestamp it shall end, and that be told.
+    Assigned(Arc<Pod>),
+    /// It is not assigned (any more): nothing of it shall be left.
+    Removed,
+}
+
+/// The worker of one pod.
+pub struct Worker {
+    context: Arc<Context>,
+    pod: PodRef,
+    desired: watch::Receiver<Desired>,
+    wake: Arc<Notify>,
+    memory: WorkerState,
+    history: History,
+    resize: Resize,
+    prober: Prober,
+    events: Recorder,
+    /// The last known object, for its grace and its last status.
+    object: Option<Arc<Pod>>,
+    status: Option<PodStatus>,
+    /// The eviction verdict at the start of this sync.
+    verdict: Option<Eviction>,
+    /// Why volumes could not be refreshed the last time.
+    stale: Vec<String>,
+    /// When its end began: all that is stopped shares one grace.
+    ending: Option<Instant>,
+    /// The pod has ended, and its cgroup and volumes are freed.
+    released: bool,
+    gone: bool,
+}
+
+impl Worker {
+    /// A worker that has not looked yet.
+    #[must_use]
+    pub fn new(
+        context: Arc<Context>,
+        pod: PodRef,
+        desired: watch::Receiver<Desired>,
+        wake: Arc<Notify>,
+        allocations: Arc<Allocations>,
+    ) -> Self {
+        Self {
+            memory: WorkerState::default(),
+            history: History::default(),
+            resize: Resize::new(allocations),
+            prober: Prober::new(wake.clone()),
+            events: Recorder::new(&context, pod.clone()),
+            context,
+            pod,
+            desired,
+            wake,
+            object: None,
+            status: None,
+            verdict: None,
+            stale: Vec::new(),
+            ending: None,
+            released: false,
+            gone: false,
+        }
+    }
+
+    /// Works until nothing of a removed pod is left. Dropping it stops nothing.
+    pub async fn run(mut self) {
+        loop {
+            let assigned = self.latest();
+            let wait = match Box::pin(self.sync_pod(assigned.as_ref())).await {
+                Ok(Some(wait)) => wait,
+                Ok(None) if self.gone && assigned.is_none() => return,
+                Ok(None) => continue,
+                Err(error) => {
+                    warn!(pod = %self.pod, %error, "failed to sync pod; retrying");
+                    RETRY_DELAY
+                }
+            };
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                // Perhaps what was missing is there now.
+                () = self.wake.notified() => {
+                    let missing = [CONFIG_ERROR, CONTAINER_CREATING, POLICY_NOT_ENFORCED];
+                    self.memory.containers.retain(|_, f| !missing.contains(&f.reason));
+                }
+                changed = self.desired.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Lists the containers and executes one step.
+    async fn sync_pod(&mut self, assigned: Option<&Arc<Pod>>) -> Synced {
+        let present = self.context.runtime.list(Some(&self.pod.uid)).await?;
+        self.context.policy.set_sandbox(&self.pod.uid, sandbox_ip(&present));
+        self.verdict = self.context.evictions.verdict(&self.pod.uid);
+        let waited = self.memory.sandbox.as_ref().is_some_and(|f| f.reason == NETWORK_NOT_READY);
+        if waited && *self.context.network.borrow() == NetworkState::Ready {
+            self.memory.sandbox = None;
+        }
+        let now = quorate_objects::time::timestamp();
+        let Some(pod) = assigned.filter(|pod| !is_deleting(pod)) else {
+            return self.end(assigned, &present, now).await;
+        };
+        if std::mem::take(&mut self.gone) {
+            // The pod is assigned again after its containers and files were removed.
+            (self.memory, self.history) = (WorkerState::default(), History::default());
+            (self.status, self.ending, self.released) = (None, None, false);
+        }
+        let (pod, records) = self.observe(pod, &present, now).await;
+        self.decide_termination(&pod, &records, now);
+        let over = is_over(&pod, &records, &self.memory);
+        if !over {
+            self.ending = None;
+            self.resize.apply(&self.context, &pod, &records, &mut self.memory.kills).await;
+        }
+        self.history.save(&self.context, &self.pod, &self.memory).await;
+        self.report_status(&pod, &records, now);
+        let Plan { mut step, wake } = plan(&pod, &records, &self.memory, now);
+        if matches!(step, Step::StartSandbox { .. })
+            && needs_leader_confirmation(&self.context, &pod)
+        {
+            info!(pod = %self.pod, "deferring pod start until the leader confirms the assignment");
+            step = Step::Idle;
+        }
+        match step {
+            Step::Idle => {
+                if self.reclaim(&pod, &present, over).await? {
+                    return Ok(None);
+                }
+                if over {
+                    return Ok(Some(RESYNC_INTERVAL));
+                }
+                self.refresh_volumes(&pod).await;
+                Ok(Some(time_until(wake).min(self.resize.retry_in().unwrap_or(RESYNC_INTERVAL))))
+            }
+            Step::Stop(ids) if over => self.stop_for_good(&records, ids).await,
+            step => self.run_step(&pod, &records, &step).await,
+        }
+    }
+
+    /// Executes a step of a pod that is to keep running.
+    async fn run_step(&mut self, pod: &Arc<Pod>, records: &[ContainerInfo], step: &Step) -> Synced {
+        debug!(pod = %self.pod, ?step, "running sync step");
+        if let Step::Start { name, .. } = step {
+            self.resize.mark_applied(pod, name);
+        }
+        let probes = self.memory.probes.iter();
+        let failed: FailedProbes =
+            probes.filter_map(|(id, probed)| Some((id.clone(), probed.failed.clone()?))).collect();
+        let (context, limits) = (self.context.clone(), self.resize.cgroup_limits(pod));
+        let told = self.status.clone();
+        let work = Box::pin(execute(&context, pod, &limits, told.as_ref(), records, step, &failed));
+        // A pull may last; a deletion does not wait for it.
+        let terminating = |desired: &Desired| match desired {
+            Desired::Removed => true,
+            Desired::Assigned(pod) => is_deleting(pod),
+        };
+        match self.supervise(step, work, terminating).await {
+            Some(result) => self.note(step, result),
+            None => Ok(None),
+        }
+    }
+
+    /// Runs a step, and keeps the status current meanwhile. `None`: the step was abandoned because
+    /// of an eviction, the pod's end, or a change that `interrupts` it.
+    async fn supervise<T>(
+        &mut self,
+        step: &Step,
+        work: impl Future<Output = T>,
+        interrupts: impl FnMut(&Desired) -> bool,
+    ) -> Option<T> {
+        let (context, uid) = (self.context.clone(), self.pod.uid.clone());
+        let mut desired = self.desired.clone();
+        let interrupted = async move {
+            let closed = desired.wait_for(interrupts).await.is_err();
+            if closed {
+                std::future::pending::<()>().await;
+            }
+        };
+        let evicted = self.verdict.is_some();
+        tokio::select! {
+            biased;
+            result = work => Some(result),
+            () = interrupted => None,
+            () = context.evictions.until_evicted(&uid), if !evicted => None,
+            () = Box::pin(self.report_during(step)) => None,
+        }
+    }
+
+    /// Remembers what a step could not do, and forgets it when it could.
+    fn note(&mut self, step: &Step, result: Result<(), StepError>) -> Synced {
+        let now = quorate_objects::time::timestamp();
+        match (step, result) {
+            (Step::StartSandbox { .. }, Ok(())) => self.memory.sandbox = None,
+            (Step::Start { name, .. }, Ok(())) => {
+                self.memory.containers.remove(name);
+            }
+            (_, Ok(())) => {}
+            (_, Err(StepError::Runtime(error))) => return Err(error),
+            (Step::StartSandbox { .. }, Err(StepError::Failed { reason, message })) => {
+                warn!(pod = %self.pod, error = message, "failed to create pod sandbox");
+                let (name, text) = if reason == NETWORK_NOT_READY {
+                    (NETWORK_NOT_READY, format!("network is not ready: {message}"))
+                } else {
+                    ("FailedCreatePodSandBox", format!("Failed to create pod sandbox: {message}"))
+                };
+                self.events.warning(None, name, text);
+                let before = self.memory.sandbox.take().map_or(0, |f| f.before + 1);
+                self.memory.sandbox = Some(StepFailure { reason, message, at: now, before });
+            }
+            (Step::Start { role, name, .. }, Err(StepError::Failed { reason, message })) => {
+                info!(
+                    pod = %self.pod,
+                    container = name,
+                    reason,
+                    error = message,
+                    "failed to start container"
+                );
+                let before = self.memory.containers.get(name).map_or(0, |f| f.before + 1);
+                if reason == CONFIG_ERROR {
+                    let part = Some((*role, name.as_str()));
+                    self.events.warning(part, "Failed", format!("Error: {message}"));
+                } else if reason == CONTAINER_CREATING && before >= FAILED_MOUNT_THRESHOLD {
+                    self.events.warning(None, "FailedMount", message.clone());
+                } else if reason == POLICY_NOT_ENFORCED {
+                    self.events.warning(None, POLICY_NOT_ENFORCED, message.clone());
+                }
+                let failure = StepFailure { reason, message, at: now, before };
+                self.memory.containers.insert(name.clone(), failure);
+            }
+            (_, Err(StepError::Failed { message, .. })) => {
+                warn!(pod = %self.pod, error = message, "failed to run sync step; retrying");
+                return Ok(Some(RETRY_DELAY));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A ConfigMap may have changed, or a token been renewed: its files follow. What one volume
+    /// lacks keeps no other from that.
+    async fn refresh_volumes(&mut self, pod: &Arc<Pod>) {
+        let Some(folder) = self.context.data_dir.clone() else { return };
+        let pod = service_account::complete(pod);
+        if !pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()).any(volumes::has_files) {
+            return;
+        }
+        let tokens = self.context.tokens.of_pod(&folder, &pod).await;
+        let context = self.context.clone();
+        let values = node_values(&context, self.status.as_ref());
+        let refreshed = tokio::task::spawn_blocking(move || {
+            let lookup = SharedLookup(context.objects.clone());
+            volumes::refresh(&folder, &pod, &lookup, &values, &tokens)
+        });
+        let Ok(errors) = refreshed.await else { return };
+        for error in errors.iter().filter(|error| !self.stale.contains(error)) {
+            warn!(pod = %self.pod, error, "failed to refresh volume; keeping its current files");
+        }
+        self.stale = errors;
+    }
+}
+
+/// The time left until `due`, at most until the next periodic sync.
+fn time_until(due: Option<Timestamp>) -> Duration {
+    due.map_or(RESYNC_INTERVAL, |due| {
+        let left = due.duration_since(quorate_objects::time::timestamp()).max(SignedDuration::ZERO);
+        Duration::try_from(left).unwrap_or(RETRY_DELAY).min(RESYNC_INTERVAL)
+    })
+}

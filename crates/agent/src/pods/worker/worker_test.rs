@@ -1,0 +1,151 @@
+//! Worker tests over the fake runtime. They share the manager tests' fixture.
+
+use super::*;
+
+fn with_spec(spec: Value) -> Pod {
+    let mut object = pod("p", "Always", &[]);
+    object.spec = serde_json::from_value(spec).unwrap();
+    object.spec.as_mut().unwrap().automount_service_account_token = Some(false);
+    object
+}
+
+fn condition<'a>(status: &'a Value, kind: &str) -> &'a Value {
+    let mut all = status["conditions"].as_array().into_iter().flatten();
+    all.find(|one| one["type"] == kind).unwrap_or(&Value::Null)
+}
+
+impl Fixture {
+    async fn until_status(&mut self, what: &str, done: impl Fn(&Value) -> bool) -> Value {
+        self.until(what, |_, outbox| told(outbox).is_some_and(|(status, _)| done(&status))).await;
+        told(&self.outbox).unwrap().0
+    }
+
+    async fn until_ready(&mut self) -> Value {
+        self.until_status("ready", |status| condition(status, "Ready")["status"] == "True").await
+    }
+
+    fn assign(&mut self, object: &Pod) {
+        self.manager.assign(&[Arc::new(object.clone())]);
+    }
+
+    fn starts(&self) -> usize {
+        self.fake.state.lock().container_specs.len()
+    }
+}
+
+#[tokio::test]
+async fn pruning_reruns_nothing_even_across_an_agent_restart() {
+    for from_file in [true, false] {
+        let mut first = fixture(Arc::default());
+        let mut object = with_spec(json!({"restartPolicy": "Never",
+            "initContainers": [{"name": "i", "image": "img:1"}],
+            "containers": [{"name": "a", "image": "img:1"}, {"name": "b", "image": "img:1"}]}));
+        first.assign(&object);
+        first.until("initializing", |fake, _| running(fake, "i")).await;
+        first.fake.exit("i", 0);
+        first.until_ready().await;
+        first.fake.exit("a", 3);
+        let exited = |s: &Value| s["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 3;
+        let before = first.until_status("exited", exited).await;
+        first.fake.state.lock().records.retain(|record| !record.ended());
+        sync_pod(&mut first, false).await;
+        assert_eq!(told(&first.outbox).unwrap().0, before);
+
+        let Fixture { fake, folder, manager, .. } = first;
+        drop(manager);
+        if !from_file {
+            object.status = serde_json::from_value(before.clone()).unwrap();
+        }
+        let mut second = if from_file { fixture_in(fake, folder) } else { fixture(fake) };
+        second.assign(&object);
+        let after = second.until_status("recovered", exited).await;
+        sync_pod(&mut second, false).await;
+        assert_eq!(after["initContainerStatuses"], before["initContainerStatuses"]);
+        assert_eq!(after["containerStatuses"], before["containerStatuses"]);
+        assert_eq!(second.starts(), 3);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn readiness_is_reported_during_a_stop_with_the_probes_grace() {
+    let mut fixture = fixture(Arc::default());
+    let exec = json!({"command": ["x"]});
+    fixture.assign(&with_spec(json!({"containers": [{"name": "a", "image": "img:1",
+        "livenessProbe": {"exec": exec, "periodSeconds": 1, "failureThreshold": 1,
+            "terminationGracePeriodSeconds": 900},
+        "readinessProbe": {"exec": exec, "periodSeconds": 1, "failureThreshold": 4}}]})));
+    fixture.until_ready().await;
+    {
+        let mut state = fixture.fake.state.lock();
+        (state.exec_code, state.stop_takes) = (1, Duration::from_secs(900));
+    }
+    fixture.until_status("unready", |s| condition(s, "Ready")["status"] == "False").await;
+    assert!(running(&fixture.fake, "a"));
+    assert_eq!(fixture.fake.state.lock().graces, [Duration::from_secs(900)]);
+}
+
+fn sized(cpu: &str, memory: &str) -> Pod {
+    let amounts = json!({"cpu": cpu, "memory": memory});
+    with_spec(json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": "img:1",
+        "resources": {"requests": amounts, "limits": amounts},
+        "resizePolicy": [{"resourceName": "memory", "restartPolicy": "RestartContainer"}]}]}))
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_resize_waits_for_room_and_restarts_only_by_policy() {
+    let mut fixture = fixture(Arc::default());
+    let limits = |status: &Value| status["containerStatuses"][0]["resources"]["limits"].clone();
+    let mut other = sized("1", "64Mi");
+    other.metadata = pod("other", "Never", &[]).metadata;
+    confirm(&fixture.objects, &[serde_json::to_value(other).unwrap()]);
+    fixture.assign(&sized("500m", "64Mi"));
+    fixture.until_ready().await;
+    for (cpu, reason) in [("3", "Infeasible"), ("1500m", "Deferred")] {
+        fixture.assign(&sized(cpu, "64Mi"));
+        let pending = |s: &Value| condition(s, "PodResizePending")["reason"] == reason;
+        let status = fixture.until_status(reason, pending).await;
+        assert_eq!(status["containerStatuses"][0]["allocatedResources"]["cpu"], "500m");
+    }
+    fixture.fake.state.lock().update_error = Some("refused".into());
+    confirm(&fixture.objects, &[]);
+    let failed = |s: &Value| condition(s, "PodResizeInProgress")["reason"] == "Error";
+    assert_eq!(limits(&fixture.until_status("failed", failed).await)["cpu"], "500m");
+    fixture.fake.state.lock().update_error = None;
+    let status = fixture.until_status("resized", |s| limits(s)["cpu"] == "1500m").await;
+    assert!(condition(&status, "PodResizeInProgress").is_null());
+    assert_eq!((fixture.starts(), fixture.fake.state.lock().updates.len()), (1, 1));
+
+    fixture.assign(&sized("1500m", "128Mi"));
+    let restarted = |s: &Value| s["containerStatuses"][0]["restartCount"] == 1;
+    let status = fixture.until_status("restarted", restarted).await;
+    assert_eq!(status["phase"], "Running");
+    assert_eq!(fixture.fake.records().last().unwrap().resources.memory_limit, Some(128 << 20));
+}
+
+#[tokio::test]
+async fn a_container_of_an_older_agent_is_not_resized() {
+    let mut old = record("p", Role::App, "a", 0);
+    (old.resources.cpu.shares, old.resources.cpu.quota) = (Some(1024), Some(50_000));
+    old.resources.memory_limit = Some(64 << 20);
+    let mut fixture = fixture(Arc::default());
+    let before = vec![record("p", Role::Sandbox, "", 0), old];
+    fixture.fake.state.lock().records.clone_from(&before);
+    let mut object = sized("500m", "64Mi");
+    object.status = serde_json::from_value(json!({"phase": "Running"})).unwrap();
+    fixture.assign(&object);
+    fixture.until_ready().await;
+    sync_pod(&mut fixture, false).await;
+    assert_eq!(fixture.fake.records(), before);
+}
+
+#[tokio::test]
+async fn a_malformed_image_name_is_shown_until_it_is_corrected() {
+    let mut fixture = fixture(Arc::default());
+    let named = |image: &str| with_spec(json!({"containers": [{"name": "a", "image": image}]}));
+    fixture.assign(&named("Img:1"));
+    let invalid =
+        |s: &Value| s["containerStatuses"][0]["state"]["waiting"]["reason"] == "InvalidImageName";
+    fixture.until_status("invalid", invalid).await;
+    fixture.assign(&named("img:1"));
+    fixture.until_ready().await;
+}

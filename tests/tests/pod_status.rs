@@ -1,0 +1,51 @@
+//! End-to-end tests of pod status: ended pods, and containers that are removed from Docker.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::pod;
+use quorate_testkit::docker::docker;
+use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
+
+fn main() -> ExitCode {
+    let cases = cases![a_pruned_pod_reruns_nothing_and_ends_unready];
+    suite::main(Options { masters: 1, nodes: 1, ..Options::default() }, cases)
+}
+
+async fn a_pruned_pod_reruns_nothing_and_ends_unready(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let manifest = format!(
+        "apiVersion: v1
+kind: Pod
+metadata: {{name: pruned, labels: {{app: pruned}}}}
+spec:
+  terminationGracePeriodSeconds: 1
+  initContainers: [{{name: init, image: '{WEB_IMAGE}', command: [/bin/sh, -c, 'exit 0']}}]
+  containers: [{{name: main, image: '{WEB_IMAGE}'}}]
+"
+    );
+    cluster.apply(&manifest).await?;
+    let inits = |object: &Pod| object.status.as_ref()?.init_container_statuses.clone();
+    let ready = cluster.wait_pods_ready("app=pruned", 1).await?;
+    let before = ready.first().and_then(inits).context("no init container status")?;
+    let id = before.first().and_then(|init| init.container_id.as_deref()).context("no id")?;
+    docker(&["rm".to_owned(), id.trim_start_matches("docker://").to_owned()]).await?;
+
+    cluster.apply(&format!("{manifest}  activeDeadlineSeconds: 1\n")).await?;
+    let failed = cluster
+        .wait("the pod has failed", async || {
+            let object = cluster.pods("app=pruned").await?.pop().context("no pod")?;
+            ensure!(pod::phase(&object) == "Failed", "{:?}", object.status);
+            Ok(object)
+        })
+        .await?;
+    let terminated = pod::container_statuses(&failed)
+        .any(|main| main.state.as_ref().is_some_and(|state| state.terminated.is_some()));
+    ensure!(terminated && !pod::is_ready(&failed), "{:?}", failed.status);
+    ensure!(inits(&failed) == Some(before), "{:?}", failed.status);
+    cluster.quorate(&["delete", "pod", "pruned"]).await?.ok().map(drop)
+}
