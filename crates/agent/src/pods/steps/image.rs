@@ -92,9 +92,7 @@ fn check_name(image: &str) -> Result<(), &'static str> {
         name = rest;
     }
     if name.len() > MAX_REPOSITORY_BYTES || !name.split('/').all(is_path_component) {
-        return Err(
-            "the repository must be lowercase letters and digits, separated by '/', '.', '_' or '-'",
-        );
+        return Err("the repository must be lowercase letters and digits, joined by / . _ or -");
     }
     Ok(())
 }

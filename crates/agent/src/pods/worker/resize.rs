@@ -29,8 +29,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 type Requirements = Option<ResourceRequirements>;
 type List = BTreeMap<String, Quantity>;
 
-/// The allocated requests of a node's pods with a resize under way, by uid. Other pods have what their spec asks
-/// for. The lock keeps two resizes from taking the same room.
+/// The allocated requests of a node's pods with a resize under way, by uid. Other pods have what
+/// their spec asks for. The lock keeps two resizes from taking the same room.
 #[derive(Default)]
 pub struct Allocations(Mutex<HashMap<String, Resources>>);
 
@@ -140,7 +140,7 @@ impl Resize {
         Ok(())
     }
 
-    /// Notes that a container has the resources that `pod` gives it, or is about to start with them.
+    /// Notes that a container has the resources that `pod` gives it, or starts with them next.
     pub(super) fn mark_applied(&mut self, pod: &Pod, name: &str) {
         let Some(applied) = &mut self.applied else { return };
         let pairs = containers_mut(Arc::make_mut(applied)).zip(containers(pod));
