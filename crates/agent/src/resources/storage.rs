@@ -7,6 +7,8 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use jiff::Timestamp;
+
 /// Unit of `st_blocks`, independent of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
 /// A walk that takes longer than this reports what it has counted so far.
@@ -67,6 +69,13 @@ pub struct TreeUsage {
 /// system, and counts hard-linked files once. Entries that cannot be read are skipped.
 #[must_use]
 pub fn tree_usage(root: &Path) -> TreeUsage {
+    usage_since(root, Timestamp::MIN)
+}
+
+/// [`tree_usage`] of only the entries that were created or changed at `since` or later.
+#[must_use]
+pub fn usage_since(root: &Path, since: Timestamp) -> TreeUsage {
+    let since = (since.as_second(), i64::from(since.subsec_nanosecond()));
     let Ok(top) = fs::symlink_metadata(root) else { return TreeUsage::default() };
     let mut usage = TreeUsage { bytes: top.blocks() * BLOCK_BYTES, inodes: 1 };
     let (started, mut linked) = (Instant::now(), HashSet::new());
@@ -86,8 +95,10 @@ pub fn tree_usage(root: &Path) -> TreeUsage {
             } else if found.nlink() > 1 && !linked.insert(found.ino()) {
                 continue;
             }
-            usage.bytes += found.blocks() * BLOCK_BYTES;
-            usage.inodes += 1;
+            if (found.ctime(), found.ctime_nsec()) >= since {
+                usage.bytes += found.blocks() * BLOCK_BYTES;
+                usage.inodes += 1;
+            }
         }
     }
     usage

@@ -23,6 +23,7 @@ fn a_tree_counts_hard_links_once_and_follows_no_symbolic_links() {
     let usage = tree_usage(&tree);
     assert!((1 << 20..2 << 20).contains(&usage.bytes), "{usage:?}");
     assert_eq!(usage.inodes, 4);
+    assert_eq!(usage_since(&tree, Timestamp::MAX).inodes, 1, "only the root");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use super::{Monitor, blocking, uid};
 use crate::eviction::limits::disk_volume_bytes;
 use crate::eviction::thresholds::Signal;
 use crate::pods::volumes::disk_volumes;
-use crate::resources::storage::{PodStorage, log_bytes, tree_usage};
+use crate::resources::storage::{PodStorage, TreeUsage, log_bytes, tree_usage, usage_since};
 use crate::resources::{Cgroup, CgroupUsage};
 use crate::runtime::{ContainerInfo, Role};
 
@@ -27,6 +27,14 @@ fn containers<'a>(pod: &Pod, records: &'a [ContainerInfo]) -> Vec<&'a ContainerI
     let newest: BTreeMap<&str, &ContainerInfo> =
         own.into_iter().map(|record| (record.container.as_str(), record)).collect();
     newest.into_values().collect()
+}
+
+/// Estimates a running container's writable layer from the files in its root file system that are
+/// newer than the container. The engine counts no inodes, and some of its storage drivers cannot
+/// count bytes on a full disk. Blocks.
+fn walk_layer(record: &ContainerInfo) -> Option<TreeUsage> {
+    let root = PathBuf::from(format!("/proc/{}/root/", record.pid?));
+    root.is_dir().then(|| usage_since(&root, record.created_at))
 }
 
 impl Monitor {
@@ -45,7 +53,9 @@ impl Monitor {
             }
             Signal::Pids => blocking(move || monitor.cgroup_usage(&own, &pids, |u| u.pids)).await,
             Signal::NodeInodes | Signal::ImageInodes => {
-                blocking(move || monitor.inodes(&own, &pids, signal)).await
+                let all: Vec<ContainerInfo> =
+                    containers(pod, records).into_iter().cloned().collect();
+                blocking(move || monitor.inodes(&own, &all, signal)).await
             }
             Signal::NodeBytes | Signal::ImageBytes => {
                 let with_layers = self.is_engine_disk(signal);
@@ -65,17 +75,16 @@ impl Monitor {
         self.context.cgroups.pod(uid(pod)).map_or(0, read).max(sum)
     }
 
-    /// The engine does not count a writable layer's inodes, so a container is charged for its whole
-    /// root file system. An image has few files compared with what exhausts a disk's inodes.
-    fn inodes(&self, pod: &Pod, pids: &[u32], signal: Signal) -> u64 {
+    fn inodes(&self, pod: &Pod, containers: &[ContainerInfo], signal: Signal) -> u64 {
         let mut trees = Vec::new();
         if self.is_volume_disk(signal) {
-            trees.extend(disk_volumes(&self.data_dir, pod).into_iter().map(|(_, path)| path));
+            let volumes = disk_volumes(&self.data_dir, pod);
+            trees.extend(volumes.iter().map(|(_, path)| tree_usage(path)));
         }
         if self.is_engine_disk(signal) {
-            trees.extend(pids.iter().map(|pid| PathBuf::from(format!("/proc/{pid}/root/"))));
+            trees.extend(containers.iter().filter_map(walk_layer));
         }
-        trees.iter().map(|tree| tree_usage(tree).inodes).sum()
+        trees.iter().map(|tree| tree.inodes).sum()
     }
 
     /// Blocks.
@@ -100,7 +109,12 @@ impl Monitor {
             if with_layers {
                 match self.context.runtime.writable_layer_bytes(&record.id).await {
                     Ok(measured) => bytes = Some(measured),
-                    Err(error) => debug!(id = record.id, %error, "failed to measure a container"),
+                    Err(error) => {
+                        debug!(id = record.id, %error, "the engine failed to measure a container");
+                        let record = record.clone();
+                        let walked = blocking(move || walk_layer(&record)).await;
+                        bytes = walked.map(|layer| layer.bytes).or(bytes);
+                    }
                 }
             }
             layers.extend(bytes.map(|bytes| (name.clone(), bytes)));
