@@ -6,12 +6,17 @@ mod agent;
 mod assignments;
 mod data_dir;
 mod error;
+mod eviction;
+mod host_files;
+mod log_links;
 mod machine;
 mod network;
 mod node;
 mod pods;
+mod resources;
 pub mod runtime;
 mod session;
+mod stats;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -27,14 +32,20 @@ use tracing::{debug, info, warn};
 
 pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
+pub use eviction::{EvictionOptions, Thresholds};
+pub use host_files::clean_up_node;
+pub use log_links::remove_dangling as remove_dangling_log_links;
 pub use network::dns::{DnsOptions, run_dns};
 pub use node::parse_taint;
+pub use pods::volumes::remove_all as remove_pod_files;
 pub use pods::volumes::safe_path::remove as remove_tree;
+pub use resources::Reservation;
 pub use runtime::docker::{Purged, Subnet, purge, subnets};
 
 use agent::{Agent, Machine};
 use data_dir::DataDir;
 use machine::MachineId;
+use resources::{Cgroups, NodeResources, PodCgroups, TreeSettings};
 use runtime::docker::Docker;
 use runtime::hollow::Hollow;
 use runtime::{Runtime, RuntimeInfo};
@@ -43,6 +54,9 @@ use session::{Hello, SessionEvent, Sessions};
 
 /// Where Docker listens unless said otherwise.
 pub const DEFAULT_DOCKER: &str = "unix:///var/run/docker.sock";
+
+/// The directory that gets `containers/` and `pods/` with links to the containers' logs.
+pub const DEFAULT_LOG_DIR: &str = "/var/log";
 
 /// Marks nodes on which nothing really runs.
 pub const HOLLOW_LABEL: &str = "quorate.dev/hollow";
@@ -74,6 +88,18 @@ pub struct AgentOptions {
     pub memory_bytes: Option<i64>,
     /// Pods at the same time; none: 110.
     pub pods: Option<i64>,
+    /// Kept from pods for the operating system, the container engine and the agent.
+    pub system_reserved: Reservation,
+    /// Kept from pods for a master; none: the machine runs no master.
+    pub master_reserved: Option<Reservation>,
+    /// Processes and threads per pod; none: the default; zero or less: no limit.
+    pub pod_max_pids: Option<i64>,
+    /// An existing cgroup to run the pods below; none: the root cgroup.
+    pub cgroup_root: Option<String>,
+    /// Thresholds for eviction and garbage collection.
+    pub eviction: EvictionOptions,
+    /// See [`DEFAULT_LOG_DIR`].
+    pub log_dir: PathBuf,
     /// Id of the cluster; none: what the data directory or the first master says.
     pub cluster_id: Option<String>,
     /// Certificates; none: plain http, to masters on loopback only.
@@ -99,6 +125,12 @@ impl AgentOptions {
             cpu_millis: None,
             memory_bytes: None,
             pods: None,
+            system_reserved: Reservation::default(),
+            master_reserved: None,
+            pod_max_pids: None,
+            cgroup_root: None,
+            eviction: EvictionOptions::default(),
+            log_dir: DEFAULT_LOG_DIR.into(),
             cluster_id: None,
             tls: None,
             dns_program: None,
@@ -113,6 +145,7 @@ impl AgentOptions {
         if self.masters.is_empty() {
             return Err(AgentError::Options("at least one master URL is required".into()));
         }
+        self.eviction.check().map_err(AgentError::Options)?;
         let loopback = |url: &String| {
             let host = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
             ["127.", "localhost", "[::1]"].iter().any(|start| host.starts_with(start))
@@ -139,10 +172,13 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
     let id = Arc::new(MachineId::open(&data_dir, &node::boot_id())?);
+    let cgroups = Cgroups::below(options.cgroup_root.as_deref()).map_err(AgentError::Options)?;
+    let budget = node::budget(&options, &cgroups, Some(data_dir.path()))?;
+    host_files::record(data_dir.path(), &options);
     let hello = Hello {
         node_name: name.clone(),
         cluster_id: OnceLock::new(),
-        node_json: node_json(&options, &info),
+        node_json: node_json(&options, &info, budget.node),
         incarnation: data_dir.incarnation(incarnation())?,
         machine: id.clone(),
         number: 0,
@@ -156,10 +192,21 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     {
         warn!(%error, "failed to prepare the DNS server's directory");
     }
-    let machine = Machine { data_dir: Some(data_dir.path().to_owned()), network: true, id };
+    let machine = Machine {
+        data_dir: Some(data_dir.path().to_owned()),
+        network: true,
+        id,
+        host: info.host.clone(),
+        resources: budget.node,
+        // Replaced once the cluster is known, because the tree is named after it.
+        cgroups: Arc::new(PodCgroups::disabled()),
+    };
     let connect = async |cluster: String| {
         data_dir.claim(&name, &cluster)?;
-        Ok(Arc::new(Docker::connect(&docker, &cluster, &name).await?) as Arc<dyn Runtime>)
+        let runtime = Arc::new(Docker::connect(&docker, &cluster, &name).await?);
+        let settings = TreeSettings { cluster, node: name.clone(), budget };
+        let cgroups = PodCgroups::open(cgroups, &info.host, settings).await;
+        Ok((runtime as Arc<dyn Runtime>, Some(cgroups.map_err(AgentError::Options)?)))
     };
     let known = known.or_else(|| options.cluster_id.clone());
     (options.on_ready)();
@@ -193,6 +240,8 @@ pub async fn run_hollow(
     let connections = Arc::new(Connections::new(count, options.tls.clone()));
     let addresses = Arc::default();
     let info = Hollow::new(Arc::clone(&addresses)).info().await?;
+    let resources = node::budget(&options, &Cgroups::default(), None)?.node;
+    let cgroups = Arc::new(PodCgroups::disabled());
     let stop = cancel.child_token();
     let mut nodes = tokio::task::JoinSet::new();
     for number in 0..count {
@@ -203,7 +252,7 @@ pub async fn run_hollow(
         let hello = Hello {
             node_name: options.node_name.clone(),
             cluster_id: OnceLock::new(),
-            node_json: node_json(&options, &info),
+            node_json: node_json(&options, &info, resources),
             incarnation,
             machine: id.clone(),
             number,
@@ -211,9 +260,16 @@ pub async fn run_hollow(
             without_services: true,
             connections: Arc::clone(&connections),
         };
-        let machine = Machine { data_dir: None, network: false, id: id.clone() };
+        let machine = Machine {
+            data_dir: None,
+            network: false,
+            id: id.clone(),
+            host: info.host.clone(),
+            resources,
+            cgroups: Arc::clone(&cgroups),
+        };
         let (runtime, known) = (Hollow::new(Arc::clone(&addresses)), options.cluster_id.clone());
-        let connect = async |_| Ok(Arc::new(runtime) as Arc<dyn Runtime>);
+        let connect = async |_| Ok((Arc::new(runtime) as Arc<dyn Runtime>, None));
         let (options, stop) = (options, stop.clone());
         // Task of one hollow node: when one cannot go on, the process ends.
         nodes.spawn(async move { run_node(&options, known, hello, machine, connect, stop).await });
@@ -232,9 +288,12 @@ pub async fn run_hollow(
     result
 }
 
-fn node_json(options: &AgentOptions, info: &RuntimeInfo) -> Bytes {
-    serde_json::to_vec(&node::object(options, info)).unwrap_or_default().into()
+fn node_json(options: &AgentOptions, info: &RuntimeInfo, resources: NodeResources) -> Bytes {
+    serde_json::to_vec(&node::object(options, info, resources)).unwrap_or_default().into()
 }
+
+/// A node's runtime, and its pod cgroups unless the pods are simulated.
+type Connected = (Arc<dyn Runtime>, Option<PodCgroups>);
 
 /// One node; `connect` is called with the id of the cluster.
 async fn run_node(
@@ -242,7 +301,7 @@ async fn run_node(
     known: Option<String>,
     hello: Hello,
     machine: Machine,
-    connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
+    connect: impl AsyncFnOnce(String) -> Result<Connected, AgentError>,
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
     let id = machine.id.clone();
@@ -257,8 +316,8 @@ async fn serve_node(
     options: &AgentOptions,
     known: Option<String>,
     hello: Hello,
-    machine: Machine,
-    connect: impl AsyncFnOnce(String) -> Result<Arc<dyn Runtime>, AgentError>,
+    mut machine: Machine,
+    connect: impl AsyncFnOnce(String) -> Result<Connected, AgentError>,
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
     if let Some(cluster) = &known {
@@ -279,7 +338,10 @@ async fn serve_node(
         return Ok(());
     };
     let _ = hello.cluster_id.set(cluster.clone());
-    let runtime = connect(cluster.clone()).await?;
+    let (runtime, cgroups) = connect(cluster.clone()).await?;
+    if let Some(cgroups) = cgroups {
+        machine.cgroups = Arc::new(cgroups);
+    }
     debug!(node = options.node_name, cluster, "agent started");
     let serving = cancel.child_token();
     let (agent, proxy) =

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::net::IpAddr;
+use std::path::Path;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
@@ -16,6 +17,7 @@ use quorate_objects::{names, node, quantity, runtime_handler};
 use crate::AgentOptions;
 use crate::error::AgentError;
 use crate::network::floating;
+use crate::resources::{Amounts, Budget, Cgroups, NodeResources, storage};
 use crate::runtime::RuntimeInfo;
 
 /// Default pod capacity, as in Kubernetes.
@@ -23,7 +25,7 @@ const DEFAULT_MAX_PODS: i64 = 110;
 
 /// The Node as the agent registers it.
 #[must_use]
-pub fn object(options: &AgentOptions, runtime: &RuntimeInfo) -> Node {
+pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeResources) -> Node {
     let architecture = match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -40,7 +42,7 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo) -> Node {
     let handlers = runtime.handlers.iter().filter(|name| names::dns1123_label(name).is_ok());
     labels.extend(handlers.map(|name| runtime_handler::label(name)));
     labels.extend(options.labels.clone());
-    let capacity = capacity(options);
+    let has_disk = resources.capacity.ephemeral_bytes > 0;
     let address = |kind: &str, value: String| NodeAddress { type_: kind.into(), address: value };
     Node {
         metadata: ObjectMeta {
@@ -57,8 +59,8 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo) -> Node {
                 address("InternalIP", options.node_address.to_string()),
                 address("Hostname", options.node_name.clone()),
             ]),
-            allocatable: Some(capacity.clone()),
-            capacity: Some(capacity),
+            allocatable: Some(resource_list(options, resources.allocatable, has_disk)),
+            capacity: Some(resource_list(options, resources.capacity, has_disk)),
             daemon_endpoints: Some(NodeDaemonEndpoints::default()),
             node_info: Some(info(architecture, runtime, options.node_address)),
             ..Default::default()
@@ -66,23 +68,46 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo) -> Node {
     }
 }
 
-fn capacity(options: &AgentOptions) -> BTreeMap<String, Quantity> {
-    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let millis = options.cpu_millis.unwrap_or(i64::try_from(cores).unwrap_or(1) * 1000);
-    let memory = options.memory_bytes.unwrap_or_else(total_memory);
-    BTreeMap::from([
-        ("cpu".to_owned(), quantity::from_millis(millis)),
-        ("memory".to_owned(), quantity::from_bytes(memory)),
+fn resource_list(
+    options: &AgentOptions,
+    amounts: Amounts,
+    has_disk: bool,
+) -> BTreeMap<String, Quantity> {
+    let mut list = BTreeMap::from([
+        ("cpu".to_owned(), quantity::from_millis(amounts.cpu_millis)),
+        ("memory".to_owned(), quantity::from_bytes(amounts.memory_bytes)),
         ("pods".to_owned(), Quantity(options.pods.unwrap_or(DEFAULT_MAX_PODS).to_string())),
-    ])
+    ]);
+    if has_disk {
+        list.insert("ephemeral-storage".to_owned(), quantity::from_bytes(amounts.ephemeral_bytes));
+    }
+    list
 }
 
-/// Bytes of main memory.
-fn total_memory() -> i64 {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let line = text.lines().find(|line| line.starts_with("MemTotal:"));
-    let kib = line.and_then(|l| l.split_whitespace().nth(1)).and_then(|n| n.parse::<i64>().ok());
-    kib.unwrap_or(1 << 20) * 1024
+/// Measures the machine and divides it. Ephemeral storage is the file system of `data_dir`.
+///
+/// # Errors
+/// When that file system cannot be read, or the reservations leave nothing for pods.
+pub fn budget(
+    options: &AgentOptions,
+    cgroups: &Cgroups,
+    data_dir: Option<&Path>,
+) -> Result<Budget, AgentError> {
+    let disk = data_dir.map(|path| {
+        storage::filesystem(path).map_err(|error| AgentError::DataDir {
+            path: path.to_owned(),
+            message: format!("failed to read the size of its file system: {error}"),
+        })
+    });
+    let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let usage = cgroups.usage();
+    let machine = Amounts {
+        cpu_millis: i64::try_from(cores).unwrap_or(1) * 1000,
+        memory_bytes: signed(usage.memory_capacity),
+        ephemeral_bytes: disk.transpose()?.map_or(0, |disk| signed(disk.capacity)),
+    };
+    Budget::new(options, machine, signed(usage.max_pids)).map_err(AgentError::Options)
 }
 
 /// Changes with each boot of the machine.
@@ -132,6 +157,12 @@ pub struct NodeProblems {
     pub services: Vec<String>,
     /// NetworkPolicies cannot be enforced.
     pub policy: Option<String>,
+    /// Available memory is below its eviction threshold.
+    pub memory_pressure: Option<String>,
+    /// Free disk space or inodes are below their eviction threshold.
+    pub disk_pressure: Option<String>,
+    /// Free process IDs are below their eviction threshold.
+    pub pid_pressure: Option<String>,
 }
 
 /// The node's conditions. One that stays keeps its time.
@@ -167,6 +198,30 @@ pub fn conditions(
             "RulesApplied",
             "CannotEnforce",
             &problems.policy,
+        ),
+        (
+            "MemoryPressure",
+            "False",
+            "True",
+            "KubeletHasSufficientMemory",
+            "KubeletHasInsufficientMemory",
+            &problems.memory_pressure,
+        ),
+        (
+            "DiskPressure",
+            "False",
+            "True",
+            "KubeletHasNoDiskPressure",
+            "KubeletHasDiskPressure",
+            &problems.disk_pressure,
+        ),
+        (
+            "PIDPressure",
+            "False",
+            "True",
+            "KubeletHasSufficientPID",
+            "KubeletHasInsufficientPID",
+            &problems.pid_pressure,
         ),
     ];
     rows.map(|(kind, good, bad, good_reason, bad_reason, trouble)| {

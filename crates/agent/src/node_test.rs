@@ -31,18 +31,35 @@ fn the_node_has_what_was_said_or_what_is_there() {
     let address = "127.0.1.1".parse().unwrap();
     let mut options = AgentOptions::new("n", vec![], "/tmp".into(), address);
     options.cpu_millis = Some(1500);
-    let node = object(&options, &RuntimeInfo::default());
-    let capacity = node.status.unwrap().capacity.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let resources = budget(&options, &Cgroups::default(), Some(dir.path())).unwrap().node;
+    let node = object(&options, &RuntimeInfo::default(), resources);
+    let status = node.status.unwrap();
+    let (capacity, allocatable) = (status.capacity.unwrap(), status.allocatable.unwrap());
+    assert_eq!(allocatable["cpu"], capacity["cpu"]);
+    for name in ["memory", "ephemeral-storage"] {
+        assert!(quantity::bytes(&allocatable[name]) < quantity::bytes(&capacity[name]), "{name}");
+    }
     assert_eq!(quantity::cpu_millis(&capacity["cpu"]), 1500);
     assert!(quantity::bytes(&capacity["memory"]) > 1 << 26);
     assert_eq!(node.metadata.labels.unwrap()["kubernetes.io/hostname"], "n");
 }
 
 #[test]
+fn each_pressure_has_a_condition() {
+    let problems = NodeProblems { disk_pressure: Some("full".into()), ..Default::default() };
+    let all = conditions(&problems, &[], Timestamp::UNIX_EPOCH);
+    let status = |kind: &str| all.iter().find(|c| c.type_ == kind).unwrap().status.clone();
+    let statuses = ["MemoryPressure", "DiskPressure", "PIDPressure"].map(status);
+    assert_eq!(statuses, ["False", "True", "False"]);
+}
+
+#[test]
 fn runtimes_become_labels() {
     let options = AgentOptions::new("n", vec![], "/tmp".into(), "127.0.1.1".parse().unwrap());
     let handlers = vec!["runsc".to_owned(), "io.containerd.runc.v2".to_owned()];
-    let node = object(&options, &RuntimeInfo { handlers, ..RuntimeInfo::default() });
+    let runtime = RuntimeInfo { handlers, ..RuntimeInfo::default() };
+    let node = object(&options, &runtime, NodeResources::default());
     let labels = node.metadata.labels.unwrap();
     let found: Vec<&str> = labels.keys().filter_map(|key| runtime_handler::of_label(key)).collect();
     assert_eq!(found, ["runsc"]);

@@ -62,6 +62,10 @@ pub type SubnetsHook = Box<
 /// directories deeper than the standard library's way of removing them has stack and files for.
 pub type RemoveTreeHook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 
+/// Removes the cgroups, log links and mounts of a stopped agent whose containers are gone: takes
+/// its data directory, and whether its pods' files are kept.
+pub type CleanUpNodeHook = Box<dyn Fn(&Path, bool) -> io::Result<()> + Send + Sync>;
+
 /// Checks a snapshot file, and says what it holds; only the binary knows the store.
 pub type VerifySnapshotHook = Box<
     dyn Fn(PathBuf) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>> + Send + Sync,
@@ -104,6 +108,8 @@ pub struct Hooks {
     pub purge: PurgeHook,
     /// See [`SubnetsHook`].
     pub subnets: SubnetsHook,
+    /// See [`CleanUpNodeHook`].
+    pub clean_up_node: CleanUpNodeHook,
     /// See [`RemoveTreeHook`].
     pub remove_tree: RemoveTreeHook,
     /// Version of the binary.

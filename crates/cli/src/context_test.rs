@@ -16,6 +16,7 @@ fn context(args: &[&str]) -> Context {
         restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
         purge: Box::new(|_, _, _| Box::pin(async { Err(String::new()) })),
         subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
+        clean_up_node: Box::new(|_, _| Ok(())),
         remove_tree: Box::new(|_| Ok(())),
         version: "",
     };

@@ -27,7 +27,7 @@ pub use context::{
     Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, VerifySnapshotHook,
 };
 pub use error::CliError;
-pub use machine::{FOUNDING_PERMIT, is_installed};
+pub use machine::{FOUNDING_PERMIT, has_installed_master, is_installed};
 
 use context::Context;
 

@@ -7,7 +7,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use k8s_openapi::api::core::v1::Taint;
-use quorate_agent::{AgentOptions, DEFAULT_DOCKER, parse_taint};
+use quorate_agent::{
+    AgentOptions, DEFAULT_DOCKER, DEFAULT_LOG_DIR, EvictionOptions, Reservation, Thresholds,
+    parse_taint,
+};
 use quorate_objects::quantity::Quantity;
 use quorate_pki::Tls;
 
@@ -46,15 +49,45 @@ pub struct AgentArgs {
     /// Taint of the node, KEY[=VALUE]:EFFECT; may be given several times
     #[arg(long = "taint", value_name = "TAINT", value_parser = parse_taint)]
     taints: Vec<Taint>,
-    /// CPU that pods may request, for instance 2 or 1500m [default: all]
+    /// CPU that pods may request, for instance 2 or 1500m [default: all that is not reserved]
     #[arg(long)]
     cpu: Option<String>,
-    /// Memory that pods may request, for instance 4Gi [default: all]
+    /// Memory that pods may request, for instance 4Gi [default: all that is not reserved]
     #[arg(long)]
     memory: Option<String>,
     /// Maximum number of pods [default: 110]
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..=10_000))]
     pods: Option<i64>,
+    /// Resources kept from pods for the system, Docker and the agent. A resource that is named here
+    /// is also subtracted from --cpu or --memory [default:
+    /// cpu=100m,memory=256Mi,ephemeral-storage=1Gi,pid=1000, each at most 10% of the machine]
+    #[arg(long, value_name = "RESOURCE=QUANTITY,...")]
+    system_reserved: Option<Reservation>,
+    /// Resources kept from pods for a master on this machine [default where `init` or `join` set
+    /// one up: cpu=500m,memory=1Gi,ephemeral-storage=10Gi, each at most 25% of the machine]
+    #[arg(long, value_name = "RESOURCE=QUANTITY,...")]
+    master_reserved: Option<Reservation>,
+    /// Maximum number of processes and threads in a pod; -1 means no limit [default: half of what
+    /// all pods may have, at most 32768]
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(-1..=4_194_304))]
+    pod_max_pids: Option<i64>,
+    /// Existing cgroup to run pods below, such as /pods or /pods.slice. Its memory and pid limits
+    /// become the node's capacity [default: /]
+    #[arg(long, value_name = "CGROUP", env = "QUORATE_CGROUP_ROOT")]
+    cgroup_root: Option<String>,
+    /// Evict pods when a resource falls below its threshold, a quantity or a percentage. Of two
+    /// thresholds for one signal, the smaller applies
+    #[arg(long, value_name = "THRESHOLDS", default_value_t = Thresholds::default())]
+    eviction_hard: Thresholds,
+    /// Disk usage at which unused images that the agent pulled are removed
+    #[arg(long, value_name = "PERCENT", default_value_t = EvictionOptions::default().image_gc_high_percent)]
+    image_gc_high_threshold: u8,
+    /// Disk usage at which the removal of images stops
+    #[arg(long, value_name = "PERCENT", default_value_t = EvictionOptions::default().image_gc_low_percent)]
+    image_gc_low_threshold: u8,
+    /// Directory in which containers/ and pods/ link to the containers' logs
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_LOG_DIR)]
+    log_dir: PathBuf,
     /// Also serve a local API load balancer for kubectl at this address, usually on loopback
     #[arg(long, value_name = "ADDRESS")]
     endpoint: Option<SocketAddr>,
@@ -121,6 +154,7 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
     let address = address
         .context("--address is required: the IP address at which other machines reach this node")?;
     let data_dir = args.data_dir.clone().unwrap_or_default();
+    let has_master = args.tls_dir.as_deref().is_some_and(quorate_cli::has_installed_master);
     let options = AgentOptions {
         docker: args.docker,
         labels: BTreeMap::from_iter(args.labels),
@@ -128,6 +162,16 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         cpu_millis,
         memory_bytes,
         pods: args.pods,
+        system_reserved: args.system_reserved.unwrap_or_default(),
+        master_reserved: args.master_reserved.or_else(|| has_master.then(Reservation::default)),
+        pod_max_pids: args.pod_max_pids,
+        cgroup_root: args.cgroup_root,
+        eviction: EvictionOptions {
+            hard: args.eviction_hard,
+            image_gc_high_percent: args.image_gc_high_threshold,
+            image_gc_low_percent: args.image_gc_low_threshold,
+        },
+        log_dir: args.log_dir,
         cluster_id: args.cluster_id,
         tls,
         dns_program: Some(crate::dns::PROGRAM.into()),
@@ -135,6 +179,9 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         ..AgentOptions::new(&args.name, args.masters, data_dir, address)
     };
     if hollow {
+        if options.cgroup_root.is_some() || options.pod_max_pids.is_some() {
+            tracing::warn!("--cgroup-root and --pod-max-pids have no effect on hollow nodes");
+        }
         let options = AgentOptions {
             cpu_millis: cpu_millis.or(Some(HOLLOW_CPU_MILLIS)),
             memory_bytes: memory_bytes.or(Some(HOLLOW_MEMORY_BYTES)),

@@ -151,6 +151,7 @@ fn hooks() -> Hooks {
                 Ok(subnets.into_iter().map(|subnet| (subnet.network, subnet.range)).collect())
             })
         }),
+        clean_up_node: Box::new(quorate_agent::clean_up_node),
         remove_tree: Box::new(quorate_agent::remove_tree),
     }
 }

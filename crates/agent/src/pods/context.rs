@@ -10,10 +10,13 @@ use tokio::sync::watch;
 use super::outbox::Outbox;
 use super::volumes::service_account::TokenCache;
 use crate::assignments::SharedAssignments;
+use crate::eviction::{Evictions, PulledImages};
+use crate::log_links::LogLinks;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
 use crate::network::policy::PolicyEnforcer;
-use crate::runtime::{Runtime, RuntimeError};
+use crate::resources::{NodeResources, PodCgroups};
+use crate::runtime::{HostInfo, Runtime, RuntimeError};
 
 /// A reference of the container leads nowhere.
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
@@ -47,6 +50,18 @@ pub struct Context {
     pub network: watch::Receiver<NetworkState>,
     /// Holds containers back until their pod's NetworkPolicies are in force.
     pub policy: Arc<PolicyEnforcer>,
+    /// What the engine and its machine support.
+    pub host: HostInfo,
+    /// The node's capacity and allocatable.
+    pub resources: NodeResources,
+    /// The pods' cgroups.
+    pub cgroups: Arc<PodCgroups>,
+    /// Which pods must be evicted or refused.
+    pub evictions: Arc<Evictions>,
+    /// Links to the containers' logs, for log shippers.
+    pub log_links: LogLinks,
+    /// The images that this agent pulled and may therefore remove.
+    pub pulled: PulledImages,
 }
 
 /// Why a step failed.

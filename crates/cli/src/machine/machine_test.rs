@@ -77,6 +77,18 @@ async fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
 }
 
 #[test]
+fn an_agent_can_tell_that_its_machine_has_a_master() {
+    let dir = tempfile::tempdir().unwrap();
+    let machine = machine(dir.path());
+    machine.write_master_pki(&CertificateAuthority::new().unwrap(), None).unwrap();
+    assert!(!has_installed_master(&machine.pki()), "a cluster of `up` has no settings");
+    fs::write(machine.config.join(SETTINGS_FILE), "CLUSTER=\"blue\"\n").unwrap();
+    assert!(has_installed_master(&machine.pki()));
+    fs::remove_file(machine.pki().join("master.crt")).unwrap();
+    assert!(!has_installed_master(&machine.pki()));
+}
+
+#[test]
 fn an_authority_that_is_there_is_taken_and_half_of_one_refused() {
     let dir = tempfile::tempdir().unwrap();
     let machine = machine(dir.path());

@@ -290,6 +290,13 @@ pub fn is_installed(pki: &std::path::Path, cluster_id: &str) -> bool {
     text.contains(systemd::environment(&[]).trim_end()) && text.lines().any(is_ours)
 }
 
+/// Whether `init` or `join`, of any release, has set up a master on the machine that has its
+/// certificates in `pki`.
+#[must_use]
+pub fn has_installed_master(pki: &std::path::Path) -> bool {
+    pki.join("master.crt").exists() && pki.join("..").join(SETTINGS_FILE).exists()
+}
+
 /// Converts a certificate or key error.
 pub fn certificate_error(error: CertificateError) -> CliError {
     CliError::local(format!("cannot create certificates: {error}"))

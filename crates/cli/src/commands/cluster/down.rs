@@ -49,6 +49,7 @@ impl Down {
             local::process::stop_dns(&member.data_dir).await?;
         }
         let purged = purge(context, &cluster, !self.keep_data).await;
+        let purged = purged.and_then(|()| clean_up_nodes(context, &cluster, self.keep_data));
         if purged.is_ok() && !self.keep_data {
             remove(&cluster, &context.hooks.remove_tree)?;
             eprintln!("Removed {}", dir.display());
@@ -132,6 +133,18 @@ async fn purge(context: &Context, cluster: &LocalCluster, volumes: bool) -> Resu
             cluster.dir.display()
         ))),
     }
+}
+
+/// Removes the agents' cgroups, log links and mounts.
+fn clean_up_nodes(context: &Context, cluster: &LocalCluster, keep_data: bool) -> Result<()> {
+    for node in cluster.spec.nodes.iter().filter(|node| node.hollow == 0) {
+        // As in `remove`, files outside the cluster's directory are kept.
+        let keep = keep_data || !node.data_dir.starts_with(&cluster.dir);
+        (context.hooks.clean_up_node)(&node.data_dir, keep).map_err(|error| {
+            CliError::local(format!("cannot clean up {}: {error}", node.data_dir.display()))
+        })?;
+    }
+    Ok(())
 }
 
 /// Removes what `up` made, and the folder when nothing else is in it.

@@ -47,7 +47,8 @@ impl Purge {
         let docker = docker::address(self.docker.as_deref());
         let purged = (context.hooks.purge)(docker, cluster_id.clone(), self.volumes).await;
         let purged = purged.map_err(CliError::local)?;
-        empty(dir, &context.hooks.remove_tree)
+        (context.hooks.clean_up_node)(dir, false)
+            .and_then(|()| empty(dir, &context.hooks.remove_tree))
             .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
         print::line(&format!(
             "removed {} containers, {} networks and {} volumes of cluster {cluster_id}, and the data \

@@ -17,6 +17,7 @@ fn context(asked: &Asked) -> Context {
             Box::pin(async { Ok(Purged::default()) })
         }),
         subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
+        clean_up_node: Box::new(|_, _| Ok(())),
         remove_tree: Box::new(|path| match path.is_dir() {
             true => fs::remove_dir_all(path),
             false => fs::remove_file(path),

@@ -1,0 +1,46 @@
+//! What an agent leaves outside its data directory, and how `down` and `purge` remove it.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use crate::resources::{Cgroups, remove_unused_cgroups};
+use crate::{AgentOptions, remove_dangling_log_links, remove_pod_files};
+
+const FILE: &str = "locations.json";
+
+/// Content of [`FILE`]: the options that say where to look.
+#[derive(Serialize, Deserialize)]
+struct Locations {
+    cgroup_root: Option<String>,
+    log_dir: PathBuf,
+}
+
+/// Records where the agent with these options creates cgroups and log links.
+pub fn record(data_dir: &Path, options: &AgentOptions) {
+    let log_dir = std::path::absolute(&options.log_dir).unwrap_or_else(|_| options.log_dir.clone());
+    let locations = Locations { cgroup_root: options.cgroup_root.clone(), log_dir };
+    let text = serde_json::to_vec(&locations).unwrap_or_default();
+    if let Err(error) = fs::write(data_dir.join(FILE), text) {
+        warn!(%error, "failed to write {FILE}; `quorate purge` will leave cgroups and log links");
+    }
+}
+
+/// Removes the empty cgroups and dangling log links of a stopped agent whose containers have been
+/// removed, and unless `keep_data` also its pods' files and mounts. Blocks.
+///
+/// # Errors
+/// When the pods' files cannot be removed.
+pub fn clean_up_node(data_dir: &Path, keep_data: bool) -> io::Result<()> {
+    let text = fs::read(data_dir.join(FILE)).unwrap_or_default();
+    if let Ok(locations) = serde_json::from_slice::<Locations>(&text) {
+        remove_dangling_log_links(&locations.log_dir);
+        // A root that no longer exists has nothing below it.
+        if let Ok(cgroups) = Cgroups::below(locations.cgroup_root.as_deref()) {
+            remove_unused_cgroups(&cgroups);
+        }
+    }
+    if keep_data || !data_dir.exists() { Ok(()) } else { remove_pod_files(data_dir) }
+}

@@ -1,0 +1,195 @@
+//! Divides a machine between the system, a master and pods.
+
+use std::str::FromStr;
+
+use quorate_objects::quantity::Quantity;
+
+use crate::AgentOptions;
+
+const MIB: i64 = 1 << 20;
+const GIB: i64 = 1 << 30;
+/// Default reservation for the operating system, the container engine and the agent.
+const SYSTEM_DEFAULT: Amounts =
+    Amounts { cpu_millis: 100, memory_bytes: 256 * MIB, ephemeral_bytes: GIB };
+const SYSTEM_DEFAULT_PIDS: i64 = 1000;
+/// The system's default is at most a tenth of the machine.
+const SYSTEM_DIVISOR: i64 = 10;
+/// Default reservation for a master. The disk covers its default storage quota and its log.
+const MASTER_DEFAULT: Amounts =
+    Amounts { cpu_millis: 500, memory_bytes: GIB, ephemeral_bytes: 10 * GIB };
+/// The master's default is at most a quarter of the machine.
+const MASTER_DIVISOR: i64 = 4;
+/// Default limit of processes and threads per pod, on machines that allow many more.
+const DEFAULT_POD_PIDS: i64 = 32_768;
+
+/// Amounts of the resources that pods request.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Amounts {
+    /// Thousandths of a core.
+    pub cpu_millis: i64,
+    /// Memory.
+    pub memory_bytes: i64,
+    /// Ephemeral storage; 0 on a node without a disk.
+    pub ephemeral_bytes: i64,
+}
+
+/// What the node reports in its status.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct NodeResources {
+    /// What the node has.
+    pub capacity: Amounts,
+    /// What pods may request.
+    pub allocatable: Amounts,
+}
+
+/// Resources kept from pods, written as `cpu=500m,memory=1Gi,ephemeral-storage=2Gi,pid=1000`.
+/// A resource that is not named has its default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Reservation {
+    cpu_millis: Option<i64>,
+    memory_bytes: Option<i64>,
+    ephemeral_bytes: Option<i64>,
+    pids: Option<i64>,
+}
+
+impl FromStr for Reservation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let mut reservation = Self::default();
+        for entry in text.split(',').map(str::trim) {
+            let (name, amount) = entry.split_once('=').ok_or_else(|| {
+                format!("{entry:?}: expected RESOURCE=QUANTITY, for example memory=512Mi")
+            })?;
+            let amount = Quantity::parse(amount).map_err(|error| format!("{name}: {error}"))?;
+            if amount.is_negative() {
+                return Err(format!("{name}: must not be negative"));
+            }
+            let (field, amount) = match name {
+                "cpu" => (&mut reservation.cpu_millis, amount.millis()),
+                "memory" => (&mut reservation.memory_bytes, amount.units()),
+                "ephemeral-storage" => (&mut reservation.ephemeral_bytes, amount.units()),
+                "pid" => (&mut reservation.pids, amount.units()),
+                _ => {
+                    return Err(format!(
+                        "unknown resource {name:?}: expected cpu, memory, ephemeral-storage or pid"
+                    ));
+                }
+            };
+            if field.replace(amount).is_some() {
+                return Err(format!("{name} is given twice"));
+            }
+        }
+        Ok(reservation)
+    }
+}
+
+/// What the node reports, and the limits that follow from it.
+#[derive(Debug, Clone, Copy)]
+pub struct Budget {
+    /// Capacity and allocatable.
+    pub node: NodeResources,
+    /// Bytes that all pods together may use.
+    pub memory_limit: i64,
+    /// Processes and threads of all pods together; none: no limit.
+    pub pids: Option<i64>,
+    /// Processes and threads of one pod; none: no limit.
+    pub pod_pids: Option<i64>,
+}
+
+/// The division of one resource.
+struct Share {
+    capacity: i64,
+    allocatable: i64,
+    /// What pods may use, as opposed to request.
+    usable: i64,
+}
+
+/// Divides the resource that `amount` and `named` select. `given` is the value of `--cpu` or
+/// `--memory`, which limits only requests unless a reservation names the resource too.
+fn share(
+    options: &AgentOptions,
+    machine: Amounts,
+    given: Option<i64>,
+    amount: fn(Amounts) -> i64,
+    named: fn(Reservation) -> Option<i64>,
+    threshold: impl Fn(i64) -> i64,
+) -> Share {
+    let machine = amount(machine);
+    let (system, master) = (named(options.system_reserved), options.master_reserved.map(named));
+    let reserved = |total: i64| {
+        let system = system.unwrap_or(amount(SYSTEM_DEFAULT).min(total / SYSTEM_DIVISOR));
+        let default = amount(MASTER_DEFAULT).min(total / MASTER_DIVISOR);
+        system.saturating_add(master.map_or(0, |named| named.unwrap_or(default)))
+    };
+    let capacity = given.unwrap_or(machine);
+    if given.is_some() && system.is_none() && master.flatten().is_none() {
+        return Share { capacity, allocatable: capacity, usable: machine - reserved(machine) };
+    }
+    let usable = capacity.saturating_sub(reserved(capacity));
+    Share { capacity, allocatable: usable.saturating_sub(threshold(capacity)), usable }
+}
+
+impl Budget {
+    /// Divides a machine that has these resources and `max_pids` process IDs (0: unknown).
+    ///
+    /// # Errors
+    /// When the reservations leave nothing of a resource for pods.
+    pub fn new(options: &AgentOptions, machine: Amounts, max_pids: i64) -> Result<Self, String> {
+        let hard = &options.eviction.hard;
+        let cpu =
+            share(options, machine, options.cpu_millis, |a| a.cpu_millis, |r| r.cpu_millis, |_| 0);
+        let memory = share(
+            options,
+            machine,
+            options.memory_bytes,
+            |a| a.memory_bytes,
+            |r| r.memory_bytes,
+            |capacity| hard.memory_bytes(capacity),
+        );
+        let disk = share(
+            options,
+            machine,
+            None,
+            |a| a.ephemeral_bytes,
+            |r| r.ephemeral_bytes,
+            |capacity| hard.disk_bytes(capacity),
+        );
+        let system_pids = SYSTEM_DEFAULT_PIDS.min(max_pids / SYSTEM_DIVISOR);
+        let pids = max_pids
+            .saturating_sub(options.system_reserved.pids.unwrap_or(system_pids))
+            .saturating_sub(options.master_reserved.and_then(|r| r.pids).unwrap_or(0));
+        for (name, total, left) in [
+            ("cpu", cpu.capacity, cpu.usable),
+            ("memory", memory.capacity, memory.usable),
+            ("ephemeral-storage", disk.capacity, disk.usable),
+            ("pid", max_pids, pids),
+        ] {
+            if total > 0 && left <= 0 {
+                return Err(format!(
+                    "--system-reserved and --master-reserved leave no {name} for pods: reserve less"
+                ));
+            }
+        }
+        let amounts = |of: fn(&Share) -> i64| Amounts {
+            cpu_millis: of(&cpu).max(0),
+            memory_bytes: of(&memory).max(0),
+            ephemeral_bytes: of(&disk).max(0),
+        };
+        let pids = (max_pids > 0).then_some(pids);
+        let default_pod_pids = pids.map_or(DEFAULT_POD_PIDS, |all| DEFAULT_POD_PIDS.min(all / 2));
+        Ok(Self {
+            node: NodeResources {
+                capacity: amounts(|share| share.capacity),
+                allocatable: amounts(|share| share.allocatable),
+            },
+            memory_limit: memory.usable,
+            pids,
+            pod_pids: Some(options.pod_max_pids.unwrap_or(default_pod_pids)).filter(|n| *n > 0),
+        })
+    }
+}
+
+#[cfg(test)]
+#[path = "allocatable_test.rs"]
+mod tests;

@@ -1,0 +1,318 @@
+//! One cgroup in the cgroup file system: its usage, its limits, its creation and its removal.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, LazyLock};
+use std::{fs, io};
+
+use crate::resources::qos::{MAX_SHARES, MIN_SHARES};
+
+/// The v1 hierarchies that the agent uses. The engine creates the cgroup in the others.
+const V1_CONTROLLERS: [&str; 4] = ["memory", "cpu", "cpuacct", "pids"];
+/// The period of CPU quotas, in microseconds.
+pub(super) const CPU_PERIOD: i64 = 100_000;
+/// Cgroup v1 shows "no limit" as a number close to `i64::MAX`.
+const V1_UNLIMITED: u64 = 1 << 62;
+const MAX_WEIGHT: i64 = 10_000;
+
+/// Where the cgroup file system is mounted, and its version.
+#[derive(Debug)]
+pub(super) struct Mount {
+    dir: PathBuf,
+    unified: bool,
+}
+
+impl Mount {
+    pub(super) fn at(dir: &Path) -> Arc<Self> {
+        Arc::new(Self { dir: dir.to_owned(), unified: dir.join("cgroup.controllers").exists() })
+    }
+
+    pub(super) fn system() -> Arc<Self> {
+        static SYSTEM: LazyLock<Arc<Mount>> =
+            LazyLock::new(|| Mount::at(Path::new("/sys/fs/cgroup")));
+        Arc::clone(&SYSTEM)
+    }
+}
+
+/// The settings of a cgroup; none means no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Limits {
+    pub cpu_shares: i64,
+    /// Microseconds per [`CPU_PERIOD`].
+    pub cpu_quota: Option<i64>,
+    pub memory: Option<i64>,
+    pub pids: Option<i64>,
+}
+
+impl Limits {
+    /// A CPU weight and no limits.
+    pub(super) fn weight_only(cpu_shares: i64) -> Self {
+        Self { cpu_shares, cpu_quota: None, memory: None, pids: None }
+    }
+
+    /// The shares on the scale of cgroup v2.
+    pub(super) fn cpu_weight(self) -> i64 {
+        1 + (self.cpu_shares - MIN_SHARES) * (MAX_WEIGHT - 1) / (MAX_SHARES - MIN_SHARES)
+    }
+}
+
+/// The counters of a cgroup, including its descendants.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct CgroupUsage {
+    /// CPU time used.
+    pub cpu_nanos: u64,
+    /// Periods of the CPU quota that have elapsed.
+    pub cpu_periods: u64,
+    /// Periods in which the quota ran out.
+    pub throttled_periods: u64,
+    /// Time spent throttled.
+    pub throttled_nanos: u64,
+    /// All charged memory, including the page cache.
+    pub memory_bytes: u64,
+    /// `memory_bytes` less the inactive page cache.
+    pub working_set_bytes: u64,
+    /// Anonymous memory.
+    pub rss_bytes: u64,
+    /// Page cache.
+    pub cache_bytes: u64,
+    /// Page faults.
+    pub page_faults: u64,
+    /// Page faults that needed I/O.
+    pub major_page_faults: u64,
+    /// The cgroup's own memory limit.
+    pub memory_limit: Option<u64>,
+    /// Processes and threads.
+    pub pids: u64,
+}
+
+/// One cgroup, of either version. It need not exist. All methods block.
+#[derive(Debug, Clone)]
+pub struct Cgroup {
+    mount: Arc<Mount>,
+    /// Relative to the root of a hierarchy.
+    path: PathBuf,
+}
+
+impl Cgroup {
+    pub(super) fn new(mount: Arc<Mount>, path: &str) -> Self {
+        Self { mount, path: path.trim_matches('/').into() }
+    }
+
+    /// The cgroup that a process is in.
+    ///
+    /// # Errors
+    /// When the process is gone, or is in no memory cgroup.
+    pub fn of_process(pid: u32) -> io::Result<Self> {
+        Self::of_membership(Mount::system(), &fs::read_to_string(format!("/proc/{pid}/cgroup"))?)
+    }
+
+    /// Parses lines such as `4:memory:/a/b` (v1) and `0::/a/b` (v2).
+    fn of_membership(mount: Arc<Mount>, text: &str) -> io::Result<Self> {
+        let wanted = if mount.unified { "" } else { "memory" };
+        let path = text.lines().find_map(|line| {
+            let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+            controllers.split(',').any(|name| name == wanted).then_some(path)
+        });
+        let path = path.ok_or_else(|| io::Error::other("the process is in no memory cgroup"))?;
+        Ok(Self::new(mount, path))
+    }
+
+    pub(super) fn is_unified(&self) -> bool {
+        self.mount.unified
+    }
+
+    pub(super) fn child(&self, name: &str) -> Self {
+        Self { mount: Arc::clone(&self.mount), path: self.path.join(name) }
+    }
+
+    /// The last component of its path; empty for the root.
+    pub(super) fn name(&self) -> &str {
+        self.path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
+    }
+
+    /// Its absolute path within a hierarchy.
+    pub(super) fn path(&self) -> String {
+        format!("/{}", self.path.display())
+    }
+
+    /// Its directory in the hierarchy that has `controller`.
+    pub(super) fn dir(&self, controller: &str) -> PathBuf {
+        if self.mount.unified {
+            self.mount.dir.join(&self.path)
+        } else {
+            self.mount.dir.join(controller).join(&self.path)
+        }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.dir("memory").is_dir()
+    }
+
+    pub(super) fn children(&self) -> Vec<Self> {
+        let dirs = subdirectories(&self.dir("memory"));
+        dirs.iter().filter_map(|dir| Some(self.child(dir.file_name()?.to_str()?))).collect()
+    }
+
+    /// The prefix of a file's name is its controller.
+    fn file(&self, name: &str) -> PathBuf {
+        self.dir(name.split('.').next().unwrap_or_default()).join(name)
+    }
+
+    fn text(&self, name: &str) -> String {
+        fs::read_to_string(self.file(name)).unwrap_or_default()
+    }
+
+    /// None for a missing file and for "max".
+    fn number(&self, name: &str) -> Option<u64> {
+        self.text(name).trim().parse().ok()
+    }
+
+    pub(super) fn memory_limit(&self) -> Option<u64> {
+        let name = if self.mount.unified { "memory.max" } else { "memory.limit_in_bytes" };
+        self.number(name).filter(|limit| *limit < V1_UNLIMITED)
+    }
+
+    pub(super) fn pid_limit(&self) -> Option<u64> {
+        self.number("pids.max")
+    }
+
+    pub(super) fn pids(&self) -> u64 {
+        self.number("pids.current").unwrap_or(0)
+    }
+
+    /// Its CPU shares; approximate on cgroup v2.
+    pub(super) fn cpu_shares(&self) -> i64 {
+        let read = |name| self.number(name).and_then(|number| i64::try_from(number).ok());
+        let shares = if self.mount.unified {
+            let scale = |weight: i64| (weight - 1) * (MAX_SHARES - MIN_SHARES) / (MAX_WEIGHT - 1);
+            read("cpu.weight").map(|weight| MIN_SHARES + scale(weight))
+        } else {
+            read("cpu.shares")
+        };
+        shares.unwrap_or(MIN_SHARES)
+    }
+
+    /// Reads its counters. Those of a controller that is not enabled are zero.
+    ///
+    /// # Errors
+    /// When the cgroup does not exist or has no memory controller.
+    pub fn usage(&self) -> io::Result<CgroupUsage> {
+        let memory_stat = fs::read_to_string(self.file("memory.stat"))?;
+        let cpu_stat = self.text("cpu.stat");
+        let unified = self.mount.unified;
+        let cpu = |key| field(&cpu_stat, key);
+        let memory = |v1, v2| field(&memory_stat, if unified { v2 } else { v1 });
+        let (cpu_nanos, throttled_nanos, memory_bytes) = if unified {
+            let nanos = |key| cpu(key).saturating_mul(1000);
+            (nanos("usage_usec"), nanos("throttled_usec"), self.number("memory.current"))
+        } else {
+            let used = self.number("cpuacct.usage").unwrap_or(0);
+            (used, cpu("throttled_time"), self.number("memory.usage_in_bytes"))
+        };
+        let memory_bytes = memory_bytes.unwrap_or(0);
+        let inactive = memory("total_inactive_file", "inactive_file");
+        Ok(CgroupUsage {
+            cpu_nanos,
+            cpu_periods: cpu("nr_periods"),
+            throttled_periods: cpu("nr_throttled"),
+            throttled_nanos,
+            memory_bytes,
+            working_set_bytes: memory_bytes.saturating_sub(inactive),
+            rss_bytes: memory("total_rss", "anon"),
+            cache_bytes: memory("total_cache", "file"),
+            page_faults: memory("total_pgfault", "pgfault"),
+            major_page_faults: memory("total_pgmajfault", "pgmajfault"),
+            memory_limit: self.memory_limit(),
+            pids: self.pids(),
+        })
+    }
+
+    /// Creates it with the CPU, memory and pids controllers, unless it exists.
+    pub(super) fn create(&self) -> io::Result<()> {
+        if !self.mount.unified {
+            return V1_CONTROLLERS.iter().try_for_each(|controller| {
+                // Otherwise the directories would be created in the tmpfs that holds the mounts.
+                let hierarchy = self.mount.dir.join(controller);
+                fs::metadata(&hierarchy).map_err(|error| with_path(&hierarchy, &error))?;
+                create_dir(&self.dir(controller))
+            });
+        }
+        let mut dir = self.mount.dir.clone();
+        for component in &self.path {
+            write(&dir.join("cgroup.subtree_control"), "+cpu +memory +pids")?;
+            dir.push(component);
+            create_dir(&dir)?;
+        }
+        Ok(())
+    }
+
+    /// Writes all limits, even after one has failed, and returns the first error.
+    pub(super) fn set_limits(&self, limits: Limits) -> io::Result<()> {
+        let or = |limit: Option<i64>, none: &str| limit.map_or(none.to_owned(), |n| n.to_string());
+        let mut files = if self.mount.unified {
+            vec![
+                ("cpu.weight", limits.cpu_weight().to_string()),
+                ("cpu.max", format!("{} {CPU_PERIOD}", or(limits.cpu_quota, "max"))),
+                ("memory.max", or(limits.memory, "max")),
+            ]
+        } else {
+            vec![
+                ("cpu.shares", limits.cpu_shares.to_string()),
+                ("cpu.cfs_quota_us", or(limits.cpu_quota, "-1")),
+                ("memory.limit_in_bytes", or(limits.memory, "-1")),
+            ]
+        };
+        files.push(("pids.max", or(limits.pids, "max")));
+        let results: Vec<_> =
+            files.iter().map(|(name, value)| write(&self.file(name), value)).collect();
+        results.into_iter().collect()
+    }
+
+    /// Removes it and its descendants from every hierarchy, except those that have processes.
+    pub(super) fn remove(&self) {
+        if self.mount.unified {
+            return remove_empty(&self.dir("memory"));
+        }
+        for hierarchy in subdirectories(&self.mount.dir) {
+            remove_empty(&hierarchy.join(&self.path));
+        }
+    }
+}
+
+/// The number after `key` in a file with lines of the form `key number`; 0 if there is none.
+pub(super) fn field(text: &str, key: &str) -> u64 {
+    let value = text.lines().find_map(|line| {
+        let mut words = line.split_whitespace();
+        if words.next()? == key { words.next()?.parse().ok() } else { None }
+    });
+    value.unwrap_or(0)
+}
+
+/// Without symbolic links, which are aliases of v1 hierarchies.
+fn subdirectories(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.filter(|e| e.file_type().is_ok_and(|kind| kind.is_dir())).map(|e| e.path()).collect()
+}
+
+fn remove_empty(dir: &Path) {
+    for child in subdirectories(dir) {
+        remove_empty(&child);
+    }
+    // The kernel refuses while the cgroup has processes or children.
+    let _ = fs::remove_dir(dir);
+}
+
+fn create_dir(dir: &Path) -> io::Result<()> {
+    fs::create_dir_all(dir).map_err(|error| with_path(dir, &error))
+}
+
+fn write(file: &Path, value: &str) -> io::Result<()> {
+    fs::write(file, value).map_err(|error| with_path(file, &error))
+}
+
+fn with_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}
+
+#[cfg(test)]
+#[path = "cgroup_test.rs"]
+mod tests;

@@ -1,0 +1,62 @@
+use super::*;
+
+const EXPECTED: CgroupUsage = CgroupUsage {
+    cpu_nanos: 5000,
+    cpu_periods: 9,
+    throttled_periods: 4,
+    throttled_nanos: 2000,
+    memory_bytes: 1000,
+    working_set_bytes: 700,
+    rss_bytes: 600,
+    cache_bytes: 400,
+    page_faults: 12,
+    major_page_faults: 3,
+    memory_limit: None,
+    pids: 7,
+};
+
+fn fill(cgroup: &Cgroup, files: &[(&str, &str)]) {
+    for (name, text) in files {
+        let file = cgroup.file(name);
+        fs::create_dir_all(file.parent().unwrap()).unwrap();
+        fs::write(file, text).unwrap();
+    }
+}
+
+#[test]
+fn usage_is_read_from_v1() {
+    let dir = tempfile::tempdir().unwrap();
+    let membership = "5:cpu,cpuacct:/other\n4:memory:/a/b\n0::/\n";
+    let cgroup = Cgroup::of_membership(Mount::at(dir.path()), membership).unwrap();
+    assert_eq!(cgroup.dir("memory"), dir.path().join("memory/a/b"));
+    assert!(cgroup.usage().is_err());
+    let stat = "rss 1\ntotal_rss_huge 2\ntotal_rss 600\ntotal_cache 400\n\
+                total_inactive_file 300\ntotal_pgfault 12\ntotal_pgmajfault 3\n";
+    let files = [
+        ("cpuacct.usage", "5000\n"),
+        ("cpu.stat", "nr_periods 9\nnr_throttled 4\nthrottled_time 2000\n"),
+        ("memory.usage_in_bytes", "1000\n"),
+        ("memory.limit_in_bytes", "9223372036854771712\n"),
+        ("memory.stat", stat),
+        ("pids.current", "7\n"),
+    ];
+    fill(&cgroup, &files);
+    assert_eq!(cgroup.usage().unwrap(), EXPECTED);
+}
+
+#[test]
+fn usage_is_read_from_v2() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("cgroup.controllers"), "").unwrap();
+    let cgroup = Cgroup::of_membership(Mount::at(dir.path()), "0::/a/b\n").unwrap();
+    assert_eq!(cgroup.dir("memory"), dir.path().join("a/b"));
+    let files = [
+        ("cpu.stat", "usage_usec 5\nnr_periods 9\nnr_throttled 4\nthrottled_usec 2\n"),
+        ("memory.current", "1000\n"),
+        ("memory.max", "4096\n"),
+        ("memory.stat", "anon 600\nfile 400\ninactive_file 300\npgfault 12\npgmajfault 3\n"),
+        ("pids.current", "7\n"),
+    ];
+    fill(&cgroup, &files);
+    assert_eq!(cgroup.usage().unwrap(), CgroupUsage { memory_limit: Some(4096), ..EXPECTED });
+}

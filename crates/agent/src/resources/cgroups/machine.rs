@@ -1,0 +1,100 @@
+//! The machine as the node sees it: all of it, or the part that `--cgroup-root` allows.
+
+use std::fs;
+use std::path::PathBuf;
+
+use super::cgroup::{Cgroup, Mount, field};
+
+/// `/proc/stat` counts in hundredths of a second.
+const NANOS_PER_TICK: u64 = 10_000_000;
+
+/// Usage and size of the machine.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct MachineUsage {
+    /// CPU time used since the boot.
+    pub cpu_nanos: u64,
+    /// Bytes of memory.
+    pub memory_capacity: u64,
+    /// Bytes that are free or can be reclaimed.
+    pub memory_available: u64,
+    /// Processes and threads.
+    pub pids: u64,
+    /// The limit of `pids`.
+    pub max_pids: u64,
+}
+
+/// The cgroups that a node may use: everything below its `--cgroup-root`.
+#[derive(Debug, Clone)]
+pub struct Cgroups {
+    pub(super) root: Cgroup,
+    /// Where procfs is mounted.
+    pub(super) proc: PathBuf,
+}
+
+impl Default for Cgroups {
+    fn default() -> Self {
+        Self { root: Cgroup::new(Mount::system(), ""), proc: "/proc".into() }
+    }
+}
+
+impl Cgroups {
+    /// The cgroups below `root`, or all of them.
+    ///
+    /// # Errors
+    /// When `root` is not the path of an existing cgroup.
+    pub fn below(root: Option<&str>) -> Result<Self, String> {
+        let Some(path) = root else { return Ok(Self::default()) };
+        if !path.starts_with('/') || path.split('/').any(|part| part == "." || part == "..") {
+            return Err(format!(
+                "--cgroup-root {path}: expected an absolute path within the cgroup hierarchy, such \
+                 as /pods or /pods.slice"
+            ));
+        }
+        let root = Cgroup::new(Mount::system(), path);
+        if !root.exists() {
+            let dir = root.dir("memory");
+            return Err(format!("--cgroup-root {path}: create the cgroup {} first", dir.display()));
+        }
+        Ok(Self { root, ..Self::default() })
+    }
+
+    /// Reads the machine's usage, or that of the root cgroup where it has lower limits. Blocks.
+    #[must_use]
+    pub fn usage(&self) -> MachineUsage {
+        let mut machine = self.whole_machine();
+        if self.root.name().is_empty() {
+            return machine;
+        }
+        let Ok(usage) = self.root.usage() else { return machine };
+        if let Some(limit) = usage.memory_limit.filter(|limit| *limit < machine.memory_capacity) {
+            let available = limit.saturating_sub(usage.working_set_bytes);
+            machine.cpu_nanos = usage.cpu_nanos;
+            machine.memory_capacity = limit;
+            machine.memory_available = machine.memory_available.min(available);
+        }
+        if let Some(limit) = self.root.pid_limit().filter(|limit| *limit < machine.max_pids) {
+            (machine.pids, machine.max_pids) = (usage.pids, limit);
+        }
+        machine
+    }
+
+    fn whole_machine(&self) -> MachineUsage {
+        let read = |name: &str| fs::read_to_string(self.proc.join(name)).unwrap_or_default();
+        let number = |text: &str| text.trim().parse::<u64>().ok();
+        let (memory, stat, load) = (read("meminfo"), read("stat"), read("loadavg"));
+        // "cpu", then user, nice, system, idle, iowait, irq and softirq.
+        let times: Vec<u64> = stat.split_whitespace().skip(1).map_while(number).collect();
+        let busy: u64 =
+            [0_usize, 1, 2, 5, 6].into_iter().filter_map(|index| times.get(index)).sum();
+        // The fourth column is "runnable/existing".
+        let tasks = load.split_whitespace().nth(3).and_then(|column| column.split_once('/'));
+        let limits = ["sys/kernel/pid_max", "sys/kernel/threads-max"].map(read);
+        MachineUsage {
+            cpu_nanos: busy.saturating_mul(NANOS_PER_TICK),
+            memory_capacity: field(&memory, "MemTotal:") * 1024,
+            memory_available: field(&memory, "MemAvailable:") * 1024,
+            pids: tasks.and_then(|(_, existing)| number(existing)).unwrap_or(0),
+            max_pids: limits.iter().filter_map(|text| number(text)).min().unwrap_or(0),
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Slices, for engines with the systemd cgroup driver. Limits are unit properties, because systemd
+//! overwrites a slice's cgroup files whenever it reloads.
+
+use std::io::{self, Read as _};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use super::cgroup::{CPU_PERIOD, Cgroup, Limits};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The suffix of a slice's name.
+pub(super) const SLICE: &str = ".slice";
+
+/// Access to the service manager.
+#[derive(Debug, Clone)]
+pub(super) struct Systemd {
+    /// `systemctl`.
+    pub program: &'static str,
+    /// Arguments that precede those of every command.
+    pub options: Vec<String>,
+    /// Where `set-property --runtime` stores its drop-ins.
+    pub drop_ins: PathBuf,
+}
+
+impl Systemd {
+    pub(super) fn system() -> Self {
+        Self {
+            program: "systemctl",
+            options: vec!["--no-ask-password".to_owned()],
+            drop_ins: "/run/systemd/system.control".into(),
+        }
+    }
+
+    pub(super) fn start(&self, slice: &Cgroup) -> io::Result<()> {
+        self.run(&["start", slice.name()], &[])
+    }
+
+    pub(super) fn set_limits(&self, slice: &Cgroup, limits: Limits) -> io::Result<()> {
+        let properties = properties(limits, slice.is_unified());
+        self.run(&["set-property", "--runtime", slice.name()], &properties)
+    }
+
+    /// Stops the slice and those below it, except where that would kill processes.
+    pub(super) fn remove(&self, slice: &Cgroup) -> io::Result<()> {
+        for child in slice.children().iter().filter(|child| child.name().ends_with(SLICE)) {
+            self.remove(child)?;
+        }
+        if slice.pids() > 0 {
+            return Ok(());
+        }
+        self.run(&["stop", slice.name()], &[])?;
+        // `systemctl revert` would do the same, and then reload all units.
+        match std::fs::remove_dir_all(self.drop_ins.join(format!("{}.d", slice.name()))) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    fn run(&self, command: &[&str], properties: &[String]) -> io::Result<()> {
+        let failed = |why: &str| {
+            io::Error::other(format!("`systemctl {}` failed: {why}", command.join(" ")))
+        };
+        let mut child = Command::new(self.program)
+            .args(&self.options)
+            .args(command)
+            .args(properties)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::piped())
+            .spawn()
+            .map_err(|error| failed(&error.to_string()))?;
+        let deadline = Instant::now() + TIMEOUT;
+        let status = loop {
+            if let Some(status) = child.try_wait()? {
+                break status;
+            }
+            if Instant::now() >= deadline {
+                child.kill()?;
+                child.wait()?;
+                return Err(failed("timed out"));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        };
+        if status.success() {
+            return Ok(());
+        }
+        let mut message = String::new();
+        if let Some(mut stderr) = child.stderr.take() {
+            stderr.read_to_string(&mut message)?;
+        }
+        Err(failed(message.trim()))
+    }
+}
+
+fn properties(limits: Limits, unified: bool) -> Vec<String> {
+    let or_infinity = |limit: Option<i64>| limit.map_or("infinity".to_owned(), |n| n.to_string());
+    // systemd stores whole percents. Rounding up keeps the containers' quotas within the pod's.
+    let percent = |quota: i64| format!("{}%", (quota * 100 + CPU_PERIOD - 1) / CPU_PERIOD);
+    let mut all = if unified {
+        vec![
+            format!("CPUWeight={}", limits.cpu_weight()),
+            format!("MemoryMax={}", or_infinity(limits.memory)),
+        ]
+    } else {
+        vec![
+            format!("CPUShares={}", limits.cpu_shares),
+            format!("MemoryLimit={}", or_infinity(limits.memory)),
+            "CPUAccounting=yes".to_owned(),
+            "MemoryAccounting=yes".to_owned(),
+            "TasksAccounting=yes".to_owned(),
+        ]
+    };
+    all.push(format!("CPUQuota={}", limits.cpu_quota.map(percent).unwrap_or_default()));
+    all.push(format!("TasksMax={}", or_infinity(limits.pids)));
+    all
+}

@@ -1,0 +1,259 @@
+//! The cgroups of one node: its top, the QoS classes and the pods. Everything here blocks.
+//!
+//! A running agent holds a shared lock on the directory of its top. That tells its tree from those
+//! of agents that are gone, whose empty cgroups anyone may remove.
+
+use std::collections::BTreeMap;
+use std::fs::{File, TryLockError};
+use std::io;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_objects::fnv;
+use tracing::{debug, warn};
+
+use super::cgroup::{Cgroup, Limits};
+use super::driver::Driver;
+use super::machine::Cgroups;
+use super::systemd::{SLICE, Systemd};
+use crate::resources::Budget;
+use crate::resources::qos::{MAX_SHARES, MIN_SHARES, shares};
+
+/// The name of a tree's top is this, a dash, and a hash of the cluster's ID and the node's name.
+const TREE_PREFIX: &str = "quorate";
+const HASH_DIGITS: usize = 16;
+const BURSTABLE: &str = "burstable";
+const BEST_EFFORT: &str = "besteffort";
+const POD_PREFIX: &str = "pod";
+/// How long to wait for another process that creates or removes trees.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Whose tree it is, and its limits.
+#[derive(Debug, Clone)]
+pub struct TreeSettings {
+    /// ID of the cluster.
+    pub cluster: String,
+    /// Name of the node.
+    pub node: String,
+    /// The limits.
+    pub budget: Budget,
+}
+
+struct PodEntry {
+    cgroup: Cgroup,
+    burstable: bool,
+    cpu_shares: i64,
+    /// None while the cgroup may have other limits than the last that were asked for.
+    applied: Option<Limits>,
+}
+
+/// The state of the cgroups that all pods share.
+#[derive(Default)]
+struct Shared {
+    top_is_limited: bool,
+    burstable_shares: i64,
+}
+
+pub(super) struct Tree {
+    driver: Driver,
+    pub top: Cgroup,
+    top_limits: Limits,
+    pub pod_pids: Option<i64>,
+    /// By UID. Never locked during I/O.
+    pods: Mutex<BTreeMap<String, PodEntry>>,
+    shared: Mutex<Shared>,
+    _in_use: Option<File>,
+}
+
+impl Tree {
+    /// Creates the tree, or adopts it with the pods that still have processes.
+    pub(super) fn open(root: &Cgroup, driver: Driver, settings: &TreeSettings) -> io::Result<Self> {
+        let is_slice = root.name().is_empty() || root.name().ends_with(SLICE);
+        if matches!(driver, Driver::Systemd(_)) && !is_slice {
+            return Err(io::Error::other(format!(
+                "Docker uses the systemd cgroup driver, so {} must be a slice",
+                root.path()
+            )));
+        }
+        let hash = fnv(format!("{}/{}", settings.cluster, settings.node).as_bytes());
+        let top = driver.child(root, &format!("{TREE_PREFIX}-{hash:016x}"));
+        let _exclusive = remove_unused_trees(root, &driver);
+        let budget = settings.budget;
+        let top_limits = Limits {
+            cpu_shares: shares(budget.node.allocatable.cpu_millis),
+            cpu_quota: None,
+            memory: Some(budget.memory_limit),
+            pids: budget.pids,
+        };
+        driver.create(&top)?;
+        let top_is_limited = set_limits_without_killing(&driver, &top, top_limits)?;
+        if !top_is_limited {
+            warn!("pods use more memory than is allocatable; the limit applies once they use less");
+        }
+        let mut pods = find_pods(&driver, &top, false);
+        for class in [BURSTABLE, BEST_EFFORT] {
+            let cgroup = driver.child(&top, class);
+            driver.create(&cgroup)?;
+            pods.extend(find_pods(&driver, &cgroup, class == BURSTABLE));
+        }
+        driver.set_limits(&driver.child(&top, BEST_EFFORT), Limits::weight_only(MIN_SHARES))?;
+        let in_use = File::open(top.dir("memory")).ok().filter(|dir| dir.try_lock_shared().is_ok());
+        let tree = Self {
+            driver,
+            top,
+            top_limits,
+            pod_pids: budget.pod_pids,
+            pods: Mutex::new(pods),
+            shared: Mutex::new(Shared { top_is_limited, ..Shared::default() }),
+            _in_use: in_use,
+        };
+        tree.update_shared();
+        Ok(tree)
+    }
+
+    pub(super) fn pod(&self, uid: &str) -> Option<Cgroup> {
+        self.pods.lock().get(uid).map(|entry| entry.cgroup.clone())
+    }
+
+    /// The engine's name for the pod's cgroup, if that already has these limits. Does not block.
+    pub(super) fn up_to_date(&self, uid: &str, limits: Limits) -> Option<String> {
+        let pods = self.pods.lock();
+        let entry = pods.get(uid).filter(|entry| entry.applied == Some(limits))?;
+        Some(self.driver.engine_name(&entry.cgroup))
+    }
+
+    /// Creates or updates a pod's cgroup, and returns the engine's name for it.
+    pub(super) fn ensure(&self, uid: &str, class: &str, limits: Limits) -> io::Result<String> {
+        if !uid.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+            return Err(io::Error::other(format!("the UID {uid:?} is not a valid cgroup name")));
+        }
+        let known = self.pods.lock().get(uid).map(|entry| (entry.cgroup.clone(), entry.burstable));
+        let is_new = known.is_none();
+        let (cgroup, burstable) = known.unwrap_or_else(|| {
+            let parent = match class {
+                "Guaranteed" => self.top.clone(),
+                "Burstable" => self.driver.child(&self.top, BURSTABLE),
+                _ => self.driver.child(&self.top, BEST_EFFORT),
+            };
+            (self.driver.child(&parent, &format!("{POD_PREFIX}{uid}")), class == "Burstable")
+        });
+        self.driver.create(&cgroup)?;
+        let applied = match set_limits_without_killing(&self.driver, &cgroup, limits) {
+            Ok(complete) => complete.then_some(limits),
+            // Cgroup v1 refuses a quota below that of a container. In a resize, the container's is
+            // lowered next, and this is retried by the next call.
+            Err(error) if !is_new && error.kind() == io::ErrorKind::InvalidInput => {
+                debug!(%error, uid, "postponed lowering the limits of a pod's cgroup");
+                None
+            }
+            Err(error) => {
+                if is_new {
+                    self.remove_cgroup(&cgroup);
+                }
+                return Err(error);
+            }
+        };
+        let name = self.driver.engine_name(&cgroup);
+        let entry = PodEntry { cgroup, burstable, cpu_shares: limits.cpu_shares, applied };
+        self.pods.lock().insert(uid.to_owned(), entry);
+        self.update_shared();
+        Ok(name)
+    }
+
+    /// Removes a pod's cgroup. One that still has processes is left for the next call.
+    pub(super) fn remove(&self, uid: &str) {
+        let Some(cgroup) = self.pod(uid) else { return };
+        self.remove_cgroup(&cgroup);
+        if cgroup.pids() == 0 {
+            self.pods.lock().remove(uid);
+        } else if let Some(entry) = self.pods.lock().get_mut(uid) {
+            (entry.applied, entry.cpu_shares) = (None, 0);
+        }
+        self.update_shared();
+    }
+
+    fn remove_cgroup(&self, cgroup: &Cgroup) {
+        if let Err(error) = self.driver.remove(cgroup) {
+            warn!(%error, cgroup = cgroup.path(), "failed to remove a pod's cgroup");
+        }
+    }
+
+    /// Gives the Burstable class the weight of its pods, and retries a postponed limit of the top.
+    fn update_shared(&self) {
+        let mut shared = self.shared.lock();
+        if !shared.top_is_limited {
+            let result = set_limits_without_killing(&self.driver, &self.top, self.top_limits);
+            shared.top_is_limited = result.unwrap_or(false);
+        }
+        let sum: i64 =
+            self.pods.lock().values().filter(|pod| pod.burstable).map(|pod| pod.cpu_shares).sum();
+        let wanted = sum.clamp(MIN_SHARES, MAX_SHARES);
+        if wanted == shared.burstable_shares {
+            return;
+        }
+        let class = self.driver.child(&self.top, BURSTABLE);
+        match self.driver.set_limits(&class, Limits::weight_only(wanted)) {
+            Ok(()) => shared.burstable_shares = wanted,
+            Err(error) => warn!(%error, "failed to set the CPU weight of Burstable pods"),
+        }
+    }
+}
+
+/// Sets the limits, but keeps the present memory limit if the new one is below the usage, because
+/// the kernel would kill processes to meet it. Returns whether all limits were set.
+fn set_limits_without_killing(
+    driver: &Driver,
+    cgroup: &Cgroup,
+    limits: Limits,
+) -> io::Result<bool> {
+    let usage = cgroup.usage().unwrap_or_default();
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    let fits = limits.memory.is_none_or(|limit| limit >= signed(usage.working_set_bytes));
+    let memory = if fits { limits.memory } else { usage.memory_limit.map(signed) };
+    driver.set_limits(cgroup, Limits { memory, ..limits })?;
+    Ok(fits)
+}
+
+fn find_pods(driver: &Driver, parent: &Cgroup, burstable: bool) -> BTreeMap<String, PodEntry> {
+    let entry = |cgroup: Cgroup| {
+        let uid = driver.name(&cgroup).strip_prefix(POD_PREFIX)?.to_owned();
+        Some((uid, PodEntry { cpu_shares: cgroup.cpu_shares(), cgroup, burstable, applied: None }))
+    };
+    parent.children().into_iter().filter_map(entry).collect()
+}
+
+/// Removes the empty cgroups of all trees below `root` that no agent uses. Returns a lock that
+/// keeps other processes from doing the same, and so from removing a tree that is being created.
+fn remove_unused_trees(root: &Cgroup, driver: &Driver) -> Option<File> {
+    let exclusive = File::open(root.dir("memory")).ok()?;
+    let deadline = Instant::now() + LOCK_TIMEOUT;
+    while let Err(error) = exclusive.try_lock() {
+        if !matches!(error, TryLockError::WouldBlock) || Instant::now() >= deadline {
+            return None;
+        }
+        std::thread::sleep(LOCK_POLL_INTERVAL);
+    }
+    for top in root.children() {
+        let name = driver.name(&top);
+        let hash = name.strip_prefix(TREE_PREFIX).and_then(|rest| rest.strip_prefix('-'));
+        let is_tree = hash.is_some_and(|hash| {
+            hash.len() == HASH_DIGITS && hash.bytes().all(|byte| byte.is_ascii_hexdigit())
+        });
+        if is_tree
+            && File::open(top.dir("memory")).is_ok_and(|dir| dir.try_lock().is_ok())
+            && let Err(error) = driver.remove(&top)
+        {
+            warn!(%error, cgroup = top.path(), "failed to remove unused cgroups");
+        }
+    }
+    Some(exclusive)
+}
+
+/// Removes the empty cgroups of agents that are not running. Blocks.
+pub fn remove_unused_cgroups(cgroups: &Cgroups) {
+    // Each driver recognises only its own names.
+    for driver in [Driver::Cgroupfs, Driver::Systemd(Systemd::system())] {
+        drop(remove_unused_trees(&cgroups.root, &driver));
+    }
+}

@@ -1,0 +1,115 @@
+//! End-to-end tests of a node's resources: allocatable, QoS settings and pod cgroups.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, ensure};
+use k8s_openapi::api::core::v1::Node;
+use quorate_client::ListOptions;
+use quorate_objects::quantity;
+use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
+use serde_json::{Value, json};
+
+fn main() -> ExitCode {
+    let cases = cases![
+        allocatable_is_less_than_capacity,
+        qos_classes_set_cpu_weight_and_oom_score,
+        a_pod_cgroup_has_the_pod_level_limits_and_goes_with_its_pod,
+    ];
+    suite::main(Options { masters: 1, nodes: 1, ..Options::default() }, cases)
+}
+
+fn container(name: &str, resources: Value) -> Value {
+    json!({"name": name, "image": WEB_IMAGE, "resources": resources,
+           "command": ["/bin/sh", "-c", "exec busybox sleep 600"]})
+}
+
+fn pod(name: &str, app: &str, mut spec: Value) -> String {
+    spec["terminationGracePeriodSeconds"] = json!(0);
+    json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": app}},
+           "spec": spec})
+    .to_string()
+}
+
+async fn allocatable_is_less_than_capacity(cluster: Arc<TestCluster>) -> Result<()> {
+    let nodes: Vec<Node> = cluster.client()?.list_as(&ListOptions::default()).await?;
+    let status = nodes.into_iter().find_map(|node| node.status).context("no node")?;
+    let (capacity, allocatable) = status.capacity.zip(status.allocatable).context("no capacity")?;
+    for name in ["cpu", "memory", "ephemeral-storage"] {
+        let [all, left] =
+            [&capacity, &allocatable].map(|list| list.get(name).map(quantity::parsed));
+        ensure!(left.is_some() && left < all, "{name}: {left:?} of {all:?}");
+    }
+    Ok(())
+}
+
+async fn qos_classes_set_cpu_weight_and_oom_score(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let classes = [
+        ("best-effort", json!({})),
+        ("burstable", json!({"requests": {"cpu": "100m", "memory": "16Mi"}})),
+        ("guaranteed", json!({"limits": {"cpu": "500m", "memory": "32Mi"}})),
+    ];
+    for (name, resources) in &classes {
+        let spec = json!({"containers": [container("main", resources.clone())]});
+        cluster.apply(&pod(name, "qos", spec)).await?;
+    }
+    cluster.wait_pods_ready("app=qos", classes.len()).await?;
+    let script = "busybox cat /proc/1/oom_score_adj /sys/fs/cgroup/cpu.weight \
+                  /sys/fs/cgroup/cpu/cpu.shares 2>/dev/null; true";
+    let mut found: Vec<(i64, i64)> = Vec::new();
+    for (name, _) in classes {
+        let output = cluster.quorate(&["exec", name, "--", "sh", "-c", script]).await?.ok()?;
+        let (score, weight) = output.trim().split_once('\n').with_context(|| output.clone())?;
+        found.push((score.parse()?, weight.parse()?));
+    }
+    let ordered = found.is_sorted_by(|low, high| low.0 > high.0 && low.1 < high.1);
+    ensure!(ordered && found[0].0 == 1000, "OOM scores and weights: {found:?}");
+    Ok(())
+}
+
+/// The cgroup whose name contains `part`, at most `depth` levels below `dir`.
+fn find_cgroup(dir: &Path, part: &str, depth: u32) -> Option<PathBuf> {
+    let entries = std::fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
+    entries.filter(|path| path.is_dir()).find_map(|path| {
+        if path.file_name()?.to_str()?.contains(part) {
+            return Some(path);
+        }
+        find_cgroup(&path, part, depth.checked_sub(1)?)
+    })
+}
+
+async fn a_pod_cgroup_has_the_pod_level_limits_and_goes_with_its_pod(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let spec = json!({"resources": {"limits": {"memory": "48Mi"}},
+                      "containers": [container("a", json!({})), container("b", json!({}))]});
+    cluster.apply(&pod("shared", "shared", spec)).await?;
+    let pods = cluster.wait_pods_ready("app=shared", 1).await?;
+    let uid = pods[0].metadata.uid.as_deref().context("no UID")?;
+    // Slices have underscores in place of the UID's dashes.
+    let part = uid.rsplit('-').next().context("empty UID")?;
+    let root = Path::new("/sys/fs/cgroup");
+    let unified = root.join("cgroup.controllers").exists();
+    let read = |controller: &str, file: &str| -> Result<u64> {
+        let hierarchy = root.join(if unified { "" } else { controller });
+        let cgroup = find_cgroup(&hierarchy, part, 3).context("the pod has no cgroup")?;
+        Ok(std::fs::read_to_string(cgroup.join(file))?.trim().parse()?)
+    };
+    let limit = read("memory", if unified { "memory.max" } else { "memory.limit_in_bytes" })?;
+    ensure!(limit == 48 << 20, "memory limit: {limit}");
+    let (pids, max_pids) = (read("pids", "pids.current")?, read("pids", "pids.max")?);
+    ensure!(pids >= 3 && max_pids <= 32_768, "{pids} of {max_pids} processes");
+    cluster.quorate(&["delete", "pod", "shared"]).await?.ok()?;
+    cluster
+        .wait("the pod's cgroup is removed", async || {
+            let left = find_cgroup(root, part, 4);
+            ensure!(left.is_none(), "{left:?}");
+            Ok(())
+        })
+        .await
+}
