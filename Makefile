@@ -160,6 +160,7 @@ clients:
 	@deploy/install-python-client.sh >/dev/null
 	@deploy/install-kube-apiserver.sh >/dev/null
 	@deploy/install-traefik.sh >/dev/null
+	@deploy/install-prometheus.sh >/dev/null
 
 deps:
 	@deploy/install-deps.sh

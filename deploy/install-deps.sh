@@ -50,6 +50,7 @@ if [ "${1:-}" != --build ]; then
     need iptables have iptables
     need nftables have nft
     need procps have sysctl
+    need e2fsprogs have mkfs.ext4
     need busybox-static have_static_busybox
     need docker.io have docker
     need etcd-client have etcdctl

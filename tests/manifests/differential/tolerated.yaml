@@ -73,10 +73,6 @@
     - 'result: Pod * .spec.tolerations[]: {*"key":"node.kubernetes.io/*} vs null'
     # The default tolerations shift those that an update appends.
     - 'result: Pod update .spec.tolerations[]*'
-- documented: Pod-level requests are not defaulted, and pod-level resources do not affect the QoS class
-  differences:
-    - 'result: Pod create .spec.resources.requests.*: * vs null'
-    - 'result: Pod create .status.qosClass: "Burstable" vs "Guaranteed"'
 - documented: The quantity `+1` is stored as `1`
   differences: ['result: Pod create *: "+1" vs "1"']
 - documented: '`deprecated.daemonset.template.generation`'

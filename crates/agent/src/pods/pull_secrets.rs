@@ -11,10 +11,7 @@ use serde_json::Value;
 
 use crate::assignments::lookup::Lookup;
 use crate::runtime::Credentials;
-use crate::runtime::docker::spec::{HUB, split_reference};
-
-/// What else Docker Hub is called.
-const HUB_NAMES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
+use crate::runtime::docker::spec::{HUB, registry_host, split_reference};
 
 /// Content of a Secret of type `kubernetes.io/dockerconfigjson`. The older `kubernetes.io/dockercfg`
 /// has the map alone.
@@ -86,7 +83,7 @@ fn registry_of(image: &str) -> (&str, String) {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
         _ => (HUB, name),
     };
-    let host = one_name(host);
+    let host = registry_host(host);
     let official = host == HUB && !path.contains('/');
     (host, if official { format!("library/{path}/") } else { format!("{path}/") })
 }
@@ -100,11 +97,7 @@ fn place_of(entry: &str) -> (&str, String) {
     let path = if path.is_empty() { String::new() } else { format!("{path}/") };
     let mut versions = ["v1/", "v2/"].into_iter();
     let unversioned = versions.find_map(|version| path.strip_prefix(version));
-    (one_name(host), unversioned.unwrap_or(&path).to_owned())
-}
-
-fn one_name(host: &str) -> &str {
-    if HUB_NAMES.contains(&host) { HUB } else { host }
+    (registry_host(host), unversioned.unwrap_or(&path).to_owned())
 }
 
 /// A part of the wanted name may be "*".

@@ -154,6 +154,8 @@ pub(super) fn served() -> Vec<ApiResource> {
     ));
     let proxy = ("", "v1", "ServiceProxyOptions");
     all.push(ApiResource::part(("", "v1", "services"), true, "proxy", proxy, PROXY_VERBS));
+    let proxy = ("", "v1", "NodeProxyOptions");
+    all.push(ApiResource::part(("", "v1", "nodes"), false, "proxy", proxy, &["get"]));
     let token = ("authentication.k8s.io", "v1", "TokenRequest");
     all.push(ApiResource::part(("", "v1", "serviceaccounts"), true, "token", token, CREATE_VERBS));
     all.extend(Review::ALL.iter().map(|(review, group, resource, kind)| {
