@@ -1,4 +1,5 @@
-//! End-to-end tests of PVCs on Docker volumes: data outlives pods, and follows the reclaim policy.
+//! End-to-end tests of volumes: PVC data outlives pods and follows the reclaim policy; Docker volume
+//! drivers; volumes in memory.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -18,6 +19,8 @@ fn main() -> ExitCode {
         a_claim_for_one_pod_is_for_one_pod,
         retained_data_stays,
         a_pod_brings_its_claim_along,
+        a_shared_volume_is_mounted_on_every_node,
+        secrets_and_memory_volumes_are_on_tmpfs,
     ];
     suite::main(Options { masters: 1, nodes: 2, ..Options::default() }, cases)
 }
@@ -240,4 +243,70 @@ async fn a_pod_brings_its_claim_along(cluster: Arc<TestCluster>) -> Result<()> {
             Ok(())
         })
         .await
+}
+
+/// Uses a bind mount as the shared file system, because the test kernel may lack NFS.
+async fn a_shared_volume_is_mounted_on_every_node(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let export = tempfile::tempdir()?;
+    let class = format!(
+        "apiVersion: storage.k8s.io/v1\nkind: StorageClass\nmetadata: {{name: everywhere}}\n\
+         provisioner: docker.quorate.dev\nparameters: {{shared: 'true', option.type: none, \
+         option.o: bind, option.device: '{}'}}\n---\n",
+        export.path().display()
+    );
+    let many = claim("many", "accessModes: [ReadWriteMany], storageClassName: everywhere");
+    let mut manifest = class + &many;
+    let nodes = cluster.quorate(&["get", "nodes", "-o", "name"]).await?.ok()?;
+    let nodes: Vec<&str> = nodes.lines().filter_map(|line| line.rsplit('/').next()).collect();
+    ensure!(nodes.len() > 1, "{nodes:?}");
+    for node in &nodes {
+        let selector = format!("spec:\n  nodeSelector: {{kubernetes.io/hostname: {node}}}\n");
+        manifest +=
+            &pod(&format!("on-{node}"), &of_claim("many")).replacen("spec:\n", &selector, 1);
+    }
+    cluster.apply(&manifest).await?;
+    for node in &nodes {
+        let name = format!("on-{node}");
+        cluster.wait_pods_ready(&format!("app={name}"), 1).await?;
+        let write = format!("echo {node} >> /data/nodes");
+        cluster.quorate(&["exec", &name, "--", "sh", "-c", &write]).await?.ok()?;
+        cluster.quorate(&["delete", "pod", &name, "--wait=false"]).await?.ok()?;
+    }
+    let volume = field(&cluster, "pvc/many", ".spec.volumeName").await?;
+    cluster.quorate(&["delete", "pvc/many"]).await?.ok()?;
+    gone(&cluster, &format!("pv/{volume}")).await?;
+    let written = std::fs::read_to_string(export.path().join("nodes"))?;
+    ensure!(written.lines().eq(nodes.iter().copied()), "{written}");
+    cluster
+        .wait("no node keeps a Docker volume for it", async || {
+            let left = volumes(&cluster).await?;
+            ensure!(!left.contains_key("default/many"), "{left:?}");
+            Ok(())
+        })
+        .await
+}
+
+async fn secrets_and_memory_volumes_are_on_tmpfs(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let manifest = format!(
+        "apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: app}}\ndata: {{conf: one}}\n---\n\
+         apiVersion: v1\nkind: Secret\nmetadata: {{name: tls}}\nstringData: {{cert: two}}\n---\n\
+         apiVersion: v1\nkind: Pod\nmetadata: {{name: memory, labels: {{app: memory}}}}\nspec:\n  \
+         terminationGracePeriodSeconds: 1\n  volumes: [{{name: app, configMap: {{name: app}}}}, \
+         {{name: tls, secret: {{secretName: tls}}}}, {{name: small, emptyDir: {{medium: Memory, \
+         sizeLimit: 1Mi}}}}]\n  containers:\n  - {{name: main, image: '{WEB_IMAGE}', command: \
+         [sleep, '1000'], volumeMounts: [{{name: app, mountPath: /app}}, {{name: tls, mountPath: \
+         /app/tls}}, {{name: small, mountPath: small}}]}}\n"
+    );
+    cluster.apply(&manifest).await?;
+    cluster.wait_pods_ready("app=memory", 1).await?;
+    let script = "cat /app/conf /app/tls/cert /proc/mounts; \
+                  busybox dd if=/dev/zero of=/small/file bs=65536 count=32 2>&1; true";
+    let found = cluster.quorate(&["exec", "memory", "--", "sh", "-c", script]).await?.ok()?;
+    ensure!(found.starts_with("onetwo"), "{found}");
+    for expected in ["/app/tls tmpfs ro", "/serviceaccount tmpfs ro", "No space left"] {
+        ensure!(found.contains(expected), "no {expected:?} in {found}");
+    }
+    cluster.quorate(&["delete", "pod/memory"]).await?.ok().map(drop)
 }

@@ -196,3 +196,25 @@ fn policies_survive_a_restart_and_an_older_leader() {
     assert!(all.apply(with(true, Some(v1::NetworkPolicies::default()))).unwrap().policies);
     assert_eq!(all.policies(), Some(Arc::default()));
 }
+
+#[test]
+fn secrets_move_to_memory_and_are_known_to_be_lost_after_a_reboot() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(FILE);
+    let secret = json!({"kind": "Secret", "data": {"key": "aHVudGVy"},
+        "metadata": {"name": "s", "namespace": "d", "uid": "1"}});
+    let earlier = json!({"term": 3, "revision": 1, "objects": [secret], "routes": {}});
+    std::fs::write(&file, earlier.to_string()).unwrap();
+    for _ in 0..2 {
+        let all = Assignments::load(&file).unwrap();
+        assert!(all.secrets.len() == 1 && !all.has_lost_secret("d", "s"));
+        assert!(!std::fs::read_to_string(&file).unwrap().contains("aHVudGVy"));
+    }
+    std::fs::remove_dir_all(crate::data_dir::memory_dir(folder.path()).unwrap()).unwrap();
+    Assignments::load(&file).unwrap().save(&file).unwrap();
+    let mut all = Assignments::load(&file).unwrap();
+    assert!(all.has_lost_secret("d", "s") && !all.has_lost_secret("d", "other"));
+    assert!(all.holding(3).unwrap().objects.is_empty(), "the leader has to send it again");
+    assert!(all.apply(message(3, true, Vec::new())).unwrap().configs);
+    assert!(!all.has_lost_secret("d", "s"), "it was deleted meanwhile");
+}

@@ -1,10 +1,11 @@
 //! Assignment cache: the pods that the leader has assigned to this node and the objects they need.
 //! It is persisted, so that the node keeps working without a control plane and across agent
-//! restarts.
+//! restarts. Secrets are persisted in memory only (`secrets.rs`).
 
 pub mod fence;
 pub mod lookup;
 pub mod policies;
+mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -25,6 +26,7 @@ use tracing::warn;
 use self::fence::{Fence, Rejection};
 use self::lookup::Lookup;
 use self::policies::Policies;
+use self::secrets::SecretId;
 use crate::data_dir::PRIVATE_FILE_MODE;
 
 /// Size limit of the list of cached objects sent to a master, which accepts messages twice as
@@ -91,6 +93,8 @@ pub struct Assignments {
     slices: BTreeMap<Key, CachedObject<EndpointSlice>>,
     config_maps: BTreeMap<Key, CachedObject<ConfigMap>>,
     secrets: BTreeMap<Key, CachedObject<Secret>>,
+    /// Secrets that were held before a reboot, until a leader has sent everything again.
+    lost_secrets: BTreeSet<SecretId>,
     claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
     volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
     routes: NodeRoutes,
@@ -107,6 +111,9 @@ struct Stored<T> {
     routes: NodeRoutes,
     #[serde(default)]
     policies: Option<Policies>,
+    /// Which Secrets belong to `objects`. Their content is not in this file.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    secrets: BTreeSet<SecretId>,
 }
 
 impl Assignments {
@@ -126,6 +133,17 @@ impl Assignments {
         for object in stored.objects {
             all.put(object, &mut Change::default());
         }
+        // Earlier releases stored Secrets among the objects.
+        let on_disk = !all.secrets.is_empty();
+        all.lost_secrets = stored.secrets;
+        for secret in secrets::load(path) {
+            if all.lost_secrets.remove(&SecretId::of(&secret)) {
+                all.put(secret, &mut Change::default());
+            }
+        }
+        if on_disk && let Err(error) = all.save(path) {
+            warn!(%error, "failed to move stored Secrets from the disk to memory");
+        }
         Ok(all)
     }
 
@@ -134,13 +152,25 @@ impl Assignments {
     /// # Errors
     /// When the disk refuses.
     pub fn save(&self, path: &Path) -> io::Result<()> {
+        let (contents, objects): (Vec<&Value>, Vec<&Value>) =
+            self.raw().partition(|object| object["kind"] == "Secret");
+        let in_memory = secrets::save(path, &contents);
+        let ids = contents.into_iter().map(SecretId::of);
         let stored = Stored {
+            secrets: ids.chain(self.lost_secrets.iter().cloned()).collect(),
             fence: self.fence.clone(),
-            objects: self.raw().collect(),
+            objects,
             routes: self.routes.clone(),
             policies: self.policies.as_deref().cloned(),
         };
-        replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE_MODE)
+        replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE_MODE).and(in_memory)
+    }
+
+    /// Whether the node held this Secret before a reboot and has not received it again.
+    #[must_use]
+    pub fn has_lost_secret(&self, namespace: &str, name: &str) -> bool {
+        self.lost_secrets.iter().any(|id| id.namespace == namespace && id.name == name)
+            && !self.secrets.contains_key(&(namespace.to_owned(), name.to_owned()))
     }
 
     /// Checks that a message is from the leader of this node's cluster; see [`Fence::check`].
@@ -162,6 +192,10 @@ impl Assignments {
         let complete = message.full || message.complete;
         let mut change = Change { confirmed: complete && !self.confirmed, ..Change::default() };
         self.confirmed |= complete;
+        if complete && !self.lost_secrets.is_empty() {
+            self.lost_secrets.clear();
+            change.configs = true;
+        }
         let keep: Option<BTreeSet<(String, Key)>> = message.full.then(|| {
             let kind = |o: &v1::Object| o.kind.as_ref().map(|k| k.kind.clone());
             message

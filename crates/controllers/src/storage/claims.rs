@@ -17,7 +17,7 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
 /// Of nodes on which containers only pretend to run.
-const HOLLOW: &str = "quorate.dev/hollow";
+pub(super) const HOLLOW: &str = "quorate.dev/hollow";
 
 /// The controller of PersistentVolumeClaims: it binds, and makes volumes.
 pub struct PvcBinder {
@@ -236,6 +236,11 @@ impl PvcBinder {
             return Ok(Some(Pending::warning("ProvisioningFailed", text)));
         };
         let node = node.metadata.name.as_deref().unwrap_or_default();
+        // Only a class that an earlier release stored can have these.
+        for (key, why) in storage::parameter_errors(class) {
+            let text = format!("StorageClass parameter {key:?} is ignored: {why}");
+            self.context.event(claim, EventType::Warning, "ParameterIgnored", &text);
+        }
         let volume = storage::provision(claim, class, node);
         let name = volume.metadata.name.clone().unwrap_or_default();
         let made = match self.context.create(&volume).await {

@@ -2,18 +2,23 @@
 //! PVC is deleted.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use quorate_objects::kinds;
-use quorate_objects::storage::{self, DATA_FINALIZER, VOLUME_PROTECTION};
+use quorate_objects::storage::{self, CLEANUP_NODE, DATA_FINALIZER, VOLUME_PROTECTION};
+use quorate_objects::{kinds, node};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
+use super::claims::HOLLOW;
 use super::release;
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
+
+/// How often the node that deletes a shared volume is checked.
+const CLEANUP_RECHECK: Duration = Duration::from_secs(10);
 
 /// The controller of PersistentVolumes.
 pub struct Volumes {
@@ -82,6 +87,19 @@ impl Volumes {
         Ok(())
     }
 
+    /// A ready node to delete a shared volume, if `current` cannot.
+    fn other_cleanup_node(&self, current: &str) -> Option<String> {
+        let able = |node: &Node| {
+            let hollow = node.metadata.labels.as_ref().is_some_and(|all| all.contains_key(HOLLOW));
+            node::is_ready(node) && !hollow
+        };
+        if self.context.get::<Node>("", current).is_some_and(|node| able(&node)) {
+            return None;
+        }
+        let nodes = self.context.list::<Node>(None);
+        nodes.iter().filter(|node| able(node)).filter_map(|node| node.metadata.name.clone()).min()
+    }
+
     /// Takes away what keeps a volume that is being deleted, as far as it is ours to do: its
     /// node's agent takes away the last one when it has removed the data.
     async fn remove_finalizers(&self, volume: &PersistentVolume) -> Result<(), ControllerError> {
@@ -91,6 +109,13 @@ impl Volumes {
         let mut freed = volume.clone();
         let mut changed = release(&mut freed.metadata, VOLUME_PROTECTION);
         match storage::data_to_remove(&freed) {
+            Some(data) if storage::driver_of(volume).shared => {
+                if let Some(other) = self.other_cleanup_node(data.node) {
+                    let annotations = freed.metadata.annotations.get_or_insert_default();
+                    annotations.insert(CLEANUP_NODE.to_owned(), other);
+                    changed = true;
+                }
+            }
             Some(data) if self.context.get::<Node>("", data.node).is_some() => {}
             Some(data) => {
                 let text = format!("node \"{}\" no longer exists; its data is lost", data.node);
@@ -143,7 +168,9 @@ impl Controller for Volumes {
         };
         if volume.metadata.deletion_timestamp.is_some() {
             self.remove_finalizers(&volume).await?;
-            return Ok(Requeue::Done);
+            // The node that deletes a shared volume may fail before it has finished.
+            let shared = storage::driver_of(&volume).shared;
+            return Ok(if shared { Requeue::After(CLEANUP_RECHECK) } else { Requeue::Done });
         }
         let phase = self.phase(&volume);
         let known = volume.status.as_ref().and_then(|status| status.phase.as_deref());

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    CSIPersistentVolumeSource, NodeSelector, NodeSelectorRequirement, NodeSelectorTerm,
-    ObjectReference, PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod,
-    VolumeNodeAffinity,
+    CSIPersistentVolumeSource, NFSVolumeSource, NodeSelector, NodeSelectorRequirement,
+    NodeSelectorTerm, ObjectReference, PersistentVolume, PersistentVolumeClaim,
+    PersistentVolumeSpec, Pod, VolumeNodeAffinity,
 };
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
@@ -19,6 +19,11 @@ use crate::values::quantity;
 
 /// The provisioner of Docker volumes on nodes, and the driver in the volumes that it makes.
 pub const PROVISIONER: &str = "docker.quorate.dev";
+/// The driver in PVs that name a Docker volume driver or options. Earlier agents do not know it, so
+/// they refuse such a PV instead of creating a plain local volume for it.
+pub const DRIVER_VOLUME: &str = "driver.docker.quorate.dev";
+/// Annotation of a shared PV: the node that deletes it, in place of the one it was provisioned for.
+pub const CLEANUP_NODE: &str = "quorate.dev/cleanup-node";
 /// Of classes whose volumes an administrator makes.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The class that every cluster has.
@@ -41,6 +46,104 @@ pub const DATA_FINALIZER: &str = "quorate.dev/docker-volume";
 const NODE: &str = "node";
 /// The label by which volumes stay on their node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// StorageClass parameters, which are also the attributes of a [`DRIVER_VOLUME`].
+const DRIVER: &str = "driver";
+const OPTION_PREFIX: &str = "option.";
+const SHARED: &str = "shared";
+
+/// How Docker provides a volume. The default is a directory on one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VolumeDriver {
+    /// The volume plugin; none: Docker's local driver.
+    pub name: Option<String>,
+    /// Options of the driver.
+    pub options: BTreeMap<String, String>,
+    /// Every node reaches the same data.
+    pub shared: bool,
+}
+
+impl VolumeDriver {
+    /// Reads a class's parameters or a PV's attributes. Skips what [`parameter_errors`] reports.
+    fn parse(parameters: Option<&BTreeMap<String, String>>) -> Self {
+        let get = |key: &str| parameters.and_then(|all| all.get(key));
+        let options = parameters.into_iter().flatten().filter_map(|(key, value)| {
+            let option = key.strip_prefix(OPTION_PREFIX).filter(|option| !option.is_empty())?;
+            Some((option.to_owned(), value.clone()))
+        });
+        let name = get(DRIVER).filter(|name| !name.is_empty() && *name != "local").cloned();
+        let mut driver = Self { name, options: options.collect(), shared: false };
+        driver.shared = get(SHARED).is_some_and(|value| value == "true")
+            && (driver.name.is_some() || driver.mounts_device());
+        driver
+    }
+
+    /// The local driver's settings for an NFS export.
+    ///
+    /// # Errors
+    /// When the server's name would be read as further mount options.
+    pub fn nfs(source: &NFSVolumeSource, mount_options: &[String]) -> Result<Self, String> {
+        let server = source.server.trim_start_matches('[').trim_end_matches(']');
+        if !server.chars().all(|c| c.is_ascii_alphanumeric() || ".-_:".contains(c)) {
+            return Err(format!("nfs.server {server:?} must be a host name or an IP address"));
+        }
+        let options = BTreeMap::from([
+            ("type".to_owned(), "nfs".to_owned()),
+            ("device".to_owned(), format!(":{}", source.path)),
+            ("o".to_owned(), format!("addr={server}")),
+        ]);
+        let mut driver = Self { name: None, options, shared: true };
+        driver.add_mount_options(mount_options);
+        if source.read_only == Some(true) {
+            driver.add_mount_options(&["ro".to_owned()]);
+        }
+        Ok(driver)
+    }
+
+    /// Whether the local driver mounts an existing file system, which then takes mount options.
+    #[must_use]
+    pub fn mounts_device(&self) -> bool {
+        self.name.is_none() && self.options.contains_key("device")
+    }
+
+    /// Appends to the local driver's mount options.
+    pub fn add_mount_options(&mut self, added: &[String]) {
+        for option in added {
+            let all = self.options.entry("o".to_owned()).or_default();
+            if !all.is_empty() {
+                all.push(',');
+            }
+            all.push_str(option);
+        }
+    }
+}
+
+/// The parameters of a class of the built-in provisioner that cannot be honoured, each with why.
+#[must_use]
+pub fn parameter_errors(class: &StorageClass) -> Vec<(&str, &'static str)> {
+    if class.provisioner != PROVISIONER {
+        return Vec::new();
+    }
+    let driver = VolumeDriver::parse(class.parameters.as_ref());
+    let problem = |key: &str, value: &str| match key {
+        DRIVER => value.is_empty().then_some("must name a Docker volume driver"),
+        SHARED if value == "true" => (!driver.shared)
+            .then_some("a directory on one node cannot be shared; set driver or option.device"),
+        SHARED => (value != "false").then_some("must be \"true\" or \"false\""),
+        _ if key.len() > OPTION_PREFIX.len() && key.starts_with(OPTION_PREFIX) => None,
+        _ => Some("unknown parameter; use driver, option.NAME or shared"),
+    };
+    let parameters = class.parameters.iter().flatten();
+    parameters.filter_map(|(key, value)| Some((key.as_str(), problem(key, value)?))).collect()
+}
+
+/// How Docker provides the data of a [`docker_volume`].
+#[must_use]
+pub fn driver_of(volume: &PersistentVolume) -> VolumeDriver {
+    let csi = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
+    let csi = csi.filter(|csi| csi.driver == DRIVER_VOLUME);
+    VolumeDriver::parse(csi.and_then(|csi| csi.volume_attributes.as_ref()))
+}
 
 /// A pod's claims: name of the volume, name of the claim. Those that are made for the pod are
 /// called after it.
@@ -131,10 +234,10 @@ pub fn unprovisionable_reason(
     }
     let spec = claim.spec.as_ref()?;
     let shared = modes(claim).iter().find(|mode| !mode.starts_with("ReadWriteOnce"));
-    if let Some(mode) = shared {
+    if let Some(mode) = shared.filter(|_| !VolumeDriver::parse(class.parameters.as_ref()).shared) {
         return Some(format!(
             "{PROVISIONER} cannot provide access mode {mode}: its volumes are on one node; use \
-             ReadWriteOnce or ReadWriteOncePod"
+             ReadWriteOnce or ReadWriteOncePod, or a StorageClass with the parameter shared"
         ));
     }
     if is_block(spec.volume_mode.as_ref()) {
@@ -244,6 +347,10 @@ pub fn provision(
         values: Some(vec![node.to_owned()]),
     };
     let term = NodeSelectorTerm { match_expressions: Some(vec![here]), match_fields: None };
+    let driver = VolumeDriver::parse(class.parameters.as_ref());
+    let plain = driver == VolumeDriver::default();
+    let mut attributes = class.parameters.clone().filter(|_| !plain).unwrap_or_default();
+    attributes.insert(NODE.to_owned(), node.to_owned());
     PersistentVolume {
         metadata: ObjectMeta {
             name: Some(name.clone()),
@@ -259,13 +366,13 @@ pub fn provision(
             )])),
             claim_ref: Some(reference_to(claim)),
             csi: Some(CSIPersistentVolumeSource {
-                driver: PROVISIONER.to_owned(),
+                driver: if plain { PROVISIONER } else { DRIVER_VOLUME }.to_owned(),
                 volume_handle: name,
-                volume_attributes: Some(BTreeMap::from([(NODE.to_owned(), node.to_owned())])),
+                volume_attributes: Some(attributes),
                 ..CSIPersistentVolumeSource::default()
             }),
             mount_options: class.mount_options.clone(),
-            node_affinity: Some(VolumeNodeAffinity {
+            node_affinity: (!driver.shared).then_some(VolumeNodeAffinity {
                 required: Some(NodeSelector { node_selector_terms: vec![term] }),
             }),
             persistent_volume_reclaim_policy: class.reclaim_policy.clone(),
@@ -282,15 +389,22 @@ pub fn provision(
 pub struct DockerVolume<'a> {
     /// Its name.
     pub name: &'a str,
-    /// The node; empty when the volume does not say it.
+    /// The node that has it or, if it is shared, deletes it; empty when the volume does not say.
     pub node: &'a str,
 }
 
 /// The Docker volume that holds the data of a volume, when one does.
 #[must_use]
 pub fn docker_volume(volume: &PersistentVolume) -> Option<DockerVolume<'_>> {
-    let csi = volume.spec.as_ref()?.csi.as_ref().filter(|csi| csi.driver == PROVISIONER)?;
-    let node = csi.volume_attributes.as_ref().and_then(|all| all.get(NODE));
+    let csi = volume
+        .spec
+        .as_ref()?
+        .csi
+        .as_ref()
+        .filter(|csi| [PROVISIONER, DRIVER_VOLUME].contains(&csi.driver.as_str()))?;
+    let chosen = volume.metadata.annotations.as_ref().and_then(|all| all.get(CLEANUP_NODE));
+    let chosen = chosen.filter(|_| driver_of(volume).shared);
+    let node = chosen.or(csi.volume_attributes.as_ref().and_then(|all| all.get(NODE)));
     Some(DockerVolume { name: &csi.volume_handle, node: node.map_or("", String::as_str) })
 }
 

@@ -114,3 +114,30 @@ fn the_newest_default_class_counts() {
     assert_eq!(default_class(classes.iter()), Some("new"));
     assert_eq!(default_class(classes[2..].iter()), None);
 }
+
+#[test]
+fn a_shared_class_makes_volumes_without_node_affinity() {
+    let with = |parameters: Value| StorageClass {
+        parameters: serde_json::from_value(parameters).unwrap(),
+        ..class(PROVISIONER)
+    };
+    let shared = with(json!({"driver": "plugin", "option.size": "1", "shared": "true"}));
+    assert!(parameter_errors(&shared).is_empty());
+    let many = claim(|object| object["spec"]["accessModes"] = json!(["ReadWriteMany"]));
+    assert_eq!(unprovisionable_reason(&many, &shared), None);
+    let mut volume = provision(&many, &shared, "n1");
+    assert_eq!(node_affinity(&volume), None);
+    assert_eq!(volume.spec.as_ref().unwrap().csi.as_ref().unwrap().driver, DRIVER_VOLUME);
+    let options = BTreeMap::from([("size".to_owned(), "1".to_owned())]);
+    let name = Some("plugin".to_owned());
+    assert_eq!(driver_of(&volume), VolumeDriver { name, options, shared: true });
+    volume.metadata.annotations = Some(BTreeMap::from([(CLEANUP_NODE.into(), "n2".into())]));
+    assert_eq!(docker_volume(&volume).unwrap().node, "n2");
+    let pinned = with(json!({"driver": "plugin"}));
+    assert!(node_affinity(&provision(&claim(|_| {}), &pinned, "n1")).is_some());
+    for wrong in [json!({"type": "ssd"}), json!({"shared": "true"}), json!({"shared": "yes"})] {
+        let wrong = with(wrong);
+        assert_eq!(parameter_errors(&wrong).len(), 1);
+        assert!(unprovisionable_reason(&many, &wrong).is_some());
+    }
+}

@@ -105,6 +105,9 @@ fn validate_ratcheted(class: &StorageClass, errors: &mut Errors) {
     if parameters().any(|(key, _)| key.is_empty()) {
         errors.invalid("parameters", "", "a key must not be empty");
     }
+    for (key, message) in storage::parameter_errors(class) {
+        errors.push(FieldError::forbidden(format!("parameters[{key}]"), message));
+    }
     validate_topologies(class, errors);
 }
 

@@ -1,17 +1,20 @@
 //! PVC resolution: maps each PersistentVolumeClaim of a pod, through its bound PersistentVolume, to
-//! a Docker volume or a directory on this node.
+//! a Docker volume or a directory on this node. Inline `nfs` volumes become Docker volumes too.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
-use quorate_objects::storage;
+use quorate_objects::storage::{self, VolumeDriver};
 
-use super::{disk, host_path};
+use super::paths::uid_of;
+use super::{disk, host_path, secrets, volumes_of};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup;
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
+use crate::pods::events::Recorder;
+use crate::pods::resolve::pod_ref;
 use crate::runtime::{MountSource, RuntimeError, VolumeSpec};
 
 /// What a claim's volume is.
@@ -21,45 +24,90 @@ enum Source {
     Directory { path: PathBuf, kind: String },
 }
 
-/// The mount sources of the pod's PVCs, by volume name. Creates missing Docker volumes. `first`:
-/// no container of the pod uses them yet, so `fsGroup` is applied.
+/// A volume's source, and the settings that it cannot honour.
+type Resolved = (Source, Vec<&'static str>);
+
+/// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
+/// volumes. `first`: no container of the pod uses them yet, so `fsGroup` is applied.
+///
+/// A volume that a driver mounts has an empty `folder`, because the agent cannot reach its content.
 ///
 /// # Errors
-/// A claim is not bound (yet), or to a volume that cannot be used here.
+/// A claim is not bound (yet), or to a volume that cannot be used here; or the pod has to wait for a
+/// Secret that a reboot erased.
 pub async fn mount_sources(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
     first: bool,
 ) -> Result<BTreeMap<String, MountSource>, StepError> {
+    secrets::check_available(&context.objects.read(), pod).map_err(waiting)?;
     let lookup = SharedLookup(context.objects.clone());
-    let mut places = BTreeMap::new();
+    let mut sources = Vec::new();
     for (volume, claim) in storage::claims_of(pod) {
-        let place = match source(pod, &claim, &lookup, &context.node_name)? {
-            Source::DockerVolume(spec) => {
-                let name = spec.name.clone();
-                let folder = context.runtime.ensure_volume(&spec).await.map_err(failed)?;
-                MountSource::Volume { name, folder }
-            }
-            Source::Directory { path, kind } => {
-                let made = tokio::task::spawn_blocking(move || host_path(&path, &kind)).await;
-                let made = made.unwrap_or_else(|e| Err(e.to_string()));
-                MountSource::Path(made.map_err(|e| config_error(format!("PVC \"{claim}\": {e}")))?)
-            }
-        };
-        let ours = matches!(place, MountSource::Volume { .. }) && context.runtime.runs_processes();
-        if first && ours {
-            let (owned, folder) = (pod.clone(), place.path().to_owned());
-            let given =
-                tokio::task::spawn_blocking(move || disk::apply_fs_group(&owned, &folder)).await;
-            if let Ok(Err(error)) = given {
-                return Err(config_error(format!(
-                    "failed to apply fsGroup to PVC \"{claim}\": {error}"
-                )));
+        sources
+            .push((volume.to_owned(), source(pod, volume, &claim, &lookup, &context.node_name)?));
+    }
+    for volume in volumes_of(pod) {
+        let Some(nfs) = &volume.nfs else { continue };
+        let driver = VolumeDriver::nfs(nfs, &[]).map_err(|e| volume_error(&volume.name, e))?;
+        let spec = for_pod(pod, &volume.name, String::new(), driver);
+        sources.push((volume.name.clone(), (Source::DockerVolume(spec), Vec::new())));
+    }
+    let mut places = BTreeMap::new();
+    for (volume, (source, mut ignored)) in sources {
+        let place = provide(context, &volume, source).await?;
+        let has_group = disk::fs_group(pod).is_some() && context.runtime.runs_processes();
+        if first && has_group && matches!(place, MountSource::Volume { .. }) {
+            if place.path().as_os_str().is_empty() {
+                ignored.push("fsGroup is not applied; set the ownership on the storage itself");
+            } else {
+                let (pod, folder) = (pod.clone(), place.path().to_owned());
+                let apply = move || disk::apply_fs_group(&pod, &folder);
+                if let Ok(Err(error)) = tokio::task::spawn_blocking(apply).await {
+                    return Err(volume_error(&volume, format!("failed to apply fsGroup: {error}")));
+                }
             }
         }
-        places.insert(volume.to_owned(), place);
+        if first && !ignored.is_empty() {
+            let text = format!("volume \"{volume}\": {}", ignored.join(". "));
+            Recorder::new(context, pod_ref(pod)).warning(None, "VolumeSettingIgnored", text);
+        }
+        places.insert(volume, place);
     }
     Ok(places)
+}
+
+async fn provide(
+    context: &Context,
+    volume: &str,
+    source: Source,
+) -> Result<MountSource, StepError> {
+    match source {
+        Source::DockerVolume(spec) => {
+            let mut folder = context.runtime.ensure_volume(&spec).await.map_err(failed)?;
+            if spec.driver.is_some() || !spec.options.is_empty() {
+                folder = PathBuf::new();
+            }
+            Ok(MountSource::Volume { name: spec.name, folder })
+        }
+        Source::Directory { path, kind } => {
+            let made = tokio::task::spawn_blocking(move || host_path(&path, &kind)).await;
+            let made = made.unwrap_or_else(|e| Err(e.to_string()));
+            made.map(MountSource::Path).map_err(|e| volume_error(volume, e))
+        }
+    }
+}
+
+/// A Docker volume that only describes how to mount a file system, and so is removed with the pod.
+fn for_pod(pod: &Pod, volume: &str, claim: String, driver: VolumeDriver) -> VolumeSpec {
+    let uid = uid_of(pod);
+    VolumeSpec {
+        name: format!("quorate-{uid}-{volume}"),
+        claim,
+        driver: driver.name,
+        options: driver.options,
+        pod_uid: Some(uid.to_owned()),
+    }
 }
 
 fn failed(error: RuntimeError) -> StepError {
@@ -71,8 +119,8 @@ fn failed(error: RuntimeError) -> StepError {
     }
 }
 
-fn config_error(message: String) -> StepError {
-    StepError::Failed { reason: CONFIG_ERROR, message }
+fn volume_error(volume: &str, message: String) -> StepError {
+    StepError::Failed { reason: CONFIG_ERROR, message: format!("volume \"{volume}\": {message}") }
 }
 
 /// It comes by itself, soon: no failure.
@@ -80,7 +128,13 @@ fn waiting(message: String) -> StepError {
     StepError::Failed { reason: CONTAINER_CREATING, message }
 }
 
-fn source(pod: &Pod, name: &str, lookup: &dyn Lookup, node: &str) -> Result<Source, StepError> {
+fn source(
+    pod: &Pod,
+    pod_volume: &str,
+    name: &str,
+    lookup: &dyn Lookup,
+    node: &str,
+) -> Result<Resolved, StepError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let Some(claim) = lookup.claim(namespace, name) else {
         return Err(waiting(format!("persistentvolumeclaim \"{name}\" not found")));
@@ -95,39 +149,60 @@ fn source(pod: &Pod, name: &str, lookup: &dyn Lookup, node: &str) -> Result<Sour
         let text = format!("persistentvolume \"{volume}\" is not bound to PVC \"{name}\" yet");
         return Err(waiting(text));
     }
-    of_volume(&object, &claim, node).map_err(config_error)
+    of_volume(pod, pod_volume, &object, &claim, node)
+        .map_err(|e| volume_error(pod_volume, format!("persistentvolume \"{volume}\": {e}")))
 }
 
 fn of_volume(
+    pod: &Pod,
+    pod_volume: &str,
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
     node: &str,
-) -> Result<Source, String> {
-    let name = volume.metadata.name.as_deref().unwrap_or_default();
-    if let Some(docker) = storage::docker_volume(volume) {
-        if !docker.node.is_empty() && docker.node != node {
-            return Err(format!("volume \"{name}\" is on node {}, not on this node", docker.node));
+) -> Result<Resolved, String> {
+    let spec = volume.spec.as_ref().ok_or("it has no spec")?;
+    let text = |text: &Option<String>| text.clone().unwrap_or_default();
+    let claim = format!("{}/{}", text(&claim.metadata.namespace), text(&claim.metadata.name));
+    let mount_options = spec.mount_options.as_deref().unwrap_or_default();
+    let mut ignored = Vec::new();
+    if spec.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true)) {
+        ignored.push("csi.readOnly is not applied; set readOnly in the pod");
+    }
+    let mut mounted = false;
+    let source = if let Some(docker) = storage::docker_volume(volume) {
+        let mut driver = storage::driver_of(volume);
+        if !driver.shared && !docker.node.is_empty() && docker.node != node {
+            return Err(format!("it is on node {}, not on this node", docker.node));
         }
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let meta = &claim.metadata;
-        return Ok(Source::DockerVolume(VolumeSpec {
-            name: docker.name.to_owned(),
-            claim: format!("{}/{}", text(&meta.namespace), text(&meta.name)),
-        }));
-    }
-    let Some(spec) = &volume.spec else { return Err(format!("volume \"{name}\" has no spec")) };
-    if let Some(local) = &spec.local {
-        return Ok(Source::Directory { path: (&local.path).into(), kind: "Directory".into() });
-    }
-    if let Some(host) = &spec.host_path {
+        mounted = driver.mounts_device();
+        if mounted {
+            driver.add_mount_options(mount_options);
+        }
+        Source::DockerVolume(if mounted && driver.shared {
+            for_pod(pod, pod_volume, claim, driver)
+        } else {
+            let name = docker.name.to_owned();
+            VolumeSpec { name, claim, driver: driver.name, options: driver.options, pod_uid: None }
+        })
+    } else if let Some(nfs) = &spec.nfs {
+        mounted = true;
+        let driver = VolumeDriver::nfs(nfs, mount_options)?;
+        Source::DockerVolume(for_pod(pod, pod_volume, claim, driver))
+    } else if let Some(local) = &spec.local {
+        Source::Directory { path: (&local.path).into(), kind: "Directory".into() }
+    } else if let Some(host) = &spec.host_path {
         let kind = host.type_.clone().unwrap_or_default();
-        return Ok(Source::Directory { path: (&host.path).into(), kind });
+        Source::Directory { path: (&host.path).into(), kind }
+    } else {
+        return Err(format!(
+            "its type is not supported; use hostPath, local, nfs, or a StorageClass of {}",
+            storage::PROVISIONER
+        ));
+    };
+    if !mounted && !mount_options.is_empty() {
+        ignored.push("mountOptions are not applied to this type of PersistentVolume");
     }
-    Err(format!(
-        "volume \"{name}\" has an unsupported type; use hostPath, local, or storage class \
-         \"{}\"",
-        storage::LOCAL_CLASS
-    ))
+    Ok((source, ignored))
 }
 
 #[cfg(test)]

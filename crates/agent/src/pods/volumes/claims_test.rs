@@ -43,10 +43,12 @@ fn volume(source: &Value) -> Value {
 
 fn look(objects: &[Value]) -> Result<Source, (&'static str, String)> {
     let lookup = SharedLookup(shared(objects));
-    source(&pod(), "c", &lookup, "n1").map_err(|error| match error {
-        StepError::Failed { reason, message } => (reason, message),
-        StepError::Runtime(error) => panic!("{error}"),
-    })
+    source(&pod(), "data", "c", &lookup, "n1").map(|(source, _)| source).map_err(
+        |error| match error {
+            StepError::Failed { reason, message } => (reason, message),
+            StepError::Runtime(error) => panic!("{error}"),
+        },
+    )
 }
 
 #[test]
@@ -77,14 +79,39 @@ fn a_claim_leads_to_its_data() {
         volume(&json!({"csi": {"driver": PROVISIONER, "volumeHandle": "pvc-cu",
             "volumeAttributes": {"node": node}}}))
     };
-    let spec = VolumeSpec { name: "pvc-cu".into(), claim: "default/c".into() };
+    let spec = VolumeSpec {
+        name: "pvc-cu".into(),
+        claim: "default/c".into(),
+        driver: None,
+        options: BTreeMap::new(),
+        pod_uid: None,
+    };
     assert_eq!(look(&[claim(Some("v")), docker("n1")]).unwrap(), Source::DockerVolume(spec));
     let (reason, message) = look(&[claim(Some("v")), docker("n2")]).unwrap_err();
     assert!(reason == CONFIG_ERROR && message.contains("on node n2"), "{message}");
     let host = volume(&json!({"hostPath": {"path": "/x", "type": "DirectoryOrCreate"}}));
     let directory = Source::Directory { path: "/x".into(), kind: "DirectoryOrCreate".into() };
     assert_eq!(look(&[claim(Some("v")), host]).unwrap(), directory);
-    let other = volume(&json!({"nfs": {"path": "/x", "server": "s"}}));
+    let other = volume(&json!({"csi": {"driver": "example.com", "volumeHandle": "x"}}));
     let (_, message) = look(&[claim(Some("v")), other]).unwrap_err();
     assert!(message.contains("use hostPath"), "{message}");
+}
+
+#[test]
+fn an_nfs_volume_is_mounted_by_the_local_driver_for_each_pod() {
+    let nfs = |server: &str| {
+        volume(&json!({"nfs": {"path": "/x", "server": server, "readOnly": true},
+            "mountOptions": ["nfsvers=4.1", "hard"]}))
+    };
+    let options = [("type", "nfs"), ("device", ":/x"), ("o", "addr=s,nfsvers=4.1,hard,ro")];
+    let spec = VolumeSpec {
+        name: "quorate-u-data".into(),
+        claim: "default/c".into(),
+        driver: None,
+        options: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        pod_uid: Some("u".into()),
+    };
+    assert_eq!(look(&[claim(Some("v")), nfs("s")]).unwrap(), Source::DockerVolume(spec));
+    let (_, message) = look(&[claim(Some("v")), nfs("s,bind")]).unwrap_err();
+    assert!(message.contains("nfs.server"), "{message}");
 }

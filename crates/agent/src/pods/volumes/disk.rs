@@ -1,4 +1,4 @@
-//! Volume ownership (`fsGroup`) and emptyDir disk usage checks (`sizeLimit`).
+//! Volume ownership (`fsGroup`).
 
 use std::fs;
 use std::io;
@@ -6,14 +6,11 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_objects::quantity;
 
-use super::paths;
-
-/// Unit of `st_blocks`, independent of the file system's block size.
-const BLOCK_BYTES: u64 = 512;
 /// New files in such a directory belong to its group.
 const SETGID: u32 = 0o2000;
+/// Mode bits that `fsGroup` adds to directories.
+pub const GROUP_DIR_MODE: u32 = SETGID | 0o770;
 
 /// The group that the pod's volumes belong to.
 #[must_use]
@@ -43,7 +40,7 @@ pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
         if found.is_symlink() {
             return Ok(());
         }
-        let wanted = if found.is_dir() { SETGID | 0o770 } else { 0o660 };
+        let wanted = if found.is_dir() { GROUP_DIR_MODE } else { 0o660 };
         if found.mode() & wanted != wanted {
             fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & 0o7777 | wanted))?;
         }
@@ -74,47 +71,6 @@ fn each(
     Ok(())
 }
 
-/// Does the pod have volumes that may not grow for ever?
-#[must_use]
-pub fn has_limits(pod: &Pod) -> bool {
-    limits(pod).next().is_some()
-}
-
-/// Name and bytes of volumes with a limit.
-fn limits(pod: &Pod) -> impl Iterator<Item = (&str, i64, &str)> {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.filter_map(|volume| {
-        let limit = volume.empty_dir.as_ref()?.size_limit.as_ref()?;
-        let bytes = quantity::bytes(limit);
-        (bytes > 0).then_some((volume.name.as_str(), bytes, limit.0.as_str()))
-    })
-}
-
-/// Why the pod has to go: one of its volumes is larger than it may be. Slow: it looks at every
-/// file.
-#[must_use]
-pub fn excess(data_dir: &Path, pod: &Pod) -> Option<String> {
-    for (name, bytes, limit) in limits(pod) {
-        let place = paths::empty_dir(data_dir, pod, name);
-        if i64::try_from(size(&place)).unwrap_or(i64::MAX) > bytes {
-            return Some(format!(
-                "Usage of EmptyDir volume \"{name}\" exceeds the limit \"{limit}\". "
-            ));
-        }
-    }
-    None
-}
-
-/// Bytes that a file or directory takes.
-fn size(path: &Path) -> u64 {
-    let mut bytes = 0;
-    let _ = each(path, |_, found| {
-        bytes += found.blocks() * BLOCK_BYTES;
-        Ok(())
-    });
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
@@ -124,34 +80,9 @@ mod tests {
     use super::*;
     use crate::pods::volumes::safe_path;
 
-    fn pod(security: &serde_json::Value, limit: &str) -> Pod {
-        serde_json::from_value(json!({
-            "metadata": {"name": "p", "namespace": "d", "uid": "disk-test"},
-            "spec": {"containers": [], "securityContext": security, "volumes": [
-                {"name": "free", "emptyDir": {}},
-                {"name": "bounded", "emptyDir": {"sizeLimit": limit}}]},
-        }))
-        .unwrap()
-    }
-
-    #[test]
-    fn a_volume_that_is_too_large_is_named() {
-        let folder = tempfile::tempdir().unwrap();
-        let pod = pod(&json!({}), "64Ki");
-        assert!(has_limits(&pod));
-        for name in ["free", "bounded"] {
-            let place = paths::empty_dir(folder.path(), &pod, name);
-            fs::create_dir_all(place.join("sub")).unwrap();
-        }
-        let write = |name: &str, size: usize| {
-            let file = paths::empty_dir(folder.path(), &pod, name).join("sub/file");
-            fs::write(file, vec![1; size]).unwrap();
-        };
-        write("free", 1 << 20);
-        write("bounded", 1 << 10);
-        assert_eq!(excess(folder.path(), &pod), None);
-        write("bounded", 1 << 17);
-        assert!(excess(folder.path(), &pod).unwrap().contains("\"bounded\" exceeds"));
+    fn pod(security: &serde_json::Value) -> Pod {
+        serde_json::from_value(json!({"spec": {"containers": [], "securityContext": security}}))
+            .unwrap()
     }
 
     #[test]
@@ -162,11 +93,19 @@ mod tests {
             fs::create_dir(&deepest).unwrap();
             deepest.push("d");
         }
-        fs::write(&deepest, vec![1; 1 << 20]).unwrap();
+        fs::write(&deepest, "x").unwrap();
         let place = folder.path().join("v");
-        let measure = move || size(&place);
+        let measure = move || {
+            let mut visited = 0;
+            let count = |_: &Path, _: &fs::Metadata| {
+                visited += 1;
+                Ok(())
+            };
+            each(&place, count).unwrap();
+            visited
+        };
         let thread = std::thread::Builder::new().stack_size(128 << 10).spawn(measure).unwrap();
-        assert!(thread.join().unwrap() >= 1 << 20);
+        assert_eq!(thread.join().unwrap(), 1901);
         safe_path::remove(&folder.path().join("v")).unwrap();
     }
 
@@ -182,7 +121,7 @@ mod tests {
         fs::write(&outside, "x").unwrap();
         fs::set_permissions(&outside, fs::Permissions::from_mode(0o400)).unwrap();
         std::os::unix::fs::symlink(&outside, place.join("link")).unwrap();
-        apply_fs_group(&pod(&json!({"fsGroup": own}), "1"), &place).unwrap();
+        apply_fs_group(&pod(&json!({"fsGroup": own})), &place).unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o7777;
         assert_eq!(mode(&place) & (SETGID | 0o770), SETGID | 0o770);
         assert_eq!(mode(&place.join("file")), 0o660);

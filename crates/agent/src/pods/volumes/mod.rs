@@ -5,26 +5,31 @@
 //! and the `..data` symlink is then swapped, so a reader never sees a mix of versions.
 
 pub mod claims;
-pub mod disk;
+mod disk;
+mod empty_dir;
+mod mount_points;
+pub mod mounts;
 pub mod paths;
 pub mod safe_path;
+mod secrets;
 pub mod service_account;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{
-    DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, lchown, symlink,
-};
+use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Once;
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
+use tracing::warn;
 
-use self::paths::{in_memory, memory_dir, pod_dir};
-use super::env::{NodeValues, field};
+pub use self::empty_dir::disk_volumes;
+use self::paths::{MOUNTS_DIR, VOLUMES_DIR, pod_dir, uid_of};
+use super::env::{NodeValues, field, resource_field};
 use crate::assignments::lookup::Lookup;
-use crate::data_dir::PRIVATE_DIR_MODE;
+use crate::data_dir::{self, PODS_DIR};
 use crate::runtime::MountSource;
 
 /// Mode of files from ConfigMaps when the pod names none.
@@ -39,7 +44,23 @@ pub fn has_files(volume: &Volume) -> bool {
         || volume.downward_api.is_some()
 }
 
-/// Makes or refreshes all volumes but those of claims; answers where each is.
+/// Whether the pod may have engine volumes that exist only for it: those of `nfs` volumes, and of
+/// claims that lead to a network file system.
+#[must_use]
+pub fn has_engine_volumes(pod: &Pod) -> bool {
+    volumes_of(pod).any(is_external)
+}
+
+/// Whether [`claims::mount_sources`] provides the volume, rather than [`prepare`].
+fn is_external(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() || volume.nfs.is_some()
+}
+
+fn volumes_of(pod: &Pod) -> impl Iterator<Item = &Volume> {
+    pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
+}
+
+/// Creates or refreshes all volumes except PVCs and `nfs` volumes, and returns where each is.
 ///
 /// # Errors
 /// When a source is missing or of a kind that we do not know, or the disk refuses.
@@ -50,7 +71,17 @@ pub fn prepare(
     node: &NodeValues,
     tokens: &service_account::TokenFiles,
 ) -> Result<BTreeMap<String, MountSource>, String> {
-    each(data_dir, Sources { pod, lookup, node, tokens }).collect()
+    static SWEEP: Once = Once::new();
+    SWEEP.call_once(remove_abandoned);
+    let marker = paths::start_marker(data_dir, uid_of(pod));
+    fs::create_dir_all(&marker).map_err(|e| format!("{}: {e}", marker.display()))?;
+    let sources = Sources { pod, lookup, node, tokens };
+    let own = volumes_of(pod).filter(|volume| !is_external(volume));
+    own.map(|volume| {
+        let place = one(data_dir, volume, &sources)?;
+        Ok((volume.name.clone(), MountSource::Path(place)))
+    })
+    .collect()
 }
 
 /// Refreshes all volumes, whatever becomes of the others. Answers what is missing or wrong: the
@@ -62,88 +93,73 @@ pub fn refresh(
     node: &NodeValues,
     tokens: &service_account::TokenFiles,
 ) -> Vec<String> {
-    each(data_dir, Sources { pod, lookup, node, tokens }).filter_map(Result::err).collect()
+    let phase = pod.status.as_ref().and_then(|status| status.phase.as_deref());
+    if matches!(phase, Some("Succeeded" | "Failed")) {
+        return Vec::new();
+    }
+    let sources = Sources { pod, lookup, node, tokens };
+    let written = volumes_of(pod).filter(|volume| has_files(volume));
+    written.filter_map(|volume| one(data_dir, volume, &sources).err()).collect()
 }
 
-/// Makes or refreshes one volume after the other, as far as it is asked for them.
-fn each(
-    data_dir: &Path,
-    sources: Sources<'_>,
-) -> impl Iterator<Item = Result<(String, MountSource), String>> {
-    let pod = sources.pod;
-    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    let base = pod_dir(data_dir, uid).join("volumes");
-    let own = |v: &&Volume| v.persistent_volume_claim.is_none() && v.ephemeral.is_none();
-    let volumes = pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()).filter(own);
-    volumes.map(move |volume| match one(&base, uid, volume, &sources) {
-        Ok(place) => Ok((volume.name.clone(), MountSource::Path(place))),
-        Err(error) => Err(format!("volume \"{}\": {error}", volume.name)),
-    })
+fn one(data_dir: &Path, volume: &Volume, sources: &Sources<'_>) -> Result<PathBuf, String> {
+    let place = if let Some(host) = &volume.host_path {
+        host_path(Path::new(&host.path), host.type_.as_deref().unwrap_or_default())
+    } else if let Some(source) = &volume.empty_dir {
+        let memory = sources.node.resources.allocatable.memory_bytes;
+        empty_dir::create(data_dir, sources.pod, &volume.name, source, memory)
+            .map_err(|e| e.to_string())
+    } else {
+        files(volume, sources).and_then(|files| {
+            let files = files.ok_or("this volume type is not supported")?;
+            write_volume(data_dir, sources.pod, volume, &files).map_err(|e| e.to_string())
+        })
+    };
+    place.map_err(|error| format!("volume \"{}\": {error}", volume.name))
 }
 
-fn one(base: &Path, uid: &str, volume: &Volume, sources: &Sources<'_>) -> Result<PathBuf, String> {
-    if let Some(host) = &volume.host_path {
-        return host_path(Path::new(&host.path), host.type_.as_deref().unwrap_or_default());
+fn write_volume(data_dir: &Path, pod: &Pod, volume: &Volume, files: &Files) -> io::Result<PathBuf> {
+    let (uid, group) = (uid_of(pod), disk::fs_group(pod));
+    let on_disk = paths::on_disk(data_dir, uid, &volume.name);
+    let confidential = secrets::is_confidential(volume);
+    // A confidential volume is on disk only while containers of an earlier release mount it there.
+    if !confidential || on_disk.is_dir() {
+        write_files(&on_disk, files, group)?;
     }
-    let place = base.join(&volume.name);
-    if let Some(empty) = &volume.empty_dir {
-        let mut place = place;
-        if in_memory(empty) {
-            let folder = memory_dir(uid);
-            make_private(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-            place = folder.join(&volume.name);
-        }
-        return make_empty_dir(sources.pod, &place).map(|()| place).map_err(|e| e.to_string());
+    if !confidential {
+        return Ok(on_disk);
     }
-    let files = files(volume, sources)?;
-    let files = files.ok_or("this volume type is not supported")?;
-    write_files(&place, &files, disk::fs_group(sources.pod)).map_err(|e| e.to_string())?;
+    let place = paths::create_pod_memory(data_dir, uid)?.join(VOLUMES_DIR).join(&volume.name);
+    write_files(&place, files, group)?;
     Ok(place)
 }
 
-/// Makes a directory, where everybody may make some, that nobody else gets into.
-fn make_private(folder: &Path) -> io::Result<()> {
-    match fs::DirBuilder::new().mode(PRIVATE_DIR_MODE).create(folder) {
-        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
-        _ => {}
-    }
-    let found = fs::symlink_metadata(folder)?;
-    if !found.is_dir() || found.uid() != nix::unistd::geteuid().as_raw() {
-        return Err(io::Error::other(
-            "it exists but is not a directory owned by the agent; remove it",
-        ));
-    }
-    fs::set_permissions(folder, fs::Permissions::from_mode(PRIVATE_DIR_MODE))
-}
-
-fn make_empty_dir(pod: &Pod, place: &Path) -> io::Result<()> {
-    if place.is_dir() {
-        return Ok(());
-    }
-    fs::create_dir_all(place)?;
-    // Any user of any container may write, as Kubernetes has it.
-    fs::set_permissions(place, fs::Permissions::from_mode(0o777))?;
-    disk::apply_fs_group(pod, place)
-}
-
-/// Checks or makes what a volume of the node's own files leads to.
+/// Checks, or creates, what a hostPath volume of type `kind` refers to.
 ///
 /// # Errors
-/// When it is not of that kind.
+/// When it is not of that type.
 pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
     let shown = path.display();
-    match kind {
-        "DirectoryOrCreate" => {
-            fs::create_dir_all(path).map_err(|e| format!("failed to create {shown}: {e}"))?;
-        }
-        "FileOrCreate" if !path.exists() => {
-            fs::write(path, []).map_err(|e| format!("failed to create {shown}: {e}"))?;
-        }
-        "Directory" if !path.is_dir() => return Err(format!("{shown} is not a directory")),
-        "File" if !path.is_file() => return Err(format!("{shown} is not a file")),
-        _ => {}
-    }
-    Ok(path.to_owned())
+    let created = match kind {
+        _ if path.exists() => Ok(()),
+        "DirectoryOrCreate" => fs::create_dir_all(path),
+        "FileOrCreate" => fs::write(path, []),
+        // Unchecked: the engine may see a path that the agent cannot, and reports a missing one.
+        "" => fs::create_dir_all(path).or(Ok(())),
+        _ => Ok(()),
+    };
+    created.map_err(|e| format!("failed to create {shown}: {e}"))?;
+    let found = fs::metadata(path).ok().map(|found| found.file_type());
+    let (matches, expected) = match kind {
+        "" => return Ok(path.to_owned()),
+        "Directory" | "DirectoryOrCreate" => (found.is_some_and(|t| t.is_dir()), "directory"),
+        "File" | "FileOrCreate" => (found.is_some_and(|t| t.is_file()), "file"),
+        "Socket" => (found.is_some_and(|t| t.is_socket()), "socket"),
+        "CharDevice" => (found.is_some_and(|t| t.is_char_device()), "character device"),
+        "BlockDevice" => (found.is_some_and(|t| t.is_block_device()), "block device"),
+        _ => return Err(format!("hostPath type \"{kind}\" is not supported")),
+    };
+    if matches { Ok(path.to_owned()) } else { Err(format!("{shown} is not a {expected}")) }
 }
 
 /// Name in the volume, content, mode.
@@ -168,6 +184,12 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String
     let mode = projected.default_mode.unwrap_or(DEFAULT_MODE);
     let mut all = Files::new();
     for source in projected.sources.iter().flatten() {
+        if source.cluster_trust_bundle.is_some() {
+            return Err("clusterTrustBundle sources are not supported; use a ConfigMap".into());
+        }
+        if source.pod_certificate.is_some() {
+            return Err("podCertificate sources are not supported; use a Secret".into());
+        }
         if let Some(source) = &source.config_map {
             let items = source.items.as_deref();
             all.extend(sources.config_map(&source.name, items, mode, source.optional)?);
@@ -181,6 +203,9 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String
         }
         if let Some(source) = &source.service_account_token {
             let token = sources.tokens.get(&(volume.name.clone(), source.path.clone()));
+            if token.is_none() && service_account::is_automatic(volume) {
+                continue;
+            }
             let token = token.ok_or("the service account token is not available yet")?;
             all.insert(source.path.clone(), (token.clone()?.into_bytes(), mode));
         }
@@ -234,10 +259,16 @@ impl Sources<'_> {
     fn downward(&self, items: &[DownwardAPIVolumeFile], mode: i32) -> Result<Files, String> {
         let mut files = Files::new();
         for item in items {
-            let Some(reference) = &item.field_ref else {
-                return Err("downwardAPI volumes support only fieldRef".into());
+            let text = match (&item.field_ref, &item.resource_field_ref) {
+                (Some(reference), _) => field(self.pod, &reference.field_path, self.node)?,
+                (None, Some(selector)) => resource_field(selector, self.pod, None, self.node)?,
+                (None, None) => {
+                    return Err(format!(
+                        "item \"{}\" needs fieldRef or resourceFieldRef",
+                        item.path
+                    ));
+                }
             };
-            let text = field(self.pod, &reference.field_path, self.node)?;
             files.insert(item.path.clone(), (text.into_bytes(), item.mode.unwrap_or(mode)));
         }
         Ok(files)
@@ -250,7 +281,7 @@ fn missing(optional: Option<bool>, message: String) -> Result<Files, String> {
 
 /// All keys, or those that `items` names.
 fn select(
-    mut data: BTreeMap<String, Vec<u8>>,
+    data: BTreeMap<String, Vec<u8>>,
     items: Option<&[KeyToPath]>,
     mode: i32,
     optional: Option<bool>,
@@ -260,7 +291,7 @@ fn select(
     };
     let mut files = Files::new();
     for item in items {
-        match data.remove(&item.key) {
+        match data.get(&item.key).cloned() {
             Some(value) => {
                 files.insert(item.path.clone(), (value, item.mode.unwrap_or(mode)));
             }
@@ -274,7 +305,10 @@ fn select(
 /// Writes one version of the files, unless it is there already. The group, when there is one, may
 /// read them.
 fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()> {
-    if files.keys().any(|name| Path::new(name).is_absolute() || name.contains("..")) {
+    let escapes = |name: &String| {
+        name.starts_with('/') || name.starts_with("..") || name.split('/').any(|part| part == "..")
+    };
+    if files.keys().any(escapes) {
         return Err(io::Error::other("a file's path must stay inside the volume"));
     }
     let version = format!("..{:016x}", quorate_objects::fnv(&encode(files)));
@@ -330,7 +364,8 @@ fn link_names(place: &Path, files: &Files) -> io::Result<()> {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        if !name.starts_with("..") && !tops.contains(name.as_ref()) {
+        // What is not a link is the mount point of a nested volume.
+        if !name.starts_with("..") && !tops.contains(name.as_ref()) && entry.path().is_symlink() {
             fs::remove_file(entry.path())?;
         }
     }
@@ -348,13 +383,65 @@ fn encode(files: &Files) -> Vec<u8> {
     all
 }
 
-/// Removes everything that a pod had on the node's disk.
+/// Frees the emptyDirs, Secrets and tokens of a pod that has ended. Termination messages stay.
 ///
 /// # Errors
-/// When the disk refuses.
+/// When something cannot be unmounted or removed.
+pub fn release(data_dir: &Path, pod: &Pod) -> io::Result<()> {
+    let uid = uid_of(pod);
+    let in_memory = remove_from_memory(data_dir, uid);
+    in_memory.and(safe_path::remove(&pod_dir(data_dir, uid).join(VOLUMES_DIR)))
+}
+
+/// Removes everything that a pod had on the node.
+///
+/// # Errors
+/// When something cannot be unmounted or removed.
 pub fn remove(data_dir: &Path, uid: &str) -> io::Result<()> {
-    let on_disk = safe_path::remove(&pod_dir(data_dir, uid));
-    on_disk.and(safe_path::remove(&memory_dir(uid)))
+    let in_memory = remove_from_memory(data_dir, uid);
+    in_memory.and(safe_path::remove(&pod_dir(data_dir, uid)))
+}
+
+/// Unmounts and removes the files of all pods of a stopped agent, and its memory directory.
+///
+/// # Errors
+/// When something cannot be unmounted or removed.
+pub fn remove_all(data_dir: &Path) -> io::Result<()> {
+    let mut result = Ok(());
+    for memory in data_dir::possible_memory_dirs(data_dir) {
+        result = result.and(remove_memory_dir(&memory));
+    }
+    for pod in fs::read_dir(data_dir.join(PODS_DIR)).into_iter().flatten().flatten() {
+        result = result.and(remove(data_dir, &pod.file_name().to_string_lossy()));
+    }
+    result
+}
+
+fn remove_from_memory(data_dir: &Path, uid: &str) -> io::Result<()> {
+    if let Some(memory) = paths::pod_memory(data_dir, uid) {
+        mount_points::remove_all(&memory.join(MOUNTS_DIR))?;
+        safe_path::remove(&memory)?;
+    }
+    safe_path::remove(&paths::shared_memory(uid))
+}
+
+fn remove_memory_dir(memory: &Path) -> io::Result<()> {
+    // Another user's directory may contain links to mounts that are not ours.
+    if data_dir::is_own_dir(memory) {
+        for pod in fs::read_dir(memory.join(PODS_DIR)).into_iter().flatten().flatten() {
+            mount_points::remove_all(&pod.path().join(MOUNTS_DIR))?;
+        }
+    }
+    safe_path::remove(memory)
+}
+
+/// Frees the memory of agents whose data directory was simply deleted.
+fn remove_abandoned() {
+    for memory in data_dir::abandoned_memory_dirs() {
+        if let Err(error) = remove_memory_dir(&memory) {
+            warn!(path = %memory.display(), %error, "failed to remove abandoned memory directory");
+        }
+    }
 }
 
 #[cfg(test)]

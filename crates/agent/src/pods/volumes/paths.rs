@@ -1,14 +1,17 @@
-//! Directory layout of a pod's files on the node: under the agent's data directory, or in /dev/shm
-//! for memory-backed emptyDir volumes.
+//! Directory layout of a pod's files on the node. Secrets, tokens and all mounts of the agent are in
+//! its memory directory; everything else is in its data directory, which thus contains no mounts.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
-use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod};
+use k8s_openapi::api::core::v1::Pod;
 
-use crate::data_dir::PODS_DIR;
+use crate::data_dir::{PODS_DIR, create_memory_dir, memory_dir};
 
-/// Location of memory-backed volumes, if the node has it.
-const SHM_DIR: &str = "/dev/shm";
+/// In both directories of a pod: one directory per volume.
+pub(super) const VOLUMES_DIR: &str = "volumes";
+/// In a pod's memory directory: `VOLUME` for a tmpfs, `CONTAINER.INDEX` for a subPath.
+pub(super) const MOUNTS_DIR: &str = "mounts";
 
 /// Where a pod's own files are.
 #[must_use]
@@ -16,22 +19,31 @@ pub fn pod_dir(data_dir: &Path, uid: &str) -> PathBuf {
     data_dir.join(PODS_DIR).join(uid)
 }
 
-pub(super) fn memory_dir(uid: &str) -> PathBuf {
-    Path::new(SHM_DIR).join(format!("quorate-{uid}"))
+pub(super) fn uid_of(pod: &Pod) -> &str {
+    pod.metadata.uid.as_deref().unwrap_or_default()
 }
 
-pub(super) fn in_memory(empty: &EmptyDirVolumeSource) -> bool {
-    empty.medium.as_deref() == Some("Memory") && Path::new(SHM_DIR).is_dir()
+pub(super) fn on_disk(data_dir: &Path, uid: &str, volume: &str) -> PathBuf {
+    pod_dir(data_dir, uid).join(VOLUMES_DIR).join(volume)
 }
 
-/// Where the pod's emptyDir volume of that name is.
-#[must_use]
-pub fn empty_dir(data_dir: &Path, pod: &Pod, name: &str) -> PathBuf {
-    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    let mut volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    let empty = volumes.find(|volume| volume.name == name).and_then(|v| v.empty_dir.as_ref());
-    if empty.is_some_and(in_memory) {
-        return memory_dir(uid).join(name);
-    }
-    pod_dir(data_dir, uid).join("volumes").join(name)
+/// Exists once the pod has had everything that a container needs to start, also after a reboot.
+pub(super) fn start_marker(data_dir: &Path, uid: &str) -> PathBuf {
+    pod_dir(data_dir, uid).join("started")
+}
+
+/// The pod's part of the memory directory, if the agent has one.
+pub(super) fn pod_memory(data_dir: &Path, uid: &str) -> Option<PathBuf> {
+    memory_dir(data_dir).map(|memory| pod_dir(&memory, uid))
+}
+
+/// [`pod_memory`], creating the agent's memory directory if necessary.
+pub(super) fn create_pod_memory(data_dir: &Path, uid: &str) -> io::Result<PathBuf> {
+    create_memory_dir(data_dir).map(|memory| pod_dir(&memory, uid))
+}
+
+/// Holds memory-backed emptyDirs that have no tmpfs of their own: those of an agent that cannot mount,
+/// and those of earlier releases.
+pub(super) fn shared_memory(uid: &str) -> PathBuf {
+    PathBuf::from(format!("/dev/shm/quorate-{uid}"))
 }

@@ -46,6 +46,11 @@ pub fn find(root: &Path, path: &Path) -> io::Result<PathBuf> {
 /// # Errors
 /// When it leads out of the directory: then nothing is made. When the disk refuses.
 pub fn make(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    open(root, path).map(|(real, _)| real)
+}
+
+/// [`make`], with a descriptor that stays inside the volume whatever happens to the path later.
+pub(super) fn open(root: &Path, path: &Path) -> io::Result<(PathBuf, PathFd)> {
     let real = find(root, path)?;
     let root = root.canonicalize()?;
     let mode = fs::metadata(&root)?.mode() & INHERITED_MODE_BITS;
@@ -63,11 +68,11 @@ pub fn make(root: &Path, path: &Path) -> io::Result<PathBuf> {
             found => found?,
         };
     }
-    Ok(real)
+    Ok((real, at))
 }
 
 /// Removes what is at `path` with everything in it; fine when there is nothing. Links are removed
-/// and not followed.
+/// and not followed, and mounts below `path` are not entered.
 ///
 /// A container can make a tree that is deeper than a path can be long, than the stack has room for
 /// calls, and than this process may open files. So only one directory is open, and from there it
@@ -87,7 +92,18 @@ pub fn remove(path: &Path) -> io::Result<()> {
     let mut way = vec![Level::clear(&at, OsString::new())?];
     while let Some(level) = way.last_mut() {
         if let Some(name) = level.left.pop() {
-            at = PathFd::open(&at.path().join(&name))?;
+            let below = at.path().join(&name);
+            // Unlike the device number, this also detects a bind mount of the same file system.
+            match fs::remove_dir(&below) {
+                Ok(()) => continue,
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                    let text =
+                        format!("{name:?} in {} is a mount point; unmount it", path.display());
+                    return Err(io::Error::new(error.kind(), text));
+                }
+                Err(_) => {}
+            }
+            at = PathFd::open(&below)?;
             way.push(Level::clear(&at, name)?);
             continue;
         }
@@ -131,7 +147,7 @@ impl Level {
 
 /// An `O_PATH` descriptor: its /proc path refers to the same file even if the original path is
 /// replaced.
-struct PathFd(File);
+pub(super) struct PathFd(File);
 
 impl PathFd {
     /// # Errors
@@ -142,7 +158,7 @@ impl PathFd {
         if file.metadata()?.is_symlink() { Err(outside()) } else { Ok(Self(file)) }
     }
 
-    fn path(&self) -> PathBuf {
+    pub(super) fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/self/fd/{}", self.0.as_raw_fd()))
     }
 

@@ -39,6 +39,8 @@ const DEFAULT_TTL_SECONDS: i64 = 3600;
 const RENEW_PERCENT: u32 = 80;
 /// Timeout of one token request to a master.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long after the agent's start a pod waits for a master before it starts without its token.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The pod with what its object leaves out, unless it or its account does not want it.
 #[must_use]
@@ -103,6 +105,11 @@ fn volume() -> Volume {
     }
 }
 
+/// Whether it is the volume that [`complete`] adds.
+pub(super) fn is_automatic(candidate: &Volume) -> bool {
+    candidate.name == VOLUME_NAME && *candidate == volume()
+}
+
 /// Does it have the volume that only the node knows of?
 #[must_use]
 pub fn is_completed(pod: &Pod) -> bool {
@@ -138,27 +145,52 @@ pub struct TokenCache {
     channel: watch::Receiver<Option<Channel>>,
     /// By the pod's uid, audience and lifetime.
     kept: Mutex<HashMap<(String, String, i64), CachedToken>>,
+    created: Instant,
 }
 
 impl TokenCache {
     /// None yet.
     #[must_use]
     pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
-        Self { channel, kept: Mutex::default() }
+        Self { channel, kept: Mutex::default(), created: Instant::now() }
     }
 
     /// The tokens that the pod's volumes want. There is none where no master gives one, and none
-    /// from before is good.
+    /// from before is good. The automatic token is left out, rather than reported as an error, if
+    /// the pod ran before a reboot erased it: the pod then starts, and receives the token later.
     pub async fn of_pod(&self, data_dir: &Path, pod: &Pod) -> TokenFiles {
         let mut files = TokenFiles::new();
         for (volume, wanted) in wanted(pod) {
             let token = self.get(pod, wanted).await;
             // One that the node had before it was started again; masters say if it is good.
-            let kept = |error| on_disk(data_dir, pod, volume, &wanted.path).ok_or(error);
-            let token = token.or_else(kept);
-            files.insert((volume.to_owned(), wanted.path.clone()), token);
+            let kept = |error| written(data_dir, pod, &volume.name, &wanted.path).ok_or(error);
+            let mut token = token.or_else(kept);
+            if token.is_err()
+                && is_automatic(volume)
+                && paths::start_marker(data_dir, paths::uid_of(pod)).exists()
+            {
+                if !self.connects_at_startup().await {
+                    continue;
+                }
+                token = self.get(pod, wanted).await;
+                if token.is_err() {
+                    continue;
+                }
+            }
+            files.insert((volume.name.clone(), wanted.path.clone()), token);
         }
         files
+    }
+
+    /// Waits for the first connection to a master, if the agent has only just started.
+    async fn connects_at_startup(&self) -> bool {
+        let deadline = self.created + CONNECT_TIMEOUT;
+        if Instant::now() >= deadline {
+            return false;
+        }
+        let mut channel = self.channel.clone();
+        let connected = async move { channel.wait_for(Option::is_some).await.is_ok() };
+        tokio::time::timeout_at(deadline, connected).await.unwrap_or(false)
     }
 
     /// The pod is gone.
@@ -221,21 +253,24 @@ impl TokenCache {
     }
 }
 
-/// The tokens that a pod's volumes want, each with the name of its volume.
-fn wanted(pod: &Pod) -> impl Iterator<Item = (&str, &ServiceAccountTokenProjection)> {
+/// The tokens that a pod's volumes want, each with its volume.
+fn wanted(pod: &Pod) -> impl Iterator<Item = (&Volume, &ServiceAccountTokenProjection)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.flat_map(|volume| {
         let sources = volume.projected.iter().flat_map(|p| p.sources.iter().flatten());
         let tokens = sources.filter_map(|source| source.service_account_token.as_ref());
-        tokens.map(|token| (volume.name.as_str(), token))
+        tokens.map(move |token| (volume, token))
     })
 }
 
-fn on_disk(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> Option<String> {
-    let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-    let place = paths::pod_dir(data_dir, uid).join("volumes").join(volume);
+/// The token in the volume's files: in memory, or on disk where an earlier release wrote it.
+fn written(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> Option<String> {
+    let uid = paths::uid_of(pod);
+    let memory = paths::pod_memory(data_dir, uid);
+    let in_memory = memory.map(|memory| memory.join(paths::VOLUMES_DIR).join(volume));
+    let mut places = in_memory.into_iter().chain([paths::on_disk(data_dir, uid, volume)]);
     // What is read here is given to the pod: no link in its volume may name a file of the node.
-    fs::read_to_string(safe_path::find(&place, Path::new(path)).ok()?).ok()
+    places.find_map(|place| fs::read_to_string(safe_path::find(&place, Path::new(path)).ok()?).ok())
 }
 
 #[cfg(test)]

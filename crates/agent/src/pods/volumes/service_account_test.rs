@@ -60,3 +60,17 @@ async fn a_token_grows_old_whatever_becomes_of_the_clock() {
     assert_eq!(kept.age(now - hour), hour, "the clock was turned back");
     assert_eq!(kept.age(now + 2 * hour), 2 * hour, "the machine has slept");
 }
+
+#[tokio::test(start_paused = true)]
+async fn after_a_reboot_only_the_automatic_token_may_come_later() {
+    let folder = tempfile::tempdir().unwrap();
+    let (_sender, channel) = watch::channel(None);
+    let tokens = TokenCache::new(channel);
+    let own =
+        json!({"name": "own", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}});
+    let pod = complete(&pod(&json!({"volumes": [own]})));
+    fs::create_dir_all(paths::start_marker(folder.path(), "u")).unwrap();
+    let files = tokens.of_pod(folder.path(), &pod).await;
+    assert_eq!(files.len(), 1, "{files:?}");
+    assert!(files[&("own".to_owned(), "t".to_owned())].is_err());
+}

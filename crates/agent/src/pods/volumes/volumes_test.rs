@@ -1,6 +1,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::os::unix::fs::MetadataExt as _;
+
+use serde_json::json;
+
 use super::*;
+use crate::data_dir::make_private;
 
 fn files(list: &[(&str, &str)]) -> Files {
     list.iter()
@@ -79,15 +84,15 @@ fn nobody_else_gets_at_what_is_in_memory() {
 #[test]
 fn a_projected_volume_has_the_files_of_all_its_sources() {
     let lookup = crate::assignments::SharedLookup(std::sync::Arc::default());
-    let object: Pod = serde_json::from_value(serde_json::json!({
+    let object: Pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "default", "labels": {"app": "x"}}}))
     .unwrap();
     let volume = |sources: serde_json::Value| -> Volume {
-        let value = serde_json::json!({"name": "v", "projected": {"sources": sources}});
+        let value = json!({"name": "v", "projected": {"sources": sources}});
         serde_json::from_value(value).unwrap()
     };
     let node = NodeValues::default();
-    let good = volume(serde_json::json!([
+    let good = volume(json!([
         {"downwardAPI": {"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]}},
         {"configMap": {"name": "none", "optional": true}},
         {"downwardAPI": {"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
@@ -97,10 +102,10 @@ fn a_projected_volume_has_the_files_of_all_its_sources() {
     let files = super::files(&good, &sources).unwrap().unwrap();
     assert_eq!(files["name"].0, b"p");
     assert_eq!(files["labels"].0, b"app=\"x\"");
-    let missing = volume(serde_json::json!([{"secret": {"name": "none"}}]));
+    let missing = volume(json!([{"secret": {"name": "none"}}]));
     let error = super::files(&missing, &sources).unwrap_err();
     assert!(error.contains("none"), "{error}");
-    let token = |path: &str| volume(serde_json::json!([{"serviceAccountToken": {"path": path}}]));
+    let token = |path: &str| volume(json!([{"serviceAccountToken": {"path": path}}]));
     assert_eq!(super::files(&token("t"), &sources).unwrap().unwrap()["t"].0, b"secret");
     assert!(
         super::files(&token("other"), &sources).unwrap_err().contains("token is not available")
@@ -111,7 +116,7 @@ fn a_projected_volume_has_the_files_of_all_its_sources() {
 fn what_one_volume_lacks_keeps_no_other_from_being_refreshed() {
     let folder = tempfile::tempdir().unwrap();
     let lookup = crate::assignments::SharedLookup(std::sync::Arc::default());
-    let pod: Pod = serde_json::from_value(serde_json::json!({
+    let pod: Pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "default", "uid": "u"},
         "spec": {"containers": [], "volumes": [
             {"name": "config", "configMap": {"name": "none"}},
@@ -122,7 +127,7 @@ fn what_one_volume_lacks_keeps_no_other_from_being_refreshed() {
     .unwrap();
     let node = NodeValues::default();
     let file = |volume: &str| (volume.to_owned(), "t".to_owned());
-    let place = pod_dir(folder.path(), "u").join("volumes").join("access").join("t");
+    let place = paths::create_pod_memory(folder.path(), "u").unwrap().join("volumes/access/t");
     for token in ["first", "renewed"] {
         let tokens = [
             (file("early"), Err("token request timed out after 5s".to_owned())),
@@ -137,5 +142,35 @@ fn what_one_volume_lacks_keeps_no_other_from_being_refreshed() {
         // A container does not start without what it mounts.
         let error = prepare(folder.path(), &pod, &lookup, &node, &tokens).unwrap_err();
         assert_eq!(error, errors[0]);
+    }
+    assert!(!paths::on_disk(folder.path(), "u", "access").exists());
+    release(folder.path(), &pod).unwrap();
+    assert!(!place.exists());
+    remove_all(folder.path()).unwrap();
+    assert_eq!(data_dir::memory_dir(folder.path()), None);
+}
+
+#[test]
+fn one_key_can_be_in_two_items() {
+    let items: Vec<KeyToPath> =
+        serde_json::from_value(json!([{"key": "k", "path": "a"}, {"key": "k", "path": "b"}]))
+            .unwrap();
+    let data = BTreeMap::from([("k".to_owned(), b"1".to_vec())]);
+    let selected = select(data, Some(&items), 0o644, None).unwrap();
+    assert_eq!(selected, files(&[("a", "1"), ("b", "1")]));
+}
+
+#[test]
+fn host_path_types_are_checked() {
+    let folder = tempfile::tempdir().unwrap();
+    let at = |name: &str| folder.path().join(name);
+    let _listener = std::os::unix::net::UnixListener::bind(at("socket")).unwrap();
+    host_path(&at("file"), "FileOrCreate").unwrap();
+    let paths = [at("."), at("file"), at("socket"), "/dev/null".into(), at("missing")];
+    let kinds = ["Directory", "File", "Socket", "CharDevice", "BlockDevice"];
+    for (row, path) in paths.iter().enumerate() {
+        for (column, kind) in kinds.iter().enumerate() {
+            assert_eq!(host_path(path, kind).is_ok(), row == column && row < 4, "{path:?} {kind}");
+        }
     }
 }

@@ -1,0 +1,46 @@
+//! The Secrets among the persisted assignments. They are stored in the agent's memory directory, so
+//! they survive a restart of the agent but never reach a disk.
+
+use std::fs;
+use std::io;
+use std::path::Path;
+
+use quorate_fs_util::replace_file;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::data_dir::{PRIVATE_FILE_MODE, create_memory_dir, memory_dir};
+
+const FILE: &str = "secrets.json";
+
+/// Identifies a Secret. The uid keeps out what another cluster left for the same data directory.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct SecretId {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    uid: String,
+}
+
+impl SecretId {
+    pub(super) fn of(secret: &Value) -> Self {
+        let text = |field: &str| secret["metadata"][field].as_str().unwrap_or_default().to_owned();
+        Self { namespace: text("namespace"), name: text("name"), uid: text("uid") }
+    }
+}
+
+/// The Secrets that were saved with an assignments file; none after a reboot.
+pub(super) fn load(assignments: &Path) -> Vec<Value> {
+    let memory = assignments.parent().and_then(memory_dir);
+    let text = memory.and_then(|memory| fs::read(memory.join(FILE)).ok());
+    text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+}
+
+/// Replaces the Secrets that belong to an assignments file.
+pub(super) fn save(assignments: &Path, secrets: &[&Value]) -> io::Result<()> {
+    let data_dir = assignments.parent().unwrap_or(Path::new("."));
+    if secrets.is_empty() && memory_dir(data_dir).is_none() {
+        return Ok(());
+    }
+    let file = create_memory_dir(data_dir)?.join(FILE);
+    replace_file(&file, &serde_json::to_vec(secrets)?, PRIVATE_FILE_MODE)
+}

@@ -1,0 +1,183 @@
+//! A container's `volumeMounts` as the runtime's binds: subPaths, mount flags and nested mounts.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
+
+use super::paths::{self, MOUNTS_DIR};
+use super::{has_files, mount_points, safe_path, secrets, volumes_of};
+use crate::pods::env::expand;
+use crate::runtime::{Bind, MountSource, Propagation};
+
+/// Files that are mounted into every container.
+const ETC_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
+
+/// What a container mounts, given where each volume is. Call it only when the container's previous
+/// instance has ended. With `recursiveReadOnly: IfPossible` the bind asks for a recursive mount, which the
+/// runtime makes only if the engine can.
+///
+/// # Errors
+/// When a volume is missing, or a subPath cannot be mounted safely.
+pub fn binds(
+    data_dir: &Path,
+    pod: &Pod,
+    container: &Container,
+    places: &BTreeMap<String, MountSource>,
+    env: &BTreeMap<String, String>,
+) -> Result<Vec<Bind>, String> {
+    let mut binds = Vec::new();
+    let mut written_by_agent = Vec::new();
+    for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
+        let volume = volumes_of(pod).find(|volume| volume.name == mount.name);
+        let (Some(volume), Some(place)) = (volume, places.get(&mount.name)) else {
+            return Err(format!("no volume \"{}\" in the pod", mount.name));
+        };
+        let path = match (&mount.sub_path, &mount.sub_path_expr) {
+            (Some(path), _) if !path.is_empty() => Some(path.clone()),
+            (_, Some(path)) if !path.is_empty() => Some(expand(path, env)),
+            _ => None,
+        };
+        let source = match path {
+            Some(path) => {
+                let part = SubPath { pod, container, volume, index };
+                let source = part.resolve(data_dir, place.path(), Path::new(&path));
+                let failed = |e| format!("subPath \"{path}\" of volume \"{}\": {e}", mount.name);
+                MountSource::Path(source.map_err(failed)?)
+            }
+            None => place.clone(),
+        };
+        let read_only = mount.read_only == Some(true) || is_read_only(volume);
+        let recursive = mount.recursive_read_only.as_deref();
+        binds.push(Bind {
+            source,
+            target: format!("/{}", mount.mount_path.trim_start_matches('/')),
+            read_only,
+            recursive_read_only: read_only && matches!(recursive, Some("Enabled" | "IfPossible")),
+            propagation: match mount.mount_propagation.as_deref() {
+                Some("HostToContainer") => Propagation::HostToContainer,
+                Some("Bidirectional") => Propagation::Bidirectional,
+                _ => Propagation::None,
+            },
+        });
+        written_by_agent.push(has_files(volume));
+    }
+    create_nested_mount_points(container, &binds, &written_by_agent)?;
+    secrets::leave_disk(data_dir, pod, container)
+        .map_err(|e| format!("failed to remove the disk copy of a Secret volume: {e}"))?;
+    Ok(binds)
+}
+
+/// Whether no container may write to it, whatever its mount says. The agent trusts what it finds in
+/// the volumes that it writes.
+fn is_read_only(volume: &Volume) -> bool {
+    has_files(volume)
+        || volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only) == Some(true)
+        || volume.nfs.as_ref().and_then(|nfs| nfs.read_only) == Some(true)
+}
+
+/// The pod's app containers and sidecars.
+pub(super) fn long_running(pod: &Pod) -> impl Iterator<Item = &Container> {
+    pod.spec.iter().flat_map(|spec| {
+        let inits = spec.init_containers.iter().flatten();
+        let sidecars = inits.filter(|one| one.restart_policy.as_deref() == Some("Always"));
+        sidecars.chain(&spec.containers)
+    })
+}
+
+/// The mounts of a volume, with their container's name, in containers that can run beside another.
+pub(super) fn users<'a>(pod: &'a Pod, volume: &str) -> Vec<(&'a str, &'a VolumeMount)> {
+    let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+    let ephemeral = ephemeral.map(|one| (&one.name, &one.volume_mounts));
+    let all = long_running(pod).map(|one| (&one.name, &one.volume_mounts)).chain(ephemeral);
+    all.flat_map(|(name, mounts)| mounts.iter().flatten().map(move |mount| (name.as_str(), mount)))
+        .filter(|(_, mount)| mount.name == volume)
+        .collect()
+}
+
+/// The mount at `index` of a container, which has a subPath.
+struct SubPath<'a> {
+    pod: &'a Pod,
+    container: &'a Container,
+    volume: &'a Volume,
+    index: usize,
+}
+
+impl SubPath<'_> {
+    /// A path for the engine that no container can redirect before the engine mounts it.
+    fn resolve(&self, data_dir: &Path, root: &Path, path: &Path) -> io::Result<PathBuf> {
+        if root.as_os_str().is_empty() {
+            return Err(io::Error::other(
+                "subPath is not supported on nfs volumes and volumes of a Docker volume driver; \
+                 mount the whole volume, or name the subdirectory in the volume's own path",
+            ));
+        }
+        let (real, opened) = safe_path::open(root, path)?;
+        if has_files(self.volume) {
+            return Ok(real);
+        }
+        let memory = paths::create_pod_memory(data_dir, paths::uid_of(self.pod))?;
+        let name = format!("{}.{}", self.container.name, self.index);
+        let target = memory.join(MOUNTS_DIR).join(name);
+        if mount_points::bind(&opened, &target)? {
+            return Ok(target);
+        }
+        if self.has_no_other_writer() {
+            return Ok(real);
+        }
+        Err(io::Error::other(
+            "another container could replace it with a symlink, and this agent cannot create the \
+             mount that prevents that; run the agent as root in Docker's mount namespace, or mount \
+             the whole volume",
+        ))
+    }
+
+    /// Only an emptyDir is out of reach of other pods.
+    fn has_no_other_writer(&self) -> bool {
+        let mut mounts = users(self.pod, &self.volume.name).into_iter();
+        self.volume.empty_dir.is_some()
+            && mounts
+                .all(|(name, mount)| name == self.container.name || mount.read_only == Some(true))
+    }
+}
+
+/// Creates the mount points inside the volumes that the agent writes. The engine cannot, because it
+/// mounts them read-only.
+fn create_nested_mount_points(
+    container: &Container,
+    binds: &[Bind],
+    written_by_agent: &[bool],
+) -> Result<(), String> {
+    let volumes = binds.iter().map(|bind| {
+        let is_file = fs::metadata(bind.source.path()).is_ok_and(|found| !found.is_dir());
+        (bind.target.as_str(), is_file)
+    });
+    let files = ETC_FILES.into_iter().chain(container.termination_message_path.as_deref());
+    for (target, is_file) in volumes.chain(files.map(|target| (target, true))) {
+        let around = binds.iter().zip(written_by_agent).filter_map(|(bind, ours)| {
+            let inside = Path::new(target).strip_prefix(&bind.target).ok()?;
+            (!inside.as_os_str().is_empty()).then_some((bind.source.path(), inside, *ours))
+        });
+        let nearest = around.min_by_key(|(_, inside, _)| inside.components().count());
+        if let Some((root, inside, true)) = nearest {
+            create_mount_point(root, inside, is_file)
+                .map_err(|e| format!("failed to create the mount point {target}: {e}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn create_mount_point(root: &Path, inside: &Path, is_file: bool) -> io::Result<()> {
+    if !is_file {
+        return safe_path::make(root, inside).map(drop);
+    }
+    safe_path::make(root, inside.parent().unwrap_or(Path::new("")))?;
+    let file = safe_path::find(root, inside)?;
+    if file.exists() { Ok(()) } else { fs::write(file, []) }
+}
+
+#[cfg(test)]
+#[path = "mounts_test.rs"]
+mod tests;

@@ -1,0 +1,105 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::os::unix::fs::symlink;
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::assignments::SharedLookup;
+use crate::pods::env::NodeValues;
+use crate::pods::volumes::{prepare, refresh, remove_all};
+
+/// A pod whose containers "a" and "b" have the same mounts.
+fn pod(volumes: &Value, mounts: &Value) -> Pod {
+    serde_json::from_value(json!({"metadata": {"name": "p", "uid": "mounts-test"},
+        "spec": {"volumes": volumes, "containers": [
+            {"name": "a", "volumeMounts": mounts}, {"name": "b", "volumeMounts": mounts}]}}))
+    .unwrap()
+}
+
+fn start(data_dir: &Path, pod: &Pod, index: usize) -> Result<Vec<Bind>, String> {
+    let lookup = SharedLookup(Arc::default());
+    let places = prepare(data_dir, pod, &lookup, &NodeValues::default(), &BTreeMap::new())?;
+    binds(data_dir, pod, &pod.spec.as_ref().unwrap().containers[index], &places, &BTreeMap::new())
+}
+
+fn rename_and_refresh(data_dir: &Path, pod: &mut Pod) {
+    pod.metadata.name = Some("renamed".into());
+    let lookup = SharedLookup(Arc::default());
+    let errors = refresh(data_dir, pod, &lookup, &NodeValues::default(), &BTreeMap::new());
+    assert!(errors.is_empty(), "{errors:?}");
+}
+
+fn name_source() -> Value {
+    json!({"items": [{"path": "name", "fieldRef": {"fieldPath": "metadata.name"}}]})
+}
+
+#[test]
+fn a_sub_path_cannot_be_redirected_and_its_data_outlives_the_pod() {
+    let (data, host) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let pod = pod(
+        &json!([{"name": "v", "hostPath": {"path": host.path()}}]),
+        &json!([{"name": "v", "mountPath": "/v", "subPath": "part"}]),
+    );
+    let part = host.path().join("part");
+    fs::create_dir(&part).unwrap();
+    fs::write(part.join("file"), "inside").unwrap();
+    let started = start(data.path(), &pod, 0);
+    fs::rename(&part, host.path().join("moved")).unwrap();
+    symlink(data.path(), &part).unwrap();
+    match started {
+        Ok(binds) => {
+            let source = binds[0].source.path();
+            assert_eq!(fs::read_to_string(source.join("file")).unwrap(), "inside");
+            let error = safe_path::remove(source.parent().unwrap()).unwrap_err();
+            assert!(error.to_string().contains("is a mount point"), "{error}");
+        }
+        Err(error) => assert!(error.contains("run the agent as root"), "{error}"),
+    }
+    assert!(start(data.path(), &pod, 1).unwrap_err().contains("inside its volume"));
+    remove_all(data.path()).unwrap();
+    assert!(host.path().join("moved/file").exists());
+}
+
+#[test]
+fn nested_mount_points_exist_and_survive_updates() {
+    let data = tempfile::tempdir().unwrap();
+    let mut pod = pod(
+        &json!([{"name": "outer", "downwardAPI": name_source()},
+            {"name": "inner", "downwardAPI": name_source()}, {"name": "free", "emptyDir": {}}]),
+        &json!([{"name": "outer", "mountPath": "app"},
+            {"name": "free", "mountPath": "/app/a/b", "mountPropagation": "HostToContainer"},
+            {"name": "inner", "mountPath": "/app/file", "subPath": "name"}]),
+    );
+    let binds = start(data.path(), &pod, 0).unwrap();
+    assert_eq!(binds[0].target, "/app");
+    assert_eq!(binds.iter().map(|bind| bind.read_only).collect::<Vec<_>>(), [true, false, true]);
+    assert_eq!(binds[1].propagation, Propagation::HostToContainer);
+    rename_and_refresh(data.path(), &mut pod);
+    let outer = binds[0].source.path();
+    assert_eq!(fs::read_to_string(outer.join("name")).unwrap(), "renamed");
+    assert!(outer.join("a/b").is_dir() && outer.join("file").is_file());
+}
+
+#[test]
+fn the_disk_copy_of_an_earlier_release_is_updated_until_no_container_mounts_it() {
+    let data = tempfile::tempdir().unwrap();
+    let sources =
+        json!([{"secret": {"name": "s", "optional": true}}, {"downwardAPI": name_source()}]);
+    let mut pod = pod(
+        &json!([{"name": "v", "projected": {"sources": sources}}]),
+        &json!([{"name": "v", "mountPath": "/v"}]),
+    );
+    let copy = paths::on_disk(data.path(), "mounts-test", "v");
+    fs::create_dir_all(&copy).unwrap();
+    let binds = start(data.path(), &pod, 0).unwrap();
+    assert!(!binds[0].source.path().starts_with(data.path()));
+    rename_and_refresh(data.path(), &mut pod);
+    for place in [copy.as_path(), binds[0].source.path()] {
+        assert_eq!(fs::read_to_string(place.join("name")).unwrap(), "renamed");
+    }
+    start(data.path(), &pod, 1).unwrap();
+    assert!(!copy.exists());
+    remove_all(data.path()).unwrap();
+}
