@@ -61,6 +61,7 @@ pub fn binds(
                 Some("Bidirectional") => Propagation::Bidirectional,
                 _ => Propagation::None,
             },
+            relabel: super::has_files(volume) || volume.empty_dir.is_some(),
         });
         written_by_agent.push(has_files(volume));
     }
