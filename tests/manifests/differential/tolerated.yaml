@@ -19,6 +19,14 @@
     - 'accepted: CustomResourceDefinition * *.properties.spec.properties removed'
     - 'accepted: CustomResourceDefinition create *.properties.spec.properties ={}'
     - 'accepted: CustomResourceDefinition * *.properties.spec.properties.size removed'
+- documented: '`L`, `W`, `#`, the weekday 7'
+  differences:
+    - 'accepted: CronJob create .spec.schedule ="0 0 * * 7"'
+    - 'accepted: CronJob create .spec.schedule ="0 0 L * *"'
+    - 'accepted: CronJob create .spec.schedule ="0 0 15W * *"'
+    - 'accepted: CronJob create .spec.schedule ="0 0 * * 1#2"'
+- documented: an autoscaler whose `scaleTargetRef.apiVersion` has no group
+  differences: ['accepted: HorizontalPodAutoscaler * .spec.scaleTargetRef.apiVersion *']
 - documented: a JSON patch path without a leading `/`, or with leading zeros in an index
   differences:
     - 'refused: ConfigMap update-by-json-patch *"path":"data/new"*'
