@@ -4,11 +4,9 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, PodSpec};
+use quorate_objects::service_account::ROOT_CA;
 use quorate_objects::{Kind, kinds, storage};
 use quorate_registry::{Object, ObjectKey};
-
-/// The CA certificate, which nodes give to every pod that may want to reach the masters.
-const ROOT_CA: &str = "kube-root-ca.crt";
 
 /// A pod whose JSON has none of these fields references only the CA certificate's ConfigMap.
 const REFERENCE_FIELDS: [&str; 5] =

@@ -16,6 +16,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_objects::kinds;
+use quorate_objects::service_account::ROOT_CA;
 use quorate_registry::{Object, ObjectEvent, RegistryError};
 
 use crate::framework::context::{Context, key_of};
@@ -23,8 +24,6 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// The ConfigMap, as clients and Kubernetes' projected volumes know it.
-const ROOT_CA: &str = "kube-root-ca.crt";
 const ROOT_CA_FIELD: &str = "ca.crt";
 /// The Service, in [`NAMESPACE`].
 const SERVICE: &str = "kubernetes";

@@ -119,7 +119,7 @@ impl Outbound {
             Endpoint::Host { host, port } => {
                 let stream = TcpStream::connect((host.as_str(), *port)).await.map_err(text)?;
                 stream.set_nodelay(true).map_err(text)?;
-                tls.connect(server, Either::Left(stream)).await.map_err(text)
+                tls.connect(server, Either::Left(stream)).await.map_err(handshake_error)
             }
             Endpoint::Pod { namespace, name, port } => {
                 let options = v1::PortForwardOptions { port: u32::from(*port) };
@@ -128,7 +128,8 @@ impl Outbound {
                 let (tunnel, mut failed) =
                     Tunnel::new(pod.map_err(|status| status.message().to_owned())?);
                 let connection = tls.connect(server, Either::Right(tunnel)).await;
-                connection.map_err(|error| failed.try_recv().unwrap_or_else(|_| text(error)))
+                connection
+                    .map_err(|error| failed.try_recv().unwrap_or_else(|_| handshake_error(error)))
             }
         }
     }
@@ -213,6 +214,17 @@ async fn read_limited(body: hyper::body::Incoming) -> Result<Vec<u8>, String> {
 
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
+}
+
+/// Adds the remedy to a certificate error.
+fn handshake_error(error: std::io::Error) -> String {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(tokio_rustls::rustls::Error::InvalidCertificate(_)) => format!(
+            "{error}; check that caBundle holds the CA of the server's certificate, and that the \
+             certificate names the server"
+        ),
+        _ => text(error),
+    }
 }
 
 async fn close_idle(client: Weak<Inner>) {

@@ -9,4 +9,5 @@ pub mod load_balancer;
 pub mod node;
 pub mod pod;
 pub mod runtime_handler;
+pub mod service_account;
 pub mod storage;

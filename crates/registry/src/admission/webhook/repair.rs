@@ -2,7 +2,7 @@
 //! own Service back.
 
 use k8s_openapi::api::core::v1::{Endpoints, Service};
-use quorate_objects::{Kind, Selector, kinds};
+use quorate_objects::{Kind, Selector, kinds, service_account};
 use serde_json::Value;
 
 use crate::admission::matching::labels;
@@ -19,7 +19,7 @@ static WORKLOADS: [&Kind; 5] = [
 ];
 
 /// Is the destination a Service without a ready endpoint, and the request a write to that Service,
-/// its endpoints, or a pod or workload that it selects?
+/// its endpoints, a pod or workload that it selects, or what every pod of its namespace needs?
 pub(super) fn is_repair(
     cache: &Cache,
     destination: &Destination,
@@ -37,6 +37,14 @@ pub(super) fn is_repair(
     let kind = request.kind;
     if *kind == kinds::SERVICE || *kind == kinds::ENDPOINTS {
         return request.name == name.as_str();
+    }
+    if *kind == kinds::CONFIG_MAP {
+        return request.operation == Operation::Create && request.name == service_account::ROOT_CA;
+    }
+    if *kind == kinds::SERVICE_ACCOUNT {
+        return request.operation == Operation::Create
+            && request.subresource.is_empty()
+            && request.name == service_account::DEFAULT;
     }
     // A Scale or an Eviction does not carry the labels of the object that it is about.
     let stored = cache.get(kind, namespace, request.name).map(|stored| stored.value());

@@ -166,13 +166,15 @@ async fn a_call_gets_the_configured_timeout() {
 async fn a_dead_webhook_admits_only_its_own_repair() {
     let fixture = Fixture::start().await;
     fixture.add("Mutating", "down", json!({})).await;
-    for repair in [object("Service", "hook", "hook"), object("Pod", "hook", "hook")] {
+    let root_ca = object("ConfigMap", "kube-root-ca.crt", "any");
+    for repair in [object("Service", "hook", "hook"), object("Pod", "hook", "hook"), root_ca] {
         let (_, warnings) = fixture.create(repair).await.unwrap();
         assert!(warnings.contains("has no ready endpoint"), "{warnings}");
     }
     let mut elsewhere = object("Pod", "hook", "hook");
     elsewhere["metadata"]["namespace"] = "kube-system".into();
-    for other in [object("Service", "web", "hook"), object("Pod", "web", "web"), elsewhere] {
+    let map = object("ConfigMap", "web", "hook");
+    for other in [object("Service", "web", "hook"), object("Pod", "web", "web"), map, elsewhere] {
         assert!(fixture.create(other).await.unwrap_err().contains("connection refused"));
     }
 }
