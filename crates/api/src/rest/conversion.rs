@@ -3,14 +3,14 @@
 
 use std::sync::Arc;
 
-use axum::response::Response;
+use axum::http::StatusCode;
 use quorate_objects::{FieldError, Kind, custom, decode_with};
-use quorate_registry::{Object, RegistryError, Subresource, Warnings};
+use quorate_registry::{Object, RegistryError, Subresource};
 use serde_json::Value;
 
 use super::Call;
 use super::status::{Result, StatusError};
-use super::write::with_warnings;
+use super::write::may_create_on_update;
 
 impl Call {
     /// The version of the request, if it is a custom resource version other than the storage version.
@@ -100,14 +100,20 @@ impl Call {
         Ok(custom::validate_content(version, &new, old.as_ref()).map_err(RegistryError::from)?)
     }
 
-    /// Custom resources have no unconditional update.
+    /// Custom resources and the kinds of some groups have no unconditional update.
     pub(super) async fn require_resource_version(&self, value: &Value) -> Result<()> {
+        const GROUPS: [&str; 3] =
+            ["admissionregistration.k8s.io", "apiregistration.k8s.io", "node.k8s.io"];
         let given = value["metadata"]["resourceVersion"].as_str().unwrap_or_default();
-        if !self.kind.is_custom() || !given.is_empty() {
+        if !given.is_empty() || !(self.kind.is_custom() || GROUPS.contains(&self.kind.group)) {
             return Ok(());
         }
-        // An object that does not exist is reported first.
-        self.load_stored().await?;
+        // An object that does not exist is created, or reported first.
+        if let Err(error) = self.load_stored().await {
+            let creates =
+                error.code == StatusCode::NOT_FOUND && may_create_on_update(self.kind, value);
+            return if creates { Ok(()) } else { Err(error) };
+        }
         let text = "must be specified for an update";
         let error = FieldError::invalid("metadata.resourceVersion", 0, text);
         Err(StatusError::invalid(&self.kind.resource(), &self.request.name, error))
@@ -131,12 +137,9 @@ impl Call {
     }
 
     /// Adds the warning of a deprecated version.
-    pub(super) fn warn_if_deprecated(&self, response: Response) -> Response {
-        let Some(text) = custom::deprecation_warning(self.requested_kind()) else {
-            return response;
-        };
-        let warnings = Warnings::collecting();
-        warnings.add(text);
-        with_warnings(response, &warnings)
+    pub(super) fn warn_if_deprecated(&self) {
+        if let Some(text) = custom::deprecation_warning(self.requested_kind()) {
+            self.warnings.add(text);
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! Handler for the `scale` subresource, shared by all scalable kinds.
 
+use std::collections::BTreeMap;
+
 use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
@@ -13,7 +15,6 @@ use super::body::{decode, media_type};
 use super::query::Validation;
 use super::render::respond;
 use super::status::{Result, StatusError};
-use super::write::with_warnings;
 
 const KIND: &str = "Scale.autoscaling";
 /// Attempts of one update when the object changes during admission.
@@ -35,7 +36,7 @@ impl Call {
             left -= 1;
             let wanted = self.wanted_scale(&object, paths, body)?;
             match self.set_scale(&object, paths, &wanted, &options).await {
-                Ok(scale) => return Ok(with_warnings(response(scale)?, &options.warnings)),
+                Ok(scale) => return response(scale),
                 Err(error) if error.code == StatusCode::CONFLICT && left > 0 => {
                     let newer = self.load().await?;
                     if newer.revision == object.revision {
@@ -156,7 +157,14 @@ fn selector_text(selector: &Value) -> Option<String> {
     if let Some(text) = selector.as_str() {
         return Some(text.to_owned());
     }
-    let selector: LabelSelector = serde_json::from_str(&selector.to_string()).ok()?;
+    let json = selector.to_string();
+    // A ReplicationController's selector is a plain map. No field of a label selector is a string.
+    if let Ok(labels) = serde_json::from_str::<BTreeMap<String, String>>(&json)
+        && !labels.is_empty()
+    {
+        return Some(Selector::from_map(&labels).to_string());
+    }
+    let selector: LabelSelector = serde_json::from_str(&json).ok()?;
     Some(Selector::from_label_selector(&selector).ok()?.to_string())
 }
 

@@ -6,7 +6,7 @@ use k8s_openapi::api::networking::v1::IngressClass;
 use super::ingress::validate_reference;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
-use crate::validation::{names, pod_spec, ratchet};
+use crate::validation::{names, ratchet};
 use crate::values::time;
 
 /// IngressClass.
@@ -37,7 +37,7 @@ impl Typed for IngressClass {
 
     fn set_defaults(&mut self) {
         if let Some(parameters) = self.spec.as_mut().and_then(|spec| spec.parameters.as_mut()) {
-            pod_spec::default_text(&mut parameters.scope, "Cluster");
+            parameters.scope.get_or_insert_with(|| "Cluster".into());
         }
     }
 
@@ -86,8 +86,14 @@ impl Typed for IngressClass {
 /// The rules that a stored IngressClass may violate.
 fn validate_ratcheted(class: &IngressClass, errors: &mut Errors) {
     let spec = class.spec.clone().unwrap_or_default();
-    if spec.controller.unwrap_or_default().is_empty() {
+    let controller = spec.controller.unwrap_or_default();
+    if controller.is_empty() {
         errors.required("spec.controller", "");
+    } else if !controller
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c))
+    {
+        errors.invalid("spec.controller", controller, "must contain only characters of a URL path");
     }
     let Some(parameters) = spec.parameters else { return };
     let group = parameters.api_group.as_deref();

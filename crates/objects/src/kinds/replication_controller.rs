@@ -1,7 +1,4 @@
 //! ReplicationController kind: defaults, validation and table columns.
-//!
-//! Objects are stored and served, because `kubectl get all` lists them, but no controller acts on
-//! them. ReplicaSets supersede them.
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ReplicationController;
@@ -9,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
 use crate::validation::pod_spec;
 use crate::values::time;
 
@@ -39,9 +36,7 @@ pub static KIND: Kind = Kind {
 };
 
 impl Typed for ReplicationController {
-    const NO_EFFECT_WARNING: Option<&'static str> = Some(
-        "replicationcontrollers are stored, but not acted on: no pods are created; use a Deployment",
-    );
+    const SCALE: Option<ScalePaths> = Some(ScalePaths::APPS);
 
     fn kind() -> &'static Kind {
         &KIND
@@ -53,12 +48,13 @@ impl Typed for ReplicationController {
         spec.replicas.get_or_insert(1);
         let Some(template) = &mut spec.template else { return };
         let labels = template.metadata.as_ref().and_then(|meta| meta.labels.clone());
+        if self.metadata.labels.as_ref().is_none_or(|own| own.is_empty()) {
+            self.metadata.labels.clone_from(&labels);
+        }
         if spec.selector.as_ref().is_none_or(|selector| selector.is_empty()) {
             spec.selector = labels;
         }
-        if let Some(pod) = &mut template.spec {
-            pod_spec::default_spec(pod);
-        }
+        pod_spec::default_template(template);
     }
 
     fn validate(&self, errors: &mut Errors) {

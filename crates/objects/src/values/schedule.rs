@@ -95,6 +95,9 @@ impl Schedule {
 
 /// Parses a Go duration, and rounds it to whole seconds as Kubernetes does.
 fn parse_interval(text: &str) -> Result<Rule, ScheduleError> {
+    if text == "0" {
+        return Ok(Rule::Every(1));
+    }
     // jiff also reads forms that Go does not, such as `2 hours` and `PT2H`.
     let go_syntax = text.chars().all(|c| c.is_ascii_digit() || "+-.hmnsu\u{b5}".contains(c));
     match text.parse::<SignedDuration>() {
@@ -134,10 +137,11 @@ fn normalize_field(field: &str, max: u8) -> String {
     if field.split(',').any(|item| item == "*" || item == "*/1") {
         return "*".to_owned();
     }
-    let items = field.split(',').map(|item| match item.split_once('/') {
-        Some((start, step)) if !start.contains(['*', '-']) => format!("{start}-{max}/{step}"),
-        _ => item.to_owned(),
-    });
+    let items =
+        field.split(',').filter(|item| !item.is_empty()).map(|item| match item.split_once('/') {
+            Some((start, step)) if !start.contains(['*', '-']) => format!("{start}-{max}/{step}"),
+            _ => item.to_owned(),
+        });
     items.collect::<Vec<_>>().join(",")
 }
 

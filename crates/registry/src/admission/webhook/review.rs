@@ -1,5 +1,7 @@
 //! AdmissionReview responses: decoding, checks, and applying their patches.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::ByteString;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Status;
 use serde::Deserialize;
@@ -7,12 +9,12 @@ use serde_json::Value;
 
 use crate::admission::request::AdmissionRequest;
 use crate::error::RegistryError;
-use crate::object::ObjectKey;
-use crate::options::PatchKind;
-use crate::patch::apply_patch;
+use crate::object::patch_operations::{operate, operations};
 
 const V1: &str = "admission.k8s.io/v1";
 const V1BETA1: &str = "admission.k8s.io/v1beta1";
+/// Audit annotations of one response that are logged.
+const MAX_ANNOTATIONS: usize = 64;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -33,6 +35,7 @@ pub(super) struct Response {
     patch: Option<ByteString>,
     patch_type: Option<String>,
     pub warnings: Option<Vec<String>>,
+    audit_annotations: Option<BTreeMap<String, String>>,
 }
 
 /// The `apiVersion` of the first of a webhook's `admissionReviewVersions` that is supported.
@@ -69,6 +72,13 @@ impl Response {
         self.patch.as_ref().map(|patch| patch.0.as_slice()).filter(|patch| !patch.is_empty())
     }
 
+    /// Writes the audit annotations to the log.
+    pub fn log_annotations(&self, webhook: &str, request: &AdmissionRequest<'_>) {
+        for (key, value) in self.audit_annotations.iter().flatten().take(MAX_ANNOTATIONS) {
+            request.annotate(webhook, key, value);
+        }
+    }
+
     /// The error for a request that `webhook` did not allow, in Kubernetes' words.
     pub fn denial(self, webhook: &str) -> RegistryError {
         let status = self.status.unwrap_or_default();
@@ -86,25 +96,18 @@ impl Response {
 }
 
 /// The object after a JSON patch; `None` if the patch changes nothing.
-pub(super) fn patched(
-    request: &AdmissionRequest<'_>,
-    object: Option<&Value>,
-    patch: &[u8],
-) -> Result<Option<Value>, String> {
+pub(super) fn patched(object: Option<&Value>, patch: &[u8]) -> Result<Option<Value>, String> {
     let patch: Value = serde_json::from_slice(patch)
         .map_err(|error| format!("its patch is not valid JSON: {error}"))?;
     if patch.is_null() || patch.as_array().is_some_and(Vec::is_empty) {
         return Ok(None);
     }
     let object = object.ok_or("it returned a patch, which this operation does not support")?;
-    let key = ObjectKey::new(request.kind, request.namespace, request.name);
-    let result = apply_patch(&key, PatchKind::Json, &patch, object.clone());
-    let result = result.map_err(|error| match error {
-        // The full text would quote the patch, which may hold secrets.
-        RegistryError::Invalid(invalid) => {
-            invalid.errors.into_iter().map(|error| error.message).collect::<String>()
-        }
-        other => other.to_string(),
-    })?;
+    let mut result = object.clone();
+    operate(&mut result, operations(&patch)?)
+        .map_err(|problem| format!("failed to apply the JSON patch: {problem}"))?;
+    if !result["metadata"].is_object() {
+        return Err("the patch result must be an object with metadata".into());
+    }
     Ok((result != *object).then_some(result))
 }
