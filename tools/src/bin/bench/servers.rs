@@ -35,7 +35,7 @@ impl std::fmt::Display for System {
 
 enum Processes {
     Etcd(EtcdCluster),
-    Quorate(TestCluster),
+    Quorate(Box<TestCluster>),
 }
 
 /// Throughput, latency and CPU cost of one load.
@@ -69,7 +69,7 @@ impl Servers {
     /// The same of Quorate: of this build, or of that of another binary.
     pub async fn start_quorate(first_binary: Option<PathBuf>) -> Result<Self> {
         let options = Options { nodes: 0, insecure: true, first_binary, ..Options::default() };
-        let processes = Processes::Quorate(TestCluster::start(options).await?);
+        let processes = Processes::Quorate(Box::new(TestCluster::start(options).await?));
         Self::serving(System::Quorate, processes).await
     }
 

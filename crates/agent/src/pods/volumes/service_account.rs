@@ -18,6 +18,7 @@ use k8s_openapi::api::core::v1::{
     VolumeMount, VolumeProjection,
 };
 use parking_lot::Mutex;
+pub use quorate_objects::service_account::ROOT_CA;
 use quorate_proto::v1;
 use quorate_proto::v1::nodes_client::NodesClient;
 use tokio::sync::watch;
@@ -29,8 +30,6 @@ use super::{paths, safe_path};
 
 /// Path at which client libraries expect the volume.
 pub const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// The ConfigMap with the authority's certificate, in every namespace.
-pub const ROOT_CA: &str = "kube-root-ca.crt";
 const VOLUME_NAME: &str = "kube-api-access";
 /// Kubernetes' lifetime for this volume's token, and its default for other projected tokens.
 const TOKEN_TTL_SECONDS: i64 = 3607;
