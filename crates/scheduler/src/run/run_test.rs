@@ -135,6 +135,13 @@ async fn an_important_pod_gets_the_room_of_another_and_both_are_told_why() {
     let task = tokio::spawn(run(Standby::new(registry.clone(), options.clone()), 1, first.clone()));
     create_pod(&registry, "low", "1").await;
     until(&registry, "the first is bound", || is_bound(&registry, "low")).await;
+    // A pod that is placed before it is stored gets its record only after the write.
+    let recorded = async {
+        while !explainer.explain("default", "low").await.is_ok_and(|e| e.decided_at.is_some()) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(WAIT_TIMEOUT, recorded).await.expect("the decision is recorded");
     let mut high = pod("high", "1", "1Mi");
     high["spec"]["priorityClassName"] = json!("system-cluster-critical");
     create(&registry, high).await;
