@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
+use quorate_objects::pod::is_sidecar;
 
 use super::paths::{self, MOUNTS_DIR};
 use super::{has_files, mount_points, safe_path, secrets, volumes_of};
@@ -83,7 +84,7 @@ fn is_read_only(volume: &Volume) -> bool {
 pub(super) fn long_running(pod: &Pod) -> impl Iterator<Item = &Container> {
     pod.spec.iter().flat_map(|spec| {
         let inits = spec.init_containers.iter().flatten();
-        let sidecars = inits.filter(|one| one.restart_policy.as_deref() == Some("Always"));
+        let sidecars = inits.filter(|one| is_sidecar(one));
         sidecars.chain(&spec.containers)
     })
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use quorate_objects::pod::{condition, is_ready, is_terminal};
+use quorate_objects::pod::{is_ready, is_terminal};
 
 use super::resize::containers;
 use super::{Desired, Worker, time_until};
@@ -17,8 +17,6 @@ use crate::runtime::{ContainerInfo, Role, RunState};
 
 /// A step that is shorter than this costs no additional container listing or status.
 const SLOW_STEP: Duration = Duration::from_secs(1);
-/// Reason of the Ready condition that masters set on the pods of an unreachable node.
-const NODE_NOT_READY: &str = "NodeNotReady";
 
 impl Worker {
     /// The pod as it is assigned now, if it is.
@@ -32,10 +30,6 @@ impl Worker {
                 if old.image != new.image {
                     self.memory.containers.remove(&new.name);
                 }
-            }
-            let ready = condition(&pod, "Ready");
-            if ready.is_some_and(|ready| ready.reason.as_deref() == Some(NODE_NOT_READY)) {
-                self.context.outbox.compare(&self.pod.uid, pod.status.as_ref());
             }
         }
         Some(pod)
