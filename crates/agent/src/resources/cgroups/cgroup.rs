@@ -183,7 +183,10 @@ impl Cgroup {
     pub(super) fn cpu_shares(&self) -> i64 {
         let read = |name| self.number(name).and_then(|number| i64::try_from(number).ok());
         let shares = if self.mount.unified {
-            let scale = |weight: i64| (weight - 1) * (MAX_SHARES - MIN_SHARES) / (MAX_WEIGHT - 1);
+            // Rounded up, so that the result converts back to the same weight.
+            let steps = MAX_WEIGHT - 1;
+            let scale =
+                |weight: i64| ((weight - 1) * (MAX_SHARES - MIN_SHARES) + steps - 1) / steps;
             read("cpu.weight").map(|weight| MIN_SHARES + scale(weight))
         } else {
             read("cpu.shares")

@@ -60,3 +60,14 @@ fn usage_is_read_from_v2() {
     fill(&cgroup, &files);
     assert_eq!(cgroup.usage().unwrap(), CgroupUsage { memory_limit: Some(4096), ..EXPECTED });
 }
+
+#[test]
+fn a_v2_weight_survives_being_read_as_shares() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("cgroup.controllers"), "").unwrap();
+    let cgroup = Cgroup::new(Mount::at(dir.path()), "a");
+    for weight in [1, 2, 4, 39, MAX_WEIGHT] {
+        fill(&cgroup, &[("cpu.weight", weight.to_string().as_str())]);
+        assert_eq!(Limits::weight_only(cgroup.cpu_shares()).cpu_weight(), weight);
+    }
+}
