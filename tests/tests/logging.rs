@@ -1,4 +1,4 @@
-//! End-to-end test of `--log-format json`.
+//! End-to-end tests of the daemons' logs.
 
 use anyhow::{Result, ensure};
 use quorate_testkit::process;
@@ -27,5 +27,16 @@ async fn every_daemon_logs_json_on_request() -> Result<()> {
         };
         ensure!(events.iter().any(is_the_error), "{output}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_log_that_cannot_be_written_causes_no_panic() -> Result<()> {
+    let status = std::process::Command::new(process::binary()?)
+        .args(["agent", "--name", "a", "--masters", "http://127.0.0.1:1", "--insecure"])
+        .args(["--log-format", "json"])
+        .stderr(std::fs::OpenOptions::new().write(true).open("/dev/full")?)
+        .status()?;
+    ensure!(status.code() == Some(1), "{status}");
     Ok(())
 }

@@ -38,6 +38,8 @@ pub fn init(args: LogArgs) -> anyhow::Result<()> {
         Err(_) => EnvFilter::new(DEFAULT_FILTER),
     };
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    // Reporting a failed write to the same closed pipe or full disk would panic.
+    let builder = builder.log_internal_errors(false);
     match args.log_format {
         LogFormat::Text => builder.with_ansi(std::io::stderr().is_terminal()).init(),
         LogFormat::Json => builder.json().init(),
