@@ -161,7 +161,12 @@ impl TestCluster {
         for (node, host) in hosts.all() {
             // The agent's log and process id are kept here, wherever its data is.
             std::fs::create_dir_all(self.dir.join(node))?;
-            let data = host.agent_dir().unwrap_or_else(|| self.dir.join(node).join("data"));
+            let data = self.dir.join(node).join("data");
+            // A link, because processes are recognised by this directory in their command line.
+            if let Some(elsewhere) = host.agent_dir() {
+                std::fs::create_dir_all(&elsewhere)?;
+                std::os::unix::fs::symlink(elsewhere, &data)?;
+            }
             std::fs::create_dir_all(&data)?;
             let (data, address) = (data.display().to_string(), host.address().to_string());
             let socket = format!("unix://{}", host.socket().display());
