@@ -67,7 +67,7 @@ pub struct AgentArgs {
     /// one up: cpu=500m,memory=1Gi,ephemeral-storage=10Gi, each at most 25% of the machine]
     #[arg(long, value_name = "RESOURCE=QUANTITY,...")]
     master_reserved: Option<Reservation>,
-    /// Maximum number of processes and threads in a pod; -1 means no limit [default: half of what
+    /// Maximum number of processes and threads in a pod; 0 or -1: no limit [default: half of what
     /// all pods may have, at most 32768]
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true, value_parser = clap::value_parser!(i64).range(-1..=4_194_304))]
     pod_max_pids: Option<i64>,

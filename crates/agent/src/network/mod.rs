@@ -13,5 +13,5 @@ mod netlink;
 pub mod netns;
 pub mod overlay;
 pub mod policy;
-mod proxy;
+pub mod proxy;
 pub mod services;

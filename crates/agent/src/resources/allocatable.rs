@@ -161,13 +161,14 @@ impl Budget {
             .saturating_sub(options.master_reserved.and_then(|r| r.pids).unwrap_or(0));
         for (name, total, left) in [
             ("cpu", cpu.capacity, cpu.usable),
-            ("memory", memory.capacity, memory.usable),
-            ("ephemeral-storage", disk.capacity, disk.usable),
+            ("memory", memory.capacity, memory.usable.min(memory.allocatable)),
+            ("ephemeral-storage", disk.capacity, disk.allocatable),
             ("pid", max_pids, pids),
         ] {
             if total > 0 && left <= 0 {
                 return Err(format!(
-                    "--system-reserved and --master-reserved leave no {name} for pods: reserve less"
+                    "--system-reserved, --master-reserved and --eviction-hard leave no {name} for \
+                     pods: reserve less"
                 ));
             }
         }

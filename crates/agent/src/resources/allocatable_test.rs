@@ -70,4 +70,7 @@ fn invalid_reservations_are_refused() {
     }
     let options = AgentOptions { system_reserved: "memory=8Gi".parse().unwrap(), ..options() };
     assert!(Budget::new(&options, MACHINE, 0).unwrap_err().contains("no memory for pods"));
+    let mut options = self::options();
+    options.eviction.hard = "memory.available<100Gi".parse().unwrap();
+    assert!(Budget::new(&options, MACHINE, 0).unwrap_err().contains("no memory for pods"));
 }

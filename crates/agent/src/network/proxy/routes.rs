@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::fcntl::{Flock, FlockArg};
 use tracing::warn;
@@ -19,14 +19,24 @@ pub struct Routes {
     share: Option<Flock<File>>,
 }
 
+fn lock_path(cluster: &str) -> PathBuf {
+    let name: String =
+        cluster.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(36).collect();
+    let folder = if Path::new("/run").is_dir() { Path::new("/run") } else { Path::new("/tmp") };
+    folder.join(format!("quorate-{name}.lock"))
+}
+
+/// Removes the lock file of a cluster whose agents on this machine have exited.
+pub fn remove_lock(cluster: &str) {
+    // It does not exist if no agent has run since the last boot.
+    let _ = std::fs::remove_file(lock_path(cluster));
+}
+
 impl Routes {
     /// None yet.
     #[must_use]
     pub fn new(cluster: &str) -> Self {
-        let name: String =
-            cluster.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').take(36).collect();
-        let folder = if Path::new("/run").is_dir() { Path::new("/run") } else { Path::new("/tmp") };
-        let path = folder.join(format!("quorate-{name}.lock"));
+        let path = lock_path(cluster);
         let file = OpenOptions::new().create(true).truncate(false).write(true).open(path).ok();
         let share = file.and_then(|f| Flock::lock(f, FlockArg::LockSharedNonblock).ok());
         Self { present: BTreeSet::new(), problem: None, share }

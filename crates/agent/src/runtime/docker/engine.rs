@@ -45,6 +45,7 @@ pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged,
     }
     crate::network::overlay::remove_unused().await;
     crate::network::services::remove_tables(cluster).await;
+    crate::network::proxy::routes::remove_lock(cluster);
     // Volumes that exist only for a pod are removed in any case.
     let of_pods = (!volumes).then(|| label::UID.to_owned());
     for volume in adapter.volumes(filter.into_iter().chain(of_pods).collect()).await? {
