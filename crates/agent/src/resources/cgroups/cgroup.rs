@@ -49,6 +49,11 @@ impl Limits {
         Self { cpu_shares, cpu_quota: None, memory: None, pids: None }
     }
 
+    /// The swap limit on cgroup v2. Swapping would let a cgroup exceed its memory limit.
+    pub(super) fn swap(self) -> Option<i64> {
+        self.memory.map(|_| 0)
+    }
+
     /// The shares on the scale of cgroup v2.
     pub(super) fn cpu_weight(self) -> i64 {
         1 + (self.cpu_shares - MIN_SHARES) * (MAX_WEIGHT - 1) / (MAX_SHARES - MIN_SHARES)
@@ -264,6 +269,10 @@ impl Cgroup {
                 ("memory.limit_in_bytes", or(limits.memory, "-1")),
             ]
         };
+        // Only cgroup v2 has the file, and only if the kernel accounts for swap.
+        if self.file("memory.swap.max").exists() {
+            files.push(("memory.swap.max", or(limits.swap(), "max")));
+        }
         files.push(("pids.max", or(limits.pids, "max")));
         let results: Vec<_> =
             files.iter().map(|(name, value)| write(&self.file(name), value)).collect();

@@ -117,8 +117,10 @@ async fn v2_enables_controllers_and_follows_a_resize() {
     assert_eq!(read(&top, ["cgroup.subtree_control", "cpu.weight"]), ["+cpu +memory +pids", "79"]);
     let names = ["cpu.weight", "cpu.max", "memory.max", "pids.max"];
     assert_eq!(read(&cgroup, names), ["20", "50500 100000", "1048576", "100"]);
+    assert!(!file(&cgroup, "memory.swap.max").exists());
+    write(&cgroup, &[("memory.swap.max", "max")]);
     cgroups.ensure(&guaranteed("a", "2Mi")).await.unwrap();
-    assert_eq!(read(&cgroup, ["memory.max"]), ["2097152"]);
+    assert_eq!(read(&cgroup, ["memory.max", "memory.swap.max"]), ["2097152", "0"]);
 }
 
 #[tokio::test]
@@ -178,7 +180,7 @@ async fn systemd_gets_slices_with_limits_as_unit_properties() {
     let commands = || fs::read_to_string(&log).unwrap();
     let expected = format!(
         "start {stem}-podg.slice\nset-property --runtime {stem}-podg.slice CPUWeight=20 \
-         MemoryMax=1048576 CPUQuota=51% TasksMax=100\n"
+         MemoryMax=1048576 MemorySwapMax=0 CPUQuota=51% TasksMax=100\n"
     );
     cgroups.ensure(&guaranteed("g", "1Mi")).await.unwrap();
     assert_eq!(commands().matches(&expected).count(), 1, "{}", commands());

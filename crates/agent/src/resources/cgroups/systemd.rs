@@ -102,6 +102,7 @@ fn properties(limits: Limits, unified: bool) -> Vec<String> {
         vec![
             format!("CPUWeight={}", limits.cpu_weight()),
             format!("MemoryMax={}", or_infinity(limits.memory)),
+            format!("MemorySwapMax={}", or_infinity(limits.swap())),
         ]
     } else {
         vec![
