@@ -197,6 +197,27 @@ async fn systemd_gets_slices_with_limits_as_unit_properties() {
 }
 
 #[tokio::test]
+async fn a_failed_removal_is_retried_after_the_next_one() {
+    let dir = v2();
+    let busy = dir.path().join("busy");
+    let options = ["-c", r#"! test -e "$0""#, busy.to_str().unwrap()].map(str::to_owned).into();
+    let drop_ins = dir.path().join("control");
+    let driver = Driver::Systemd(Systemd { program: "sh", options, drop_ins: drop_ins.clone() });
+    let cgroups = open_with(dir.path(), "", driver, &settings("n1", MIB));
+    let slice = cgroups.ensure(&guaranteed("a", "1Mi")).await.unwrap().unwrap();
+    cgroups.ensure(&guaranteed("b", "1Mi")).await.unwrap();
+    let drop_in = drop_ins.join(format!("{slice}.d"));
+    fs::create_dir_all(&drop_in).unwrap();
+
+    fs::write(&busy, "").unwrap();
+    cgroups.remove("a").await;
+    assert!(drop_in.exists());
+    fs::remove_file(&busy).unwrap();
+    cgroups.remove("b").await;
+    assert!(!drop_in.exists());
+}
+
+#[tokio::test]
 async fn without_cgroups_only_a_shared_pod_level_limit_fails() {
     let remote = HostInfo { local: false, ..HostInfo::default() };
     let cgroups = PodCgroups::open(Cgroups::default(), &remote, settings("n1", MIB)).await.unwrap();

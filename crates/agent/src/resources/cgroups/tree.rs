@@ -62,6 +62,8 @@ pub(super) struct Tree {
     pub pod_pids: Option<i64>,
     /// By UID. Never locked during I/O.
     pods: Mutex<BTreeMap<String, PodEntry>>,
+    /// Cgroups of ended pods whose removal failed, by UID. Never locked during I/O.
+    leftovers: Mutex<BTreeMap<String, Cgroup>>,
     shared: Mutex<Shared>,
     _in_use: Option<File>,
 }
@@ -105,6 +107,7 @@ impl Tree {
             top_limits,
             pod_pids: budget.pod_pids,
             pods: Mutex::new(pods),
+            leftovers: Mutex::new(BTreeMap::new()),
             shared: Mutex::new(Shared { top_is_limited, ..Shared::default() }),
             _in_use: in_use,
         };
@@ -130,6 +133,7 @@ impl Tree {
         }
         let known = self.pods.lock().get(uid).map(|entry| (entry.cgroup.clone(), entry.burstable));
         let is_new = known.is_none();
+        self.leftovers.lock().remove(uid);
         let (cgroup, burstable) = known.unwrap_or_else(|| {
             let parent = match class {
                 "Guaranteed" => self.top.clone(),
@@ -164,7 +168,11 @@ impl Tree {
     /// Removes a pod's cgroup. One that still has processes is left for the next call.
     pub(super) fn remove(&self, uid: &str) {
         let Some(cgroup) = self.pod(uid) else { return };
-        self.remove_cgroup(&cgroup);
+        if self.remove_cgroup(&cgroup) {
+            self.remove_leftovers();
+        } else {
+            self.leftovers.lock().insert(uid.to_owned(), cgroup.clone());
+        }
         if cgroup.pids() == 0 {
             self.pods.lock().remove(uid);
         } else if let Some(entry) = self.pods.lock().get_mut(uid) {
@@ -173,10 +181,24 @@ impl Tree {
         self.update_shared();
     }
 
-    fn remove_cgroup(&self, cgroup: &Cgroup) {
-        if let Err(error) = self.driver.remove(cgroup) {
+    /// Retries failed removals, until one fails again.
+    fn remove_leftovers(&self) {
+        loop {
+            let Some((uid, cgroup)) = self.leftovers.lock().pop_first() else { return };
+            if !self.remove_cgroup(&cgroup) {
+                self.leftovers.lock().insert(uid, cgroup);
+                return;
+            }
+        }
+    }
+
+    /// Returns false after an error, which it logs.
+    fn remove_cgroup(&self, cgroup: &Cgroup) -> bool {
+        let result = self.driver.remove(cgroup);
+        if let Err(error) = &result {
             warn!(%error, cgroup = cgroup.path(), "failed to remove a pod's cgroup");
         }
+        result.is_ok()
     }
 
     /// Gives the Burstable class the weight of its pods, and retries a postponed limit of the top.
