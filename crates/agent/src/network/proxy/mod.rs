@@ -4,7 +4,7 @@
 pub mod balancer;
 pub mod frontend;
 pub mod limit;
-pub pub mod routes;
+pub mod routes;
 pub mod table;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -54,7 +54,7 @@ impl Docker {
             let others = self.adapter.subnets().await.unwrap_or_default();
             let others: Vec<String> = others
                 .iter()
-                .filter(|other| overlaps(other))
+                .filter(|other| other.network != name && overlaps(other))
                 .map(|other| format!("{} ({})", other.network, other.range))
                 .collect();
             let hint = if others.is_empty() {

@@ -62,6 +62,9 @@ const SANDBOX_OOM_SCORE_ADJ: i64 = -998;
 const SANDBOX_CPU_SHARES: i64 = 2;
 /// Each log file of a container, and how many of them.
 const LOG_SIZE: (&str, &str) = ("16m", "3");
+/// The kernel's highest pid limit. Without one, systemd limits a container to `DefaultTasksMax`,
+/// which can be less than its pod may have.
+const MAX_PIDS: i64 = 1 << 22;
 /// Docker's period for processor quotas, in microseconds.
 const CPU_PERIOD: i64 = 100_000;
 
@@ -337,6 +340,7 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
         // The same as the limit: no swap on top of it.
         memory_swap: memory_limit,
         oom_score_adj: Some(engine.oom_score_adj(spec.oom_score_adj)),
+        pids_limit: spec.cgroup_parent.as_ref().map(|_| MAX_PIDS),
         ulimits: engine.open_files.map(|limit| vec![open_files(limit)]),
         group_add: none_if_empty(security.groups.clone()),
         privileged: Some(security.privileged),

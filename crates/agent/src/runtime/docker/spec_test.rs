@@ -93,6 +93,7 @@ fn a_container_joins_its_sandbox_with_all_its_settings() {
     assert_eq!(host.network_mode.as_deref(), Some("container:sb"));
     assert_eq!(host.mounts.unwrap()[0].source.as_deref(), Some("/d/v"));
     assert_eq!(host.cgroup_parent.as_deref(), Some("/pods/u1"));
+    assert_eq!(host.pids_limit, Some(4_194_304));
     assert_eq!((host.oom_score_adj, host.ulimits.unwrap()[0].soft), (Some(-997), Some(4096)));
     assert_eq!(body.healthcheck.unwrap().test.unwrap(), ["NONE"]);
     assert_eq!((host.cpu_shares, host.cpu_quota), (Some(512), Some(50_000)));
