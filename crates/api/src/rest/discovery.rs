@@ -154,6 +154,8 @@ pub(super) fn served() -> Vec<ApiResource> {
     ));
     let proxy = ("", "v1", "ServiceProxyOptions");
     all.push(ApiResource::part(("", "v1", "services"), true, "proxy", proxy, PROXY_VERBS));
+    let proxy = ("", "v1", "NodeProxyOptions");
+    all.push(ApiResource::part(("", "v1", "nodes"), false, "proxy", proxy, &["get"]));
     let token = ("authentication.k8s.io", "v1", "TokenRequest");
     all.push(ApiResource::part(("", "v1", "serviceaccounts"), true, "token", token, CREATE_VERBS));
     all.extend(Review::ALL.iter().map(|(review, group, resource, kind)| {
@@ -188,6 +190,7 @@ fn of_pods() -> Vec<ApiResource> {
         ApiResource::of_pods("exec", ("", "v1", "PodExecOptions"), CONNECT_VERBS),
         ApiResource::of_pods("portforward", ("", "v1", "PodPortForwardOptions"), CONNECT_VERBS),
         ApiResource::of_pods("ephemeralcontainers", ("", "v1", "Pod"), UPDATE_VERBS),
+        ApiResource::of_pods("resize", ("", "v1", "Pod"), UPDATE_VERBS),
         ApiResource::of_pods("log", ("", "v1", "Pod"), &["get"]),
         ApiResource::of_pods("proxy", ("", "v1", "PodProxyOptions"), PROXY_VERBS),
         ApiResource::of_pods("binding", ("", "v1", "Binding"), CREATE_VERBS),

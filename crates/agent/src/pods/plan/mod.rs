@@ -1,0 +1,436 @@
+//! Pod sync planner: a pure function from the Pod, its existing containers and its recorded
+//! failures to the next step. The worker executes that one step and then plans again.
+
+mod restart;
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+
+use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::core::v1::{Container, Pod};
+pub use quorate_objects::pod::is_sidecar;
+use quorate_objects::pod::is_terminal;
+use serde::{Deserialize, Serialize};
+
+pub use self::restart::{Kill, outcome, restart_delay, restarts};
+use super::backoff;
+use super::probe::results::ProbeResults;
+use crate::runtime::{ContainerInfo, Role, RunState};
+
+/// A failure to create a sandbox or container, which determines when to retry.
+#[derive(Debug, Clone, PartialEq)]
+pub struct StepFailure {
+    /// Kubernetes' word for it: "ErrImagePull", "CreateContainerConfigError", …
+    pub reason: &'static str,
+    /// In words.
+    pub message: String,
+    /// When it happened.
+    pub at: Timestamp,
+    /// Failures before this one, in a row.
+    pub before: u32,
+}
+
+impl StepFailure {
+    /// When to try again.
+    #[must_use]
+    pub fn retry_at(&self, now: Timestamp) -> Timestamp {
+        let wait = match self.reason {
+            // What is missing may appear at any moment, and looking costs nothing.
+            "CreateContainerConfigError" | "ContainerCreating" => SignedDuration::from_secs(2),
+            _ => backoff::delay(self.before.saturating_add(1)),
+        };
+        after(self.at, wait, now)
+    }
+}
+
+/// The end of a wait that began at `start`. When that lies further ahead than the wait is long,
+/// the clock has been turned back since, by nobody knows how much: the wait is over then.
+fn after(start: Timestamp, wait: SignedDuration, now: Timestamp) -> Timestamp {
+    if start.duration_since(now) > wait {
+        return now;
+    }
+    start.saturating_add(wait).unwrap_or(start)
+}
+
+/// Reason of the `DisruptionTarget` condition of a pod that is evicted for node pressure.
+pub const TERMINATION_BY_NODE: &str = "TerminationByKubelet";
+
+/// The node's decision to end a pod. It is final: the pod fails once its containers have stopped.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Termination {
+    /// `activeDeadlineSeconds` has passed.
+    DeadlineExceeded,
+    /// The pod is evicted, or was not admitted.
+    Evicted {
+        /// For the pod's status.
+        message: String,
+        /// The node is short of a resource; otherwise the pod exceeded a limit of its own.
+        node_pressure: bool,
+    },
+}
+
+/// Worker state that cannot be recovered from the containers.
+#[derive(Debug, Default)]
+pub struct WorkerState {
+    /// The sandbox could not be made.
+    pub sandbox: Option<StepFailure>,
+    /// Containers that could not be made, by name.
+    pub containers: HashMap<String, StepFailure>,
+    /// What probes say, by the id of the container.
+    pub probes: ProbeResults,
+    /// Last words of containers that have ended, by their ids.
+    pub messages: HashMap<String, String>,
+    /// Containers that the agent stops, or has stopped, in order to restart them, by their ids.
+    pub kills: BTreeMap<String, Kill>,
+    /// Why the node ends the pod.
+    pub termination: Option<Termination>,
+    /// When the pod began on this node.
+    pub started_at: Option<Timestamp>,
+}
+
+/// The next step.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Step {
+    /// Nothing to do until something happens.
+    Idle,
+    /// Make the pod's network.
+    StartSandbox {
+        /// Number of the new sandbox.
+        attempt: u32,
+    },
+    /// Make and start a container.
+    Start {
+        /// Init or app.
+        role: Role,
+        /// Name in the spec.
+        name: String,
+        /// Number of the new container.
+        attempt: u32,
+        /// Quick failures in a row before it.
+        failures: u32,
+        /// Id of the sandbox to join.
+        sandbox: String,
+    },
+    /// End these.
+    Stop(Vec<String>),
+    /// Remove these, which have ended.
+    Remove(Vec<String>),
+    /// Nothing is left.
+    Gone,
+}
+
+/// A step, and when to look again at the latest.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Plan {
+    /// What to do now.
+    pub step: Step,
+    /// Time alone will make something due then.
+    pub wake: Option<Timestamp>,
+}
+
+impl Plan {
+    fn now(step: Step) -> Self {
+        Self { step, wake: None }
+    }
+}
+
+/// The newest container of a name.
+#[must_use]
+pub fn newest<'a>(
+    records: &'a [ContainerInfo],
+    role: Role,
+    name: &str,
+) -> Option<&'a ContainerInfo> {
+    records.iter().filter(|r| r.role == role && r.container == name).max_by_key(|r| r.attempt)
+}
+
+/// The one before the newest.
+#[must_use]
+pub fn previous<'a>(
+    records: &'a [ContainerInfo],
+    role: Role,
+    name: &str,
+) -> Option<&'a ContainerInfo> {
+    let newest = newest(records, role, name)?;
+    records
+        .iter()
+        .filter(|r| r.role == role && r.container == name && r.attempt < newest.attempt)
+        .max_by_key(|r| r.attempt)
+}
+
+/// Address of the running sandbox.
+#[must_use]
+pub fn sandbox_ip(records: &[ContainerInfo]) -> Option<IpAddr> {
+    records
+        .iter()
+        .filter(|r| r.role == Role::Sandbox && r.state == RunState::Running)
+        .max_by_key(|r| r.attempt)
+        .and_then(|r| r.ip)
+}
+
+/// When the pod has been active for as long as it may.
+#[must_use]
+pub fn deadline(pod: &Pod, started_at: Option<Timestamp>) -> Option<Timestamp> {
+    let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
+    started_at?.checked_add(SignedDuration::from_secs(seconds)).ok()
+}
+
+/// Whether the pod has come to its end, so that none of its containers starts again.
+#[must_use]
+pub fn is_over(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState) -> bool {
+    memory.termination.is_some() || is_terminal(pod) || outcome(pod, records, memory).is_some()
+}
+
+/// The next step for a pod that shall run.
+///
+/// The pod's outcome is checked before its sandbox, so that a finished pod does not run again when
+/// a Docker restart loses the sandbox; a pod that does get a new sandbox reruns its init
+/// containers.
+#[must_use]
+pub fn plan(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> Plan {
+    if is_over(pod, records, memory) {
+        // An interrupted start may still be under way in the engine.
+        let unbegun = ids(records, |r| r.state == RunState::Created && !r.ended());
+        if !unbegun.is_empty() {
+            return Plan::now(Step::Remove(unbegun));
+        }
+        // Its containers stay for their logs; its network has no more use.
+        return Plan::now(next_to_stop(records).map_or(Step::Idle, Step::Stop));
+    }
+    let mut plan = plan_running(pod, records, memory, now);
+    plan.wake = plan.wake.into_iter().chain(deadline(pod, memory.started_at)).min();
+    plan
+}
+
+/// What of a pod that has come to its end is stopped next: first the containers, then those
+/// that ran beside them, the last one first, then the network.
+fn next_to_stop(records: &[ContainerInfo]) -> Option<Vec<String>> {
+    let running = |role| move |r: &&ContainerInfo| r.state == RunState::Running && r.role == role;
+    let work = ids(records, |r| running(Role::App)(&r) || running(Role::Ephemeral)(&r));
+    if !work.is_empty() {
+        return Some(work);
+    }
+    let inits = records.iter().filter(running(Role::Init));
+    if let Some(last) = inits.max_by_key(|r| (r.created_at, r.attempt)) {
+        return Some(vec![last.id.clone()]);
+    }
+    let sandboxes = ids(records, |r| running(Role::Sandbox)(&r));
+    (!sandboxes.is_empty()).then_some(sandboxes)
+}
+
+/// The next step for a pod that has not come to its end.
+fn plan_running(
+    pod: &Pod,
+    records: &[ContainerInfo],
+    memory: &WorkerState,
+    now: Timestamp,
+) -> Plan {
+    let killed = ids(records, |r| r.state == RunState::Running && memory.kills.contains_key(&r.id));
+    if !killed.is_empty() {
+        return Plan::now(Step::Stop(killed));
+    }
+    let sandbox = match sandbox(records, memory, now) {
+        Ok(sandbox) => sandbox,
+        Err(plan) => return plan,
+    };
+    let strays = ids(records, |r| {
+        r.role != Role::Sandbox && r.state == RunState::Running && r.sandbox != sandbox.id
+    });
+    if !strays.is_empty() {
+        return Plan::now(Step::Stop(strays));
+    }
+    if let Some(old) = stale_containers(records) {
+        return Plan::now(Step::Remove(old));
+    }
+    containers(pod, records, memory, now, sandbox)
+}
+
+/// The running sandbox, or the step that leads to one.
+fn sandbox<'a>(
+    records: &'a [ContainerInfo],
+    memory: &WorkerState,
+    now: Timestamp,
+) -> Result<&'a ContainerInfo, Plan> {
+    let sandboxes = || records.iter().filter(|r| r.role == Role::Sandbox);
+    let newest = sandboxes().max_by_key(|r| r.attempt);
+    if let Some(sandbox) = newest.filter(|r| r.state == RunState::Running) {
+        return Ok(sandbox);
+    }
+    // What runs without its network cannot be reached: it ends with it.
+    let running = ids(records, |r| r.state == RunState::Running);
+    if !running.is_empty() {
+        return Err(Plan::now(Step::Stop(running)));
+    }
+    if newest.is_some() {
+        let attempt_base = ids(records, |r| r.role == Role::Sandbox);
+        return Err(Plan::now(Step::Remove(attempt_base)));
+    }
+    if let Some(failure) = &memory.sandbox
+        && failure.retry_at(now) > now
+    {
+        return Err(Plan { step: Step::Idle, wake: Some(failure.retry_at(now)) });
+    }
+    let attempt = records.iter().map(|r| r.attempt + 1).max().unwrap_or(0);
+    Err(Plan::now(Step::StartSandbox { attempt }))
+}
+
+/// Containers that were made but never begun, and those older than the one before the
+/// newest (which is kept for its log).
+fn stale_containers(records: &[ContainerInfo]) -> Option<Vec<String>> {
+    let old = ids(records, |r| {
+        if r.role == Role::Sandbox {
+            return false;
+        }
+        let unbegun = r.state == RunState::Created && r.error.is_empty();
+        let newer = records
+            .iter()
+            .filter(|o| o.role == r.role && o.container == r.container && o.attempt > r.attempt)
+            .count();
+        unbegun || (newer >= 2 && r.state != RunState::Running)
+    });
+    (!old.is_empty()).then_some(old)
+}
+
+fn containers(
+    pod: &Pod,
+    records: &[ContainerInfo],
+    memory: &WorkerState,
+    now: Timestamp,
+    sandbox: &ContainerInfo,
+) -> Plan {
+    let Some(spec) = pod.spec.as_ref() else { return Plan::now(Step::Idle) };
+    let mut wake: Option<Timestamp> = None;
+    for container in ephemeral(pod) {
+        // Each runs once, whatever the others do.
+        if newest(records, Role::Ephemeral, &container.name).is_none() {
+            match step_for(pod, &container, Role::Ephemeral, None, memory, now, sandbox) {
+                Ok(step) => return Plan::now(step),
+                Err(due) => wake = wake.into_iter().chain(due).min(),
+            }
+        }
+    }
+    // Once the work has begun, what runs beside it no longer holds it up.
+    let begun = records.iter().any(|r| r.role == Role::App && r.sandbox == sandbox.id);
+    for init in spec.init_containers.iter().flatten() {
+        let record = newest(records, Role::Init, &init.name);
+        let passed = if is_sidecar(init) {
+            record.is_some_and(|r| has_started(init, r, memory))
+        } else {
+            // What they prepare may be in memory or in the network, which go with a sandbox.
+            begun
+                || record.is_some_and(|r| {
+                    r.state == RunState::Exited && r.exit_code == 0 && r.sandbox == sandbox.id
+                })
+        };
+        if passed && !is_sidecar(init) {
+            continue;
+        }
+        match step_for(pod, init, Role::Init, record, memory, now, sandbox) {
+            Ok(step) => return Plan::now(step),
+            Err(due) => wake = wake.into_iter().chain(due).min(),
+        }
+        let holds_up = !passed && (!begun || !is_sidecar(init));
+        if holds_up {
+            return Plan { step: Step::Idle, wake };
+        }
+    }
+    for container in &spec.containers {
+        let record = newest(records, Role::App, &container.name);
+        match step_for(pod, container, Role::App, record, memory, now, sandbox) {
+            Ok(step) => return Plan::now(step),
+            Err(due) => wake = wake.into_iter().chain(due).min(),
+        }
+    }
+    Plan { step: Step::Idle, wake }
+}
+
+/// Does it run, and has its startup probe succeeded, if it has one?
+#[must_use]
+pub fn has_started(container: &Container, record: &ContainerInfo, memory: &WorkerState) -> bool {
+    let probed = || memory.probes.get(&record.id).is_some_and(|probed| probed.started);
+    record.state == RunState::Running && (container.startup_probe.is_none() || probed())
+}
+
+/// The pod's ephemeral containers, in the form of the others: the fields have the same names.
+#[must_use]
+pub fn ephemeral(pod: &Pod) -> Vec<Container> {
+    let all = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+    all.filter_map(|one| {
+        let value = serde_json::to_value(one).ok()?;
+        serde_json::from_value(value).ok()
+    })
+    .collect()
+}
+
+/// The step for one container, or when it will need one.
+fn step_for(
+    pod: &Pod,
+    container: &Container,
+    role: Role,
+    record: Option<&ContainerInfo>,
+    memory: &WorkerState,
+    now: Timestamp,
+    sandbox: &ContainerInfo,
+) -> Result<Step, Option<Timestamp>> {
+    if let Some(failure) = memory.containers.get(&container.name)
+        && failure.retry_at(now) > now
+    {
+        // One second after the failure its reason becomes "…BackOff".
+        let shown = failure.at.saturating_add(SignedDuration::from_secs(1)).unwrap_or(now);
+        return Err(Some(if shown > now { shown } else { failure.retry_at(now) }));
+    }
+    let start = |attempt, failures| Step::Start {
+        role,
+        name: container.name.clone(),
+        attempt,
+        failures,
+        sandbox: sandbox.id.clone(),
+    };
+    let Some(record) = record else { return Ok(start(0, 0)) };
+    if record.state == RunState::Running {
+        // Only the image of a running pod's container may be changed.
+        let changed = container.image.as_deref().is_some_and(|image| image != record.image);
+        return if changed { Ok(Step::Stop(vec![record.id.clone()])) } else { Err(None) };
+    }
+    let again = restarts(pod, record, memory);
+    // A new network is no reason to do work again that is done.
+    let lost_sandbox = record.sandbox != sandbox.id && (again || role != Role::App);
+    let changed = container.image.as_deref().is_some_and(|image| image != record.image);
+    let resized = memory.kills.get(&record.id) == Some(&Kill::Resize);
+    if lost_sandbox || changed || resized {
+        return Ok(start(record.attempt + 1, record.failures));
+    }
+    if !again {
+        return Err(None);
+    }
+    let (delay, failures) = restart_delay(record);
+    let due = after(record.end_time(), delay, now);
+    if due > now { Err(Some(due)) } else { Ok(start(record.attempt + 1, failures)) }
+}
+
+/// The next step for a pod that shall end: containers first, then their network.
+#[must_use]
+pub fn plan_end(records: &[ContainerInfo]) -> Step {
+    let working = |r: &ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Running;
+    if records.iter().any(working)
+        && let Some(running) = next_to_stop(records)
+    {
+        return Step::Stop(running);
+    }
+    let ended = ids(records, |r| r.role != Role::Sandbox);
+    if !ended.is_empty() {
+        return Step::Remove(ended);
+    }
+    if records.is_empty() {
+        return Step::Gone;
+    }
+    Step::Remove(ids(records, |_| true))
+}
+
+fn ids(records: &[ContainerInfo], mut wanted: impl FnMut(&ContainerInfo) -> bool) -> Vec<String> {
+    records.iter().filter(|r| wanted(r)).map(|r| r.id.clone()).collect()
+}
+
+#[cfg(test)]
+#[path = "plan_test.rs"]
+mod tests;

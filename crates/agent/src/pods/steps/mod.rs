@@ -1,0 +1,290 @@
+//! Sync step execution for a pod worker: creates the sandbox, pulls images, and starts, stops and
+//! removes containers, including their lifecycle hooks.
+
+mod image;
+mod stop;
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
+use quorate_objects::pod::controller_of;
+
+use self::image::ensure_image;
+pub use self::stop::{FailedProbes, MIN_GRACE, stop_all};
+use super::context::{
+    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
+};
+use super::env::NodeValues;
+use super::events::Recorder;
+use super::plan::{Step, ephemeral, newest, sandbox_ip};
+use super::probe;
+use super::resolve::{self, CreateParams, VolumeInputs};
+use super::volumes::{claims, service_account};
+use crate::assignments::SharedLookup;
+use crate::assignments::lookup::Lookup as _;
+use crate::network::bridge::NetworkState;
+use crate::network::dns;
+use crate::runtime::{ContainerInfo, ContainerSpec, PidNamespace, Role, RunState, RuntimeError};
+
+fn target(
+    context: &Context,
+    container: Container,
+    record: &ContainerInfo,
+    records: &[ContainerInfo],
+) -> probe::Target {
+    probe::Target {
+        runtime: context.runtime.clone(),
+        id: record.id.clone(),
+        ip: sandbox_ip(records).unwrap_or(context.node_address),
+        container: Arc::new(container),
+    }
+}
+
+/// Whether the pod may have been replaced while the node was unreachable, and must not run twice: a
+/// StatefulSet has one pod per name, and a Job's work must be done once.
+pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
+    let owner = controller_of(&pod.metadata).map(|owner| owner.kind.as_str());
+    matches!(owner, Some("StatefulSet" | "Job")) && !context.objects.read().is_confirmed()
+}
+
+/// Takes a step of a pod that shall run. `told` is its newest status. `limits` is the pod as its
+/// cgroup is to be sized, which differs from `pod` during a resize.
+///
+/// # Errors
+/// Why it cannot be taken now.
+pub async fn execute(
+    context: &Arc<Context>,
+    pod: &Arc<Pod>,
+    limits: &Pod,
+    told: Option<&PodStatus>,
+    records: &[ContainerInfo],
+    step: &Step,
+    failed_probes: &FailedProbes,
+) -> Result<(), StepError> {
+    match step {
+        Step::Idle | Step::Gone => Ok(()),
+        Step::Stop(ids) => {
+            let grace = Duration::from_secs(u64::from(resolve::grace(pod)));
+            Ok(stop_all(context, Some(pod), records, ids, grace, failed_probes).await?)
+        }
+        Step::Remove(ids) => {
+            for id in ids {
+                context.runtime.remove(id).await?;
+            }
+            Ok(())
+        }
+        Step::StartSandbox { attempt } => start_sandbox(context, pod, limits, told, *attempt).await,
+        Step::Start { role, name, attempt, failures, sandbox } => {
+            let params =
+                CreateParams { role: *role, attempt: *attempt, failures: *failures, sandbox };
+            start_container(context, pod, limits, records, name, params).await
+        }
+    }
+}
+
+/// The address that a pod's sandbox is to get.
+fn address(context: &Context, told: Option<&PodStatus>) -> Option<Ipv4Addr> {
+    let objects = context.objects.read();
+    let range = objects.pod_cidr()?.parse().ok()?;
+    let had = told.and_then(|status| status.pod_ip.as_ref()?.parse().ok());
+    context.addresses.choose(range, had, objects.pods())
+}
+
+async fn start_sandbox(
+    context: &Context,
+    pod: &Pod,
+    limits: &Pod,
+    told: Option<&PodStatus>,
+    attempt: u32,
+) -> Result<(), StepError> {
+    let failed = |message| StepError::Failed { reason: "CreatePodSandboxError", message };
+    resolve::handler(pod).map_err(failed)?;
+    resolve::check_supported(pod, &context.host).map_err(failed)?;
+    let server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
+    let mut spec = resolve::sandbox(pod, attempt, context.node_address, server);
+    if let NetworkState::NotReady(why) = context.network.borrow().clone()
+        && !spec.host_network
+    {
+        return Err(StepError::Failed { reason: NETWORK_NOT_READY, message: why });
+    }
+    if !spec.host_network {
+        spec.address = address(context, told);
+    }
+    spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(failed)?;
+    match context.runtime.start_sandbox(&spec).await {
+        Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
+            Err(failed(message))
+        }
+        other => Ok(other?),
+    }
+}
+
+/// The tokens of the pod's service account that its volumes want.
+///
+/// # Errors
+/// When there are none yet: they, and what goes with them, come by themselves.
+async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFiles, StepError> {
+    let Some(folder) = &context.data_dir else { return Ok(service_account::TokenFiles::default()) };
+    let waiting = |message| StepError::Failed { reason: CONTAINER_CREATING, message };
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let lookup = SharedLookup(context.objects.clone());
+    if service_account::is_completed(pod)
+        && lookup.config_map(namespace, service_account::ROOT_CA).is_none()
+    {
+        return Err(waiting(format!("configmap \"{}\" not found", service_account::ROOT_CA)));
+    }
+    let tokens = context.tokens.of_pod(folder, pod).await;
+    match tokens.values().find_map(|token| token.as_ref().err()) {
+        Some(missing) => Err(waiting(missing.clone())),
+        None => Ok(tokens),
+    }
+}
+
+/// What is known on the node only.
+pub fn node_values(context: &Context, status: Option<&PodStatus>) -> NodeValues {
+    NodeValues {
+        node_name: context.node_name.clone(),
+        host_ip: context.node_address.to_string(),
+        pod_ip: status.and_then(|s| s.pod_ip.clone()).unwrap_or_default(),
+        resources: context.resources,
+        host: context.host.clone(),
+    }
+}
+
+async fn start_container(
+    context: &Arc<Context>,
+    pod: &Arc<Pod>,
+    limits: &Pod,
+    records: &[ContainerInfo],
+    name: &str,
+    params: CreateParams<'_>,
+) -> Result<(), StepError> {
+    // A node that keeps nothing has no volumes.
+    let pod =
+        &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
+    let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
+    let events = Recorder::new(context, resolve::pod_ref(pod));
+    ensure_image(context, pod, &container, params.role, &events).await?;
+    let mut image_user = String::new();
+    if resolve::leaves_user_to_image(pod, &container) {
+        let image = container.image.as_deref().unwrap_or_default();
+        image_user = context.runtime.image(image).await?.unwrap_or_default().user;
+    }
+    let admitted = context.policy.admit(&context.objects, pod).await;
+    admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
+    let first = records.iter().all(|record| record.role == Role::Sandbox);
+    let claimed = claims::mount_sources(context, pod, first).await?;
+    let tokens = tokens(context, pod).await?;
+    let mut values = node_values(context, None);
+    let sandbox = records.iter().find(|r| r.id == params.sandbox && r.state == RunState::Running);
+    values.pod_ip = sandbox
+        .and_then(|r| r.ip)
+        .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
+    let dns_server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
+    let begun = container.clone();
+    let target_container = ephemeral_target(pod, &container.name);
+    let (shared, pod) = (context.clone(), pod.clone());
+    let (role, attempt, failures) = (params.role, params.attempt, params.failures);
+    let sandbox = params.sandbox.to_owned();
+    // Volumes are written here: the disk may be slow.
+    let resolved = tokio::task::spawn_blocking(move || {
+        let lookup = SharedLookup(shared.objects.clone());
+        let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
+        let volumes = shared.data_dir.as_deref().map(|folder| VolumeInputs {
+            folder,
+            claimed,
+            tokens,
+            dns_server,
+        });
+        resolve::container(volumes, &pod, &container, &params, &lookup, &values, &image_user)
+    });
+    let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
+    let mut spec = resolved
+        .await
+        .map_err(|e| config_error(format!("failed to prepare the container: {e}")))?
+        .map_err(config_error)?;
+    if let Some(name) = target_container.filter(|_| role == Role::Ephemeral) {
+        let running = newest(records, Role::App, &name).filter(|r| r.state == RunState::Running);
+        let missing = || config_error(format!("target container \"{name}\" is not running"));
+        spec.pid = PidNamespace::Of(running.ok_or_else(missing)?.id.clone());
+    }
+    spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(config_error)?;
+    Box::pin(launch(context, begun, &spec, &events)).await
+}
+
+/// Creates and starts a container whose spec is resolved, and runs its postStart hook.
+async fn launch(
+    context: &Context,
+    container: Container,
+    spec: &ContainerSpec,
+    events: &Recorder,
+) -> Result<(), StepError> {
+    let part = Some((spec.role, spec.name.as_str()));
+    match context.runtime.start_container(spec).await {
+        // The engine keeps what it could not start, with the reason; back-off follows from
+        // that. What it could not even make leaves no trace but this.
+        Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
+            let all = context.runtime.list(Some(&spec.pod.uid)).await?;
+            let traced = all
+                .iter()
+                .any(|r| r.container == spec.name && r.attempt == spec.attempt && r.start_failed());
+            if traced {
+                events.normal(part, "Created", format!("Created container: {}", spec.name));
+            }
+            events.warning(part, "Failed", format!("Error: {message}"));
+            if traced {
+                return Ok(());
+            }
+            return Err(StepError::Failed { reason: "CreateContainerError", message });
+        }
+        other => other?,
+    }
+    events.normal(part, "Created", format!("Created container: {}", spec.name));
+    events.normal(part, "Started", format!("Started container {}", spec.name));
+    post_start(context, container, spec, events).await
+}
+
+/// Runs the hook of a container that was started just now, if it has one.
+async fn post_start(
+    context: &Context,
+    container: Container,
+    spec: &ContainerSpec,
+    events: &Recorder,
+) -> Result<(), StepError> {
+    let hook = container.lifecycle.as_ref().and_then(|l| l.post_start.clone());
+    let Some(hook) = hook.filter(|_| context.runtime.runs_processes()) else { return Ok(()) };
+    let all = context.runtime.list(Some(&spec.pod.uid)).await?;
+    let record = all.iter().find(|r| {
+        r.container == spec.name && r.attempt == spec.attempt && r.state == RunState::Running
+    });
+    let Some(record) = record else { return Ok(()) };
+    let target = target(context, container, record, &all);
+    if let Err(message) = probe::hook(&target, &hook).await {
+        let part = Some((spec.role, spec.name.as_str()));
+        events.warning(part, "FailedPostStartHook", message.clone());
+        // As Kubernetes does: a container whose beginning failed does not go on.
+        let grace = Duration::from_secs(u64::from(spec.grace));
+        context.runtime.stop(&record.id, grace).await?;
+        return Err(StepError::Failed { reason: "PostStartHookError", message });
+    }
+    Ok(())
+}
+
+/// The container whose processes an ephemeral one sees.
+fn ephemeral_target(pod: &Pod, name: &str) -> Option<String> {
+    let mut all = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
+    all.find(|one| one.name == name)?.target_container_name.clone().filter(|n| !n.is_empty())
+}
+
+/// A container as the pod has it.
+pub fn find_container(pod: &Pod, role: Role, name: &str) -> Option<Container> {
+    let spec = pod.spec.as_ref()?;
+    let list = match role {
+        Role::Init => spec.init_containers.as_ref()?,
+        Role::Ephemeral => return ephemeral(pod).into_iter().find(|c| c.name == name),
+        _ => &spec.containers,
+    };
+    list.iter().find(|c| c.name == name).cloned()
+}
