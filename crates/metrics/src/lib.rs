@@ -13,7 +13,7 @@ pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// What a metric's values mean.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// Only ever grows, until the process is started anew.
+    /// Only increases, until the process restarts.
     Counter,
     /// Goes up and down.
     Gauge,

@@ -217,7 +217,7 @@ pub enum PidNamespace {
 /// The limits of a container that can change while it runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Resources {
-    /// Processor time.
+    /// CPU weight and quota.
     pub cpu: Cpu,
     /// Bytes; none: no limit.
     pub memory_limit: Option<i64>,

@@ -89,7 +89,7 @@ fn host_ports(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {
     ports
 }
 
-/// The pod's sandbox. `server` is the node's name server for the cluster's names.
+/// The pod's sandbox. `server` is the node's cluster DNS server.
 #[must_use]
 pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr>) -> SandboxSpec {
     let spec = pod.spec.clone().unwrap_or_default();

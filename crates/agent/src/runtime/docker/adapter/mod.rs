@@ -35,7 +35,7 @@ const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// bollard's own timeout for the response headers, longer than all of the above.
 const CLIENT_TIMEOUT_SECONDS: u64 = 3600;
 
-/// A connection to a Docker Engine. It connects anew for each call, so an engine that was
+/// A connection to a Docker Engine. It reconnects for each call, so an engine that was
 /// restarted needs nothing from us.
 #[derive(Clone)]
 pub struct Adapter {
