@@ -220,17 +220,8 @@ fn validate_ratcheted(volume: &PersistentVolume, errors: &mut Errors) {
         }
     }
     if let Some(host) = &spec.host_path {
-        const TYPES: [&str; 7] = [
-            "BlockDevice",
-            "CharDevice",
-            "Directory",
-            "DirectoryOrCreate",
-            "File",
-            "FileOrCreate",
-            "Socket",
-        ];
         errors.check("spec.hostPath.path", Some(&host.path), no_parent_segments);
-        errors.one_of("spec.hostPath.type", names::non_empty(&host.type_), &TYPES);
+        errors.one_of("spec.hostPath.type", host.type_.as_deref(), &pod_spec::HOST_PATH_TYPES);
         let recycled = spec.persistent_volume_reclaim_policy.as_deref() == Some("Recycle");
         if recycled && Path::new(&host.path) == Path::new("/") {
             let text = "may not be 'Recycle' for a hostPath of '/'";

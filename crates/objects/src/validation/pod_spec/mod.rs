@@ -28,6 +28,7 @@ pub(crate) use template::{
     shown_containers, validate_amount, validate_percent, validate_pod_template, validate_selector,
     validate_template, validate_template_with,
 };
+pub(crate) use volumes::HOST_PATH_TYPES;
 
 #[cfg(test)]
 mod rules_test;

@@ -21,7 +21,7 @@ const VOLUME_FIELDS: [&str; 5] = [
     "metadata.namespace",
     "metadata.uid",
 ];
-const HOST_PATH_TYPES: [&str; 8] = [
+pub(crate) const HOST_PATH_TYPES: [&str; 8] = [
     "",
     "BlockDevice",
     "CharDevice",
