@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 
+use quorate_operations::OperationsError;
 use quorate_registry::{Code as RegistryCode, RegistryError};
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
@@ -58,6 +59,21 @@ pub fn registry_status(error: RegistryError) -> Status {
         tracing::error!(%error, "internal error");
     }
     Status::with_error_details(code, error.to_string(), details)
+}
+
+/// The status for a failed operation.
+pub(crate) fn operations_status(error: OperationsError) -> Status {
+    match error {
+        OperationsError::Invalid(text) => bad_request(text),
+        OperationsError::Precondition(text) => status(Code::FailedPrecondition, "Conflict", text),
+        OperationsError::NotFound(text) => status(Code::NotFound, "NotFound", text),
+        OperationsError::AlreadyExists(text) => status(Code::AlreadyExists, "AlreadyExists", text),
+        OperationsError::Forbidden(text) => status(Code::PermissionDenied, "Forbidden", text),
+        OperationsError::Unavailable(text) => unavailable(text),
+        OperationsError::Failed(text) => internal(text),
+        OperationsError::Store(error) => crate::grpc::cluster::store_status(error),
+        OperationsError::Registry(error) => registry_status(error),
+    }
 }
 
 fn metadata(leader: Option<&str>) -> HashMap<String, String> {

@@ -2,10 +2,13 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+mod backups;
 mod call;
 mod cluster;
 mod cluster_file;
 mod cluster_refresh;
+mod credentials;
+mod encryption;
 mod error;
 mod http;
 mod join_token;
@@ -16,6 +19,7 @@ mod node;
 mod object;
 mod objects;
 mod pool;
+mod restore;
 mod scheduler;
 #[cfg(test)]
 mod testing;

@@ -318,6 +318,20 @@ pub trait Store: Send + Sync + 'static {
     /// and reachable would have no quorum.
     async fn member_remove(&self, id: MemberId) -> Result<(), StoreError>;
 
+    /// Changes a member's URLs; an empty one stays as it is.
+    ///
+    /// # Errors
+    /// [`StoreError::MemberNotFound`]; [`StoreError::MemberExists`] when another member has one of
+    /// them; [`StoreError::Membership`] when the change is not possible now.
+    async fn member_update(
+        &self,
+        _id: MemberId,
+        _peer_url: String,
+        _client_url: String,
+    ) -> Result<Member, StoreError> {
+        Err(StoreError::Membership("this store has a fixed membership".to_owned()))
+    }
+
     /// Hands leadership to `to`, or to the member that is furthest ahead. Returns when another
     /// master leads.
     ///
@@ -345,6 +359,15 @@ pub trait Store: Send + Sync + 'static {
     /// # Errors
     /// When the storage fails.
     async fn defragment(&self) -> Result<(), StoreError>;
+
+    /// Removes every value that has been compacted from this master's files, including its log and
+    /// its Raft snapshot.
+    ///
+    /// # Errors
+    /// When the storage fails.
+    async fn erase_compacted(&self) -> Result<(), StoreError> {
+        self.defragment().await
+    }
 
     /// Adds what the status does not say, under etcd's names where the meaning is the same.
     fn write_metrics(&self, text: &mut metrics::TextEncoder);

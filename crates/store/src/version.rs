@@ -12,7 +12,7 @@ pub type ClusterVersion = u32;
 /// The version of an empty state, and the oldest one that this binary reads.
 pub const OLDEST_VERSION: ClusterVersion = 1;
 /// The newest version that this binary supports.
-pub const NEWEST_VERSION: ClusterVersion = 2;
+pub const NEWEST_VERSION: ClusterVersion = 3;
 
 /// Behaviour that needs a cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +23,14 @@ pub enum Feature {
     RequestIdAge,
     /// Snapshots are compressed between masters.
     CompressedSnapshots,
+    /// Secrets and signing keys may be stored encrypted.
+    Encryption,
+    /// Certificates are short-lived and can be revoked, and the CA can be rotated.
+    Credentials,
+    /// The state can be replaced by that of a snapshot while the cluster runs.
+    LiveRestore,
+    /// A member's URLs can change.
+    MemberUpdate,
 }
 
 impl Feature {
@@ -31,6 +39,7 @@ impl Feature {
     pub fn is_enabled(self, version: ClusterVersion) -> bool {
         let since = match self {
             Self::EssentialWrites | Self::RequestIdAge | Self::CompressedSnapshots => 2,
+            Self::Encryption | Self::Credentials | Self::LiveRestore | Self::MemberUpdate => 3,
         };
         version >= since
     }

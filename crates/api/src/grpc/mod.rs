@@ -1,11 +1,15 @@
 //! Quorate's own gRPC services (`quorate.v1`), and the authorization helpers they share. The
 //! `Nodes` service is in [`crate::nodes`], because the REST API uses its sessions too.
 
+pub(crate) mod backups;
 pub(crate) mod cluster;
 pub(crate) mod convert;
+pub(crate) mod credentials;
+pub(crate) mod encryption;
 mod join;
 pub(crate) mod objects;
 pub(crate) mod objects_list;
+pub(crate) mod restore;
 pub(crate) mod scheduler;
 
 use std::sync::Arc;

@@ -39,6 +39,28 @@ pub enum Command {
     /// The join token determines the role: a node, or a master that is also a node. The components
     /// run as systemd services.
     Join(cluster::join::Join),
+    /// Remove this machine from its cluster
+    ///
+    /// Drains and deletes its node, removes its master, stops the services, and deletes its
+    /// containers, certificates, settings and data. PVC volumes and backups are kept.
+    Leave(cluster::leave::Leave),
+    /// Change this machine's address
+    SetAddress(cluster::set_address::SetAddress),
+    /// Check this machine and its cluster, and print a remedy for each problem
+    Doctor(cluster::doctor::Doctor),
+    /// Issue, list and revoke the credentials of users
+    User(cluster::user::User),
+    /// Show and rotate the cluster CA and the service account signing key
+    Ca(cluster::ca::Ca),
+    /// Manage the encryption of Secrets at rest
+    Encryption(cluster::encryption::Encryption),
+    /// List the masters' verified backups, or make one now
+    Backup(cluster::backup::Backup),
+    /// Roll the running cluster back to a backup or snapshot
+    ///
+    /// Containers whose pods are in the snapshot keep running. Masters, nodes and credentials stay
+    /// as they are. To rebuild on new machines, use `quorate init --from-snapshot`.
+    Restore(cluster::restore::Restore),
     /// Manage join tokens
     Token(cluster::token::Token),
     /// Manage control-plane membership: list, add, remove and replace masters
@@ -53,7 +75,7 @@ pub enum Command {
     /// and clears the NOSPACE alarm. Current objects are kept; watchers that lag behind must
     /// relist.
     Compact(cluster::compact::Compact),
-    /// Finalize an upgrade of the masters
+    /// Plan and finalize an upgrade
     Upgrade(cluster::upgrade::Upgrade),
     /// Generate the CA and certificates for a multi-machine cluster
     ///
@@ -144,8 +166,16 @@ impl Command {
             Self::Up(command) => Box::pin(command.run(context)).await,
             Self::Down(command) => Box::pin(command.run(context)).await,
             Self::Status(command) => Box::pin(command.run(context)).await,
-            Self::Init(command) => Box::pin(command.run()).await,
+            Self::Init(command) => Box::pin(command.run(context)).await,
             Self::Join(command) => Box::pin(command.run(context)).await,
+            Self::Leave(command) => Box::pin(command.run(context)).await,
+            Self::SetAddress(command) => Box::pin(command.run(context)).await,
+            Self::Doctor(command) => Box::pin(command.run(context)).await,
+            Self::User(command) => Box::pin(command.run(context)).await,
+            Self::Ca(command) => Box::pin(command.run(context)).await,
+            Self::Encryption(command) => Box::pin(command.run(context)).await,
+            Self::Backup(command) => Box::pin(command.run(context)).await,
+            Self::Restore(command) => Box::pin(command.run(context)).await,
             Self::Token(command) => Box::pin(command.run(context)).await,
             Self::Members(command) => Box::pin(command.run(context)).await,
             Self::Snapshot(command) => Box::pin(command.run(context)).await,

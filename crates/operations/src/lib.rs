@@ -1,0 +1,59 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
+#![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
+
+pub mod autopilot;
+pub mod backup;
+pub mod credentials;
+pub mod encryption;
+mod error;
+pub mod restore;
+
+use std::sync::Arc;
+
+use quorate_metrics::TextEncoder;
+use quorate_proto::v1::StatusResponse;
+
+pub use error::{OperationsError, Result};
+pub(crate) use error::require_feature;
+
+/// The parts that the API server calls. An embedded server may lack any of them.
+#[derive(Clone, Default)]
+pub struct Operations {
+    /// `None` without TLS.
+    pub credentials: Option<Arc<credentials::Credentials>>,
+    /// Encryption at rest.
+    pub encryption: Option<Arc<encryption::Encryption>>,
+    /// Scheduled backups.
+    pub backups: Option<Arc<backup::Backups>>,
+    /// Restore in place.
+    pub restorer: Option<Arc<restore::Restorer>>,
+}
+
+impl Operations {
+    /// Adds each part's fields and warnings to a master's status. Needs no quorum.
+    pub fn report(&self, status: &mut StatusResponse) {
+        if let Some(credentials) = &self.credentials {
+            credentials.report(status);
+        }
+        if let Some(encryption) = &self.encryption {
+            encryption.report(status);
+        }
+        if let Some(backups) = &self.backups {
+            backups.report(status);
+        }
+    }
+
+    /// Adds each part's metrics.
+    pub fn write_metrics(&self, text: &mut TextEncoder) {
+        if let Some(credentials) = &self.credentials {
+            credentials.write_metrics(text);
+        }
+        if let Some(encryption) = &self.encryption {
+            encryption.write_metrics(text);
+        }
+        if let Some(backups) = &self.backups {
+            backups.write_metrics(text);
+        }
+    }
+}
