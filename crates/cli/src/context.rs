@@ -3,12 +3,13 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
+use futures::future::BoxFuture;
 use quorate_client::{Client, ClientOptions, ClusterFile, ListOptions, Object};
+use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{Kind, Selector};
 
@@ -44,18 +45,13 @@ pub struct Purged {
 /// Removes all containers and networks of a cluster from a Docker daemon: takes the daemon's
 /// address, the cluster's id, and whether the volumes of its claims go too. The binary provides
 /// it, as only the agent speaks to Docker.
-pub type PurgeHook = Box<
-    dyn Fn(String, String, bool) -> Pin<Box<dyn Future<Output = Result<Purged, String>> + Send>>
-        + Send
-        + Sync,
->;
+pub type PurgeHook =
+    Box<dyn Fn(String, String, bool) -> BoxFuture<'static, Result<Purged, String>> + Send + Sync>;
 
 /// Address ranges of a Docker daemon's networks, each with the network's name; takes the
 /// daemon's address.
 pub type SubnetsHook = Box<
-    dyn Fn(String) -> Pin<Box<dyn Future<Output = Result<Vec<(String, Ipv4Net)>, String>> + Send>>
-        + Send
-        + Sync,
+    dyn Fn(String) -> BoxFuture<'static, Result<Vec<(String, Ipv4Net)>, String>> + Send + Sync,
 >;
 
 /// Removes a directory with everything in it. Containers write to those of nodes, and can make
@@ -66,17 +62,39 @@ pub type RemoveTreeHook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 /// its data directory, and whether its pods' files are kept.
 pub type CleanUpNodeHook = Box<dyn Fn(&Path, bool) -> io::Result<()> + Send + Sync>;
 
-/// Checks a snapshot file, and says what it holds; only the binary knows the store.
-pub type VerifySnapshotHook = Box<
-    dyn Fn(PathBuf) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>> + Send + Sync,
->;
+/// Verifies a snapshot file and describes it. With keys, also checks that they open its encrypted
+/// values.
+pub type VerifySnapshotHook =
+    Box<dyn Fn(PathBuf, Option<Keys>) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
-/// Makes a master's data directory from a snapshot file, and says what it holds.
-pub type RestoreSnapshotHook = Box<
-    dyn Fn(RestoreRequest) -> Pin<Box<dyn Future<Output = Result<String, String>> + Send>>
-        + Send
-        + Sync,
->;
+/// Creates a master's data directory from a snapshot file, and describes the result.
+pub type RestoreSnapshotHook =
+    Box<dyn Fn(RestoreRequest) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+
+/// Reads the settings that a cluster restored from a snapshot file must have.
+pub type InspectSnapshotHook =
+    Box<dyn Fn(PathBuf) -> Result<SnapshotSummary, String> + Send + Sync>;
+
+/// Downloads the backup at an `s3://` URL to a file, and describes the result.
+pub type DownloadBackupHook =
+    Box<dyn Fn(String, PathBuf) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+
+/// The settings of the cluster that a snapshot was taken from.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SnapshotSummary {
+    /// Store revision of the snapshot.
+    pub revision: u64,
+    /// The pod CIDR, if the snapshot records it.
+    pub pod_cidr: Option<String>,
+    /// The Service CIDR, if the snapshot records it.
+    pub service_cidr: Option<String>,
+    /// IDs of the encryption keys that its values need.
+    pub key_ids: Vec<String>,
+    /// ID of the key that encrypts new values; `None` if encryption is off.
+    pub active_key: Option<String>,
+    /// Cluster version of the snapshot.
+    pub cluster_version: u32,
+}
 
 /// Which data directory is to be made from which file.
 #[derive(Args, Clone, Debug)]
@@ -96,6 +114,12 @@ pub struct RestoreRequest {
     /// quote it, as it contains `;`)
     #[arg(long, value_delimiter = ';', required = true)]
     pub initial_masters: Vec<String>,
+    /// The keys that open the snapshot's encrypted values.
+    #[arg(skip)]
+    pub keys: Keys,
+    /// Only check that the snapshot can be restored.
+    #[arg(skip)]
+    pub dry_run: bool,
 }
 
 /// Operations that the binary provides, because they need Docker or the store.
@@ -104,6 +128,10 @@ pub struct Hooks {
     pub verify_snapshot: VerifySnapshotHook,
     /// See [`RestoreSnapshotHook`].
     pub restore_snapshot: RestoreSnapshotHook,
+    /// See [`InspectSnapshotHook`].
+    pub inspect_snapshot: InspectSnapshotHook,
+    /// See [`DownloadBackupHook`].
+    pub download_backup: DownloadBackupHook,
     /// See [`PurgeHook`].
     pub purge: PurgeHook,
     /// See [`SubnetsHook`].
@@ -114,6 +142,24 @@ pub struct Hooks {
     pub remove_tree: RemoveTreeHook,
     /// Version of the binary.
     pub version: &'static str,
+}
+
+#[cfg(test)]
+impl Hooks {
+    /// Hooks that fail or do nothing.
+    pub(crate) fn for_tests() -> Self {
+        Self {
+            verify_snapshot: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
+            restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
+            inspect_snapshot: Box::new(|_| Err(String::new())),
+            download_backup: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
+            purge: Box::new(|_, _, _| Box::pin(async { Err(String::new()) })),
+            subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
+            clean_up_node: Box::new(|_, _| Ok(())),
+            remove_tree: Box::new(|_| Ok(())),
+            version: "",
+        }
+    }
 }
 
 /// A running command's surroundings.

@@ -11,16 +11,7 @@ struct Line {
 
 fn context(args: &[&str]) -> Context {
     let globals = Line::parse_from(["quorate"].iter().chain(args)).globals;
-    let hooks = Hooks {
-        verify_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
-        restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
-        purge: Box::new(|_, _, _| Box::pin(async { Err(String::new()) })),
-        subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
-        clean_up_node: Box::new(|_, _| Ok(())),
-        remove_tree: Box::new(|_| Ok(())),
-        version: "",
-    };
-    Context::new(globals, hooks, clap::Command::new("quorate"))
+    Context::new(globals, Hooks::for_tests(), clap::Command::new("quorate"))
 }
 
 /// `-n "$NS"` of a script in which NS is not set.
