@@ -1,36 +1,19 @@
 #!/usr/bin/env bash
-# Installs the Debian package on three machines with real systemd and Docker (systemd-nspawn), and
+# Installs the Debian package on three machines with real systemd and Docker (tests/machines), and
 # follows the manual: init, join, a workload, a package upgrade, restarts, a reboot. Needs root.
 #
 #   tests/dist/systemd.sh PACKAGE.deb
 set -euo pipefail
 package=$(realpath "$1")
-base=$HOME/.cache/quorate-test-machine
-work=$(mktemp -d /var/tmp/quorate-systemd.XXXXXX)
-prefix=qsd$$
+script=$(dirname "$0")/../machines/machines.sh
 machines=(1 2 3)
-declare -A nspawn
 
-# A minimal system of this machine's distribution, kept between runs.
-make_base() {
-    [ ! -e "$base/.complete" ] || return 0
-    apt-get install -y -qq --no-install-recommends debootstrap systemd-container >/dev/null
-    rm -rf "$base"
-    debootstrap --variant=minbase --include=systemd,systemd-sysv,dbus,iproute2,iptables,procps \
-        "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" "$base" >/dev/null
-    printf '#!/bin/sh\nexit 101\n' | install /dev/stdin "$base/usr/sbin/policy-rc.d"
-    chroot "$base" apt-get install -y -qq --no-install-recommends nftables docker.io busybox-static >/dev/null
-    rm "$base/usr/sbin/policy-rc.d" "$base/etc/machine-id"
-    touch "$base/etc/machine-id" "$base/.complete"
-}
-
-init_pid() { pgrep --parent "${nspawn[$1]}" --exact systemd; }
-
-on() { # on MACHINE COMMAND...
-    local pid
-    pid=$(init_pid "$1") || return
-    timeout 180 nsenter --target "$pid" --all env -i HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin "${@:2}"
-}
+# The lab ends when this script does, and so closes its standard input.
+coproc "$script" serve
+server=$COPROC_PID input=${COPROC[1]}
+read -r id <&"${COPROC[0]}"
+lab() { timeout 180 "$script" "$id" "$@"; }
+on() { lab on "m$1" "${@:2}"; } # on MACHINE COMMAND...
 
 check() { # check DESCRIPTION COMMAND...
     if "${@:2}"; then echo "ok    $1"; else echo "FAIL  $1" && exit 1; fi
@@ -44,76 +27,13 @@ eventually() {
     done
 }
 
-# Each machine has a network namespace with a link to a bridge, which has a namespace of its own.
-create() {
-    local n=$1 netns=$prefix-m$1
-    ip netns add "$netns"
-    ip -n "$prefix" link add "m$n" type veth peer name eth0 netns "$netns"
-    ip -n "$prefix" link set "m$n" master bridge up
-    ip -n "$netns" address add "192.0.2.$n/24" dev eth0
-    ip -n "$netns" link set eth0 up
-    ip -n "$netns" link set lo up
-    ip -n "$netns" route add default dev eth0
-    cp -a "$base" "$work/m$n"
-    echo "m$n" >"$work/m$n/etc/hostname"
-    cp "$package" "$work/m$n/root/quorate.deb"
-    # With cgroup v1, systemd-nspawn mounts the machine's controllers read-only.
-    install -D -m 644 /dev/stdin "$work/m$n/etc/systemd/system/docker.service.d/cgroups.conf" <<'UNIT'
-[Service]
-ExecStartPre=sh -c 'findmnt -nl -t cgroup -o TARGET | xargs -rn 1 mount -o remount,bind,rw'
-UNIT
-}
-
-hierarchies() { findmnt --noheadings --list --types cgroup,cgroup2 --output TARGET; }
-
-# Each machine gets cgroups of its own, which its systemd takes for the root.
-enter_cgroups() {
-    local root group file
-    for root in $(hierarchies); do
-        group=$root/$prefix-$1
-        mkdir "$group"
-        for file in cpuset.cpus cpuset.mems; do
-            [ ! -e "$root/$file" ] || cat "$root/$file" >"$group/$file"
-        done
-        echo $BASHPID >"$group/cgroup.procs"
-    done
-}
-
-boot() {
-    (
-        enter_cgroups "m$1-$SECONDS"
-        SYSTEMD_NSPAWN_API_VFS_WRITABLE=network exec systemd-nspawn --quiet --boot --register=no --keep-unit \
-            --console=pipe --capability=all --system-call-filter='add_key keyctl bpf' \
-            --directory "$work/m$1" --network-namespace-path "/run/netns/$prefix-m$1"
-    ) </dev/null &>"$work/m$1.log" &
-    nspawn[$1]=$!
-}
-
-shut_down() {
-    local pid
-    # SIGRTMIN+4 asks systemd to power off.
-    if pid=$(init_pid "$1"); then
-        kill -s RTMIN+4 "$pid"
-        timeout 60 tail --pid "${nspawn[$1]}" -f /dev/null || kill -9 "$pid"
-    fi
-    wait "${nspawn[$1]}" || true
-    unset "nspawn[$1]"
-}
-
 clean_up() {
-    local code=$? n root
-    for n in "${!nspawn[@]}"; do
-        if [ $code != 0 ]; then
-            tail -n 15 "$work/m$n.log"
-            on "$n" journalctl --no-pager -n 10 -u quorate-master -u quorate-agent || true
-        fi
-        shut_down "$n"
+    local code=$? n
+    for n in "${machines[@]}"; do
+        [ $code = 0 ] || on "$n" journalctl --no-pager -n 10 -u quorate-master -u quorate-agent || true
     done
-    for n in "${machines[@]/#/-m}" ''; do ip netns delete "$prefix$n" 2>/dev/null || true; done
-    for root in $(hierarchies); do
-        find "$root" -depth -type d -path "$root/$prefix-*" -delete || true
-    done
-    rm -rf --one-file-system "$work"
+    exec {input}>&-
+    wait "$server"
 }
 trap clean_up EXIT
 
@@ -124,16 +44,10 @@ services() { on "$1" systemctl show --property ActiveState,MainPID,NRestarts quo
 inactive() { ! on "$1" systemctl is-active --quiet quorate-master quorate-agent; }
 page() { on "$1" timeout 5 busybox wget -qO- "http://192.0.2.$1:30080/" | grep -x served >/dev/null; }
 
-make_base
-ip netns add "$prefix"
-ip -n "$prefix" link add bridge up type bridge
+lab share "$package" quorate.deb
 for n in "${machines[@]}"; do
-    create "$n"
-    boot "$n"
-done
-for n in "${machines[@]}"; do
-    check "m$n boots, with Docker" eventually on "$n" docker info
-    on "$n" dpkg --install /root/quorate.deb >/dev/null
+    check "m$n boots, with Docker" lab boot "m$n"
+    on "$n" dpkg --install /srv/shared/quorate.deb >/dev/null
     check "installing the package on m$n starts nothing" inactive "$n"
     on "$n" sh -c 'tar -C /usr -c bin/busybox | docker import - busybox:local' >/dev/null
 done
@@ -163,7 +77,7 @@ check "a snapshot can be saved under the master's restrictions" on 1 quorate sna
 running=$(containers)
 for n in "${machines[@]}"; do
     before=$(services "$n")
-    on "$n" dpkg --install /root/quorate.deb >/dev/null
+    on "$n" dpkg --install /srv/shared/quorate.deb >/dev/null
     check "upgrading the package on m$n restarts nothing" test "$before" = "$(services "$n")"
     on "$n" systemctl restart quorate-master
     on "$n" systemctl restart quorate-agent
@@ -192,8 +106,8 @@ on 2 systemctl kill --signal KILL quorate-master
 restarted() { [ "$(on 2 systemctl show --value --property NRestarts quorate-master)" = 1 ] && healthy; }
 check "systemd restarts a killed master" eventually restarted
 
-shut_down 3
-boot 3
+lab shutdown m3
+lab boot m3
 check "m3 runs its services after a reboot" eventually on 3 systemctl is-active quorate-master
 check "the cluster is healthy after the reboot" eventually healthy
 check "m3 runs its pod after the reboot" eventually pods_ready

@@ -1,0 +1,226 @@
+#!/usr/bin/env bash
+# Test machines with real systemd and Docker, on which the manual's commands run unchanged. Needs root.
+#
+#   machines.sh serve                  creates a lab, prints its ID, and removes it when stdin closes
+#   machines.sh ID share FILE NAME     makes a program /srv/shared/NAME on the machines that boot later
+#   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker
+#   machines.sh ID on mN COMMAND...    runs a command there, as root in /root
+#   machines.sh ID shutdown mN         powers it off in order
+#   machines.sh ID cut mN              cuts its power
+#   machines.sh ID erase mN            cuts its power and empties its disk
+#
+# A lab is a PID, mount and network namespace with a bridge that leads nowhere. A machine is a set of
+# namespaces inside it, whose disk is a tmpfs with overlays of this system's /usr and /etc. So the kernel
+# removes everything with the lab's first process. Only empty cgroups can outlast a SIGKILL, and the
+# next lab removes them.
+set -euo pipefail
+PATH=$PATH:/usr/sbin:/sbin
+self=$(realpath "$0")
+lab=/run/lab
+
+die() { echo "machines.sh: $*" >&2; exit 1; }
+
+within() { # within SECONDS COMMAND...
+    local deadline=$((SECONDS + $1))
+    until "${@:2}" &>/dev/null; do
+        [ $SECONDS -lt $deadline ] || return 1
+        sleep 0.1
+    done
+}
+
+hierarchies() { findmnt --noheadings --list --types cgroup,cgroup2 --output TARGET,FSTYPE,FS-OPTIONS; }
+
+remove_cgroup() { [ ! -e "$1" ] || find "$1" -depth -type d -delete; }
+
+# Removes the cgroups of this lab, and of labs whose process is gone.
+sweep() {
+    local root group owner
+    while read -r root _; do
+        for group in "$root"/quorate-lab-*; do
+            owner=${group##*/quorate-lab-}
+            owner=${owner%%-*}
+            if [ "$owner" = $$ ] || ! grep -qs machines.sh "/proc/$owner/cmdline"; then
+                within 5 remove_cgroup "$group" || true
+            fi
+        done
+    done < <(hierarchies)
+}
+
+serve() {
+    [ "$(id -u)" = 0 ] || die "test machines need root"
+    [ -x /lib/systemd/systemd ] || die "test machines need systemd (Debian package systemd)"
+    [ -e /lib/systemd/system/docker.service ] || die "test machines need docker.service (Debian package docker.io)"
+    sweep
+    trap sweep EXIT
+    unshare --pid --fork --kill-child --mount --net "$self" hold $$
+}
+
+# The lab's first process.
+hold() {
+    local id
+    read -r id _ </proc/self/stat
+    mount -t proc proc /proc
+    mount -t tmpfs -o mode=755 lab /run
+    mkdir -p $lab/shared/lib
+    echo "quorate-lab-$1" >$lab/cgroup
+    ip link add bridge up type bridge
+    echo "$id"
+    cat >/dev/null
+}
+
+# A development build finds RocksDB in the home directory, which the machines do not have.
+share() {
+    local library
+    install "$1" "$lab/shared/$2"
+    for library in $(ldd "$1" 2>/dev/null | awk '$3 ~ /^\// && $3 !~ /^\/(usr\/)?lib/ { print $3 }'); do
+        cp --no-clobber --dereference "$library" $lab/shared/lib/ || true
+    done
+}
+
+make_disk() {
+    local disk=$lab/$1 root=$lab/$1/root dir units
+    mkdir "$disk"
+    mount -t tmpfs -o mode=755 disk "$disk"
+    mkdir -p "$root"/{dev,proc,root,run,srv/shared,sys,var/{cache,lib,log}}
+    install -d -m 1777 "$root/tmp" "$root/var/tmp"
+    ln -s /run "$root/var/run"
+    cp -P /bin /sbin /lib* "$root/"
+    for dir in usr etc var/lib/dpkg; do
+        [ -d "/$dir" ] || continue
+        mkdir -p "$disk"/{upper,work}/$dir "$root/$dir"
+        mount -t overlay -o "lowerdir=/$dir,upperdir=$disk/upper/$dir,workdir=$disk/work/$dir" disk "$root/$dir"
+    done
+
+    # None of this system's services may start: some would set its clock or its kernel's parameters.
+    units=$root/usr/lib/systemd/system
+    rm -rf "$units"/*.wants "$units-generators" "$units"/quorate-* "$root"/usr/{,local/}bin/quorate \
+        "$root"/etc/{systemd/system,quorate,docker,containerd,fstab,machine-id,hostname,hosts,resolv.conf}
+    mkdir -p "$units/multi-user.target.wants" "$root"/etc/{systemd/system,docker,containerd}
+    ln -s ../{docker,systemd-journald}.service "$units/multi-user.target.wants/"
+    systemd-id128 new >"$root/etc/machine-id"
+    echo "$1" >"$root/etc/hostname"
+    echo "127.0.0.1 localhost $1" >"$root/etc/hosts"
+    touch "$root/etc/resolv.conf"
+    echo 'disabled_plugins = ["cri"]' >"$root/etc/containerd/config.toml"
+    echo '{"storage-driver": "vfs"}' >"$root/etc/docker/daemon.json"
+    echo /srv/shared/lib >"$root/etc/ld.so.conf.d/0-shared.conf"
+}
+
+# Runs as the machine's first process, in its namespaces, and becomes systemd.
+start_systemd() {
+    local root=$lab/$1/root mounts target type options device
+    mounts=$(hierarchies)
+    mount --rbind "$root" "$root"
+    cd "$root"
+    mount --bind $lab/shared srv/shared
+    mount -t tmpfs -o mode=755 run run
+
+    # Of the kernel's settings, only those of the machine's own network are writable.
+    mount -t proc proc proc
+    mount --bind proc/sys/net proc/sys/net
+    mount --rbind proc/sys proc/sys
+    mount -o remount,bind,ro proc/sys
+    mount -t sysfs -o ro sysfs sys
+    [ -e /sys/fs/cgroup/cgroup.controllers ] || mount -t tmpfs -o mode=755 cgroups sys/fs/cgroup
+    while read -r target type options; do
+        mkdir -p ".$target"
+        mount -t "$type" -o "$options" cgroup ".$target"
+    done <<<"$mounts"
+
+    mount -t tmpfs -o mode=755 dev dev
+    for device in null zero full random urandom tty; do cp -a /dev/$device dev/; done
+    mkdir dev/pts
+    mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
+    ln -s pts/ptmx dev/ptmx
+
+    hostname "$1"
+    pivot_root . .
+    umount --lazy .
+    cd /
+    ldconfig -X
+    exec env -i container=other /lib/systemd/systemd --unit=multi-user.target
+}
+
+# Each machine gets cgroups of its own, which its systemd takes for the root.
+enter_cgroups() {
+    local root group file
+    while read -r root _; do
+        group=$root/$(cat $lab/cgroup)-$1
+        remove_cgroup "$group"
+        mkdir "$group"
+        for file in cpuset.cpus cpuset.mems; do
+            [ ! -e "$root/$file" ] || cat "$root/$file" >"$group/$file"
+        done
+        echo $BASHPID >"$group/cgroup.procs"
+    done < <(hierarchies)
+}
+
+init_pid() { pgrep --parent "$(cat "$lab/$1.pid")"; }
+
+is_off() { [ ! -e "$lab/$1.pid" ] || [ ! -e "/proc/$(cat "$lab/$1.pid")" ]; }
+
+boot() {
+    is_off "$1" || die "$1 is already running"
+    [ -d "$lab/$1" ] || make_disk "$1"
+    ip netns add "$1"
+    # The same MAC address after every boot keeps the neighbours' ARP entries valid.
+    ip link add "$1" type veth peer name eth0 address "$(printf '02:00:00:00:00:%02x' "${1#m}")" netns "$1"
+    ip link set "$1" master bridge up
+    printf '%s\n' "address add 192.0.2.${1#m}/24 dev eth0" "link set eth0 up" "link set lo up" \
+        "route add default dev eth0" | ip -n "$1" -batch -
+    (
+        enter_cgroups "$1"
+        exec setsid nsenter --net="/run/netns/$1" unshare --pid --fork --mount --uts --ipc --cgroup \
+            "$self" start-systemd "$1"
+    ) </dev/null &>"$lab/$1.log" &
+    echo $! >"$lab/$1.pid"
+    if ! within 60 "$self" inside on "$1" systemctl is-active docker; then
+        cat "$lab/$1.log" >&2
+        (on "$1" journalctl --no-pager --lines 30 >&2) || true
+        die "$1 did not boot"
+    fi
+}
+
+on() {
+    local pid
+    pid=$(init_pid "$1") || die "$1 is not running"
+    # Until then, that process still sees this system's files.
+    [ "$(cat "/proc/$pid/comm")" = systemd ] || die "$1 is still booting"
+    exec nsenter --target "$pid" --all env -i --chdir /root HOME=/root LANG=C.UTF-8 \
+        PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin "${@:2}"
+}
+
+stop() { # stop MACHINE SIGNAL
+    ! is_off "$1" || return 0
+    kill -s "$2" "$(init_pid "$1")"
+    within 60 is_off "$1" || die "$1 did not stop"
+    ip link delete "$1"
+    ip netns delete "$1"
+    rm "$lab/$1.pid"
+}
+
+erase() {
+    stop "$1" KILL
+    umount --recursive --lazy "$lab/$1"
+    rmdir "$lab/$1"
+}
+
+inside() {
+    [ -e $lab/cgroup ] || die "not a lab"
+    [ "$1" = share ] || [[ ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
+    case $1 in
+        share | boot | on | erase) "$@" ;;
+        shutdown) stop "$2" RTMIN+4 ;;
+        cut) stop "$2" KILL ;;
+        *) die "unknown command $1" ;;
+    esac
+}
+
+case ${1:-} in
+    serve) serve ;;
+    hold) [ $$ = 1 ] && hold "$2" ;;
+    start-systemd) [ $$ = 1 ] && start_systemd "$2" ;;
+    inside) inside "${@:2}" ;;
+    [0-9]*) exec nsenter --target "$1" --pid --mount --net --wd="$PWD" "$self" inside "${@:2}" ;;
+    *) die "usage: see the top of $self" ;;
+esac
