@@ -26,7 +26,6 @@ mod ui;
 pub use auth::secret_token;
 pub use concurrency::Metrics;
 pub use error::{ApiError, DOMAIN, internal, registry_status};
-pub use grpc::cluster::JoinOptions;
 pub use grpc::scheduler::Explain;
 pub use limits::{MAX_REQUEST_BYTES, REQUEST_TIMEOUT};
 pub use server::{ApiOptions, Server};

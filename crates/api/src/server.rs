@@ -8,7 +8,8 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
 use futures::future::Either;
-use quorate_pki::Tls;
+use quorate_operations::Operations;
+use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::nodes_server::NodesServer;
@@ -28,7 +29,7 @@ use crate::concurrency::Metrics;
 use crate::connections;
 use crate::error::ApiError;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
-use crate::grpc::cluster::{ClusterService, JoinOptions};
+use crate::grpc::cluster::ClusterService;
 use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
 use crate::grpc::scheduler::{Explain, SchedulerService};
@@ -51,7 +52,7 @@ pub struct ApiOptions {
     /// Already bound, so that a taken port is reported before anything else starts.
     pub listen: TcpListener,
     /// `None`: plain HTTP, on loopback addresses only.
-    pub tls: Option<Tls>,
+    pub tls: Option<Gate>,
     /// Version of the binary.
     pub version: String,
     /// Agents of another cluster are refused.
@@ -62,8 +63,8 @@ pub struct ApiOptions {
     pub heartbeat_interval: Duration,
     /// Every client of the etcd API is a cluster admin; has no effect with TLS.
     pub etcd_admin: bool,
-    /// How other machines join; `None`: not by way of this master.
-    pub joining: Option<Arc<JoinOptions>>,
+    /// Credentials, encryption, backups and restore.
+    pub operations: Operations,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
 }
@@ -80,7 +81,7 @@ impl ApiOptions {
             explain: None,
             heartbeat_interval: Duration::from_millis(500),
             etcd_admin: false,
-            joining: None,
+            operations: Operations::default(),
             master_options: Vec::new(),
         }
     }
@@ -116,7 +117,10 @@ impl Server {
         if self.options.tls.is_none() && !address.ip().is_loopback() {
             return Err(ApiError::PlainText(address));
         }
-        let tls = self.options.tls.as_ref().map(connections::acceptor).transpose()?;
+        let tls = self.options.tls.clone();
+        if let Some(gate) = &tls {
+            gate.validate().map_err(|error| ApiError::Certificates(error.to_string()))?;
+        }
         let reporter = HealthReporter::new();
         let auth = Arc::new(Auth::new(self.registry.clone()));
         let nodes = self.nodes(&auth, &cancel);
@@ -125,7 +129,8 @@ impl Server {
         let etcd = self.etcd(&auth, &cancel).await?;
         let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
         let (store, registry) = (Arc::clone(&self.store), self.registry.clone());
-        let routes = prometheus::routes(routes, store, self.metrics(), registry);
+        let operations = self.options.operations.clone();
+        let routes = prometheus::routes(routes, store, self.metrics(), registry, operations);
         let routes =
             routes.fallback(move |request: Request<Body>| Arc::clone(&rest).serve(request));
         let (mut kv, mut routes) = (etcd.kv(), routes);
@@ -212,7 +217,7 @@ impl Server {
             auth: Arc::clone(auth),
             cluster_id: self.options.cluster_id.clone(),
             version: self.options.version.clone(),
-            joining: self.options.joining.clone(),
+            operations: self.options.operations.clone(),
             master_options: self.options.master_options.clone(),
         };
         let scheduler = SchedulerServer::new(SchedulerService {

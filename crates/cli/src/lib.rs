@@ -24,8 +24,9 @@ use clap::{ArgAction, CommandFactory, Parser};
 
 pub use commands::Command;
 pub use context::{
-    Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, VerifySnapshotHook,
+    Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, SnapshotSummary, VerifySnapshotHook,
 };
+pub use duration::parse as parse_duration;
 pub use error::CliError;
 pub use machine::{FOUNDING_PERMIT, has_installed_master, is_installed};
 

@@ -1,10 +1,13 @@
 //! Network helpers shared by clients and servers: whether a failed call is safe to retry, whether
-//! an unresponsive server's host is up, and whether an HTTP request is cross-origin.
+//! an unresponsive server's host is up, whether an HTTP request is cross-origin, and how a server
+//! severs a connection.
 
 mod origin;
 mod probe;
 mod retry;
+mod severable;
 
 pub use origin::{CrossOrigin, check_origin};
 pub use probe::ProbeResult;
 pub use retry::never_sent;
+pub use severable::Severable;

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate_pki::Tls;
+use quorate_pki::Gate;
 use quorate_store::MemberId;
 
 use crate::error::RaftStoreError;
@@ -109,7 +109,7 @@ pub struct Options {
     pub may_found: bool,
     /// Speak TLS with the other masters (their URLs begin with `https` then); without it
     /// everything travels in the clear, which is for loopback only.
-    pub tls: Option<Tls>,
+    pub tls: Option<Gate>,
 }
 
 impl Options {

@@ -10,8 +10,6 @@ use quorate_proto::v1::objects_server::Objects as _;
 use quorate_registry::{Consistency, DeleteOptions, Registry, RegistryOptions, WriteOptions};
 use quorate_store::MemoryStore;
 use serde_json::{Value, json};
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
@@ -449,27 +447,27 @@ async fn tokens_for_joining() {
     }
 }
 
-fn certificate(name: &str, group: &str) -> CertificateDer<'static> {
+fn certified(name: &str, group: &str) -> Peer {
     let (common_name, organisation) = (name.to_owned(), group.to_owned());
-    let profile = Profile { common_name, organisation, hosts: Vec::new() };
+    let profile = Profile { common_name, organisation, ..Profile::admin() };
     let tls = CertificateAuthority::new().unwrap().issue(&profile).unwrap();
-    CertificateDer::from_pem_slice(tls.cert.as_bytes()).unwrap()
+    let authority = quorate_pki::fingerprint(&tls.ca).unwrap();
+    let presented = quorate_pki::Presented { info: tls.info().unwrap(), authority };
+    Peer::certified(Arc::new(presented), quorate_pki::Gate::new(tls.into()))
 }
 
 #[tokio::test]
 async fn who_a_caller_is() {
     let f = fixture().await;
-    let peer = |certificate: Option<CertificateDer<'_>>| Peer::secure(certificate.as_ref());
     let none = HeaderMap::new();
-    let shown = peer(Some(certificate("jane", "dev")));
+    let shown = certified("jane", "dev");
     let jane = f.auth.authenticate(&shown, &none).unwrap();
     assert_eq!((jane.name.as_str(), jane.is_in("dev")), ("jane", true));
     assert!(jane.is_in("system:authenticated"));
-    assert!(f.auth.authenticate(&peer(Some(certificate("", "dev"))), &none).is_none());
-    assert!(f.auth.authenticate(&peer(None), &none).is_none());
+    assert!(f.auth.authenticate(&Peer::default(), &none).is_none());
     let mut headers = HeaderMap::new();
     headers.insert("authorization", HeaderValue::from_static("Bearer nonsense"));
-    assert!(f.auth.authenticate(&peer(None), &headers).is_none());
+    assert!(f.auth.authenticate(&Peer::default(), &headers).is_none());
     let plain = Peer::plain();
     assert!(f.auth.authenticate(&plain, &none).unwrap().is_in(MASTERS));
     // To be somebody else needs a permission.
@@ -551,8 +549,7 @@ async fn what_a_decision_costs() {
         f.auth.tokens.authenticate(&token).unwrap();
     }
     eprintln!("and then: {:?}", started.elapsed() / ROUNDS);
-    let certificate = certificate("jane", "dev");
-    let peer = Peer::secure(Some(&certificate));
+    let peer = certified("jane", "dev");
     let started = std::time::Instant::now();
     for _ in 0..ROUNDS {
         f.auth.authenticate(&peer, &HeaderMap::new()).unwrap();

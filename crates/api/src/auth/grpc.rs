@@ -30,9 +30,17 @@ pub(crate) fn wanted(path: &str) -> Option<Attributes> {
             | "/quorate.v1.Cluster/Probe"
             | "/quorate.v1.Cluster/Members",
         ) => None,
-        // Checked where it is known as what somebody joins.
-        ("quorate.v1.Cluster", "/quorate.v1.Cluster/Join") => None,
-        ("quorate.v1.Cluster", _) => Some(of("update", "masters")),
+        // The handlers check the role to join in, or the caller's node.
+        (_, "/quorate.v1.Cluster/Join" | "/quorate.v1.Cluster/Leave") => None,
+        (_, "/quorate.v1.Credentials/WatchTrust" | "/quorate.v1.Credentials/Renew") => None,
+        (
+            "quorate.v1.Cluster"
+            | "quorate.v1.Backups"
+            | "quorate.v1.Credentials"
+            | "quorate.v1.Encryption"
+            | "quorate.v1.Restore",
+            _,
+        ) => Some(of("update", "masters")),
         ("quorate.v1.Scheduler", _) => Some(of("get", "decisions")),
         // Checked where the object is known.
         ("quorate.v1.Objects" | "quorate.v1.Nodes", _) => None,

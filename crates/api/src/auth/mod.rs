@@ -10,8 +10,8 @@
 //!
 //! Decisions use the watch cache, so they never block and keep working without a quorum. Only
 //! writes of roles, admission policies and their bindings wait for the cache to be current. Until
-//! its first sync after startup, a master returns 503 instead of a denial. Without TLS (loopback
-//! only) every caller is an administrator.
+//! its first sync after startup, a master returns 503 to callers that depend on roles. Without TLS
+//! (loopback only) every caller is an administrator.
 
 mod escalation;
 mod grpc;
@@ -62,9 +62,8 @@ impl User {
     }
 
     /// The user of a verified certificate: its common name, and its organisations as groups.
-    pub(crate) fn of_certificate(der: &[u8]) -> Option<Self> {
-        let Subject { common_name: name, organisations } = Subject::of(der)?;
-        Some(Self { name, ..Self::default() }.with_groups(organisations))
+    pub(crate) fn of_subject(subject: Subject) -> Self {
+        Self { name: subject.common_name, ..Self::default() }.with_groups(subject.organisations)
     }
 
     fn with_groups(mut self, groups: impl IntoIterator<Item = String>) -> Self {

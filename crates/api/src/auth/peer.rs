@@ -3,28 +3,35 @@
 
 use std::sync::Arc;
 
-use tokio_rustls::rustls::pki_types::CertificateDer;
+use quorate_pki::{Gate, Presented, Refusal};
 
 use super::User;
 
 /// The other end of a connection; an extension of every request.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Peer {
     /// Who it is, as far as the connection tells; `None`: its requests have to say it.
     pub user: Option<Arc<User>>,
     /// Nothing but its address speaks for it.
     pub plain: bool,
+    /// Its certificate, and what decides whether that is still valid.
+    pub certificate: Option<(Arc<Presented>, Gate)>,
 }
 
 impl Peer {
     /// Without TLS, which is on loopback only.
     pub(crate) fn plain() -> Self {
-        Self { user: Some(Arc::new(User::trusted())), plain: true }
+        Self { user: Some(Arc::new(User::trusted())), plain: true, certificate: None }
     }
 
-    /// Over TLS, with the certificate that it showed, verified against the cluster's authority.
-    pub(crate) fn secure(certificate: Option<&CertificateDer<'_>>) -> Self {
-        let user = certificate.and_then(|der| User::of_certificate(der)).map(Arc::new);
-        Self { user, plain: false }
+    /// Over TLS, with a certificate that `gate` has verified.
+    pub(crate) fn certified(presented: Arc<Presented>, gate: Gate) -> Self {
+        let user = Some(Arc::new(User::of_subject(presented.info.subject.clone())));
+        Self { user, plain: false, certificate: Some((presented, gate)) }
+    }
+
+    /// Why its certificate is no longer accepted.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.certificate.as_ref().and_then(|(presented, gate)| gate.check(presented).err())
     }
 }

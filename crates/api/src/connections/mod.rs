@@ -17,25 +17,19 @@ use axum::http::{Request, Response, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use quorate_pki::Tls;
+use quorate_net_util::Severable;
+use quorate_pki::Gate;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::crypto::ring;
-use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::server::WebPkiClientVerifier;
-use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::{Service, ServiceExt as _};
 
 use crate::auth::Peer;
 use crate::concurrency::Metrics;
-use crate::error::ApiError;
 use crate::etcd;
 use cork::Corked;
 use executor::InlineExecutor;
@@ -54,6 +48,8 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the TLS handshake, and again for the first bytes that reveal the HTTP version. After
 /// that a client may stay idle.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a caller with a revoked certificate stays connected, to be told why it is refused.
+const REFUSED_LINGER: Duration = Duration::from_secs(10);
 /// Longest gap between two requests on an HTTP/1.1 connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 /// How long in-flight requests may take to finish at shutdown.
@@ -67,41 +63,10 @@ const BATCHING_THRESHOLD: usize = 4;
 /// Open requests on one connection.
 const MAX_CALLS_PER_CONNECTION: u32 = 4096;
 
-/// TLS for servers. A certificate of the caller is asked for but not required: a bearer token may
-/// come instead.
-pub(crate) fn acceptor(tls: &Tls) -> Result<TlsAcceptor, ApiError> {
-    let wrong = |what: &str, error: &dyn std::fmt::Display| {
-        ApiError::Certificates(format!("{what}: {error}"))
-    };
-    let provider = Arc::new(ring::default_provider());
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(tls.ca.as_bytes()) {
-        let certificate = certificate.map_err(|e| wrong("ca.crt", &e))?;
-        roots.add(certificate).map_err(|e| wrong("ca.crt", &e))?;
-    }
-    let verifier =
-        WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
-            .allow_unauthenticated()
-            .build()
-            .map_err(|e| wrong("ca.crt", &e))?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(tls.cert.as_bytes()).collect();
-    let chain = chain.map_err(|e| wrong("the certificate", &e))?;
-    let key =
-        PrivateKeyDer::from_pem_slice(tls.key.as_bytes()).map_err(|e| wrong("the key", &e))?;
-    let mut config = ServerConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .and_then(|builder| {
-            builder.with_client_cert_verifier(verifier).with_single_cert(chain, key)
-        })
-        .map_err(|e| wrong("the certificate", &e))?;
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(TlsAcceptor::from(Arc::new(config)))
-}
-
 /// Serves until `cancel`, then takes no more connections and waits a moment for open requests.
 pub(crate) async fn serve<S>(
     listener: TcpListener,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Gate>,
     service: S,
     metrics: Arc<Metrics>,
     max_connections: usize,
@@ -180,7 +145,7 @@ type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 async fn connection<S>(
     stream: TcpStream,
-    tls: Option<TlsAcceptor>,
+    tls: Option<Gate>,
     service: S,
     cancel: CancellationToken,
 ) -> Result<(), ConnectionError>
@@ -197,13 +162,26 @@ where
         cancel.cancelled().await;
         first_request
     };
-    let Some(tls) = tls else {
+    let Some(gate) = tls else {
         return http(stream, Peer::plain(), service, end).await;
     };
-    let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await??;
-    let certificates = stream.get_ref().1.peer_certificates();
-    let peer = Peer::secure(certificates.and_then(<[_]>::first));
-    http(stream, peer, service, end).await
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(gate.accept(stream)));
+    let (stream, presented) = handshake.await??;
+    let peer = presented.map(|presented| Peer::certified(presented, gate)).unwrap_or_default();
+    http(Severable::new(stream, invalidated(&peer)), peer, service, end).await
+}
+
+/// Resolves when the connection must end because its certificate is revoked, has expired or has
+/// lost its CA.
+fn invalidated(peer: &Peer) -> impl Future<Output = String> + use<> {
+    let (certificate, refused) = (peer.certificate.clone(), peer.refusal().is_some());
+    async move {
+        let Some((presented, gate)) = certificate else { return std::future::pending().await };
+        if refused {
+            tokio::time::sleep(REFUSED_LINGER).await;
+        }
+        gate.refused(&presented).await.to_string()
+    }
 }
 
 fn prepare(stream: &TcpStream) -> std::io::Result<()> {

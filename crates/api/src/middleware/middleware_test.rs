@@ -30,7 +30,7 @@ fn auth() -> (Arc<Auth>, DropGuard) {
 /// A request of somebody whom the connection knows.
 fn by(user: &User) -> Builder {
     Request::builder()
-        .extension(Arc::new(Peer { user: Some(Arc::new(user.clone())), plain: false }))
+        .extension(Arc::new(Peer { user: Some(Arc::new(user.clone())), ..Peer::default() }))
 }
 
 /// Known, and without any role.
@@ -41,6 +41,7 @@ fn somebody(name: &str) -> User {
 #[tokio::test]
 async fn a_header_opens_no_path() {
     let (auth, _stop) = auth();
+    auth.catch_up().await;
     let admitted = |path: &str, content_type: &str| {
         let request = by(&somebody("jane")).uri(path).header(CONTENT_TYPE, content_type);
         let request = request.body(Body::empty()).unwrap();
@@ -58,7 +59,7 @@ async fn a_header_opens_no_path() {
 }
 
 #[tokio::test]
-async fn a_master_that_has_not_caught_up_refuses_nobody_for_good() {
+async fn a_master_that_has_not_caught_up_neither_admits_nor_refuses_by_role() {
     let (auth, _stop) = auth();
     // As where objects are known.
     let service = tower::service_fn(|_: Request<Body>| async {
@@ -108,6 +109,7 @@ async fn a_call_whose_message_does_not_come_ends() {
 #[tokio::test]
 async fn nobody_takes_all_places() {
     let (auth, _stop) = auth();
+    auth.catch_up().await;
     let service = tower::service_fn(|_: Request<Body>| {
         std::future::pending::<Result<Response<Body>, Infallible>>()
     });

@@ -41,9 +41,23 @@ const STREAMS: &[&str] = &[
     "/quorate.v1.Nodes/Attach",
     "/quorate.v1.Nodes/PortForward",
     "/quorate.v1.Cluster/Snapshot",
+    "/quorate.v1.Credentials/WatchTrust",
+    "/quorate.v1.Restore/Restore",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+];
+
+/// What a master serves before it knows the current roles: its own condition, and the sessions that
+/// carry heartbeats. Its cache may still hold accounts and bindings that have been deleted.
+const SERVED_BEFORE_SYNC: &[&str] = &[
+    "/metrics",
+    "/quorate.v1.Cluster/Status",
+    "/quorate.v1.Cluster/Probe",
+    "/quorate.v1.Cluster/Members",
+    "/quorate.v1.Nodes/Session",
+    "/grpc.health.v1.Health/Check",
+    "/grpc.health.v1.Health/Watch",
 ];
 
 /// Is it a method of gRPC, `/package.Service/Method`? Of other paths that are served none has a dot
@@ -85,22 +99,12 @@ impl RequestClass {
         if self.grpc && !self.stream { Body::new(DeadlineBody::new(body)) } else { Body::new(body) }
     }
 
-    fn unknown_caller(&self) -> Response<Body> {
+    fn unknown_caller(&self, text: &str) -> Response<Body> {
         if self.grpc {
-            return status(Code::Unauthenticated, "Unauthorized", "Unauthorized").into_http();
+            return status(Code::Unauthenticated, "Unauthorized", text).into_http();
         }
-        rest::StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized")
+        rest::StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", text)
             .into_response()
-    }
-
-    /// Is it that the caller may not?
-    fn refuses(&self, response: &Response<Body>) -> bool {
-        if self.grpc {
-            let status = Status::from_header_map(response.headers());
-            let codes = [Code::PermissionDenied, Code::Unauthenticated];
-            return status.is_some_and(|status| codes.contains(&status.code()));
-        }
-        [StatusCode::FORBIDDEN, StatusCode::UNAUTHORIZED].contains(&response.status())
     }
 
     /// This master does not know yet whether the caller may do this.
@@ -202,16 +206,18 @@ where
         if let Some(caller) = &caller {
             request.extensions_mut().insert(Arc::clone(&caller.user));
         }
-        let needs_role = |caller: &Caller| !caller.user.is_in(MASTERS);
-        let unsure = !self.auth.has_caught_up() && caller.as_ref().is_some_and(needs_role);
+        let peer = request.extensions().get::<Arc<Peer>>();
+        if let Some((presented, _)) = peer.and_then(|peer| peer.certificate.as_ref())
+            && caller.as_ref().is_some_and(|caller| caller.acting_as().is_none())
+        {
+            let presented = Arc::clone(presented);
+            request.extensions_mut().insert(presented);
+        }
         let mut entry = AuditEntry::new(&request, caller, class.grpc);
         let start = Instant::now();
         let answer = self.inner.call(request.map(|body| class.body(body)));
         Box::pin(async move {
-            let mut response = answer.await?;
-            if unsure && class.refuses(&response) {
-                response = class.not_ready();
-            }
+            let response = answer.await?;
             let failed = class.failed(&response);
             if failed {
                 metrics.failed.fetch_add(1, Ordering::Relaxed);
@@ -244,15 +250,24 @@ fn authenticate<B>(
     if !class.public && peer.is_some_and(|peer| peer.plain) {
         origin_check::check(request).map_err(|text| Box::new(class.forbidden(&text)))?;
     }
+    if let Some(refusal) = peer.and_then(|peer| peer.refusal()) {
+        let refused = || Box::new(class.unknown_caller(&refusal.to_string()));
+        return if class.public { Ok(None) } else { Err(refused()) };
+    }
     let refuse = |refusal: Response<Body>| {
         Box::new(if auth.has_caught_up() { refusal } else { class.not_ready() })
     };
     let refused = |text: String| refuse(class.forbidden(&text));
     let known = peer.and_then(|peer| auth.authenticate(peer, request.headers()));
     let Some(user) = known else {
-        return if class.public { Ok(None) } else { Err(refuse(class.unknown_caller())) };
+        let refused = || refuse(class.unknown_caller("Unauthorized"));
+        return if class.public { Ok(None) } else { Err(refused()) };
     };
     let path = request.uri().path();
+    let needs_roles = !class.public && !user.is_in(MASTERS) && !SERVED_BEFORE_SYNC.contains(&path);
+    if needs_roles && !auth.has_caught_up() {
+        return Err(Box::new(class.not_ready()));
+    }
     let caller = auth.impersonate(user, request.headers()).map_err(refused)?;
     // Whatever the body is said to be: what counts is which service will answer.
     auth.require_call(&caller.user, path).map_err(refused)?;

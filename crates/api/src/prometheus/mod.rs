@@ -11,6 +11,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use quorate_metrics::CONTENT_TYPE as FORMAT;
+use quorate_operations::Operations;
 use quorate_registry::Registry;
 use quorate_store::metrics::TextEncoder;
 use quorate_store::{Role, SharedStore, StoreStatus};
@@ -24,17 +25,20 @@ pub(crate) fn routes(
     store: SharedStore,
     metrics: Arc<Metrics>,
     registry: Registry,
+    operations: Operations,
 ) -> Router {
-    route(router, store, metrics).route("/metrics/cluster", get(|| cluster::answer(registry)))
+    route(router, store, metrics, operations).route("/metrics/cluster", get(|| cluster::answer(registry)))
 }
 
-fn route(router: Router, store: SharedStore, metrics: Arc<Metrics>) -> Router {
+fn route(router: Router, store: SharedStore, metrics: Arc<Metrics>, operations: Operations) -> Router {
     let answer = move || {
         let (store, metrics) = (Arc::clone(&store), Arc::clone(&metrics));
+        let operations = operations.clone();
         async move {
             let has_leader = has_leader(&*store).await;
             let mut text = render(&store.status(), has_leader, &metrics);
             store.write_metrics(&mut text);
+            operations.write_metrics(&mut text);
             ([(CONTENT_TYPE, FORMAT)], text.finish()).into_response()
         }
     };

@@ -42,7 +42,7 @@ fn every_metric_is_described_once_and_has_a_number() {
 async fn a_master_that_is_cut_off_has_no_leader() {
     let store = FaultyStore::new(MemoryStore::new());
     store.cut_off.store(true, Ordering::Relaxed);
-    let router = route(Router::new(), store, Arc::default());
+    let router = route(Router::new(), store, Arc::default(), Operations::default());
     let request = Request::get("/metrics").body(Body::empty()).unwrap();
     let body = router.oneshot(request).await.unwrap().into_body();
     let text = String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap();

@@ -122,13 +122,16 @@ impl Peer {
     /// The stream that is open, or a new one.
     async fn forwards(&self) -> Result<Arc<ForwardStream>, Status> {
         let mut kept = self.forwards.lock().await;
-        if let Some(open) = kept.as_ref().filter(|stream| stream.is_open()) {
+        let generation = self.generation();
+        if let Some((_, open)) = kept.as_ref().filter(|(of, it)| *of == generation && it.is_open()) {
             return Ok(Arc::clone(open));
         }
         let (requests, outgoing) = mpsc::channel(MAX_PENDING_REQUESTS);
         // Rare, and much larger than the rest of this future.
         let replies = Box::pin(self.urgent().forwards(ReceiverStream::new(outgoing))).await?;
-        Ok(Arc::clone(kept.insert(Arc::new(ForwardStream::new(requests, replies.into_inner())))))
+        let stream = Arc::new(ForwardStream::new(requests, replies.into_inner()));
+        *kept = Some((generation, Arc::clone(&stream)));
+        Ok(stream)
     }
 }
 

@@ -4,9 +4,11 @@
 //! for small latency-sensitive messages (heartbeats, votes, forwarded writes, ReadIndex). A
 //! snapshot transfer opens a third. Heartbeats and votes therefore never queue behind bulk data.
 
+mod channels;
 mod credentials;
 pub(crate) mod failure_detector;
 mod forward_stream;
+mod listener;
 pub(crate) mod network;
 pub(crate) mod query;
 pub(crate) mod server;
@@ -14,13 +16,13 @@ mod snapshot;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 use quorate_net_util::ProbeResult;
-use quorate_pki::Tls;
+use quorate_pki::{Gate, Refusal};
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::MemberId;
@@ -32,6 +34,8 @@ use tonic::{Response, Status};
 use crate::error::RaftStoreError;
 use crate::raft::timers::Timers;
 use crate::raft::types::{MemberInfo, MemberNode};
+pub(crate) use channels::Generation;
+use channels::LiveChannels;
 use credentials::Credentials;
 pub(crate) use credentials::MEMBER_HEADER;
 pub(crate) use forward_stream::ForwardError;
@@ -45,17 +49,15 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) type Client = PeerClient<InterceptedService<Channel, Credentials>>;
 
-/// The connections to one member. They connect when they are used, and again when they broke.
+/// The connections to one member.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) id: MemberId,
     url: String,
-    endpoint: Endpoint,
     credentials: Credentials,
-    bulk: Channel,
-    urgent: Channel,
+    channels: LiveChannels,
     /// Locked while it is opened.
-    forwards: tokio::sync::Mutex<Option<Arc<ForwardStream>>>,
+    forwards: tokio::sync::Mutex<Option<(Generation, Arc<ForwardStream>)>>,
 }
 
 impl Peer {
@@ -68,22 +70,27 @@ impl Peer {
 
     /// For replication.
     pub(crate) fn bulk(&self) -> Client {
-        self.client(self.bulk.clone())
+        self.client(self.channels.current().bulk.clone())
     }
 
     /// For everything small.
     pub(crate) fn urgent(&self) -> Client {
-        self.client(self.urgent.clone())
+        self.client(self.channels.current().urgent.clone())
     }
 
     /// A new connection, for a snapshot.
     pub(crate) fn separate(&self) -> Client {
-        self.client(self.endpoint.connect_lazy())
+        self.client(self.channels.current().endpoint.connect_lazy())
+    }
+
+    /// Of the connections that new calls use.
+    pub(crate) fn generation(&self) -> Generation {
+        self.channels.current().generation
     }
 
     /// What its machine says to a handshake.
     async fn probe(&self, timeout: Duration) -> ProbeResult {
-        ProbeResult::probe(self.endpoint.uri(), timeout).await
+        ProbeResult::probe(self.channels.endpoint.uri(), timeout).await
     }
 }
 
@@ -97,7 +104,9 @@ pub(crate) struct Peers {
     /// The term whose leader's process this master has found gone; 0 for none. It takes a quorum of
     /// such findings to elect another leader early.
     pub(crate) suspected_term: AtomicU64,
-    tls: Option<Tls>,
+    /// Set once a peer has refused this master's certificate as revoked.
+    revoked: AtomicBool,
+    tls: Option<Gate>,
     /// Where the connections live, whoever is the first to use them.
     runtime: Handle,
     peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
@@ -117,10 +126,15 @@ impl Peers {
         gone != 0 && term == gone + 1
     }
 
+    /// Whether this master's certificate was revoked, which happens when it is removed.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.revoked.load(Ordering::Relaxed)
+    }
+
     /// Within the runtime that is to carry the connections.
     pub(crate) fn new(
         cluster_id: &str,
-        tls: Option<Tls>,
+        tls: Option<Gate>,
         timers: Timers,
     ) -> Result<Arc<Self>, RaftStoreError> {
         Ok(Arc::new(Self {
@@ -128,6 +142,7 @@ impl Peers {
             timers,
             transfers: AtomicU64::new(0),
             suspected_term: AtomicU64::new(0),
+            revoked: AtomicBool::new(false),
             tls,
             runtime: Handle::current(),
             peers: Mutex::new(HashMap::new()),
@@ -166,6 +181,9 @@ impl Peers {
                     tokio::time::timeout(self.timers.scale(timeout), answer.ok()?).await.ok()?;
                 let known = reply.inspect_err(|status| {
                     tracing::debug!(member = id, %status, "peer request failed");
+                    if status.message() == Refusal::Revoked.to_string() {
+                        self.revoked.store(true, Ordering::Relaxed);
+                    }
                 });
                 Some((id, known.ok()?.into_inner()))
             }
@@ -184,7 +202,7 @@ impl Peers {
     }
 
     fn create(&self, id: MemberId, url: &str) -> Result<Peer, Status> {
-        let mut endpoint = Endpoint::from_shared(url.to_owned())
+        let endpoint = Endpoint::from_shared(url.to_owned())
             .map_err(|error| Status::invalid_argument(format!("peer address {url:?}: {error}")))?
             .connect_timeout(self.timers.scale(CONNECT_TIMEOUT))
             .tcp_nodelay(true)
@@ -193,19 +211,14 @@ impl Peers {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(8 << 20);
-        if let Some(tls) = &self.tls {
-            endpoint = endpoint
-                .tls_config(tls.client())
-                .map_err(|error| Status::invalid_argument(format!("TLS for {url:?}: {error}")))?;
-        }
-        let _carrier = self.runtime.enter();
+        let tls = self.tls.as_ref().map(|gate| gate.tls().clone());
+        let channels = LiveChannels::new(endpoint, tls, self.runtime.clone())
+            .map_err(|error| Status::invalid_argument(format!("TLS for {url:?}: {error}")))?;
         Ok(Peer {
             id,
             url: url.to_owned(),
             credentials: self.credentials.clone(),
-            bulk: endpoint.connect_lazy(),
-            urgent: endpoint.connect_lazy(),
-            endpoint,
+            channels,
             forwards: tokio::sync::Mutex::default(),
         })
     }

@@ -25,7 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::snapshot::{self, Snapshot};
-use super::{Client, Peer, Peers};
+use super::{Client, Generation, Peer, Peers};
 use crate::raft::codec::{self, Malformed};
 use crate::raft::types::{MemberNode, TypeConfig, Vote};
 use crate::state::SnapshotData;
@@ -95,6 +95,7 @@ pub(crate) struct Network {
 }
 
 struct AppendStream {
+    generation: Generation,
     requests: mpsc::Sender<pb::AppendRequest>,
     replies: Streaming<pb::AppendReply>,
 }
@@ -145,6 +146,7 @@ impl Network {
         first: Option<Request>,
         limit: Duration,
     ) -> Result<AppendStream, RpcError> {
+        let generation = self.peer()?.generation();
         let mut client = match self.purpose {
             Purpose::Replication => self.peer()?.bulk(),
             Purpose::Heartbeat => self.peer()?.urgent(),
@@ -156,7 +158,7 @@ impl Network {
         }
         let open = client.append(ReceiverStream::new(outgoing));
         match tokio::time::timeout(limit, open).await {
-            Ok(Ok(response)) => Ok(AppendStream { requests, replies: response.into_inner() }),
+            Ok(Ok(response)) => Ok(AppendStream { generation, requests, replies: response.into_inner() }),
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(self.timeout(RPCTypes::AppendEntries, limit)),
         }
@@ -270,7 +272,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 Purpose::Heartbeat => option.soft_ttl(),
             };
             let mut outstanding = 0;
-            let stream = match self.stream.take() {
+            let generation = self.peer()?.generation();
+            let stream = match self.stream.take().filter(|open| open.generation == generation) {
                 Some(stream) => stream,
                 None => {
                     // Nothing is connected before there is something to send.

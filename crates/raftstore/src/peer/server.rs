@@ -6,19 +6,18 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
-use quorate_pki::{MASTERS, Subject, Tls};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::peer_server::{Peer, PeerServer as Service};
 use quorate_store::NEWEST_VERSION;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::failure_detector::silence;
-use super::{forward_stream, snapshot};
+use super::{forward_stream, listener, snapshot};
 use crate::leases::Leases;
 use crate::maintenance::quota::SpacePressure;
 use crate::membership::{self, Members};
@@ -64,24 +63,14 @@ impl PeerServer {
     /// Serves until `handlers.cancel`.
     pub(crate) async fn run(
         handlers: Handlers,
-        tls: Option<Tls>,
-        listener: TcpListener,
+        socket: TcpListener,
     ) -> Result<(), tonic::transport::Error> {
         let (peers, cancel) = (Arc::clone(&handlers.members.peers), handlers.cancel.clone());
         let service = Service::new(handlers)
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX);
-        let incoming = TcpListenerStream::new(listener).map(|stream| {
-            let stream = stream?;
-            stream.set_nodelay(true)?;
-            Ok::<_, std::io::Error>(stream)
-        });
-        let mut server = tonic::transport::Server::builder();
-        let secure = tls.is_some();
-        if let Some(tls) = tls {
-            server = server.tls_config(tls.server())?;
-        }
-        server
+        let incoming = listener::incoming(socket, peers.tls.clone());
+        tonic::transport::Server::builder()
             // h2 makes a system call for each frame, and an entry has up to 256 KiB.
             .max_frame_size(256 << 10)
             .initial_stream_window_size(4 << 20)
@@ -89,28 +78,14 @@ impl PeerServer {
             .http2_keepalive_interval(Some(peers.timers.scale(super::KEEPALIVE_INTERVAL)))
             .http2_keepalive_timeout(Some(peers.timers.scale(super::KEEPALIVE_TIMEOUT)))
             .add_service(InterceptedService::new(service, move |request: Request<()>| {
-                if secure {
-                    check_master(&request)?;
+                if let Some(gate) = &peers.tls {
+                    listener::check_master(gate, &request)?;
                 }
                 peers.credentials.check(&request).map(|()| request)
             }))
             .serve_with_incoming_shutdown(incoming, cancel.cancelled_owned())
             .await
     }
-}
-
-/// Only masters are peers: agents and users have certificates of the same authority, and whoever
-/// gets in here can write anything.
-fn check_master(request: &Request<()>) -> Result<(), Status> {
-    let certificates = request.peer_certs().unwrap_or_default();
-    let subject = certificates.first().and_then(|certificate| Subject::of(certificate));
-    if subject.as_ref().is_some_and(Subject::is_master) {
-        return Ok(());
-    }
-    let name = subject.map(|subject| subject.common_name).unwrap_or_default();
-    Err(Status::permission_denied(format!(
-        "{name:?} is not a master: its certificate must have the organisation {MASTERS}"
-    )))
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {

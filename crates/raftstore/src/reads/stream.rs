@@ -7,13 +7,13 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status, Streaming};
 
-use crate::peer::{Client, Peer};
+use crate::peer::{Client, Generation, Peer};
 
 /// A stream to the member that was queried last. It carries one request at a time.
 pub(super) struct RequestStream<Q, A>(Mutex<Option<Open<Q, A>>>);
 
 struct Open<Q, A> {
-    member: MemberId,
+    to: (MemberId, Generation),
     questions: mpsc::Sender<Q>,
     answers: Streaming<A>,
 }
@@ -36,14 +36,15 @@ impl<Q, A> RequestStream<Q, A> {
     where
         F: Future<Output = Result<Response<Streaming<A>>, Status>>,
     {
-        let kept = self.0.lock().take().filter(|open| open.member == peer.id);
+        let to = (peer.id, peer.generation());
+        let kept = self.0.lock().take().filter(|open| open.to == to);
         let mut stream = match kept {
             Some(stream) => stream,
             None => {
                 let (questions, outgoing) = mpsc::channel(1);
                 // Rare, and much larger than the rest of this future.
                 let answers = Box::pin(open(peer.urgent(), ReceiverStream::new(outgoing))).await?;
-                Open { member: peer.id, questions, answers: answers.into_inner() }
+                Open { to, questions, answers: answers.into_inner() }
             }
         };
         // When nobody takes it any more, the answers say why.

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
-use quorate_pki::Tls;
 use quorate_store::{Leadership, MemberId, Term};
 use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
@@ -81,7 +80,7 @@ impl RaftStore {
         let (reader, pristine) = (opened.reader.clone(), opened.pristine);
         let identity = opened.identity.clone();
         let store = Arc::new(Self::on(opened, &options));
-        store.spawn_peer_service(options.tls.clone(), listener);
+        store.spawn_peer_service(listener);
         store.spawn_while_running(cluster_version::record(Arc::clone(&store), identity));
         store.spawn_tasks(&options, reader);
         if pristine {
@@ -150,7 +149,7 @@ impl RaftStore {
         }
     }
 
-    fn spawn_peer_service(&self, tls: Option<Tls>, listener: TcpListener) {
+    fn spawn_peer_service(&self, listener: TcpListener) {
         let handlers = Handlers {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
@@ -169,7 +168,7 @@ impl RaftStore {
         // The task "peer service": without it this master is cut off, so its failure is fatal.
         let fatal = self.fatal.clone();
         self.tasks.spawn(async move {
-            if let Err(error) = PeerServer::run(handlers, tls, listener).await {
+            if let Err(error) = PeerServer::run(handlers, listener).await {
                 fatal.signal(format!("the peer gRPC server failed: {error}"));
             }
         });

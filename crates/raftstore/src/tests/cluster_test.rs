@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use quorate_pki::{CertificateAuthority, Profile, Tls};
+use quorate_pki::{CertificateAuthority, Gate, Profile, Tls};
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::{
     Command, Consistency, KeyRange, NewMember, RangeRequest, Store, StoreError, TxnRequest,
@@ -554,7 +554,7 @@ fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
     organisations.map(|organisation| {
         let (common_name, hosts) = ("somebody".to_owned(), vec!["127.0.0.1".to_owned()]);
         let organisation = organisation.to_owned();
-        authority.issue(&Profile { common_name, organisation, hosts }).unwrap()
+        authority.issue(&Profile { common_name, organisation, hosts, ..Profile::admin() }).unwrap()
     })
 }
 
@@ -563,13 +563,13 @@ async fn masters_speak_tls_and_refuse_strangers() {
     let [tls, node] = certificates(["system:masters", "system:nodes"]);
     let [foreign] = certificates(["system:masters"]);
     let mut cluster =
-        Cluster::start_with("https", move |options| options.tls = Some(tls.clone())).await;
+        Cluster::start_with("https", move |options| options.tls = Some(Gate::new(tls.clone().into()))).await;
     let (leader, _) = cluster.leader().await;
     let follower = cluster.other_than(leader);
     cluster.put(follower, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
     let info = info(&cluster, leader);
-    let peers = |tls| Peers::new("test", Some(tls), Default::default()).unwrap();
+    let peers = |tls: Tls| Peers::new("test", Some(Gate::new(tls.into())), Default::default()).unwrap();
     // A certificate of another authority opens nothing, and nor does one of a node.
     let mut client = peers(foreign).get(1, &info).unwrap().urgent();
     client.state(StateRequest {}).await.unwrap_err();
