@@ -1,8 +1,8 @@
 //! Atomic, durable file replacement: readers see the old content or the new, never a partial write.
 
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -18,21 +18,100 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// When a write fails, or another process holds the directory lock for too long. The old content is
 /// then still in place.
 pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    let folder = File::open(folder.unwrap_or(Path::new(".")))?;
-    // All who write in this folder have turns, so that one name is enough for what is not finished,
-    // and a process that is killed leaves one such file at most.
-    lock(&folder)?;
-    let temporary = path.with_extension("new");
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+    DirectoryLock::beside(path)?.write(path, content, Access { mode, owner: None })
+}
+
+/// Like [`replace_file`], but keeps the owner and mode of the file that it replaces. A new file
+/// gets `mode` and the owner of its directory, so that a service can read what root wrote for it.
+///
+/// # Errors
+/// As for [`replace_file`].
+pub fn replace_file_keeping_owner(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    DirectoryLock::beside(path)?.write(path, content, Access::of(path, mode)?)
+}
+
+/// The mode and owner of a file to be written.
+#[derive(Clone, Copy, Debug)]
+pub struct Access {
+    mode: u32,
+    /// User and group. `None`: the writer's, and the umask applies to `mode`.
+    owner: Option<(u32, u32)>,
+}
+
+impl Access {
+    /// That of the file at `path`; if there is none, `mode` and the owner of its directory.
+    ///
+    /// # Errors
+    /// When the file or its directory cannot be examined.
+    pub fn of(path: &Path, mode: u32) -> io::Result<Self> {
+        let (mode, owner) = match fs::metadata(path) {
+            Ok(file) => (file.mode() & 0o777, file),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                (mode, fs::metadata(directory_of(path))?)
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(Self { mode, owner: Some((owner.uid(), owner.gid())) })
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    folder.sync_all()
+
+    fn apply(self, file: &File) -> io::Result<()> {
+        let Some((user, group)) = self.owner else { return Ok(()) };
+        // Only root may give a file away, but its owner may still choose the group.
+        if fchown(file, Some(user), Some(group)).is_err() {
+            let _ = fchown(file, None, Some(group));
+        }
+        file.set_permissions(Permissions::from_mode(self.mode))
+    }
+}
+
+/// The exclusive right to replace files in a directory, for changes that span several files. It is
+/// not reentrant: its holder must not call [`replace_file`] for the same directory.
+#[derive(Debug)]
+pub struct DirectoryLock(File);
+
+impl DirectoryLock {
+    /// Locks the directory that contains `path`, until the value is dropped.
+    ///
+    /// # Errors
+    /// When the directory cannot be opened, or another process holds the lock for too long.
+    pub fn beside(path: &Path) -> io::Result<Self> {
+        let directory = File::open(directory_of(path))?;
+        lock(&directory)?;
+        Ok(Self(directory))
+    }
+
+    /// Replaces a file of the locked directory, atomically and durably.
+    ///
+    /// # Errors
+    /// When a write fails. The old content is then still in place.
+    pub fn write(&self, path: &Path, content: &[u8], access: Access) -> io::Result<()> {
+        // Writers take turns, so one temporary name is enough, and a process that is killed leaves
+        // at most one such file.
+        let temporary = path.with_extension("new");
+        match fs::remove_file(&temporary) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(access.mode).open(&temporary)?;
+        access.apply(&file)?;
+        file.write_all(content)?;
+        file.sync_all()?;
+        self.rename(&temporary, path)
+    }
+
+    /// Renames a file within the locked directory, durably.
+    ///
+    /// # Errors
+    /// When the file system refuses.
+    pub fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        fs::rename(from, to)?;
+        self.0.sync_all()
+    }
+}
+
+fn directory_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Whoever may read a folder may lock it: nobody shall keep us waiting for ever.

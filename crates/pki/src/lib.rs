@@ -1,14 +1,29 @@
 //! Cluster PKI: the CA ([`CertificateAuthority`]), certificate contents ([`Profile`],
-//! [`Subject`]) and the mTLS configuration of clients and servers ([`Tls`]).
+//! [`CertificateInfo`]), a process's certificates ([`Tls`], [`LiveTls`]) and the admission of
+//! connections to a master ([`Gate`]).
 //!
 //! As in Kubernetes, a certificate's common name is the user and its organisations are the groups.
-//! [`Profile`] defines the identity of each component.
+//! [`Profile`] defines the identity of each component. A [`CredentialId`] survives renewal, so
+//! [`Revocations`] cover every certificate of a credential, also those issued later.
 
+mod bundle;
 mod ca;
+mod credential_id;
+mod gate;
+mod info;
+mod live;
+mod profile;
+mod revocations;
 mod tls;
 
+pub use bundle::{fingerprint, issuer_in, save_bundle, split_bundle};
 pub use ca::{
-    CertificateAuthority, CertificateError, FRONT_PROXY, NODE_PREFIX, NODES, Profile, front_proxy,
-    request,
+    CertificateAuthority, CertificateError, front_proxy, request, request_for, request_matches,
 };
+pub use credential_id::CredentialId;
+pub use gate::{Gate, Presented, Refusal};
+pub use info::CertificateInfo;
+pub use live::LiveTls;
+pub use profile::{FRONT_PROXY, NODE_LIFETIME, NODE_PREFIX, NODES, Profile, USER_LIFETIME, USERS};
+pub use revocations::Revocations;
 pub use tls::{MASTERS, Subject, Tls};

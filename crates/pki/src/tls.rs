@@ -2,10 +2,18 @@
 //! cluster CA, and the certificate's [`Subject`] identifies the caller.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use tonic::transport::{Certificate, ClientTlsConfig, Identity, ServerTlsConfig};
+use quorate_fs_util::{Access, DirectoryLock};
+use tokio_rustls::rustls::crypto::ring::default_provider;
+use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::sign::CertifiedKey;
+use tonic::transport::{Certificate, ClientTlsConfig, Identity};
+
+use crate::CertificateInfo;
+use crate::bundle::{BUNDLE_FILE, trust_anchors};
 
 /// The organisation of those who may do everything: masters and administrators.
 pub const MASTERS: &str = "system:masters";
@@ -14,6 +22,8 @@ pub const MASTERS: &str = "system:masters";
 /// handshake detects one. A busy server needs a few hundred milliseconds, and callers allow three
 /// seconds in total before they fail over.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often a certificate is read before it counts as not matching its key.
+const LOAD_ATTEMPTS: usize = 3;
 
 /// Whom a certificate is about. Its signature is not looked at: TLS has verified it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,9 +56,9 @@ impl Subject {
 }
 
 /// Certificate authority, certificate and private key, all as PEM text.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Tls {
-    /// The cluster's certificate authority.
+    /// The trusted certificate authorities: two during a rotation.
     pub ca: String,
     /// Our certificate.
     pub cert: String,
@@ -68,25 +78,40 @@ impl Tls {
     /// # Errors
     /// When a file cannot be read; the message names it.
     pub fn load(folder: &Path, name: &str) -> io::Result<Self> {
-        let read = |file: String| {
-            let path = folder.join(file);
-            std::fs::read_to_string(&path).map_err(|e| {
-                io::Error::new(e.kind(), format!("cannot read {}: {e}", path.display()))
-            })
-        };
-        Ok(Self {
-            ca: read("ca.crt".into())?,
-            cert: read(format!("{name}.crt"))?,
-            key: read(format!("{name}.key"))?,
-        })
+        let files = KeyPairFiles::new(folder, name);
+        let mut cert = read(&files.certificate)?;
+        for _ in 0..LOAD_ATTEMPTS {
+            if let Some(key) = files.key_for(&cert) {
+                // Read last: a CA is always saved before the certificates that it issues.
+                return Ok(Self { ca: read(&folder.join(BUNDLE_FILE))?, cert, key });
+            }
+            // Another process may have replaced the pair between the reads.
+            cert = read(&files.certificate)?;
+        }
+        // Whoever uses the pair reports what is wrong with it.
+        Ok(Self { ca: read(&folder.join(BUNDLE_FILE))?, cert, key: read(&files.key)? })
     }
 
-    /// For a server that takes only callers with a certificate of the same authority.
+    /// Writes `NAME.crt` and `NAME.key`, but not `ca.crt`. After a crash at any point, [`Self::load`]
+    /// finds the old pair or the new one. Keeps the owner and mode of the files that it replaces.
+    ///
+    /// # Errors
+    /// When a file cannot be written; the message names the certificate.
+    pub fn save(&self, dir: &Path, name: &str) -> io::Result<()> {
+        let files = KeyPairFiles::new(dir, name);
+        files.replace(self).map_err(|error| file_error("write", &files.certificate, &error))
+    }
+
+    /// The contents of the certificate; `None` when it cannot be read.
     #[must_use]
-    pub fn server(&self) -> ServerTlsConfig {
-        ServerTlsConfig::new()
-            .identity(Identity::from_pem(&self.cert, &self.key))
-            .client_ca_root(Certificate::from_pem(&self.ca))
+    pub fn info(&self) -> Option<CertificateInfo> {
+        CertificateInfo::from_pem(&self.cert)
+    }
+
+    /// Checks that all three parts can be read and that the key belongs to the certificate.
+    pub(crate) fn validate(&self) -> io::Result<()> {
+        trust_anchors(&self.ca)?;
+        certified_key(&self.cert, &self.key).map(drop)
     }
 
     /// For a caller; the server's certificate must name the host in its URL.
@@ -101,3 +126,65 @@ impl Tls {
         ClientTlsConfig::new().ca_certificate(Certificate::from_pem(ca)).timeout(HANDSHAKE_TIMEOUT)
     }
 }
+
+/// The files of one certificate and its key.
+struct KeyPairFiles {
+    certificate: PathBuf,
+    key: PathBuf,
+    /// Holds the new key while the certificate is being replaced.
+    next_key: PathBuf,
+}
+
+impl KeyPairFiles {
+    fn new(dir: &Path, name: &str) -> Self {
+        let file = |extension: &str| dir.join(format!("{name}.{extension}"));
+        Self { certificate: file("crt"), key: file("key"), next_key: file("key.next") }
+    }
+
+    /// The next key is tried first, because it may be renamed between the two reads.
+    fn key_for(&self, certificate: &str) -> Option<String> {
+        matching_key(&self.next_key, certificate).or_else(|| matching_key(&self.key, certificate))
+    }
+
+    fn replace(&self, tls: &Tls) -> io::Result<()> {
+        let lock = DirectoryLock::beside(&self.key)?;
+        // An interrupted save may have left the only copy of the current key in the next one's place.
+        if read(&self.certificate).is_ok_and(|old| matching_key(&self.next_key, &old).is_some()) {
+            lock.rename(&self.next_key, &self.key)?;
+        }
+        lock.write(&self.next_key, tls.key.as_bytes(), Access::of(&self.key, 0o600)?)?;
+        lock.write(&self.certificate, tls.cert.as_bytes(), Access::of(&self.certificate, 0o644)?)?;
+        lock.rename(&self.next_key, &self.key)
+    }
+}
+
+fn matching_key(path: &Path, certificate: &str) -> Option<String> {
+    read(path).ok().filter(|key| certified_key(certificate, key).is_ok())
+}
+
+/// Parses a certificate chain and its key, and checks that they belong together.
+pub(crate) fn certified_key(certificate: &str, key: &str) -> io::Result<CertifiedKey> {
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate.as_bytes()).collect();
+    let chain = chain.map_err(|error| invalid("the certificate", &error))?;
+    // The parser's message may quote a line of the key.
+    let key = PrivateKeyDer::from_pem_slice(key.as_bytes())
+        .map_err(|_| invalid("the key", &"not a private key in PEM format"))?;
+    CertifiedKey::from_der(chain, key, &default_provider())
+        .map_err(|error| invalid("the certificate and its key", &error))
+}
+
+pub(crate) fn invalid(what: &str, error: &dyn std::fmt::Display) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {error}"))
+}
+
+fn read(path: &Path) -> io::Result<String> {
+    std::fs::read_to_string(path).map_err(|error| file_error("read", path, &error))
+}
+
+pub(crate) fn file_error(verb: &str, path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("cannot {verb} {}: {error}", path.display()))
+}
+
+#[cfg(test)]
+#[path = "tls_test.rs"]
+mod tests;
