@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use crate::MAX_TXN_READ_BYTES;
 use crate::error::StoreError;
+use crate::staging::RestoreRequest;
 use crate::types::{LeaseId, MemberId, Revision, Term, TxnRequest, TxnResponse};
 use crate::version::ClusterVersion;
 
@@ -137,6 +138,9 @@ pub enum CommandKind {
     /// A new cluster version.
     #[prost(message, tag = "11")]
     Upgrade(UpgradeRequest),
+    /// A restore in place. From cluster version 3 on.
+    #[prost(message, tag = "13")]
+    Restore(RestoreRequest),
 }
 
 /// The only thing that changes the store's state: an entry of the Raft log.
@@ -155,7 +159,7 @@ pub struct Command {
     #[prost(bytes = "bytes", tag = "3")]
     pub request_id: Bytes,
     /// What to do. `None` (from a newer master) is fatal in `apply`.
-    #[prost(oneof = "CommandKind", tags = "4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "CommandKind", tags = "4, 5, 6, 7, 8, 9, 10, 11, 13")]
     pub kind: Option<CommandKind>,
     /// Needed to free space or to keep workloads running, so accepted at the storage quota. From
     /// cluster version 2 on.

@@ -11,6 +11,7 @@ pub mod machine;
 mod memory;
 pub mod metrics;
 mod snapshot_file;
+mod staging;
 mod store;
 mod types;
 mod version;
@@ -23,11 +24,13 @@ pub use command::*;
 pub use error::StoreError;
 pub use lessor::{LeaseChange, Lessor, NotLeading, Revocation, grant_lease};
 pub use machine::{
-    Compaction, Entry, Restart, SKIPPED_REVISIONS, StateMachine, Sweep, check_command, check_known,
-    drop_reads, needs_space, reads_only, single_operations, verify_snapshot_file,
+    Compaction, Entry, Restart, SKIPPED_REVISIONS, SnapshotHeader, StateMachine, Sweep,
+    check_command, check_known, drop_reads, needs_space, reads_only, scan_snapshot_file,
+    single_operations, verify_snapshot_file,
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
 pub use snapshot_file::read_snapshot_file;
+pub use staging::{RestoreRequest, STAGING_PREFIX, StagedChange, StagedChanges};
 pub use store::*;
 pub use types::*;
 pub use version::{ClusterInfo, ClusterVersion, Feature, NEWEST_VERSION, OLDEST_VERSION, too_new};

@@ -6,11 +6,12 @@ use super::check::{self, needs_space};
 use super::codec::Counters;
 use super::overlay::Overlay;
 use super::txn::{self, Changes};
-use super::{compact, instances, leases, requests};
+use super::{compact, instances, leases, requests, restore};
 use crate::MAX_TXN_READ_BYTES;
 use crate::backend::{BackendError, View, Write};
 use crate::command::{Command, CommandKind, CommandResult, LeaseGrantRequest, Rejection};
 use crate::lessor::LeaseChange;
+use crate::staging::RestoreRequest;
 use crate::types::{Event, OpResult, Revision, Term, TxnRequest, TxnResponse};
 use crate::version::Feature;
 
@@ -129,6 +130,7 @@ impl<'v, V: View> ApplyBatch<'v, V> {
                 self.counters.upgrade(request.version);
                 Ok(None)
             }
+            Some(CommandKind::Restore(request)) => self.restore(request).map(Some),
             None => Err(check::unknown("command").into()),
         }
     }
@@ -143,6 +145,16 @@ impl<'v, V: View> ApplyBatch<'v, V> {
             responses.push(OpResult::Txn(done.response).into());
         }
         Ok(TxnResponse { revision: self.counters.revision, succeeded: true, responses })
+    }
+
+    fn restore(&mut self, request: &RestoreRequest) -> Result<TxnResponse, ApplyError> {
+        if !Feature::LiveRestore.is_enabled(self.counters.version()) {
+            return Err(Rejection::Invalid("a restore needs cluster version 3".into()).into());
+        }
+        let changes = restore::execute(&mut self.state, request, self.counters.read_point())?;
+        let succeeded = changes.is_some();
+        self.changed(changes.unwrap_or_default());
+        Ok(TxnResponse { revision: self.counters.revision, succeeded, responses: Vec::new() })
     }
 
     /// Takes note of what one transaction changed; nothing leaves the revision as it is.

@@ -98,7 +98,8 @@ pub(super) fn known(command: &Command) -> Result<(), BackendError> {
             | CommandKind::Compact(_)
             | CommandKind::LeaseGrant(_)
             | CommandKind::LeaseRevoke(_)
-            | CommandKind::Register(_),
+            | CommandKind::Register(_)
+            | CommandKind::Restore(_),
         ) => Ok(()),
         None => Err(unknown("command")),
     }
@@ -191,7 +192,7 @@ pub fn needs_space(command: &Command) -> bool {
         })
     }
     match &command.kind {
-        Some(CommandKind::LeaseGrant(_)) => true,
+        Some(CommandKind::LeaseGrant(_) | CommandKind::Restore(_)) => true,
         _ => command.txns().iter().any(|txn| puts(&txn.success) || puts(&txn.failure)),
     }
 }
@@ -210,7 +211,7 @@ pub fn single_operations(command: &Command) -> Option<usize> {
             })
     }
     match &command.kind {
-        Some(CommandKind::LeaseRevoke(_)) => None,
+        Some(CommandKind::LeaseRevoke(_) | CommandKind::Restore(_)) => None,
         _ => command.txns().iter().map(|txn| single(txn).then(|| operations(txn))).sum(),
     }
 }

@@ -16,6 +16,7 @@ mod overlay;
 mod range;
 mod record_cache;
 mod requests;
+mod restore;
 mod state_hashes;
 mod txn;
 mod verify;
@@ -47,7 +48,7 @@ use overlay::Overlay;
 use record_cache::RecordCache;
 use state_hashes::StateHashes;
 pub use txn::drop_reads;
-pub use verify::verify_snapshot_file;
+pub use verify::{SnapshotHeader, scan_snapshot_file, verify_snapshot_file};
 
 /// How far revisions jump at a [`Restart`]: beyond any that clients can have seen from members that
 /// were further ahead. etcd's guide to recovery suggests this number for `--bump-revision`.
@@ -409,6 +410,8 @@ impl<B: Backend> StateMachine<B> {
 mod leases_test;
 #[cfg(test)]
 mod model_test;
+#[cfg(test)]
+mod restore_test;
 #[cfg(test)]
 mod semantics_test;
 #[cfg(test)]

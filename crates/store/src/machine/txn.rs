@@ -15,6 +15,7 @@ use super::overlay::{Overlay, try_scan};
 use super::range::{ReadPoint, range};
 use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::command::{Command, CommandKind, Rejection};
+use crate::staging::StagedChange;
 use crate::types::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, DeleteRangeResponse, Event,
     EventType, KeyRange, KeyValue, LeaseId, Op, OpResult, PutRequest, PutResponse, RangeRequest,
@@ -93,6 +94,23 @@ pub(super) fn revoke<V: View>(
     let changes = Changes { events: txn.events, content: txn.content };
     leases::remove(state, lease);
     Ok(changes)
+}
+
+/// Applies any number of changes in order, at one revision. A key may occur more than once.
+pub(super) fn write_all<V: View>(
+    state: &mut Overlay<'_, V>,
+    writes: impl IntoIterator<Item = StagedChange>,
+    at: ReadPoint,
+) -> Result<Changes, ApplyError> {
+    let mut txn = Txn { state, at, events: Vec::new(), content: 0, read_left: 0 };
+    for StagedChange { key, value } in writes {
+        if let Some(value) = value {
+            txn.put(&PutRequest { key, value, ..PutRequest::default() })?;
+        } else {
+            txn.delete(&DeleteRangeRequest { range: KeyRange::single(key), prev_kv: false })?;
+        }
+    }
+    Ok(Changes { events: txn.events, content: txn.content })
 }
 
 /// The branches that a transaction takes. All comparisons, nested ones too, look at the state

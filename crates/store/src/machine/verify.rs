@@ -4,11 +4,21 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 
-use super::codec::{COUNTERS_KEY, Counters};
+use super::codec::{COUNTERS_KEY, Counters, decode_record};
 use super::hash::record_hash;
 use crate::backend::Keyspace;
 use crate::snapshot_file::read_snapshot_file;
-use crate::types::Revision;
+use crate::types::{KeyValue, Revision};
+use crate::version::ClusterVersion;
+
+/// The revision and cluster version of a snapshot file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SnapshotHeader {
+    /// The revision of its state.
+    pub revision: Revision,
+    /// The cluster version of its state.
+    pub cluster_version: ClusterVersion,
+}
 
 /// Checks an image's checksum, its version and its content hash, and returns its revision. `meta`
 /// gets the records of [`Keyspace::Meta`].
@@ -18,12 +28,39 @@ use crate::types::Revision;
 /// is damaged or cannot be read.
 pub fn verify_snapshot_file(
     from: impl Read,
-    mut meta: impl FnMut(Bytes, Bytes),
+    meta: impl FnMut(Bytes, Bytes),
 ) -> io::Result<Revision> {
+    Ok(scan(from, meta, |_, _| Ok(()))?.revision)
+}
+
+/// Verifies a snapshot file like [`verify_snapshot_file`], and passes each key that exists at its
+/// revision to `visit`, in order. The keys can be trusted only once this has returned `Ok`.
+///
+/// # Errors
+/// As [`verify_snapshot_file`], and those of `visit`.
+pub fn scan_snapshot_file(
+    from: impl Read,
+    mut visit: impl FnMut(KeyValue) -> io::Result<()>,
+) -> io::Result<SnapshotHeader> {
+    let latest = |key: Bytes, record: Bytes| match decode_record(key, &record) {
+        Ok(kv) => visit(kv),
+        Err(error) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
+    };
+    scan(from, |_, _| {}, latest)
+}
+
+fn scan(
+    from: impl Read,
+    mut meta: impl FnMut(Bytes, Bytes),
+    mut latest: impl FnMut(Bytes, Bytes) -> io::Result<()>,
+) -> io::Result<SnapshotHeader> {
     let (mut content, mut counters) = (0_u64, None);
     read_snapshot_file(from, |space, key, value| {
         match space {
-            Keyspace::Latest => content = content.wrapping_add(record_hash(&key, &value)),
+            Keyspace::Latest => {
+                content = content.wrapping_add(record_hash(&key, &value));
+                latest(key, value)?;
+            }
             Keyspace::Meta if key == COUNTERS_KEY => counters = Some(value),
             Keyspace::Meta => meta(key, value),
             _ => {}
@@ -38,5 +75,5 @@ pub fn verify_snapshot_file(
     if counters.content != content {
         return Err(damaged("content hash mismatch"));
     }
-    Ok(counters.revision)
+    Ok(SnapshotHeader { revision: counters.revision, cluster_version: counters.version() })
 }
