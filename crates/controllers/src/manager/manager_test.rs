@@ -460,6 +460,25 @@ async fn lead_follows_leadership() {
     tokio::time::timeout(WAIT_TIMEOUT, task).await.unwrap().unwrap().unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pause_stops_the_controllers_and_they_resume_in_the_same_term() {
+    let cluster = Cluster::new(1).await;
+    let (cancel, options) = (CancellationToken::new(), options());
+    let pause = options.pause.clone();
+    let (leadership, registry) = (cluster.store.leadership(), cluster.registry.clone());
+    let task = tokio::spawn(lead(leadership, registry, options, cancel.clone()));
+    cluster.create(deployment("web", 1, "a")).await;
+    cluster.until("it is ready", |c| c.ready() == 1).await;
+    let guard = tokio::time::timeout(WAIT_TIMEOUT, pause.hold()).await.unwrap();
+    cluster.scale("web", 2).await;
+    cluster.settle().await;
+    assert_eq!(cluster.active().len(), 1);
+    drop(guard);
+    cluster.until("it is scaled", |c| c.ready() == 2).await;
+    cancel.cancel();
+    tokio::time::timeout(WAIT_TIMEOUT, task).await.unwrap().unwrap().unwrap();
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 6, ..ProptestConfig::default() })]
 

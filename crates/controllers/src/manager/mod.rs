@@ -2,6 +2,7 @@
 //! dispatches watch events to their work queues, and stops them when leadership is lost.
 
 mod options;
+mod pause;
 
 use std::future::Future;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 pub use self::options::LeaderOptions;
+pub use self::pause::{Pause, PauseGuard};
 use crate::api_access::{ApiService, RootCa};
 use crate::api_availability::ApiAvailability;
 use crate::auth::account_tokens::AccountTokens;
@@ -400,17 +402,33 @@ pub async fn lead(
             }
             continue;
         };
+        let running = tokio::select! {
+            () = cancel.cancelled() => return Ok(()),
+            running = options.pause.run() => running,
+        };
+        if leadership.borrow().ready != Some(term) {
+            continue;
+        }
         let known = std::mem::replace(&mut waiting, standby());
         let mut leader =
             ControllerManager::start_with(known, registry.clone(), term, options.clone());
+        let mut paused = false;
         let ended = tokio::select! {
             () = cancel.cancelled() => None,
             result = leader.ended() => Some(result),
             _ = leadership.wait_for(|now| now.ready != Some(term)) => None,
+            () = options.pause.requested() => {
+                paused = true;
+                None
+            }
         };
         match ended {
             Some(result) => result?,
             None => leader.stop().await?,
+        }
+        drop(running);
+        if paused {
+            continue;
         }
         // The store may tell a writer that the term is over before it tells us.
         let gone = tokio::select! {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use quorate_objects::net::Ipv4Net;
 use quorate_scheduler::SchedulerOptions;
 
+use super::pause::Pause;
 use crate::api_access::ApiAccess;
 use crate::rebalance::RebalanceOptions;
 
@@ -37,6 +38,8 @@ pub struct LeaderOptions {
     pub api: Option<ApiAccess>,
     /// The scheduler's settings.
     pub scheduler: SchedulerOptions,
+    /// Lets a restore stop the controllers and the scheduler that [`crate::lead`] runs.
+    pub pause: Pause,
 }
 
 impl Default for LeaderOptions {
@@ -54,6 +57,7 @@ impl Default for LeaderOptions {
             rebalance: RebalanceOptions::default(),
             api: None,
             scheduler: SchedulerOptions::default(),
+            pause: Pause::default(),
         }
     }
 }
