@@ -89,7 +89,8 @@ struct Cursor {
     /// Some of this revision has been seen, namely of these objects (a transaction may change
     /// many objects at one revision, and the stream may break between them).
     partial: u64,
-    seen: HashSet<(String, String, String)>,
+    /// A restore can delete an object and create another of its name, so the flag marks deletions.
+    seen: HashSet<(String, String, String, bool)>,
     /// Are the initial objects still coming?
     initial: bool,
     /// Some of them have been handed out. Nobody would say if one of those were deleted before
@@ -251,7 +252,8 @@ impl Cursor {
                 self.finish(event.revision - 1);
                 self.partial = event.revision;
             }
-            let key = (object.kind.clone(), object.namespace.clone(), object.name.clone());
+            let deleted = kind == Type::Deleted;
+            let key = (object.kind.clone(), object.namespace.clone(), object.name.clone(), deleted);
             if !self.seen.insert(key) {
                 return Ok(None);
             }
