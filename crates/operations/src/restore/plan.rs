@@ -1,0 +1,185 @@
+//! Restore plan: the ordered changes from the cluster's state to the restored one, and their summary.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use quorate_proto::v1::{RestoreResponse, RestoredNames, RestoredResource};
+use quorate_store::{Revision, StagedChange};
+use serde_json::Value;
+
+use super::merge::{Merger, Target, is_deleting, is_same, parse};
+use super::scope::{self, CRDS, POD_CIDR, PODS, SERVICE_CIDR, Values};
+use super::snapshot::Snapshot;
+use crate::{OperationsError, Result};
+
+/// How many names the summary gives for each count.
+const NAMES_SHOWN: usize = 5;
+
+/// The cluster's state at one revision.
+#[derive(Default)]
+pub(super) struct Current {
+    pub revision: Revision,
+    /// All values that have no lease, except the internal ones.
+    pub values: Values,
+    /// Keys that are attached to a lease.
+    pub leased: BTreeSet<Bytes>,
+    /// ID of the key that seals new values.
+    pub active_key: Option<String>,
+    /// Protected keys that are not sealed with the active key yet. They are always written, because
+    /// the restore would otherwise undo a concurrent re-encryption.
+    pub unsealed: BTreeSet<Bytes>,
+}
+
+/// What a restore does.
+pub(super) struct Plan {
+    /// With plaintext values.
+    pub changes: Vec<StagedChange>,
+    pub summary: RestoreResponse,
+}
+
+/// Computes the changes. Keys that are already as they should be are not written.
+pub(super) fn plan(snapshot: &Snapshot, current: &Current) -> Result<Plan> {
+    check_cidr("pod", snapshot.contents.pod_cidr.as_deref(), current, POD_CIDR)?;
+    check_cidr("Service", snapshot.contents.service_cidr.as_deref(), current, SERVICE_CIDR)?;
+    let (kept, revision) = (scope::kept(), current.revision);
+    let merger = Merger {
+        saved: &snapshot.values,
+        current: &current.values,
+        revision,
+        warnings: Vec::new(),
+    };
+    let mut planner = Planner { merger, changes: Vec::new(), resources: BTreeMap::new() };
+    let keys: BTreeSet<&Bytes> = snapshot.values.keys().chain(current.values.keys()).collect();
+    for key in keys {
+        if scope::is_restored(&kept, key) && !current.leased.contains(key) {
+            planner.add(key, current.unsealed.contains(key));
+        }
+    }
+    let Planner { merger, mut changes, resources } = planner;
+    changes.sort_by_key(phase);
+    let summary = RestoreResponse {
+        snapshot_revision: snapshot.contents.revision,
+        resources: resources.into_values().collect(),
+        warnings: describe(merger.warnings),
+        ..RestoreResponse::default()
+    };
+    Ok(Plan { changes, summary })
+}
+
+fn check_cidr(what: &str, saved: Option<&str>, current: &Current, key: &str) -> Result<()> {
+    let now = current.values.get(key.as_bytes()).map(|cidr| String::from_utf8_lossy(cidr));
+    match saved.zip(now) {
+        Some((saved, now)) if *saved != *now => Err(OperationsError::Precondition(format!(
+            "the snapshot is of a cluster with the {what} CIDR {saved}, but this one has {now}; \
+             restore it as a new cluster with `quorate init --from-snapshot`"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Orders the events. The watch cache can decode a custom resource only while its CRD exists.
+fn phase(change: &StagedChange) -> u8 {
+    let is_crd = scope::split(&change.key).is_some_and(|(resource, _)| resource == CRDS);
+    match (&change.value, is_crd) {
+        (None, false) => 0,
+        (None, true) => 1,
+        (Some(_), true) => 2,
+        (Some(_), false) => 3,
+    }
+}
+
+struct Planner<'a> {
+    merger: Merger<'a>,
+    changes: Vec<StagedChange>,
+    resources: BTreeMap<String, RestoredResource>,
+}
+
+impl Planner<'_> {
+    fn add(&mut self, key: &Bytes, rewrite: bool) {
+        let (all_saved, all_current) = (self.merger.saved, self.merger.current);
+        let (saved, now) = (all_saved.get(key), all_current.get(key));
+        let wanted = match scope::split(key) {
+            Some((resource, name)) if saved != now => self.object(resource, name, saved, now),
+            _ => Wanted { value: saved.cloned(), replaces: false, terminates: false },
+        };
+        if wanted.value.as_ref() == now && !rewrite {
+            return;
+        }
+        let (resource, name) = label(key);
+        let empty = || RestoredResource { resource: resource.to_owned(), ..Default::default() };
+        let summary = self.resources.entry(resource.to_owned()).or_insert_with(empty);
+        let names = match (now, &wanted.value) {
+            (None, _) => &mut summary.created,
+            (_, Some(_)) if !wanted.terminates => &mut summary.updated,
+            _ => &mut summary.deleted,
+        };
+        count(names.get_or_insert_default(), name);
+        if wanted.replaces {
+            self.changes.push(StagedChange { key: key.clone(), value: None });
+        }
+        self.changes.push(StagedChange { key: key.clone(), value: wanted.value });
+    }
+
+    fn object(
+        &mut self,
+        resource: &str,
+        name: &str,
+        saved: Option<&Bytes>,
+        now: Option<&Bytes>,
+    ) -> Wanted {
+        let (old, present) = (saved.map(|bytes| parse(bytes)), now.map(|bytes| parse(bytes)));
+        let (value, object): (Option<Bytes>, Option<Value>) =
+            match self.merger.target(resource, name, old.as_ref(), present.as_ref()) {
+                Target::Current => (now.cloned(), None),
+                Target::Merged(merged) if present.as_ref() == Some(&merged) => (now.cloned(), None),
+                Target::Merged(merged) => (Some(merged.to_string().into()), Some(merged)),
+                Target::Saved => (saved.cloned(), old),
+                Target::Absent => (None, None),
+            };
+        let (object, present) = (object.as_ref(), present.as_ref());
+        Wanted {
+            value,
+            replaces: object.is_some() && present.is_some() && !is_same(object, present),
+            terminates: resource == PODS && object.is_some_and(is_deleting),
+        }
+    }
+}
+
+/// The restored state of one key.
+struct Wanted {
+    value: Option<Bytes>,
+    /// It is another object than the present one, so watchers must see a deletion first.
+    replaces: bool,
+    /// It is a pod that its agent will delete.
+    terminates: bool,
+}
+
+/// The resource and the name under which the summary lists a key.
+fn label(key: &[u8]) -> (&str, String) {
+    match (scope::split(key), key.strip_prefix(b"/registry-alloc/")) {
+        (Some((resource, name)), _) => (resource, name.to_owned()),
+        (None, Some(name)) => ("Service allocations", name.escape_ascii().to_string()),
+        (None, None) => ("etcd keys", key.escape_ascii().take(200).map(char::from).collect()),
+    }
+}
+
+fn count(names: &mut RestoredNames, name: String) {
+    names.count += 1;
+    if names.first.len() < NAMES_SHOWN {
+        names.first.push(name);
+    }
+}
+
+/// One line for each distinct warning, with the first names.
+fn describe(warnings: Vec<(&'static str, String)>) -> Vec<String> {
+    let mut grouped = BTreeMap::<_, RestoredNames>::new();
+    for (text, name) in warnings {
+        count(grouped.entry(text).or_default(), name);
+    }
+    let line = |(text, names): (&str, RestoredNames)| {
+        let more = names.count - names.first.len() as u64;
+        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+        format!("{text}: {}{more}", names.first.join(", "))
+    };
+    grouped.into_iter().map(line).collect()
+}

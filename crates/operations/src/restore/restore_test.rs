@@ -1,0 +1,250 @@
+#![allow(clippy::unwrap_used)]
+
+use futures::StreamExt as _;
+use quorate_encryption::{ACTIVE_KEY, sealed_with};
+use quorate_store::{
+    Consistency, KeyRange, MemoryStore, RangeRequest, STAGING_PREFIX, Store as _, TxnRequest,
+    WatchRequest,
+};
+use serde_json::{Value, json};
+
+use super::*;
+
+struct Cluster {
+    store: Arc<MemoryStore>,
+    keys: Keys,
+}
+
+impl Cluster {
+    async fn new() -> Self {
+        let cluster = Self { store: MemoryStore::new(), keys: Keys::default() };
+        cluster.put("namespaces/a", object("a")).await;
+        cluster.put("nodes/n1", object("n1")).await;
+        cluster
+    }
+
+    async fn write(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
+        self.store.txn(TxnRequest::put(key, value)).await.unwrap();
+    }
+
+    async fn read(&self, key: impl Into<Bytes>) -> Option<Bytes> {
+        let found = self.store.range(RangeRequest::key(key), Consistency::Linearizable).await;
+        found.unwrap().kvs.pop().map(|kv| kv.value)
+    }
+
+    async fn put(&self, path: &str, object: Value) {
+        self.write(format!("/registry/{path}"), object.to_string()).await;
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        merge::parse(&self.read(format!("/registry/{path}")).await.unwrap_or_default())
+    }
+
+    async fn delete(&self, path: &str) {
+        let range = KeyRange::single(format!("/registry/{path}"));
+        self.store.txn(TxnRequest::delete(range)).await.unwrap();
+    }
+
+    fn save(&self) -> Vec<Bytes> {
+        let mut chunks = Vec::new();
+        let collect = |chunk| {
+            chunks.push(chunk);
+            true
+        };
+        self.store.machine().image(|_| {}, collect).unwrap();
+        chunks
+    }
+
+    async fn restore(&self, file: &[Bytes]) -> Result<RestoreResponse> {
+        let upload = futures::stream::iter(Vec::from(file)).map(Ok).boxed();
+        let snapshot = Arc::new(snapshot::receive(upload, &self.keys).await?);
+        let store: SharedStore = self.store.clone();
+        let restore = Restore { store, keys: self.keys.clone(), term: self.term(), snapshot };
+        Box::pin(restore.commit()).await
+    }
+
+    fn term(&self) -> Term {
+        self.store.leadership().borrow().term
+    }
+
+    async fn staged(&self) -> u64 {
+        let all = RangeRequest::new(KeyRange::prefix(STAGING_PREFIX));
+        self.store.range(all, Consistency::Linearizable).await.unwrap().count
+    }
+}
+
+fn object(uid: &str) -> Value {
+    json!({"metadata": {"uid": uid}})
+}
+
+fn pod(uid: &str, controlled: bool) -> Value {
+    json!({
+        "metadata": {"uid": uid, "ownerReferences": [{"controller": controlled}]},
+        "spec": {"nodeName": "n1", "containers": [{"image": "web:1"}]},
+        "status": {"phase": "Running", "podIP": "10.0.0.2"},
+    })
+}
+
+#[tokio::test]
+async fn objects_roll_back_and_machines_and_credentials_do_not() {
+    let cluster = Cluster::new().await;
+    let binding = "clusterrolebindings.rbac.authorization.k8s.io/revoked";
+    let token = "secrets/kube-system/bootstrap-token-abcdef";
+    cluster.put(binding, json!({"metadata": {"labels": {"quorate.dev/user": "eve"}}})).await;
+    for path in ["configmaps/a/deleted", token] {
+        cluster.put(path, object("1")).await;
+    }
+    cluster.write("app", "old").await;
+    let file = cluster.save();
+    for path in ["configmaps/a/deleted", token, binding, "nodes/n1"] {
+        cluster.delete(path).await;
+    }
+    for path in ["namespaces/b", "configmaps/b/kube-root-ca.crt", "nodes/n2"] {
+        cluster.put(path, object("2")).await;
+    }
+    cluster.write("app", "new").await;
+
+    let response = cluster.restore(&file).await.unwrap();
+    let changed: Vec<_> = response.resources.iter().map(|one| one.resource.as_str()).collect();
+    assert_eq!(changed, ["configmaps", "etcd keys", "namespaces"]);
+    assert!(response.warnings[0].ends_with(": revoked"), "{:?}", response.warnings);
+    assert_eq!(cluster.read("app").await.unwrap(), "old");
+    assert_eq!(cluster.get("configmaps/a/deleted").await, object("1"));
+    assert_eq!(cluster.get("nodes/n2").await, object("2"));
+    for path in [token, binding, "nodes/n1", "namespaces/b", "configmaps/b/kube-root-ca.crt"] {
+        assert_eq!(cluster.get(path).await, Value::Null, "{path}");
+    }
+    assert!(cluster.restore(&file).await.unwrap().resources.is_empty());
+}
+
+#[tokio::test]
+async fn pods_follow_their_containers() {
+    let cluster = Cluster::new().await;
+    for (name, controlled) in [("same", true), ("lost", true), ("bare", false), ("ending", false)] {
+        cluster.put(&format!("pods/a/{name}"), pod(name, controlled)).await;
+    }
+    let file = cluster.save();
+    let mut same = pod("same", true);
+    same["status"]["podIP"] = "10.0.0.9".into();
+    let expected = same.clone();
+    same["metadata"]["labels"] = json!({"added": "later"});
+    cluster.put("pods/a/same", same).await;
+    let mut ending = pod("ending", false);
+    ending["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+    cluster.put("pods/a/ending", ending).await;
+    cluster.put("pods/a/new", pod("new", true)).await;
+    cluster.delete("pods/a/lost").await;
+    cluster.delete("pods/a/bare").await;
+
+    cluster.restore(&file).await.unwrap();
+    assert_eq!(cluster.get("pods/a/same").await, expected);
+    assert_eq!(cluster.get("pods/a/lost").await, Value::Null, "its controller replaces it");
+    assert_eq!(cluster.get("pods/a/bare").await["status"], json!({"phase": "Pending"}));
+    assert!(merge::is_deleting(&cluster.get("pods/a/new").await));
+    let ending = cluster.get("pods/a/ending").await;
+    assert!(!merge::is_deleting(&ending) && ending["metadata"]["uid"] != "ending", "{ending}");
+}
+
+#[tokio::test]
+async fn a_volume_that_loses_its_claim_is_retained() {
+    let cluster = Cluster::new().await;
+    let volume = |uid: &str, claim: Value| {
+        let spec = json!({"persistentVolumeReclaimPolicy": "Delete", "claimRef": claim});
+        json!({"metadata": {"uid": uid}, "spec": spec})
+    };
+    cluster.put("persistentvolumes/free", volume("free", Value::Null)).await;
+    let file = cluster.save();
+    for name in ["free", "new"] {
+        let claim = json!({"namespace": "a", "name": name, "uid": name});
+        cluster.put(&format!("persistentvolumes/{name}"), volume(name, claim)).await;
+        cluster.put(&format!("persistentvolumeclaims/a/{name}"), object(name)).await;
+    }
+    let response = cluster.restore(&file).await.unwrap();
+    assert!(response.warnings[0].ends_with(": free, new"), "{:?}", response.warnings);
+    for name in ["free", "new"] {
+        let spec = cluster.get(&format!("persistentvolumes/{name}")).await["spec"].take();
+        assert_eq!(spec["persistentVolumeReclaimPolicy"], "Retain");
+        assert_eq!(spec["claimRef"]["uid"], name);
+    }
+}
+
+#[tokio::test]
+async fn a_crd_outlives_its_objects_in_the_events_of_the_one_revision() {
+    let cluster = Cluster::new().await;
+    let crd = "customresourcedefinitions.apiextensions.k8s.io/ants.example.test";
+    let paths = ["ants.example.test/a/one", crd];
+    for path in paths {
+        cluster.put(path, object("old")).await;
+    }
+    let file = cluster.save();
+    for path in paths {
+        cluster.put(path, object("new")).await;
+    }
+    let request = WatchRequest { range: KeyRange::prefix("/registry/"), ..WatchRequest::default() };
+    let mut watcher = cluster.store.watch(request).unwrap();
+    let revision = cluster.restore(&file).await.unwrap().revision;
+    let mut seen = Vec::new();
+    while seen.is_empty() {
+        for event in watcher.next().await.unwrap().events {
+            assert_eq!(event.kv.mod_revision, revision);
+            seen.push(format!("{:?} {}", event.kind, event.kv.key.ends_with(crd.as_bytes())));
+        }
+    }
+    assert_eq!(seen, ["Delete false", "Delete true", "Put true", "Put false"]);
+}
+
+#[tokio::test]
+async fn a_leader_that_is_deposed_at_any_write_restores_all_or_nothing() {
+    let mut outcomes = Vec::new();
+    for commands in 1..=4 {
+        let cluster = Cluster::new().await;
+        cluster.write("large", vec![0_u8; 600 << 10]).await;
+        let file = cluster.save();
+        cluster.write("large", "new").await;
+        cluster.write("other", "new").await;
+        cluster.store.depose_after(commands);
+        let restored = cluster.restore(&file).await.is_ok();
+        assert_eq!(cluster.read("large").await.unwrap() != "new", restored);
+        assert_eq!(cluster.read("other").await.is_none(), restored);
+        commit::discard_staged(&*cluster.store, cluster.term()).await.unwrap();
+        assert_eq!(cluster.staged().await, 0);
+        outcomes.push(restored);
+    }
+    assert_eq!(outcomes, [false, false, false, true]);
+}
+
+#[tokio::test]
+async fn secrets_need_their_key_and_are_sealed_with_the_active_one() {
+    let (old, new) = (Keys::generate().unwrap(), Keys::generate().unwrap());
+    let mut cluster = Cluster::new().await;
+    cluster.keys = Keys::from_text(&format!("{old}\n{new}")).unwrap();
+    let (ids, key) = (cluster.keys.ids(), "/registry/secrets/a/login");
+    let plain = object("login").to_string();
+    cluster.write(key, cluster.keys.seal(&ids[0], key.as_bytes(), plain.as_bytes()).unwrap()).await;
+    let file = cluster.save();
+    cluster.delete("secrets/a/login").await;
+    cluster.write(ACTIVE_KEY, ids[1].clone()).await;
+
+    let both = std::mem::replace(&mut cluster.keys, Keys::from_text(&new).unwrap());
+    let error = cluster.restore(&file).await.unwrap_err().to_string();
+    assert!(error.contains(&ids[0]), "{error}");
+    assert!(inspect(&file.concat()[..], Some(&cluster.keys)).is_err());
+    assert!(inspect(&file.concat()[..], Some(&both)).unwrap().key_ids.contains(&ids[0]));
+    cluster.keys = both;
+    cluster.restore(&file).await.unwrap();
+    let stored = cluster.read(key).await.unwrap();
+    assert_eq!(sealed_with(&stored).as_ref(), Some(&ids[1]));
+    assert_eq!(cluster.keys.open(key.as_bytes(), &stored).unwrap(), plain.as_bytes());
+}
+
+#[tokio::test]
+async fn a_truncated_file_and_other_cidrs_are_refused() {
+    let cluster = Cluster::new().await;
+    cluster.write(scope::POD_CIDR, "10.1.0.0/16").await;
+    let file = cluster.save();
+    let error = cluster.restore(&[file[0].slice(..100)]).await.unwrap_err().to_string();
+    assert!(error.contains("unexpected end of file"), "{error}");
+    cluster.write(scope::POD_CIDR, "10.2.0.0/16").await;
+    let error = cluster.restore(&file).await.unwrap_err().to_string();
+    assert!(error.contains("pod CIDR 10.1.0.0/16"), "{error}");
+}
