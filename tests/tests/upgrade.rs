@@ -179,6 +179,6 @@ async fn upgrade_rollback_and_finalize_fail_no_write_and_restart_no_container() 
         finalize().await?.ok()?;
     }
     upgrade.check_no_way_back(last[0]).await?;
-    upgrade.check("finalized", 2).await?;
+    upgrade.check("finalized", 3).await?;
     upgrade.finish().await
 }

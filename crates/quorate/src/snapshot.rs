@@ -1,24 +1,74 @@
 //! `quorate snapshot verify` and `restore`: offline operations on snapshot files.
 
+use std::fs::File;
+use std::io::BufReader;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use quorate_cli::RestoreRequest;
+use quorate_cli::{RestoreRequest, SnapshotSummary};
+use quorate_encryption::Keys;
+use quorate_operations::restore::SnapshotContents;
 use quorate_raftstore::{InitialMember, Options, SnapshotInfo};
 
 use crate::members::{self, InitialMaster};
 
-/// Checks a snapshot file, and says what it holds.
+/// Checks a snapshot file, and says what it holds and which encryption keys it needs. With `keys`,
+/// also checks that they open it.
+///
+/// # Errors
+/// What is wrong with it, or which key is missing.
+pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, String> {
+    let checked = if keys.is_some() {
+        "decryption checked"
+    } else {
+        "not checked; pass --encryption-key-file to check"
+    };
+    let (info, contents) = check(file, keys).await?;
+    let mut text = format!("intact: {}", describe(info));
+    if !contents.key_ids.is_empty() {
+        let ids = Vec::from_iter(contents.key_ids).join(", ");
+        text = format!("{text}\nneeds encryption key {ids} ({checked})");
+    }
+    Ok(text)
+}
+
+/// Verifies a snapshot file, and returns the settings of its cluster. Blocks.
 ///
 /// # Errors
 /// What is wrong with it.
-pub async fn verify(file: PathBuf) -> Result<String, String> {
-    let verified = tokio::task::spawn_blocking(move || quorate_raftstore::verify(&file));
-    let verified = verified.await.map_err(|error| error.to_string())?;
-    verified.map(|restored| format!("intact: {}", describe(restored))).map_err(|e| e.to_string())
+pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, String> {
+    let SnapshotContents { revision, cluster_version, pod_cidr, service_cidr, key_ids, active_key } =
+        read(&file, None)?;
+    let key_ids = key_ids.into_iter().collect();
+    Ok(SnapshotSummary { revision, pod_cidr, service_cidr, key_ids, active_key, cluster_version })
 }
 
-/// Makes a master's data directory from a snapshot file.
+async fn check(
+    file: PathBuf,
+    keys: Option<Keys>,
+) -> Result<(SnapshotInfo, SnapshotContents), String> {
+    let opening = keys.clone();
+    let checked = tokio::task::spawn_blocking(move || {
+        let info = quorate_raftstore::verify(&file).map_err(|error| error.to_string())?;
+        read(&file, opening.as_ref()).map(|contents| (info, contents))
+    });
+    let (info, contents) = checked.await.map_err(|error| error.to_string())??;
+    // A master needs the active key even if nothing is sealed with it yet.
+    if let (Some(keys), Some(id)) = (&keys, &contents.active_key) {
+        keys.require(id).await.map_err(|error| error.to_string())?;
+    }
+    Ok((info, contents))
+}
+
+fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, String> {
+    let name = path.display();
+    let file = File::open(path).map_err(|error| format!("cannot open {name}: {error}"))?;
+    quorate_operations::restore::inspect(BufReader::with_capacity(1 << 20, file), keys)
+        .map_err(|error| format!("{name}: {error}"))
+}
+
+/// Makes a master's data directory from a snapshot file. A dry run only checks the request, the file
+/// and the keys.
 ///
 /// # Errors
 /// What is wrong with the request or the file.
@@ -26,6 +76,10 @@ pub async fn restore(request: RestoreRequest) -> Result<String, String> {
     let masters = request.initial_masters.iter().map(|text| text.parse::<InitialMaster>());
     let masters: Vec<_> = masters.collect::<Result<_, _>>()?;
     members::check(&masters, &request.name).map_err(|error| error.to_string())?;
+    let (info, contents) = check(request.file.clone(), Some(request.keys.clone())).await?;
+    if request.dry_run {
+        return Ok(format!("{} can be restored: {}", request.file.display(), describe(info)));
+    }
     let tls = masters.iter().any(|master| master.peer_url.starts_with("https://"));
     let names = masters.iter().map(|master| master.name.as_str()).collect::<Vec<_>>().join(", ");
     let members = masters.into_iter().map(|master| InitialMember {
@@ -40,6 +94,10 @@ pub async fn restore(request: RestoreRequest) -> Result<String, String> {
     let restored = quorate_raftstore::restore(&request.file, &options, tls).await;
     let restored = restored.map_err(|error| error.to_string())?;
     eprintln!("The new cluster's masters are: {names}. Restore each of them with this same list.");
+    if !contents.key_ids.is_empty() {
+        let ids = Vec::from_iter(contents.key_ids).join(", ");
+        eprintln!("Each of them needs encryption key {ids} to start.");
+    }
     Ok(format!("{} restored: {}", data_dir.display(), describe(restored)))
 }
 

@@ -10,10 +10,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
-use quorate_client::{Client, ListOptions};
+use quorate_client::{Client, ClusterFile, ListOptions};
+use quorate_encryption::{KEY_FILE, KeySource, Keys};
 use quorate_objects::kinds;
 
-use crate::context::{Context, RestoreRequest};
+use crate::context::{Context, RestoreRequest, SnapshotSummary};
 use crate::error::{CliError, Result};
 use crate::output::print;
 
@@ -41,21 +42,80 @@ enum Action {
     Verify {
         /// Snapshot file to check
         file: PathBuf,
+        #[command(flatten)]
+        keys: KeyFlags,
     },
     /// Create a master's data directory for a new cluster from a snapshot
     ///
     /// Run it once for each master, with the same --initial-masters.
-    Restore(RestoreRequest),
+    Restore {
+        #[command(flatten)]
+        request: RestoreRequest,
+        #[command(flatten)]
+        keys: KeyFlags,
+    },
+}
+
+/// Where the keys of an encrypted snapshot come from.
+#[derive(Args, Debug)]
+struct KeyFlags {
+    /// File with the snapshot's encryption keys [default: pki/encryption.key of the selected cluster]
+    #[arg(long, value_name = "FILE", conflicts_with = "encryption_key_command")]
+    encryption_key_file: Option<PathBuf>,
+    /// Shell command that prints the snapshot's encryption keys
+    #[arg(long, value_name = "COMMAND")]
+    encryption_key_command: Option<String>,
+}
+
+impl KeyFlags {
+    /// The keys that the flags name, or else the selected cluster's if they are the ones that
+    /// `snapshot` needs.
+    async fn load(self, context: &Context, snapshot: &Path) -> Result<Option<Keys>> {
+        let file = self.encryption_key_file.map(KeySource::File);
+        if let Some(source) = file.or(self.encryption_key_command.map(KeySource::Command)) {
+            let keys = Keys::load(source).await;
+            return keys.map(Some).map_err(|error| CliError::local(error.to_string()));
+        }
+        // These commands need no cluster, and the hooks report what is wrong or missing.
+        let Ok(cluster) = ClusterFile::discover(context.globals.cluster.as_deref()) else {
+            return Ok(None);
+        };
+        let source = KeySource::File(cluster.folder.join("pki").join(KEY_FILE));
+        let Ok(keys) = Keys::load(source).await else { return Ok(None) };
+        let Ok(summary) = (context.hooks.inspect_snapshot)(snapshot.to_owned()) else {
+            return Ok(None);
+        };
+        let known = keys.ids();
+        Ok(summary.key_ids.iter().all(|id| known.contains(id)).then_some(keys))
+    }
 }
 
 impl Snapshot {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let text = match self.action {
-            Action::Save { file, stale } => save(&context.client()?, &file, stale).await?,
-            Action::Verify { file } => {
-                (context.hooks.verify_snapshot)(file).await.map_err(CliError::local)?
+            Action::Save { file, stale } => {
+                let text = save(&context.client()?, &file, stale).await?;
+                // A snapshot of a newer cluster version is saved although it cannot be read here.
+                let summary = (context.hooks.inspect_snapshot)(file).unwrap_or_else(|error| {
+                    eprintln!("Warning: failed to check the saved snapshot: {error}");
+                    SnapshotSummary::default()
+                });
+                if !summary.key_ids.is_empty() {
+                    eprintln!(
+                        "The snapshot cannot be restored without encryption key {}. Keep a copy of \
+                         a master's pki/{KEY_FILE}, or of what its key command prints, in a \
+                         separate place.",
+                        summary.key_ids.join(", ")
+                    );
+                }
+                text
             }
-            Action::Restore(request) => {
+            Action::Verify { file, keys } => {
+                let keys = keys.load(context, &file).await?;
+                (context.hooks.verify_snapshot)(file, keys).await.map_err(CliError::local)?
+            }
+            Action::Restore { mut request, keys } => {
+                request.keys = keys.load(context, &request.file).await?.unwrap_or_default();
                 (context.hooks.restore_snapshot)(request).await.map_err(CliError::local)?
             }
         };
