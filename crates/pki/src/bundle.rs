@@ -43,8 +43,8 @@ pub fn issuer_in(bundle_pem: &str, certificate_pem: &str) -> Option<String> {
         x509_parser::parse_x509_certificate(ca)
             .is_ok_and(|(_, ca)| certificate.verify_signature(Some(ca.public_key())).is_ok())
     };
-    let mut authorities = CertificateDer::pem_slice_iter(bundle_pem.as_bytes()).flatten();
-    authorities.find(|ca| signed(ca)).map(|ca| fingerprint_of(&ca))
+    let authorities = CertificateDer::pem_slice_iter(bundle_pem.as_bytes());
+    authorities.map_while(Result::ok).find(signed).map(|ca| fingerprint_of(&ca))
 }
 
 /// Replaces `ca.crt` in `dir` unless it already has this content, keeping its owner and mode.

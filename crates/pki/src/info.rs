@@ -1,6 +1,7 @@
 //! The contents of a certificate: subject, id, validity and host names.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use x509_parser::extensions::GeneralName;
 
@@ -66,10 +67,19 @@ impl CertificateInfo {
     /// Whether it should be renewed: half of its lifetime has passed, not counting the backdating.
     #[must_use]
     pub fn is_due(&self) -> bool {
+        unix_now() >= self.issued().midpoint(self.not_after)
+    }
+
+    /// The lifetime that it was issued for, not counting the backdating.
+    #[must_use]
+    pub fn lifetime(&self) -> Duration {
+        Duration::from_secs(u64::try_from(self.not_after - self.issued()).unwrap_or_default())
+    }
+
+    fn issued(&self) -> i64 {
         let issued = self.not_before + i64::from(BACKDATING_SECONDS);
         // A certificate that is valid for less than the backdating comes from another tool.
-        let issued = if issued <= self.not_after { issued } else { self.not_before };
-        unix_now() >= issued.midpoint(self.not_after)
+        if issued <= self.not_after { issued } else { self.not_before }
     }
 }
 

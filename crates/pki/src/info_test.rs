@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use super::*;
 use crate::{CertificateAuthority, Profile};
 
@@ -7,7 +5,7 @@ use crate::{CertificateAuthority, Profile};
 fn renewal_is_due_after_half_of_the_lifetime_without_the_backdating() {
     let profile = Profile::node("n1").valid_for(Some(Duration::from_secs(1000)));
     let info = CertificateAuthority::new().unwrap().issue(&profile).unwrap().info().unwrap();
-    assert!(!info.serves);
+    assert_eq!((info.serves, Some(info.lifetime())), (false, profile.lifetime));
     let aged = |seconds: i64| {
         let (not_before, not_after) = (info.not_before - seconds, info.not_after - seconds);
         let aged = CertificateInfo { not_before, not_after, ..info.clone() };

@@ -79,17 +79,17 @@ impl Tls {
     /// When a file cannot be read; the message names it.
     pub fn load(folder: &Path, name: &str) -> io::Result<Self> {
         let files = KeyPairFiles::new(folder, name);
+        let ca = read(&folder.join(BUNDLE_FILE))?;
         let mut cert = read(&files.certificate)?;
         for _ in 0..LOAD_ATTEMPTS {
             if let Some(key) = files.key_for(&cert) {
-                // Read last: a CA is always saved before the certificates that it issues.
-                return Ok(Self { ca: read(&folder.join(BUNDLE_FILE))?, cert, key });
+                return Ok(Self { ca, cert, key });
             }
             // Another process may have replaced the pair between the reads.
             cert = read(&files.certificate)?;
         }
         // Whoever uses the pair reports what is wrong with it.
-        Ok(Self { ca: read(&folder.join(BUNDLE_FILE))?, cert, key: read(&files.key)? })
+        Ok(Self { ca, cert, key: read(&files.key)? })
     }
 
     /// Writes `NAME.crt` and `NAME.key`, but not `ca.crt`. After a crash at any point, [`Self::load`]
