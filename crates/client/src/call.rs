@@ -1,15 +1,18 @@
 //! Retry and failover loop: tries a call on one master after another until it succeeds, fails
 //! permanently or reaches its deadline.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_net_util::never_sent;
+use quorate_pki::Tls;
 use rand::Rng as _;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use crate::certificates::{Certificates, is_rejection};
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
 use crate::pool::{HOST_UNREACHABLE, Pool};
 use crate::{ClientError, ClientOptions};
@@ -45,9 +48,37 @@ struct CallState<'a> {
     leader: Option<String>,
     /// A write that may have been carried out: where, and what happened there.
     in_doubt: Option<(String, String)>,
+    /// The oldest certificates that an attempt may have used.
+    tls: Option<Arc<Tls>>,
 }
 
-impl CallState<'_> {
+impl<'a> CallState<'a> {
+    fn new(pool: &'a Pool, what: &'a str) -> Self {
+        let tls = pool.certificates().map(Certificates::current);
+        Self { pool, what, attempts: vec![None; pool.len()], leader: None, in_doubt: None, tls }
+    }
+
+    /// Whether the certificate files have been replaced, so that a refusal may not be repeated.
+    fn has_new_certificates(&mut self) -> bool {
+        let current = self.pool.certificates().map(Certificates::reload);
+        std::mem::replace(&mut self.tls, current) != self.tls
+    }
+
+    /// Whether waiting is pointless, because most masters fail the handshake over a certificate.
+    fn is_rejected(&mut self) -> bool {
+        let rejected = self.attempts.iter().flatten().filter(|one| is_rejection(&one.problem));
+        rejected.count() > self.attempts.len() / 2 && !self.has_new_certificates()
+    }
+
+    /// A master drops a caller whose certificate has expired, and its alert often gets lost.
+    fn expiry_error(&mut self) -> Option<ClientError> {
+        let certificates = self.pool.certificates()?;
+        let problem = certificates.expiry_problem()?;
+        let text = format!("{}: {problem}", self.what);
+        (self.in_doubt.is_none() && !self.has_new_certificates())
+            .then(|| ClientError::new(Code::Unauthenticated, "Unauthenticated", text))
+    }
+
     fn note(&mut self, index: usize, reached: bool, problem: String) {
         let endpoint = self.pool.get(index).url.clone();
         self.attempts[index] = Some(Attempt { endpoint, reached, problem });
@@ -103,8 +134,7 @@ where
     let start = Instant::now();
     let deadline = start + options.timeout;
     let mut pause = INITIAL_BACKOFF;
-    let mut tries =
-        CallState { pool, what, attempts: vec![None; pool.len()], leader: None, in_doubt: None };
+    let mut tries = CallState::new(pool, what);
     loop {
         let first = pool.preferred();
         for index in (first..first + pool.len()).map(|i| i % pool.len()) {
@@ -125,7 +155,7 @@ where
             };
             let mut request = Request::new(request.clone());
             request.set_timeout(attempt_timeout);
-            let sent = send(pool.get(index).channel.clone(), request);
+            let sent = send(pool.get(index).channel(), request);
             let sent = pool.wait_or_probe(index, PROBE_AFTER, sent);
             let outcome = match timeout(attempt_timeout, sent).await {
                 Ok(Some(Ok(response))) => {
@@ -145,7 +175,7 @@ where
             }
         }
         let now = Instant::now();
-        if tries.should_give_up(now - start) || now >= deadline {
+        if tries.is_rejected() || tries.should_give_up(now - start) || now >= deadline {
             return Err(tries.into_error());
         }
         sleep_until((now + jittered(pause)).min(deadline)).await;
@@ -161,7 +191,22 @@ fn handle_outcome(
     outcome: Outcome,
 ) -> Option<ClientError> {
     let endpoint = tries.pool.get(index).url.clone();
+    if matches!(outcome, Outcome::NotSent(_) | Outcome::Interrupted(_))
+        && let Some(mut error) = tries.expiry_error()
+    {
+        if retry_policy != RetryPolicy::Safe && matches!(outcome, Outcome::Interrupted(_)) {
+            // It may have expired while the master was handling the request.
+            error = ClientError::outcome_unknown_at(&endpoint, tries.what, "connection closed")
+                .followed_by(&error.message);
+        }
+        return Some(error);
+    }
     match outcome {
+        Outcome::Final(error)
+            if error.code == Code::Unauthenticated && tries.has_new_certificates() =>
+        {
+            tries.note(index, true, error.message);
+        }
         Outcome::Final(error) => {
             tries.pool.prefer(index);
             // Perhaps it is refused because of what the attempt before has done.

@@ -6,8 +6,11 @@ use std::ffi::OsString;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_pki::Tls;
+use quorate_pki::{LiveTls, Tls};
 use serde::Deserialize;
+
+/// Where `quorate init` and `quorate join` describe the machine's cluster.
+const MACHINE_DIR: &str = "/etc/quorate";
 
 /// A master's process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -129,7 +132,8 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// Finds the cluster: the `--cluster` option, else QUORATE_CLUSTER, else the last `up`.
+    /// Finds the cluster: the `--cluster` option, else QUORATE_CLUSTER, else the last `up`, else
+    /// the cluster that this machine belongs to.
     ///
     /// # Errors
     /// When there is none, or its file cannot be read.
@@ -138,7 +142,25 @@ impl ClusterFile {
         if let Some(path) = option.map(Path::to_owned).or(env) {
             return Self::load(&path);
         }
-        let current = current_link();
+        Self::current_or(&current_link(), Path::new(MACHINE_DIR))
+    }
+
+    /// The cluster that [`Self::make_current`] chose last.
+    ///
+    /// # Errors
+    /// When there is none, or its file cannot be read.
+    pub fn current() -> Result<Self, ClusterFileError> {
+        Self::linked(current_link())
+    }
+
+    fn current_or(link: &Path, machine_dir: &Path) -> Result<Self, ClusterFileError> {
+        if !link.exists() && machine_dir.join(Self::FILE_NAME).exists() {
+            return Self::load(machine_dir);
+        }
+        Self::linked(link.to_owned())
+    }
+
+    fn linked(current: PathBuf) -> Result<Self, ClusterFileError> {
         match std::fs::read_to_string(&current) {
             Ok(folder) => Self::load(Path::new(folder.trim())),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -196,8 +218,16 @@ impl ClusterFile {
     /// # Errors
     /// When they are needed and cannot be read.
     pub fn tls(&self) -> io::Result<Option<Tls>> {
+        Ok(self.live_tls()?.map(|live| Tls::clone(&live.current())))
+    }
+
+    /// Like [`Self::tls`], for a client that is to follow the files when they are renewed.
+    ///
+    /// # Errors
+    /// When they are needed and cannot be read.
+    pub fn live_tls(&self) -> io::Result<Option<LiveTls>> {
         if self.urls().iter().any(|url| url.starts_with("https:")) {
-            Tls::load(&self.folder.join("pki"), "admin").map(Some)
+            LiveTls::load(&self.folder.join("pki"), "admin").map(Some)
         } else {
             Ok(None)
         }

@@ -54,3 +54,17 @@ fn the_state_folder_is_absolute() {
         assert_eq!(folder(state, None), Path::new("/var/lib/quorate"));
     }
 }
+
+#[test]
+fn the_machines_cluster_is_the_last_fallback() {
+    let [state, machine, local] = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let link = state.path().join("current");
+    let found = || ClusterFile::current_or(&link, machine.path()).map(|file| file.folder);
+    assert!(matches!(found(), Err(ClusterFileError::NoCurrent(_))));
+    for dir in [&machine, &local] {
+        std::fs::write(dir.path().join(ClusterFile::FILE_NAME), r#"{"masters": []}"#).unwrap();
+    }
+    assert_eq!(found().unwrap(), machine.path());
+    std::fs::write(&link, local.path().to_str().unwrap()).unwrap();
+    assert_eq!(found().unwrap(), local.path());
+}

@@ -8,6 +8,11 @@ use quorate_net_util::never_sent;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+use crate::certificates::{REMEDY, explain_rejection, is_rejection};
+
+/// The reason of a call whose handshakes failed because of either side's certificate.
+pub(crate) const CERTIFICATE_REJECTED: &str = "CertificateRejected";
+
 /// One wrong field of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Field {
@@ -105,6 +110,11 @@ impl ClientError {
         )
     }
 
+    /// Adds a line to the message.
+    pub(crate) fn followed_by(self, line: &str) -> Self {
+        Self { message: format!("{}\n{line}", self.message), ..self }
+    }
+
     pub(crate) fn outcome_unknown_at(endpoint: &str, what: &str, problem: &str) -> Self {
         Self::new(
             Code::Unknown,
@@ -133,6 +143,9 @@ impl From<Status> for ClientError {
                 message: v.description.clone(),
             };
             error.fields = bad.field_violations.iter().map(field).collect();
+        }
+        if error.code == Code::Unauthenticated && error.message.contains("the client certificate") {
+            return error.followed_by(REMEDY);
         }
         error
     }
@@ -179,10 +192,12 @@ pub(crate) fn classify(status: Status) -> Outcome {
         return if later { Outcome::Unavailable(error) } else { Outcome::Final(error) };
     }
     if let Some(problem) = never_sent(&status) {
-        return Outcome::NotSent(innermost(problem));
+        let problem = innermost(problem);
+        return Outcome::NotSent(explain_rejection(&problem).unwrap_or(problem));
     }
     if status.source().is_some() || status.code() == Code::Unavailable {
-        return Outcome::Interrupted(innermost(&status));
+        let problem = innermost(&status);
+        return explain_rejection(&problem).map_or(Outcome::Interrupted(problem), Outcome::NotSent);
     }
     Outcome::Final(ClientError::from(status))
 }
@@ -211,7 +226,11 @@ pub(crate) fn all_masters_failed(
     let total = tried.len();
     let reached = tried.iter().filter(|attempt| attempt.reached).count();
     let majority = total / 2 + 1;
-    let mut message = if reached == 0 {
+    let rejected = tried.iter().filter(|attempt| is_rejection(&attempt.problem)).count();
+    let rejected = rejected >= majority || (rejected > 0 && reached == 0);
+    let mut message = if rejected {
+        format!("{what}: the TLS handshake with the masters failed:")
+    } else if reached == 0 {
         format!("{what}: {} responded:", none_of(total))
     } else if reached < majority {
         let are = if reached == 1 { "is" } else { "are" };
@@ -221,6 +240,10 @@ pub(crate) fn all_masters_failed(
     };
     for attempt in &tried {
         let _ = write!(message, "\n  {}: {}", attempt.endpoint, attempt.problem);
+    }
+    if rejected {
+        let error = ClientError::new(Code::Unavailable, CERTIFICATE_REJECTED, message);
+        return ClientError { tried, ..error.followed_by(REMEDY) };
     }
     message.push_str(if reached == 0 {
         "\nIs the cluster running? Check with `quorate status`. Start a master with `systemctl \

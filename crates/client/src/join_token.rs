@@ -17,6 +17,8 @@ use tonic::Code;
 use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::call::{RetryPolicy, call};
+use crate::certificates::REMEDY;
+use crate::error::CERTIFICATE_REJECTED;
 use crate::pool::Pool;
 use crate::{ClientError, ClientOptions};
 
@@ -34,7 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 pub struct JoinToken {
     /// URLs for clients.
     pub masters: Vec<String>,
-    /// The certificate of the cluster's authority, in PEM.
+    /// The cluster's CA certificates, in PEM.
     pub ca: String,
     /// `ID.SECRET`
     pub token: String,
@@ -106,6 +108,10 @@ impl JoinToken {
                     Ok(joined) => return Ok(joined),
                     Err(error) => error,
                 };
+            if error.reason == CERTIFICATE_REJECTED {
+                let remedy = "Create a new join token with `quorate token create`.";
+                error.message = error.message.replace(REMEDY, remedy);
+            }
             let retry = if [Code::Unauthenticated, Code::PermissionDenied].contains(&error.code) {
                 pool.prefer(pool.preferred() + 1);
                 refusals += 1;

@@ -4,6 +4,7 @@
 
 mod backups;
 mod call;
+mod certificates;
 mod cluster;
 mod cluster_file;
 mod cluster_refresh;
@@ -28,7 +29,7 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_pki::Tls;
+use quorate_pki::{LiveTls, Tls};
 
 pub use cluster_file::{ClusterFile, ClusterFileError, EndpointEntry, MasterEntry, NodeEntry};
 pub use error::{Attempt, ClientError, Field};
@@ -57,6 +58,8 @@ pub struct ClientOptions {
     pub attempt_timeout: Duration,
     /// Certificates, for https endpoints.
     pub tls: Option<Tls>,
+    /// Certificates whose files the client follows; used in place of `tls`.
+    pub live_tls: Option<LiveTls>,
     /// Called with each warning that a master returns.
     pub on_warning: fn(&str),
 }
@@ -67,6 +70,7 @@ impl Default for ClientOptions {
             timeout: Duration::from_secs(10),
             attempt_timeout: ATTEMPT_TIMEOUT,
             tls: None,
+            live_tls: None,
             on_warning: |_| {},
         }
     }
@@ -91,12 +95,16 @@ impl Client {
     /// # Errors
     /// When there is no URL, or one is malformed.
     pub fn new(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
-        let tls = options.tls.as_ref().map(Tls::client);
-        let pool = pool::Pool::new(&endpoints, tls.as_ref())?;
+        let live = options.live_tls.clone().or_else(|| options.tls.clone().map(LiveTls::from));
+        let pool = match live {
+            Some(live) => pool::Pool::with_certificates(&endpoints, live)?,
+            None => pool::Pool::new(&endpoints, None)?,
+        };
         Ok(Self { pool: Arc::new(pool), options })
     }
 
     /// A client of the cluster that a `cluster.json` describes, with the certificates beside it.
+    /// It follows their files, unless `options` names certificates.
     ///
     /// # Errors
     /// When the file lists no master, or the certificates cannot be read.
@@ -104,8 +112,8 @@ impl Client {
         file: &ClusterFile,
         mut options: ClientOptions,
     ) -> Result<Self, ClientError> {
-        if options.tls.is_none() {
-            options.tls = file.tls().map_err(|e| {
+        if options.tls.is_none() && options.live_tls.is_none() {
+            options.live_tls = file.live_tls().map_err(|e| {
                 ClientError::new(Code::InvalidArgument, "BadRequest", e.to_string())
             })?;
         }

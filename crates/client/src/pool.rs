@@ -2,16 +2,19 @@
 //! unreachable hosts.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_net_util::ProbeResult;
+use quorate_pki::{LiveTls, Tls};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
 use crate::ClientError;
+use crate::certificates::Certificates;
 
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -27,7 +30,9 @@ const FLOW_CONTROL_WINDOW: u32 = 4 << 20;
 /// One master.
 pub(crate) struct Master {
     pub(crate) url: String,
-    pub(crate) channel: Channel,
+    /// With the client certificates that it was made for.
+    channel: std::sync::Mutex<(Channel, Option<Arc<Tls>>)>,
+    certificates: Option<Arc<Certificates>>,
     uri: Uri,
     /// When its machine was probed last; locked during a probe.
     probed: Mutex<Option<Instant>>,
@@ -35,21 +40,60 @@ pub(crate) struct Master {
     gone: AtomicBool,
 }
 
+impl Master {
+    /// The channel for a new call. It is replaced when the certificates change; calls in progress
+    /// finish on the old connection.
+    pub(crate) fn channel(&self) -> Channel {
+        let current = self.certificates.as_ref().map(|certificates| certificates.current());
+        let mut guard = self.channel.lock().unwrap_or_else(PoisonError::into_inner);
+        let (channel, used) = &mut *guard;
+        if let Some(tls) = current
+            && !used.as_ref().is_some_and(|used| Arc::ptr_eq(used, &tls))
+        {
+            match endpoint(&self.url, Some(&tls.client())) {
+                Ok(endpoint) => *channel = endpoint.connect_lazy(),
+                Err(error) => tracing::warn!(%error, "failed to use the new certificates"),
+            }
+            *used = Some(tls);
+        }
+        channel.clone()
+    }
+}
+
 /// All of them. Connections are made when first used and again when they break.
 pub(crate) struct Pool {
     masters: Vec<Master>,
+    certificates: Option<Arc<Certificates>>,
     /// Which one answered last.
     preferred: AtomicUsize,
 }
 
 impl Pool {
+    /// A pool without a client certificate.
     pub(crate) fn new(urls: &[String], tls: Option<&ClientTlsConfig>) -> Result<Self, ClientError> {
         if urls.is_empty() {
             let text = "no masters are configured; pass --cluster or set QUORATE_CLUSTER";
             return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
         }
         let masters = urls.iter().map(|url| connect(url, tls)).collect::<Result<_, _>>()?;
-        Ok(Self { masters, preferred: AtomicUsize::new(0) })
+        Ok(Self { masters, certificates: None, preferred: AtomicUsize::new(0) })
+    }
+
+    /// A pool that authenticates with these certificates, and follows their files.
+    pub(crate) fn with_certificates(urls: &[String], live: LiveTls) -> Result<Self, ClientError> {
+        let tls = live.current();
+        let mut pool = Self::new(urls, Some(&tls.client()))?;
+        pool.certificates = Some(Arc::new(Certificates::new(live)));
+        for master in &mut pool.masters {
+            master.certificates.clone_from(&pool.certificates);
+            master.channel.get_mut().unwrap_or_else(PoisonError::into_inner).1 =
+                Some(Arc::clone(&tls));
+        }
+        Ok(pool)
+    }
+
+    pub(crate) fn certificates(&self) -> Option<&Certificates> {
+        self.certificates.as_deref()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -135,7 +179,7 @@ impl Pool {
     }
 }
 
-fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientError> {
+fn endpoint(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Endpoint, ClientError> {
     let bad = |problem: String| {
         let text = format!("{url:?} is not a valid master URL: {problem}");
         ClientError::new(Code::InvalidArgument, "BadRequest", text)
@@ -159,9 +203,15 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientErr
         }
         _ => return Err(bad("it must begin with http:// or https://".into())),
     }
+    Ok(endpoint)
+}
+
+fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientError> {
+    let endpoint = endpoint(url, tls)?;
     Ok(Master {
         url: url.to_owned(),
-        channel: endpoint.connect_lazy(),
+        channel: std::sync::Mutex::new((endpoint.connect_lazy(), None)),
+        certificates: None,
         uri: endpoint.uri().clone(),
         probed: Mutex::default(),
         gone: AtomicBool::default(),
