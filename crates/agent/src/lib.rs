@@ -4,6 +4,7 @@
 
 mod agent;
 mod assignments;
+mod credentials;
 mod data_dir;
 mod error;
 mod eviction;
@@ -102,8 +103,9 @@ pub struct AgentOptions {
     pub log_dir: PathBuf,
     /// Id of the cluster; none: what the data directory or the first master says.
     pub cluster_id: Option<String>,
-    /// Certificates; none: plain http, to masters on loopback only.
-    pub tls: Option<quorate_pki::Tls>,
+    /// Certificates; none: plain http, to masters on loopback only. The agent renews its own
+    /// node certificate; the caller runs [`quorate_pki::LiveTls::follow_files`].
+    pub tls: Option<quorate_pki::LiveTls>,
     /// The `quorate` binary, whose `dns` command calls [`run_dns`]; none: DNS is not served.
     pub dns_program: Option<PathBuf>,
     /// Called once the runtime has answered and the data directory is open; no master is needed.
@@ -225,6 +227,7 @@ pub async fn run_hollow(
     cancel: CancellationToken,
 ) -> Result<(), AgentError> {
     options.check()?;
+    credentials::check_hollow(&options, count)?;
     let data_dir = data_dir.map(|path| DataDir::open(&path)).transpose()?;
     if let Some(data_dir) = &data_dir {
         let known = data_dir.cluster(&options.node_name, options.cluster_id.as_deref())?;

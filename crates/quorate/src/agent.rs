@@ -12,7 +12,7 @@ use quorate_agent::{
     parse_taint,
 };
 use quorate_objects::quantity::Quantity;
-use quorate_pki::Tls;
+use quorate_pki::LiveTls;
 
 use crate::{endpoint, shutdown};
 
@@ -92,7 +92,8 @@ pub struct AgentArgs {
     #[arg(long, value_name = "ADDRESS")]
     endpoint: Option<SocketAddr>,
     /// Directory with ca.crt, and node-NAME.crt and node-NAME.key (or node.crt and node.key). The
-    /// certificate's common name is system:node:NAME, its organisation system:nodes
+    /// certificate's common name is system:node:NAME, its organisation system:nodes. The agent
+    /// renews the files, so the directory must be writable
     #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
     tls_dir: Option<PathBuf>,
     /// Use plain HTTP; the masters must be on loopback addresses
@@ -122,10 +123,10 @@ fn parse_label(text: &str) -> Result<(String, String), String> {
 }
 
 /// The certificate of this very node; where only one node is set up it may be called `node`.
-fn load_tls(folder: &Path, name: &str) -> std::io::Result<Tls> {
+fn load_tls(folder: &Path, name: &str) -> std::io::Result<LiveTls> {
     let own = format!("node-{name}");
     let file = if folder.join(format!("{own}.crt")).exists() { own.as_str() } else { "node" };
-    Tls::load(folder, file)
+    LiveTls::load(folder, file)
 }
 
 /// Runs until a signal.
@@ -140,6 +141,10 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         endpoint::add_known_masters(&mut args.masters, data_dir);
     }
     let tls = args.tls_dir.as_deref().map(|folder| load_tls(folder, &args.name)).transpose()?;
+    if let Some(tls) = &tls {
+        // Task "certificate files": it ends with the process, and logs what it cannot read.
+        tokio::spawn(tls.clone().follow_files());
+    }
     if let Some(listen) = args.endpoint {
         let serve =
             endpoint::prepare(listen, "--endpoint", args.masters.clone(), tls.clone(), |_| {})?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use quorate_client::{Client, ClientOptions, forward};
-use quorate_pki::Tls;
+use quorate_pki::LiveTls;
 use tokio::net::TcpListener;
 
 use crate::listen::{bind, check_insecure};
@@ -45,7 +45,7 @@ pub struct EndpointArgs {
 /// What keeps it from starting, in words for an operator.
 pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
     let cancel = shutdown::on_signal()?;
-    let tls = args.tls_dir.as_deref().map(|folder| Tls::load(folder, "node")).transpose()?;
+    let tls = args.tls_dir.as_deref().map(|folder| LiveTls::load(folder, "node")).transpose()?;
     if let Some(data_dir) = &args.data_dir {
         std::fs::create_dir_all(data_dir).context("--data-dir")?;
         add_known_masters(&mut args.masters, data_dir);
@@ -79,12 +79,15 @@ pub fn prepare(
     listen: SocketAddr,
     flag: &str,
     masters: Vec<String>,
-    tls: Option<Tls>,
+    tls: Option<LiveTls>,
     changed: impl FnMut(&[String]) + Send,
 ) -> anyhow::Result<impl Future<Output = ()> + Send> {
     check_insecure(flag, listen, tls.is_none())?;
-    let options =
-        ClientOptions { attempt_timeout: ATTEMPT_TIMEOUT, tls, ..ClientOptions::default() };
+    let options = ClientOptions {
+        attempt_timeout: ATTEMPT_TIMEOUT,
+        live_tls: tls,
+        ..ClientOptions::default()
+    };
     let client = Client::new(masters, options).context("--masters")?;
     let listener = TcpListener::from_std(bind(flag, listen)?)?;
     Ok(forward(listener, client, changed))

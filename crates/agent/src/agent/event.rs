@@ -17,6 +17,8 @@ pub(crate) enum InternalEvent {
     Containers(Vec<ContainerInfo>),
     /// What the node and its containers use.
     Usage(v1::UsageReport),
+    /// A new key signs service account tokens.
+    TokenKeyChanged,
     /// A decision of the eviction monitor.
     Eviction(Notice),
 }

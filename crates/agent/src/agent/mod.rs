@@ -25,7 +25,6 @@ use tracing::{debug, error, info};
 
 use self::event::InternalEvent;
 use self::report::InFlight;
-use crate::AgentOptions;
 use crate::assignments::{Assignments, SharedAssignments};
 use crate::error::AgentError;
 use crate::eviction::PulledImages;
@@ -44,6 +43,7 @@ use crate::resources::{NodeResources, PodCgroups};
 use crate::runtime::{HostInfo, Runtime};
 use crate::session::{SessionEvent, Sessions, streams};
 use crate::stats::{self, Stats};
+use crate::{AgentOptions, credentials};
 
 /// Interval between scans for orphaned containers and pod directories.
 const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_secs(30);
@@ -78,6 +78,9 @@ pub(crate) struct Agent {
     up: BTreeMap<u64, Session>,
     /// To some master, for questions that any of them answers.
     channel: watch::Sender<Option<Channel>>,
+    /// To all masters that have a session.
+    channels: watch::Sender<credentials::Channels>,
+    context: Arc<Context>,
     /// The session whose master sent the newest assignments.
     leader: Option<u64>,
     /// A master of the own cluster has answered since this agent started.
@@ -205,13 +208,15 @@ impl Agent {
         if let Some(file) = file {
             background::save(shared.clone(), dirty.clone(), file, cancel.clone());
         }
+        let channels =
+            credentials::start(options, &internal, || InternalEvent::TokenKeyChanged, &cancel);
         let agent = Self {
             node_name: options.node_name.clone(),
             cluster: cluster.to_owned(),
             runtime,
             shared,
             outbox: context.outbox.clone(),
-            manager: Manager::new(context),
+            manager: Manager::new(context.clone()),
             stats,
             machine_id: machine.id,
             sessions,
@@ -219,6 +224,8 @@ impl Agent {
             rejections: BTreeMap::new(),
             up: BTreeMap::new(),
             channel,
+            channels,
+            context,
             leader: None,
             welcomed: false,
             sequence: 0,
@@ -356,6 +363,10 @@ impl Agent {
 
     fn sessions_changed(&mut self) {
         self.choose_channel();
+        let channels = self.up.iter().map(|(session, up)| (*session, up.channel.clone())).collect();
+        self.channels.send_if_modified(|known| {
+            !std::mem::replace(known, channels).keys().eq(self.up.keys())
+        });
         self.net.set_masters(self.up.values().map(|session| session.url.as_str()), &self.shared);
     }
 
@@ -440,6 +451,10 @@ impl Agent {
                 self.problems.memory_pressure = pressure.memory;
                 self.problems.disk_pressure = pressure.disk;
                 self.problems.pid_pressure = pressure.pids;
+            }
+            InternalEvent::TokenKeyChanged => {
+                self.context.tokens.renew_all();
+                self.manager.wake_all();
             }
             InternalEvent::Runtime(trouble) => self.problems.runtime = trouble,
             InternalEvent::Containers(records) => self.manager.remove_orphans(&records),

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_pki::Tls;
+use quorate_pki::{LiveTls, Tls};
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint};
 
@@ -19,6 +19,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const NODES_PER_CONNECTION: usize = 1000;
 /// After a failed connection attempt, no node of the process retries within this time.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
+/// Delay between attempts to connect with a new certificate, while the old connection still works.
+const SUCCESSOR_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// HTTP/2 flow-control windows: per connection and per stream.
 const WINDOW_BYTES: (u32, u32) = (8 << 20, 1 << 20);
 
@@ -28,6 +30,8 @@ pub struct Connection {
     /// For calls.
     pub channel: Channel,
     number: u64,
+    /// The certificates that it was opened with.
+    tls: Option<Arc<Tls>>,
 }
 
 #[derive(Default)]
@@ -47,7 +51,7 @@ struct Master {
 pub struct Connections {
     /// How many nodes the process has.
     nodes: usize,
-    tls: Option<Tls>,
+    tls: Option<LiveTls>,
     masters: Mutex<HashMap<String, Arc<Master>>>,
     next: AtomicU64,
 }
@@ -55,7 +59,7 @@ pub struct Connections {
 impl Connections {
     /// No connections yet, for so many nodes.
     #[must_use]
-    pub fn new(nodes: usize, tls: Option<Tls>) -> Self {
+    pub fn new(nodes: usize, tls: Option<LiveTls>) -> Self {
         Self { nodes, tls, masters: Mutex::default(), next: AtomicU64::new(0) }
     }
 
@@ -76,7 +80,8 @@ impl Connections {
         Arc::clone(&self.master(url).beat)
     }
 
-    /// The connection that the node with this number uses, opened if need be.
+    /// The connection that the node with this number uses. Opens one if there is none with the
+    /// current certificates.
     ///
     /// # Errors
     /// When the master does not answer, or did not a moment ago.
@@ -84,7 +89,8 @@ impl Connections {
         let master = self.master(url);
         let slot = Arc::clone(&master.slots[node % master.slots.len()]);
         let mut slot = slot.lock().await;
-        if let Some(open) = &slot.open {
+        let tls = self.tls.as_ref().map(LiveTls::current);
+        if let Some(open) = slot.open.as_ref().filter(|open| open.tls == tls) {
             return Ok(open.clone());
         }
         if let Some((at, why)) = &slot.failed
@@ -92,7 +98,7 @@ impl Connections {
         {
             return Err(tonic::Status::unavailable(why.clone()));
         }
-        let endpoint = self.endpoint(url)?;
+        let endpoint = endpoint(url, tls.as_deref())?;
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, endpoint.connect()).await;
         let connected = connected
             .map_err(|_| "connection timed out".to_owned())
@@ -100,7 +106,7 @@ impl Connections {
         match connected {
             Ok(channel) => {
                 let number = self.next.fetch_add(1, Ordering::Relaxed);
-                let open = Connection { channel, number };
+                let open = Connection { channel, number, tls };
                 *slot = Slot { open: Some(open.clone()), failed: None };
                 Ok(open)
             }
@@ -127,27 +133,46 @@ impl Connections {
         }
     }
 
-    fn endpoint(&self, url: &str) -> Result<Endpoint, tonic::Status> {
-        let bad = |e: tonic::transport::Error| tonic::Status::invalid_argument(root_cause(&e));
-        let (connection, call) = WINDOW_BYTES;
-        let endpoint = Endpoint::from_shared(url.to_owned())
-            .map_err(bad)?
-            .connect_timeout(CONNECT_TIMEOUT)
-            .initial_connection_window_size(connection)
-            .initial_stream_window_size(call)
-            .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_INTERVAL)
-            .keep_alive_while_idle(true)
-            .tcp_nodelay(true);
-        match &self.tls {
-            Some(tls) => endpoint.tls_config(tls.client()).map_err(bad),
-            None => Ok(endpoint),
+    /// Waits until the connection's certificate has been replaced, and opens its successor.
+    pub async fn await_successor(&self, url: &str, node: usize, connection: &Connection) {
+        let (Some(live), Some(used)) = (&self.tls, &connection.tls) else {
+            return std::future::pending().await;
+        };
+        // The channel stays open while `live` exists.
+        let _ = live.subscribe().wait_for(|tls| tls.cert != used.cert).await;
+        while self.get(url, node).await.is_err() {
+            tokio::time::sleep(SUCCESSOR_RETRY_DELAY).await;
         }
+    }
+
+    /// Whether the current certificate has expired, by this machine's clock.
+    #[must_use]
+    pub fn is_expired(&self) -> bool {
+        let info = self.tls.as_ref().and_then(|tls| tls.current().info());
+        info.is_some_and(|info| info.is_expired())
+    }
+}
+
+fn endpoint(url: &str, tls: Option<&Tls>) -> Result<Endpoint, tonic::Status> {
+    let bad = |e: tonic::transport::Error| tonic::Status::invalid_argument(root_cause(&e));
+    let (connection, call) = WINDOW_BYTES;
+    let endpoint = Endpoint::from_shared(url.to_owned())
+        .map_err(bad)?
+        .connect_timeout(CONNECT_TIMEOUT)
+        .initial_connection_window_size(connection)
+        .initial_stream_window_size(call)
+        .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_INTERVAL)
+        .keep_alive_while_idle(true)
+        .tcp_nodelay(true);
+    match tls {
+        Some(tls) => endpoint.tls_config(tls.client()).map_err(bad),
+        None => Ok(endpoint),
     }
 }
 
 /// The innermost error: tonic's own message is only "transport error".
-fn root_cause(error: &dyn std::error::Error) -> String {
+pub(super) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut current = error;
     while let Some(inner) = current.source() {
         current = inner;

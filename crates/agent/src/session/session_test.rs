@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use super::task::check_protocol;
 use super::*;
 
 const GIVEN: &str = "http://localhost:1";

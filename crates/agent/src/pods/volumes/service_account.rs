@@ -40,6 +40,8 @@ const RENEW_PERCENT: u32 = 80;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after the agent's start a pod waits for a master before it starts without its token.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a master may go on signing with the old key after another has announced the new one.
+const KEY_CHANGE_DELAY: Duration = Duration::from_secs(2);
 
 /// The pod with what its object leaves out, unless it or its account does not want it.
 #[must_use]
@@ -145,13 +147,26 @@ pub struct TokenCache {
     /// By the pod's uid, audience and lifetime.
     kept: Mutex<HashMap<(String, String, i64), CachedToken>>,
     created: Instant,
+    /// Tokens requested before this may be signed with a key that is being retired.
+    outdated_before: Mutex<Option<Instant>>,
 }
 
 impl TokenCache {
     /// None yet.
     #[must_use]
     pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
-        Self { channel, kept: Mutex::default(), created: Instant::now() }
+        Self {
+            channel,
+            kept: Mutex::default(),
+            created: Instant::now(),
+            outdated_before: Mutex::default(),
+        }
+    }
+
+    /// The signing key has changed: every token is requested again at its next use. Until that
+    /// succeeds, the cached one stays in use.
+    pub fn renew_all(&self) {
+        *self.outdated_before.lock() = Some(Instant::now() + KEY_CHANGE_DELAY);
     }
 
     /// The tokens that the pod's volumes want. There is none where no master gives one, and none
@@ -208,7 +223,11 @@ impl TokenCache {
         let key = (uid, audience, seconds);
         let now = quorate_objects::time::timestamp();
         let kept = self.kept.lock().get(&key).cloned();
-        let fresh = |kept: &&CachedToken| kept.age(now) < kept.life * RENEW_PERCENT / 100;
+        let outdated_before = *self.outdated_before.lock();
+        let fresh = |kept: &&CachedToken| {
+            kept.age(now) < kept.life * RENEW_PERCENT / 100
+                && outdated_before.is_none_or(|before| kept.asked.0 >= before)
+        };
         if let Some(kept) = kept.as_ref().filter(fresh) {
             return Ok(kept.token.clone());
         }

@@ -1,0 +1,61 @@
+//! Keeps `Credentials.WatchTrust` open to one of the masters.
+
+use std::time::Duration;
+
+use quorate_proto::v1;
+use quorate_proto::v1::credentials_client::CredentialsClient;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::Channels;
+
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// For masters of an older release. An upgraded master restarts, which ends this wait.
+const UNSUPPORTED_DELAY: Duration = Duration::from_secs(600);
+
+/// Publishes what the masters report. Starts over whenever the sessions change, so that the stream
+/// never keeps a connection with an old certificate open.
+pub(super) async fn follow(
+    mut channels: watch::Receiver<Channels>,
+    publish: watch::Sender<v1::Trust>,
+) {
+    loop {
+        let current = channels.borrow_and_update().clone();
+        tokio::select! {
+            changed = channels.changed() => if changed.is_err() {
+                return;
+            },
+            () = ask_in_turn(&current, &publish) => {}
+        }
+    }
+}
+
+/// Watches one master after the other, each until it fails, and then pauses.
+async fn ask_in_turn(channels: &Channels, publish: &watch::Sender<v1::Trust>) {
+    let mut delay = UNSUPPORTED_DELAY;
+    for channel in channels.values() {
+        let Err(status) = watch_one(channel.clone(), publish).await else {
+            delay = RETRY_DELAY;
+            continue;
+        };
+        tracing::debug!(error = status.message(), "failed to watch the cluster's CAs");
+        // An older master refuses a node every method that it does not know.
+        if !matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) {
+            delay = RETRY_DELAY;
+        }
+    }
+    sleep(delay).await;
+}
+
+async fn watch_one(channel: Channel, publish: &watch::Sender<v1::Trust>) -> Result<(), Status> {
+    let mut client = CredentialsClient::new(channel);
+    let opened = timeout(OPEN_TIMEOUT, client.watch_trust(v1::WatchTrustRequest {})).await;
+    let mut stream = opened.map_err(|_| Status::unavailable("request timed out"))??.into_inner();
+    while let Some(trust) = stream.message().await? {
+        publish.send_if_modified(|known| std::mem::replace(known, trust) != *known);
+    }
+    Ok(())
+}

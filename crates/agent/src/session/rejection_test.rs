@@ -1,0 +1,11 @@
+use super::*;
+
+#[test]
+fn only_certificate_problems_get_a_remedy() {
+    let remedy = |status: Status, expired| explain(&status, expired).map(|(_, remedy)| remedy);
+    assert_eq!(remedy(Status::unavailable("connection refused"), false), None);
+    assert_eq!(remedy(Status::unavailable("broken pipe"), true), Some(REJOIN));
+    assert_eq!(remedy(Status::unauthenticated("revoked"), false), Some(REJOIN));
+    assert_eq!(remedy(Status::unknown("received fatal alert: UnknownCA"), false), Some(REJOIN));
+    assert_eq!(remedy(Status::permission_denied("another node"), false), Some(WRONG_NAME));
+}

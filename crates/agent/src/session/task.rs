@@ -1,0 +1,286 @@
+//! The session with one master: registration, heartbeats, reconnects, and the move to a new
+//! connection after a certificate renewal.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt as _;
+use quorate_proto::v1;
+use quorate_proto::v1::agent_message::Message as ToMaster;
+use quorate_proto::v1::master_message::Message as FromMaster;
+use quorate_proto::v1::nodes_client::NodesClient;
+use rand::Rng as _;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tracing::{debug, error, info, warn};
+
+use super::connections::Connection;
+use super::{Hello, LOG_INTERVAL, SessionEvent, rejection};
+
+/// Versions of the node protocol that this agent speaks.
+const PROTOCOLS: RangeInclusive<u32> = 1..=2;
+/// Timeout for the response to Register.
+const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+/// With jitter, this stays well below the node's heartbeat timeout, so that masters returning from
+/// a full outage see the node before they evict its pods.
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// Capacity of the outgoing queue; only one status batch is in flight at a time.
+const CONTROL_QUEUE_LEN: usize = 8;
+/// Size limit of incoming messages: Assignments carry every Service of the cluster.
+const MAX_MESSAGE_BYTES: usize = 64 << 20;
+
+/// The version that the master chose, if this agent speaks it.
+pub(super) fn check_protocol(welcome: &v1::Welcome) -> Result<u32, tonic::Status> {
+    let protocol = welcome.protocol.max(1);
+    if PROTOCOLS.contains(&protocol) {
+        return Ok(protocol);
+    }
+    Err(tonic::Status::unimplemented(format!(
+        "the master speaks node protocol version {protocol}, this agent {} to {}; upgrade the older \
+         of the two, masters first",
+        PROTOCOLS.start(),
+        PROTOCOLS.end()
+    )))
+}
+
+/// State of the reconnects to one master.
+struct Retry {
+    wait: Duration,
+    /// The failure to connect has been logged.
+    reported: bool,
+    /// The agent ended the last session because it does not trust the master.
+    rejected: bool,
+    /// When a problem that needs an operator was last logged.
+    alerted: Option<Instant>,
+    /// The session that the next one replaces, and the turn to do so. Its end is reported only
+    /// then, so that the master does not drop out of the Service `kubernetes` in between.
+    moving: Option<(u64, OwnedSemaphorePermit)>,
+}
+
+/// The task that maintains the session with one master, reconnecting with backoff.
+pub(super) struct SessionTask {
+    pub url: String,
+    pub hello: Arc<Hello>,
+    pub events: mpsc::Sender<SessionEvent>,
+    pub next: Arc<std::sync::atomic::AtomicU64>,
+    pub move_turn: Arc<Semaphore>,
+}
+
+impl SessionTask {
+    pub(super) async fn keep(&self) {
+        let mut retry = Retry {
+            wait: INITIAL_BACKOFF,
+            reported: false,
+            rejected: false,
+            alerted: None,
+            moving: None,
+        };
+        while !self.events.is_closed() {
+            let session = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+            let result = self.session(session, &mut retry).await;
+            if retry.moving.as_ref().is_some_and(|(moving, _)| *moving == session) {
+                continue;
+            }
+            self.finish_move(&mut retry).await;
+            let _ = self.events.send(SessionEvent::Down { session }).await;
+            match result {
+                Ok(()) => debug!(master = self.url, "session ended"),
+                Err(status) if status.code() == tonic::Code::AlreadyExists => {
+                    let message = status.message().to_owned();
+                    let _ = self.events.send(SessionEvent::Duplicate { message }).await;
+                }
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    if self.may_alert(&mut retry) {
+                        let (master, error) = (&self.url, status.message());
+                        error!(master, error, "incompatible master; pods keep running");
+                    }
+                }
+                Err(status) if status.code() == tonic::Code::Aborted => {
+                    let message = status.message().to_owned();
+                    let _ = self.events.send(SessionEvent::Replaced { message }).await;
+                }
+                Err(status) if status.code() == tonic::Code::FailedPrecondition => {
+                    warn!(
+                        master = self.url,
+                        error = status.message(),
+                        "master rejected the session"
+                    );
+                    let message = status.message().to_owned();
+                    let _ = self.events.send(SessionEvent::Refused { message }).await;
+                }
+                Err(status) => self.report_failure(&status, &mut retry),
+            }
+            let jitter = rand::rng().random_range(0.7..1.3);
+            tokio::time::sleep(retry.wait.mul_f64(jitter)).await;
+            retry.wait = (retry.wait * 2).min(MAX_BACKOFF);
+        }
+    }
+
+    /// Limits the messages about a lasting problem to one per interval and process.
+    fn may_alert(&self, retry: &mut Retry) -> bool {
+        let due = retry.alerted.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
+        if due {
+            retry.alerted = Some(Instant::now());
+        }
+        due && self.hello.number == 0
+    }
+
+    fn report_failure(&self, status: &tonic::Status, retry: &mut Retry) {
+        let master = &self.url;
+        let expired = self.hello.number == 0 && self.hello.connections.is_expired();
+        if let Some((error, remedy)) = rejection::explain(status, expired) {
+            if self.may_alert(retry) {
+                error!(master, error, remedy, "certificate rejected; pods keep running");
+            }
+        } else if !retry.reported && self.hello.process.is_empty() {
+            // For a process of many nodes, the connection reports it once.
+            retry.reported = true;
+            warn!(master, error = status.message(), "session with master failed; retrying");
+        } else {
+            debug!(master, error = status.message(), "session with master failed");
+        }
+    }
+
+    /// Waits until the session can move to a connection with a new certificate, and it is its turn.
+    async fn await_move(&self, connection: &Connection) -> Option<OwnedSemaphorePermit> {
+        self.hello.connections.await_successor(&self.url, self.hello.number, connection).await;
+        Arc::clone(&self.move_turn).acquire_owned().await.ok()
+    }
+
+    async fn finish_move(&self, retry: &mut Retry) {
+        if let Some((session, _turn)) = retry.moving.take() {
+            let _ = self.events.send(SessionEvent::Down { session }).await;
+        }
+    }
+
+    async fn session(&self, session: u64, retry: &mut Retry) -> Result<(), tonic::Status> {
+        let connections = &self.hello.connections;
+        let connection = connections.get(&self.url, self.hello.number).await?;
+        let result = self.on(&connection, session, retry).await;
+        // A master that refuses or ends a session has nothing against the connection.
+        if result.as_ref().is_err_and(|status| status.code() == tonic::Code::Unavailable) {
+            connections.broken(&self.url, self.hello.number, &connection).await;
+        }
+        result
+    }
+
+    async fn on(
+        &self,
+        connection: &Connection,
+        session: u64,
+        retry: &mut Retry,
+    ) -> Result<(), tonic::Status> {
+        let channel = connection.channel.clone();
+        let (control, control_receiver) = mpsc::channel(CONTROL_QUEUE_LEN);
+        let register = ToMaster::Register(v1::Register {
+            node_name: self.hello.node_name.clone(),
+            cluster_id: self.hello.cluster_id.get().cloned().unwrap_or_default(),
+            node_json: self.hello.node_json.clone(),
+            incarnation: self.hello.incarnation,
+            process: self.hello.process.clone(),
+            without_services: self.hello.without_services,
+            tells_holding: true,
+            protocol_min: *PROTOCOLS.start(),
+            protocol_max: *PROTOCOLS.end(),
+            identity: Some(self.hello.machine.identity()),
+        });
+        let _ = control.try_send(register);
+        let outgoing = ReceiverStream::new(control_receiver)
+            .map(|message| v1::AgentMessage { message: Some(message) });
+        let mut client = NodesClient::<Channel>::new(channel.clone())
+            .max_decoding_message_size(MAX_MESSAGE_BYTES);
+        let opened = tokio::time::timeout(WELCOME_TIMEOUT, client.session(outgoing)).await;
+        let mut incoming = opened
+            .map_err(|_| tonic::Status::unavailable("timed out opening the session"))??
+            .into_inner();
+        let first =
+            tokio::time::timeout(WELCOME_TIMEOUT, incoming.message()).await.map_err(|_| {
+                tonic::Status::unavailable("timed out waiting for the Welcome message")
+            })??;
+        let Some(FromMaster::Welcome(welcome)) = first.and_then(|m| m.message) else {
+            return Err(tonic::Status::internal("the master's first message was not Welcome"));
+        };
+        let protocol = check_protocol(&welcome)?;
+        // A master that the agent rejects is asked again every second.
+        if self.hello.process.is_empty() && !std::mem::take(&mut retry.rejected) {
+            info!(master = welcome.master_name, url = self.url, protocol, "connected to master");
+        } else {
+            debug!(master = welcome.master_name, url = self.url, "connected to master");
+        }
+        (retry.wait, retry.reported) = (INITIAL_BACKOFF, false);
+        let interval = u64::from(welcome.heartbeat_interval_ms.clamp(50, 60_000));
+        let url = self.url.clone();
+        let (reconnect, ended) = oneshot::channel();
+        let up = SessionEvent::Up {
+            session,
+            url,
+            welcome,
+            control: control.clone(),
+            channel,
+            reconnect,
+        };
+        if self.events.send(up).await.is_err() {
+            return Ok(());
+        }
+        self.finish_move(retry).await;
+        let interval = Duration::from_millis(interval);
+        tokio::select! {
+            Some(turn) = Box::pin(self.await_move(connection)) => {
+                retry.moving = Some((session, turn));
+                Ok(())
+            }
+            result = self.exchange_messages(session, incoming, control, interval) => result,
+            sent = ended => {
+                if sent.is_err() {
+                    (retry.wait, retry.rejected) = (MAX_BACKOFF, true);
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn exchange_messages(
+        &self,
+        session: u64,
+        mut incoming: tonic::Streaming<v1::MasterMessage>,
+        control: mpsc::Sender<ToMaster>,
+        interval: Duration,
+    ) -> Result<(), tonic::Status> {
+        let mut ticks = tokio::time::interval(interval);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut sequence = 0;
+        let process = !self.hello.process.is_empty();
+        // One session of the process sends for all; when it ends, another takes over.
+        let turn = self.hello.connections.beat(&self.url);
+        let mut turn = std::pin::pin!(turn.acquire_owned());
+        let mut beating = None;
+        loop {
+            tokio::select! {
+                biased;
+                permit = &mut turn, if process && beating.is_none() => {
+                    beating = permit.ok();
+                    ticks.reset_immediately();
+                }
+                _ = ticks.tick(), if !process || beating.is_some() => {
+                    sequence += 1;
+                    let beat = ToMaster::Heartbeat(v1::Heartbeat { sequence });
+                    // A full queue means that the connection does not move; its keepalive
+                    // will end it.
+                    if let Err(mpsc::error::TrySendError::Closed(_)) = control.try_send(beat) {
+                        return Err(tonic::Status::unavailable("the connection is closed"));
+                    }
+                }
+                received = incoming.message() => {
+                    let Some(received) = received? else { return Ok(()) };
+                    let Some(message) = received.message else { continue };
+                    if self.events.send(SessionEvent::Message { session, message }).await.is_err() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+    }
+}
