@@ -32,6 +32,7 @@ async fn rest(store: SharedStore) -> Rest {
         version: "0.0.0".into(),
         nodes: nodes.shared(),
         backends: crate::rest::Backends::default(),
+        outage: crate::rest::Outage::default(),
         sessions: Arc::new(Semaphore::new(1)),
         cancel,
     }

@@ -15,6 +15,7 @@ mod list;
 mod metrics;
 mod openapi;
 mod openapi_v2;
+mod outage;
 mod path;
 mod pods;
 mod query;
@@ -29,7 +30,7 @@ mod watch;
 mod write;
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, WARNING};
@@ -53,6 +54,7 @@ use status::Result;
 use versions::Version;
 
 pub(crate) use aggregation::Backends;
+pub(crate) use outage::Outage;
 pub(crate) use path::{connects, is_public, is_stream};
 pub(crate) use status::StatusError;
 
@@ -81,6 +83,8 @@ pub(crate) struct Rest {
     pub outbound: Outbound,
     /// The extension servers of APIServices.
     pub backends: Backends,
+    /// Decides whether clients should retry while there is no leader.
+    pub outage: Outage,
     /// Ends watches when the master shuts down.
     pub cancel: CancellationToken,
 }
@@ -108,10 +112,10 @@ impl Rest {
             let text = format!("unknown service or method {path}");
             return crate::error::status(Code::Unimplemented, "Unimplemented", text).into_http();
         }
-        match self.route(request).await {
-            Ok(response) => response,
-            Err(failure) => failure.into_response(),
-        }
+        let arrived = Instant::now();
+        let result = Arc::clone(&self).route(request).await;
+        let response = result.unwrap_or_else(StatusError::into_response);
+        self.outage.limit_retries(response, arrived, || self.store.status().applied_index)
     }
 
     async fn route(self: Arc<Self>, request: Request<Body>) -> Result<Response> {

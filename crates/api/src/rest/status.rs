@@ -23,6 +23,10 @@ pub(crate) struct StatusError {
     pub details: Map<String, Value>,
 }
 
+/// Response extension that marks a 503 with `Retry-After`. Holds the error message.
+#[derive(Clone, Debug)]
+pub(super) struct Retryable(pub String);
+
 pub(crate) type Result<T> = std::result::Result<T, StatusError>;
 
 impl StatusError {
@@ -123,6 +127,9 @@ impl IntoResponse for StatusError {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if let Some(seconds) = self.details.get("retryAfterSeconds").and_then(Value::as_u64) {
             headers.insert(RETRY_AFTER, seconds.into());
+            if self.code == StatusCode::SERVICE_UNAVAILABLE {
+                response.extensions_mut().insert(Retryable(self.message));
+            }
         }
         response
     }
