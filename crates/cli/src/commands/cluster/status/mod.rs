@@ -22,12 +22,16 @@ use crate::local::process;
 use crate::output::print;
 use crate::resource;
 pub(super) use render::bytes;
-use report::{MasterResponse, Report};
+use report::MasterResponse;
+pub(super) use report::{Master, Report};
 
 /// Timeout for a status request to one master.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it may take to try a read and its peers.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How often newly reported members are queried in turn.
+const DISCOVERY_ROUNDS: usize = 3;
 
 /// Arguments of `quorate status`.
 #[derive(Args, Debug)]
@@ -68,6 +72,11 @@ pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
     gather(file, Depth::Versions).await
 }
 
+/// The full report, as `status` prints it.
+pub(super) async fn health(file: &ClusterFile) -> Result<Report> {
+    gather(file, Depth::Health).await
+}
+
 /// How much is asked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Depth {
@@ -81,11 +90,15 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     let mut asked = ask_all(file.masters.clone(), tls).await;
     // The file may not know masters that came later.
     let mut unknown = report::unqueried_members(&asked, &asked);
-    if let Some(url) = file.fallback().filter(|_| asked.iter().all(|one| one.answer.is_err())) {
+    if let Some(url) = file.fallback().filter(|_| report::members(&asked).is_empty()) {
         let somebody = ask(MasterEntry { url, ..MasterEntry::default() }, tls).await;
         unknown = report::unqueried_members(&[somebody], &asked);
     }
-    asked.extend(ask_all(unknown, tls).await);
+    for _ in 0..DISCOVERY_ROUNDS {
+        asked.extend(ask_all(unknown, tls).await);
+        // Without a leader, the master that answered first may have an outdated member list.
+        unknown = report::unqueried_members(&asked, &asked);
+    }
     if depth == Depth::Health {
         join_all(asked.iter_mut().map(|master| probe(master, tls))).await;
     }
@@ -111,7 +124,7 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
 }
 
 /// A client of one master only, in a hurry.
-fn client(url: &str, tls: Option<&Tls>) -> Result<Client, quorate_client::ClientError> {
+pub(super) fn client(url: &str, tls: Option<&Tls>) -> Result<Client, quorate_client::ClientError> {
     let options = ClientOptions {
         timeout: STATUS_TIMEOUT,
         attempt_timeout: STATUS_TIMEOUT,

@@ -37,7 +37,8 @@ fn unreachable_remedy(master: &Master, restart: &str, quorum: bool) -> String {
         None if !quorum => "on its machine, check its log and that it is running".into(),
         None => format!(
             "on its machine, check its log, that it is running and that its disk is not full; if \
-             its data is lost, run `quorate members remove {}` and rejoin it under a new name",
+             its data is lost, run `quorate join` there with a new master token; if the machine is \
+             gone, run `quorate members remove {}`",
             master.name
         ),
     }
@@ -191,5 +192,18 @@ pub fn warnings(
             ));
         }
     }
+    warnings.extend(reported_warnings(answers));
     warnings
+}
+
+/// The masters' own warnings, each once, after the names of the masters that report it.
+fn reported_warnings(answers: &[&StatusResponse]) -> Vec<String> {
+    let mut reporters: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for answer in answers {
+        for warning in &answer.warnings {
+            reporters.entry(warning).or_default().insert(&answer.name);
+        }
+    }
+    let lines = reporters.into_iter();
+    lines.map(|(text, names)| format!("{}: {text}", Vec::from_iter(names).join(", "))).collect()
 }

@@ -1,7 +1,12 @@
 //! Text rendering of the status report.
 
+use quorate_objects::time;
+
 use super::report::{Master, Node, Report};
 use crate::output::table;
+
+/// Masters that support this cluster version report backups, certificates and encryption.
+const REPORTS_OPERATIONS: u32 = 3;
 
 pub fn render(report: &Report) -> String {
     let mut text = String::new();
@@ -13,15 +18,24 @@ pub fn render(report: &Report) -> String {
     line(&format!("Cluster {id}: {}", report.health));
     let leader = match report.leader.as_str() {
         "" => "none".to_owned(),
-        name => format!("{name} (term {})", report.term),
+        name if report.quorum => format!("{name} (term {})", report.term),
+        name => format!("none ({name} was elected in term {}, but has no quorum)", report.term),
     };
     line(&format!("Leader:    {leader}"));
-    let reachable = report.masters.iter().filter(|master| master.reachable).count();
-    line(&format!("Masters:   {reachable} of {} reachable", report.masters.len()));
-    line(&format!("Nodes:     {} of {} ready", report.nodes_ready, report.nodes_total));
+    line(&format!("Masters:   {}", master_count(report)));
+    let stale = if report.quorum { "" } else { " (last known state)" };
+    line(&format!("Nodes:     {} of {} ready{stale}", report.nodes_ready, report.nodes_total));
     line(&format!("Tolerance: {}", tolerance(report)));
     if report.cluster_version > 0 {
         line(&format!("Version:   cluster version {}", report.cluster_version));
+    }
+    if report.masters.iter().any(|master| master.newest_cluster_version >= REPORTS_OPERATIONS) {
+        let now = time::timestamp().as_second();
+        line(&format!("Backup:    {}", backup(report, now)));
+        line(&format!("Secrets:   {}", encryption(report)));
+        if let Some(expires) = report.certificate_expires {
+            line(&format!("TLS:       {}", expiry(expires - now)));
+        }
     }
     line("");
     let headings =
@@ -48,6 +62,47 @@ pub fn render(report: &Report) -> String {
         }
     }
     text
+}
+
+/// Counts voters, as the quorum does.
+fn master_count(report: &Report) -> String {
+    if report.masters.iter().all(|master| !master.reachable) {
+        // Only masters know the membership; the file may predate later joins.
+        return format!("none reachable (the cluster file lists {})", report.masters.len());
+    }
+    let voters = report.masters.iter().filter(|master| !master.learner);
+    let total = voters.clone().count();
+    let reachable = voters.filter(|master| master.reachable).count();
+    let learners = match report.masters.len() - total {
+        0 => String::new(),
+        1 => ", plus 1 learner".to_owned(),
+        count => format!(", plus {count} learners"),
+    };
+    format!("{reachable} of {total} reachable{learners}")
+}
+
+fn backup(report: &Report, now: i64) -> String {
+    let scheduled = report.masters.iter().any(|master| master.backup_interval_seconds > 0);
+    let age = match report.last_backup {
+        Some(made) => format!("verified {} ago", time::duration((now - made).max(0))),
+        None => "none yet".to_owned(),
+    };
+    if scheduled { age } else { format!("{age} (scheduled backups are off)") }
+}
+
+fn encryption(report: &Report) -> String {
+    match report.encryption_key.as_str() {
+        "" => "not encrypted (see `quorate encryption enable`)".to_owned(),
+        key => format!("encrypted with key {key}"),
+    }
+}
+
+fn expiry(seconds_left: i64) -> String {
+    if seconds_left < 0 {
+        format!("a master certificate expired {} ago", time::duration(-seconds_left))
+    } else {
+        format!("master certificates are valid for {}", time::duration(seconds_left))
+    }
 }
 
 fn tolerance(report: &Report) -> String {
@@ -111,6 +166,23 @@ pub fn bytes(value: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_voters_are_counted_and_only_when_a_master_answers() {
+        let master = |reachable, learner| Master { reachable, learner, ..Master::default() };
+        let count = |masters| master_count(&Report { masters, ..Report::default() });
+        let masters = vec![master(true, false), master(false, false), master(true, true)];
+        assert_eq!(count(masters), "1 of 2 reachable, plus 1 learner");
+        assert_eq!(count(vec![master(false, false)]), "none reachable (the cluster file lists 1)");
+    }
+
+    #[test]
+    fn backup_age() {
+        let masters = vec![Master { backup_interval_seconds: 60, ..Master::default() }];
+        let report = Report { last_backup: Some(100), masters, ..Report::default() };
+        assert_eq!(backup(&report, 130), "verified 30s ago");
+        assert_eq!(backup(&Report::default(), 0), "none yet (scheduled backups are off)");
+    }
 
     #[test]
     fn sizes() {

@@ -31,7 +31,7 @@ impl MasterResponse {
 }
 
 /// The members of the cluster as the newest answer has them: the leader's, if there is one.
-fn members(asked: &[MasterResponse]) -> &[Member] {
+pub fn members(asked: &[MasterResponse]) -> &[Member] {
     newest(asked).map(|answer| answer.members.as_slice()).unwrap_or_default()
 }
 
@@ -49,8 +49,13 @@ fn entry(member: &Member) -> MasterEntry {
 
 /// Members that `answers` tell of, and that nobody has asked.
 pub fn unqueried_members(answers: &[MasterResponse], asked: &[MasterResponse]) -> Vec<MasterEntry> {
-    let unknown = members(answers).iter().filter(|member| !asked.iter().any(|one| one.is(member)));
-    unknown.map(entry).collect()
+    // A member that did not answer at the URL in the file may have changed its address.
+    let covers = |one: &MasterResponse, member: &Member| {
+        (one.is(member) && one.answer.is_ok())
+            || (one.entry.name == member.name && one.entry.url == member.client_url)
+    };
+    let is_unknown = |member: &&Member| !asked.iter().any(|one| covers(one, member));
+    members(answers).iter().filter(is_unknown).map(entry).collect()
 }
 
 /// The masters as they are now. Whom the file names counts only while nobody tells the members.
@@ -60,7 +65,9 @@ fn current(mut asked: Vec<MasterResponse>) -> Vec<MasterResponse> {
         return asked;
     }
     let of = |member: Member| {
-        let found = asked.iter().position(|one| one.is(&member)).map(|at| asked.swap_remove(at));
+        let answered = asked.iter().position(|one| one.is(&member) && one.answer.is_ok());
+        let found = answered.or_else(|| asked.iter().position(|one| one.is(&member)));
+        let found = found.map(|at| asked.remove(at));
         let answer = Err("a different master responds at its URL".to_owned());
         let mut one = found.unwrap_or(MasterResponse {
             entry: entry(&member),
@@ -77,7 +84,7 @@ fn current(mut asked: Vec<MasterResponse>) -> Vec<MasterResponse> {
 }
 
 /// The state of a cluster. This is also the JSON of `-o json`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
     pub cluster_id: String,
@@ -93,6 +100,12 @@ pub struct Report {
     /// How many more masters may die. Learners do not count.
     pub tolerance: usize,
     pub masters: Vec<Master>,
+    /// The newest verified backup of any reachable master, in Unix seconds.
+    pub last_backup: Option<i64>,
+    /// When the first certificate of a reachable master expires, in Unix seconds.
+    pub certificate_expires: Option<i64>,
+    /// ID of the key that encrypts Secrets; empty if they are not encrypted.
+    pub encryption_key: String,
     pub nodes_ready: usize,
     pub nodes_total: usize,
     pub nodes: Vec<Node>,
@@ -102,7 +115,7 @@ pub struct Report {
     pub warnings: Vec<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Master {
     pub name: String,
@@ -129,6 +142,12 @@ pub struct Master {
     pub resident_bytes: u64,
     /// "NOSPACE", "CORRUPT".
     pub alarms: Vec<String>,
+    /// Its newest verified backup, in Unix seconds.
+    pub last_backup: Option<i64>,
+    /// 0 if it makes no scheduled backups.
+    pub backup_interval_seconds: u64,
+    /// When its certificate expires, in Unix seconds.
+    pub certificate_expires: Option<i64>,
     pub pid: Option<u32>,
     /// Does `quorate up` start it?
     #[serde(skip)]
@@ -163,6 +182,9 @@ impl Master {
             disk_bytes: status.map_or(0, |s| s.disk_bytes),
             resident_bytes: status.map_or(0, |s| s.resident_bytes),
             alarms: status.map(|s| s.alarms.clone()).unwrap_or_default(),
+            last_backup: status.map(|s| s.last_backup).filter(|time| *time != 0),
+            backup_interval_seconds: status.map_or(0, |s| s.backup_interval_seconds),
+            certificate_expires: status.map(|s| s.certificate_expires).filter(|time| *time != 0),
             pid: master.pid,
             ours: !master.entry.data_dir.as_os_str().is_empty(),
         }
@@ -173,7 +195,7 @@ impl Master {
     }
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Node {
     pub name: String,
@@ -224,6 +246,7 @@ pub fn build(
              has lost its data (docs/operations.md, \"A master is lost\")"
         )
     }));
+    let most_current = answers.iter().max_by_key(|answer| answer.revision);
     let health = match (quorum, problems.is_empty()) {
         (false, _) => "unavailable",
         (true, false) => "degraded",
@@ -238,6 +261,9 @@ pub fn build(
         quorum,
         health,
         tolerance: if quorum && rivals.is_none() { health::tolerance(&masters) } else { 0 },
+        last_backup: masters.iter().filter_map(|master| master.last_backup).max(),
+        certificate_expires: masters.iter().filter_map(|master| master.certificate_expires).min(),
+        encryption_key: most_current.map(|a| a.encryption_key.clone()).unwrap_or_default(),
         masters,
         nodes_ready: ready,
         nodes_total: nodes.len(),

@@ -277,3 +277,43 @@ fn a_flag_that_only_some_masters_set_is_a_warning() {
     assert_eq!(r.warnings.len(), 1, "{:?}", r.warnings);
     assert!(r.warnings[0].contains(r#"--b differs between masters (m1: "2", m2: "default")"#));
 }
+
+#[test]
+fn backups_certificates_and_warnings_are_summarized() {
+    let with = |name, role, time| {
+        let status = StatusResponse {
+            last_backup: time,
+            certificate_expires: time,
+            encryption_key: "k1".into(),
+            warnings: vec!["a CA rotation is in progress".into()],
+            ..answer(name, role, 5)
+        };
+        master(name, Ok(status))
+    };
+    let r = report(vec![
+        with("m1", "leader", 10),
+        with("m2", "follower", 20),
+        with("m3", "follower", 0),
+    ]);
+    assert_eq!((r.last_backup, r.certificate_expires), (Some(20), Some(10)));
+    assert_eq!((r.health, r.encryption_key.as_str()), ("healthy", "k1"));
+    assert_eq!(r.warnings, ["m1, m2, m3: a CA rotation is in progress"]);
+}
+
+#[test]
+fn a_master_that_has_moved_is_queried_at_its_new_address() {
+    let member = |name: &str, host: &str| Member {
+        name: name.into(),
+        client_url: format!("http://{host}"),
+        ..Member::default()
+    };
+    let members = vec![member("m1", "m1"), member("m2", "moved"), member("m3", "m3")];
+    let survivor = master("m1", Ok(StatusResponse { members, ..answer("m1", "follower", 5) }));
+    let mut asked = vec![survivor, dead("m2"), dead("m3")];
+    let entry = unqueried_members(&asked, &asked).remove(0);
+    assert_eq!(entry.url, "http://moved");
+    asked.push(MasterResponse { entry, ..alive("m2", "follower") });
+    assert!(unqueried_members(&asked, &asked).is_empty());
+    let reachable: Vec<_> = report(asked).masters.iter().map(|master| master.reachable).collect();
+    assert_eq!(reachable, [true, true, false]);
+}
