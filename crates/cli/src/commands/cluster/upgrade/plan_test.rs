@@ -1,0 +1,69 @@
+use super::*;
+
+const OLD: &str = "0.9.0";
+const NEW: &str = "0.10.0";
+
+/// A cluster led by m1. A master without a version is down.
+fn cluster(versions: &[&str]) -> Report {
+    let master = |(index, version): (usize, &&str)| Master {
+        name: format!("m{}", index + 1),
+        reachable: !version.is_empty(),
+        serving: !version.is_empty(),
+        version: (*version).to_owned(),
+        newest_cluster_version: if *version == NEW { 3 } else { 1 },
+        ..Master::default()
+    };
+    let masters: Vec<Master> = versions.iter().enumerate().map(master).collect();
+    let serving = masters.iter().filter(|master| master.serving).count();
+    let majority = masters.len() / 2 + 1;
+    Report {
+        leader: "m1".into(),
+        cluster_version: 1,
+        quorum: serving >= majority,
+        tolerance: serving.saturating_sub(majority),
+        masters,
+        ..Report::default()
+    }
+}
+
+fn next(report: &Report) -> (Step, String) {
+    let plan = Plan::new(report, NEW);
+    (plan.step, plan.next.join(" "))
+}
+
+#[test]
+fn followers_come_first_then_the_leader_the_agents_and_finalize() {
+    assert_eq!(Plan::new(&cluster(&[OLD; 3]), NEW).safe_to_restart, ["m2", "m3", "m1"]);
+    assert_eq!(next(&cluster(&[OLD, NEW, OLD])), (Step::Masters, "m3".into()));
+    assert_eq!(next(&cluster(&[OLD, NEW, NEW])), (Step::Masters, "m1".into()));
+    let mut report = cluster(&[NEW; 3]);
+    report.nodes.resize_with(1, Default::default);
+    (report.nodes[0].name, report.nodes[0].version) = ("n1".into(), OLD.into());
+    assert_eq!(next(&report), (Step::Agents, "n1".into()));
+    report.nodes[0].version = NEW.into();
+    assert_eq!(next(&report).0, Step::Finalize);
+    report.cluster_version = 3;
+    assert_eq!(next(&report).0, Step::Done);
+}
+
+#[test]
+fn no_restart_costs_the_quorum() {
+    let plan = Plan::new(&cluster(&[OLD, "", OLD]), NEW);
+    assert_eq!(plan.step, Step::Wait);
+    assert_eq!(plan.safe_to_restart, ["m2"], "it is down already");
+    assert!(Plan::new(&cluster(&[OLD, "", ""]), NEW).safe_to_restart.is_empty());
+    assert_eq!(next(&cluster(&[OLD, "", OLD, OLD, OLD])), (Step::Masters, "m3".into()));
+    assert_eq!(next(&cluster(&[NEW, NEW, ""])).0, Step::Wait, "m3's release is unknown");
+}
+
+#[test]
+fn a_single_master_is_upgraded_with_downtime() {
+    let plan = Plan::new(&cluster(&[OLD]), NEW);
+    assert!(plan.needs_downtime && plan.safe_to_restart.is_empty());
+    assert!(plan.step == Step::Masters && plan.render().contains("API is down"), "{plan:?}");
+}
+
+#[test]
+fn an_older_binary_plans_no_downgrade() {
+    assert_eq!(Plan::new(&cluster(&[NEW, OLD, OLD]), OLD).step, Step::Wait);
+}
