@@ -7,6 +7,7 @@ use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use quorate_encryption::KEY_FILE;
 use quorate_objects::net::Ipv4Net;
 
 use crate::error::{CliError, Result};
@@ -203,6 +204,11 @@ pub fn master_args(dir: &Path, spec: &ClusterSpec, master: &MasterSpec) -> Resul
     flag("service-cidr", spec.service_cidr.clone());
     if spec.rebalance_max_moves > 0 {
         flag("rebalance-max-moves", spec.rebalance_max_moves.to_string());
+    }
+    // With TLS, the master finds the key in its --tls-dir.
+    let key_file = dir.join("pki").join(KEY_FILE);
+    if spec.insecure && key_file.exists() {
+        flag("encryption-key-file", key_file.display().to_string());
     }
     args.extend(security(dir, spec));
     Ok(args)

@@ -5,6 +5,7 @@
 use std::fs;
 use std::path::Path;
 
+use quorate_encryption::{KEY_FILE, Keys};
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{CertificateAuthority, Profile, Tls};
 
@@ -55,7 +56,36 @@ pub fn ensure(dir: &Path, spec: &ClusterSpec) -> Result<()> {
             return Ok(());
         }
     }
-    create(dir, &missing).map(drop)
+    create(dir, &missing)
+}
+
+/// Replaces a node's certificate, because the cluster revokes it when the node is deleted.
+///
+/// # Errors
+/// When the CA cannot be read, or the certificate cannot be written.
+pub fn reissue_node(dir: &Path, name: &str) -> Result<()> {
+    let failed = |error: &dyn std::fmt::Display| {
+        CliError::local(format!("cannot reissue the certificate of node {name}: {error}"))
+    };
+    let authority = CertificateAuthority::load(dir).map_err(|error| failed(&error))?;
+    let authority = authority.ok_or_else(|| failed(&"ca.key is missing"))?;
+    let tls = authority.issue(&Profile::node(name)).map_err(|error| failed(&error))?;
+    tls.save(dir, &format!("node-{name}")).map_err(|error| failed(&error))
+}
+
+/// Creates `encryption.key` in `dir`, unless it exists.
+///
+/// # Errors
+/// When no key can be generated or written.
+pub fn create_encryption_key(dir: &Path) -> Result<()> {
+    let path = dir.join(KEY_FILE);
+    if path.exists() {
+        return Ok(());
+    }
+    let text = Keys::generate()
+        .map_err(|error| CliError::local(format!("cannot create an encryption key: {error}")))?;
+    folder(dir)?;
+    write_atomically(&path, text.as_bytes(), 0o600)
 }
 
 /// Machines that are to have certificates.
@@ -71,7 +101,8 @@ pub struct Machines {
 
 /// Makes what is missing in `dir`: an authority, the certificates `admin`, `monitoring` and `node`
 /// (of `quorate endpoint`), and a folder for each master and node, which is to be copied to its
-/// machine. Returns the names of the certificates that are new.
+/// machine. A new CA comes with an encryption key, of which each master gets a copy. Returns the
+/// names of the certificates that are new.
 ///
 /// # Errors
 /// When the authority of what is there already has been lost, or the disk refuses.
@@ -96,19 +127,33 @@ pub fn add(dir: &Path, machines: &Machines) -> Result<Vec<String>> {
     let node = |name: &String| (format!("{name}/node-{name}"), Profile::node(name));
     missing.extend(machines.nodes.iter().map(node));
     missing.retain(|one| is_missing(dir, one));
-    let authority = create(dir, &missing)?;
+    if !begun {
+        create_encryption_key(dir)?;
+    }
+    create(dir, &missing)?;
     for name in machines.masters.iter().map(|(name, _)| name).chain(&machines.nodes) {
-        write_atomically(
-            &dir.join(name).join(CA_FILES[0]),
-            authority.certificate().as_bytes(),
-            0o644,
-        )?;
+        // The whole file: during a CA rotation it holds two certificates.
+        copy(dir, name, CA_FILES[0], 0o644)?;
+    }
+    for (name, _) in &machines.masters {
+        // A master's own file may hold keys that a rotation has added.
+        if is_there(KEY_FILE) && !is_there(&format!("{name}/{KEY_FILE}")) {
+            copy(dir, name, KEY_FILE, 0o600)?;
+        }
     }
     Ok(missing.into_iter().map(|(file, _)| file).collect())
 }
 
+/// Copies a file from `dir` to a machine's subdirectory.
+fn copy(dir: &Path, machine: &str, file: &str, mode: u32) -> Result<()> {
+    let source = dir.join(file);
+    let content = fs::read(&source)
+        .map_err(|error| CliError::local(format!("cannot read {}: {error}", source.display())))?;
+    write_atomically(&dir.join(machine).join(file), &content, mode)
+}
+
 /// Makes these certificates, and the authority if there is none.
-fn create(dir: &Path, certificates: &[NamedProfile]) -> Result<CertificateAuthority> {
+fn create(dir: &Path, certificates: &[NamedProfile]) -> Result<()> {
     let refused = |error| CliError::local(format!("cannot create certificates: {error}"));
     let present =
         CertificateAuthority::load(dir).map_err(|error| CliError::local(error.to_string()))?;
@@ -123,7 +168,7 @@ fn create(dir: &Path, certificates: &[NamedProfile]) -> Result<CertificateAuthor
     for (file, profile) in certificates {
         write(dir, file, &authority.issue(profile).map_err(refused)?)?;
     }
-    Ok(authority)
+    Ok(())
 }
 
 /// Writes `ca.crt` and `ca.key`.

@@ -136,3 +136,33 @@ fn an_authority_is_never_replaced() {
     assert!(refused.contains("ca.key is missing"), "{refused}");
     assert_eq!(fs::read_to_string(dir.path().join("ca.crt")).unwrap(), authority);
 }
+
+#[test]
+fn masters_share_the_encryption_key_of_a_new_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = |machine: &str| fs::read_to_string(dir.path().join(machine).join(KEY_FILE)).ok();
+    add(dir.path(), &machine("m1", "m1.example")).unwrap();
+    let later = Machines { nodes: vec!["n1".into()], ..machine("m2", "m2.example") };
+    add(dir.path(), &later).unwrap();
+    assert!(key("m1").is_some() && key("m1") == key("m2"));
+    assert_eq!(key("n1"), None);
+    let mode = fs::metadata(dir.path().join("m2").join(KEY_FILE)).unwrap().permissions().mode();
+    assert_eq!(mode & 0o777, 0o600);
+    // An existing cluster without a key gets none.
+    fs::remove_file(dir.path().join(KEY_FILE)).unwrap();
+    add(dir.path(), &machine("m3", "m3.example")).unwrap();
+    assert_eq!((key(""), key("m3")), (None, None));
+}
+
+#[test]
+fn a_reissued_node_certificate_keeps_the_ca_bundle() {
+    let dir = tempfile::tempdir().unwrap();
+    ensure(dir.path(), &cluster(&[("n1", 0)])).unwrap();
+    let before = Tls::load(dir.path(), "node-n1").unwrap();
+    let bundle = format!("{}{}", CertificateAuthority::new().unwrap().certificate(), before.ca);
+    fs::write(dir.path().join("ca.crt"), &bundle).unwrap();
+    reissue_node(dir.path(), "n1").unwrap();
+    let after = Tls::load(dir.path(), "node-n1").unwrap();
+    assert_ne!(after.info().unwrap().id, before.info().unwrap().id);
+    assert_eq!(after.ca, bundle);
+}

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Args;
+use quorate_encryption::KEY_FILE;
 use quorate_objects::names::dns1123_subdomain;
 use quorate_objects::net::Ipv4Net;
 
@@ -24,6 +25,10 @@ pub struct Certificates {
     /// Name of a master and the hostnames or IP addresses in its URLs; can be repeated
     #[arg(long = "master", value_name = "NAME=HOST,…", value_parser = parse_master)]
     masters: Vec<(String, Vec<String>)>,
+    /// Additional hostname or IP address for every master's certificate, such as that of a load
+    /// balancer; can be repeated
+    #[arg(long = "tls-san", value_name = "NAME", value_parser = parse_host, requires = "masters")]
+    tls_sans: Vec<String>,
     /// Name of a node; can be repeated
     #[arg(long = "node", value_name = "NAME", value_parser = parse_name)]
     nodes: Vec<String>,
@@ -34,7 +39,12 @@ pub struct Certificates {
 
 impl Certificates {
     pub fn run(self) -> Result<ExitCode> {
-        let Self { dir, masters, nodes, service_cidr: services } = self;
+        let Self { dir, mut masters, tls_sans, nodes, service_cidr: services } = self;
+        for (_, hosts) in &mut masters {
+            hosts.extend(tls_sans.iter().cloned());
+        }
+        let key_file = dir.join(KEY_FILE);
+        let had_key = key_file.exists();
         let machines = Machines { masters, nodes, services };
         let made = pki::add(&dir, &machines)?;
         for name in &made {
@@ -47,6 +57,13 @@ impl Certificates {
                 eprintln!("kept the existing {}.crt; delete its key to reissue it", file.display());
             }
         }
+        if !had_key && key_file.exists() {
+            eprintln!(
+                "{} encrypts the cluster's Secrets, and each master's directory has a copy. Keep \
+                 it apart from your backups: they cannot be restored without it.",
+                key_file.display()
+            );
+        }
         Ok(ExitCode::SUCCESS)
     }
 }
@@ -54,13 +71,16 @@ impl Certificates {
 fn parse_master(text: &str) -> Result<(String, Vec<String>), String> {
     let (name, hosts) =
         text.split_once('=').ok_or_else(|| format!("{text:?}: expected NAME=HOST"))?;
-    let host = |host: &str| match host.parse::<IpAddr>() {
+    Ok((parse_name(name)?, hosts.split(',').map(parse_host).collect::<Result<_, _>>()?))
+}
+
+fn parse_host(host: &str) -> Result<String, String> {
+    match host.parse::<IpAddr>() {
         Ok(address) => Ok(address.to_string()),
         Err(_) => dns1123_subdomain(&host.to_lowercase()).map(|()| host.to_owned()).map_err(|_| {
             format!("{host:?} is not a hostname or IP address (omit scheme and port)")
         }),
-    };
-    Ok((parse_name(name)?, hosts.split(',').map(host).collect::<Result<_, _>>()?))
+    }
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::context::{Context, RemoveTreeHook};
 use crate::error::{CliError, Result};
 use crate::local::kubeconfig::KUBECONFIG;
 use crate::local::{self, LocalCluster, Member};
+use crate::machine::SETTINGS_FILE;
 
 /// Arguments of `quorate down`.
 #[derive(Args, Debug)]
@@ -73,8 +74,9 @@ impl Down {
             return Ok(Some(if file { folder } else { dir }));
         }
         match ClusterFile::discover(None) {
-            Ok(file) => Ok(Some(file.folder)),
-            Err(quorate_client::ClusterFileError::NoCurrent(_)) => {
+            // The cluster that `init` or `join` made this machine part of is not a local one.
+            Ok(file) if !file.folder.join(SETTINGS_FILE).exists() => Ok(Some(file.folder)),
+            Ok(_) | Err(quorate_client::ClusterFileError::NoCurrent(_)) => {
                 Ok(Some(local::default_dir()).filter(|dir| dir.exists()))
             }
             // The folder of the last `up` was removed by hand.
@@ -147,7 +149,8 @@ fn clean_up_nodes(context: &Context, cluster: &LocalCluster, keep_data: bool) ->
     Ok(())
 }
 
-/// Removes what `up` made, and the folder when nothing else is in it.
+/// Removes what `up` made, including the backups beside each master's data directory, and
+/// the cluster directory if nothing else is in it.
 fn remove(cluster: &LocalCluster, tree: &RemoveTreeHook) -> Result<()> {
     let dir = &cluster.dir;
     let failed = |path: &Path, e: std::io::Error| {
@@ -205,7 +208,7 @@ mod tests {
         let mut spec = layout::plan(&dir, &wanted);
         let outside = parent.path().join("outside");
         spec.masters[1].data_dir = outside.join("data");
-        for folder in [&dir.join("m1"), &dir.join("n1"), &outside] {
+        for folder in [&dir.join("m1/data-backups"), &dir.join("n1"), &outside] {
             std::fs::create_dir_all(folder).unwrap();
         }
         spec.save(&dir).unwrap();

@@ -169,6 +169,7 @@ impl Up {
         if !spec.insecure {
             pki::ensure(&dir.join("pki"), &spec)?;
         }
+        pki::create_encryption_key(&dir.join("pki"))?;
         spec.save(dir)?;
         Ok(LocalCluster { dir: dir.to_owned(), spec })
     }
@@ -273,7 +274,13 @@ impl Up {
     ) -> Result<()> {
         if !cluster.spec.insecure {
             // A cluster whose certificates were removed gets new ones.
-            pki::ensure(&cluster.dir.join("pki"), &cluster.spec)?;
+            let dir = cluster.dir.join("pki");
+            pki::ensure(&dir, &cluster.spec)?;
+            for member in idle {
+                if matches!(member.role, Role::Node(i) if cluster.spec.nodes[i].hollow == 0) {
+                    pki::reissue_node(&dir, &member.name)?;
+                }
+            }
         }
         for member in idle {
             started.add(member.role, cluster.spawn(member.role)?);

@@ -117,3 +117,17 @@ async fn pods_get_addresses_that_no_network_has() {
     let message = taken.unwrap_err().to_string();
     assert!(message.contains("docker network rm quorate-1-n1"), "{message}");
 }
+
+#[tokio::test]
+async fn only_a_new_cluster_gets_an_encryption_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("pki/encryption.key");
+    let has_flag = |cluster: LocalCluster| {
+        let args = layout::master_args(&cluster.dir, &cluster.spec, &cluster.spec.masters[0]);
+        args.unwrap().contains(&key.display().to_string())
+    };
+    let line = format!("up --masters 1 --nodes 0 --insecure --port-base {}", free_base());
+    assert!(has_flag(up(&line).plan(dir.path(), false, &docker_with(&[])).await.unwrap()));
+    std::fs::remove_file(&key).unwrap();
+    assert!(!has_flag(up("up").plan(dir.path(), true, &docker_with(&[])).await.unwrap()));
+}
