@@ -50,9 +50,8 @@ pub type PurgeHook =
 
 /// Address ranges of a Docker daemon's networks, each with the network's name; takes the
 /// daemon's address.
-pub type SubnetsHook = Box<
-    dyn Fn(String) -> BoxFuture<'static, Result<Vec<(String, Ipv4Net)>, String>> + Send + Sync,
->;
+pub type SubnetsHook =
+    Box<dyn Fn(String) -> BoxFuture<'static, Result<Vec<(String, Ipv4Net)>, String>> + Send + Sync>;
 
 /// Removes a directory with everything in it. Containers write to those of nodes, and can make
 /// directories deeper than the standard library's way of removing them has stack and files for.

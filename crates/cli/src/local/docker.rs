@@ -30,14 +30,22 @@ pub fn address(flag: Option<&str>) -> String {
 /// # Errors
 /// When it does not answer; the message ends with `remedy`.
 pub async fn ping(address: &str, remedy: &str) -> Result<()> {
-    let Some(path) = address.strip_prefix("unix://") else { return Ok(()) };
+    match unavailable(address).await {
+        Some(message) => Err(CliError::local(format!("{message}\n  {remedy}"))),
+        None => Ok(()),
+    }
+}
+
+/// Describes the failure if the daemon is on a local socket and does not answer.
+pub async fn unavailable(address: &str) -> Option<String> {
+    let path = address.strip_prefix("unix://")?;
     let why = match timeout(PING_TIMEOUT, ask(path)).await {
-        Ok(Ok(true)) => return Ok(()),
+        Ok(Ok(true)) => return None,
         Ok(Ok(false)) => "unexpected response to a ping".to_owned(),
         Ok(Err(e)) => e.to_string(),
         Err(_) => "no response within 5 s".to_owned(),
     };
-    Err(CliError::local(format!("cannot reach Docker at {address}: {why}\n  {remedy}")))
+    Some(format!("cannot reach Docker at {address}: {why}"))
 }
 
 async fn ask(path: &str) -> std::io::Result<bool> {

@@ -1,0 +1,112 @@
+//! Operating system checks: Docker, programs, kernel features and clock synchronization.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use super::finding::{Finding, Level};
+use crate::local::docker;
+
+/// Keeps the preflight checks under a second.
+const TIMEDATECTL_TIMEOUT: Duration = Duration::from_millis(700);
+/// Programs that the agent runs, with their Debian packages.
+const PROGRAMS: [(&str, &str); 2] = [("nft", "nftables"), ("iptables", "iptables")];
+/// Kernel modules, with what needs them.
+const MODULES: [(&str, &str); 3] = [
+    ("br_netfilter", "Services and NetworkPolicies between pods on one node"),
+    ("nf_tables", "Services and NetworkPolicies"),
+    ("vxlan", "pod traffic between nodes"),
+];
+
+/// Runs a program, and returns its standard output if it succeeds in time.
+pub async fn output(program: &str, args: &[&str], limit: Duration) -> Option<String> {
+    let mut command = Command::new(program);
+    command.args(args).stdin(Stdio::null()).kill_on_drop(true);
+    let output = timeout(limit, command.output()).await.ok()?.ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Checks that the Docker daemon answers; it is a failure if the daemon is `required` now.
+pub async fn docker(address: &str, required: bool) -> Finding {
+    const CHECK: &str = "docker";
+    if !address.starts_with("unix://") {
+        return Finding::skipped(CHECK, "the daemon is not on a local socket");
+    }
+    match docker::unavailable(address).await {
+        None => Finding::ok(CHECK, format!("Docker answers at {address}")),
+        Some(message) => Finding::new(
+            CHECK,
+            if required { Level::Failure } else { Level::Warning },
+            message,
+            "install and start Docker, or pass --no-agent to `init` or `join` to run only a master",
+        ),
+    }
+}
+
+/// Checks the programs and kernel features that pod networking needs.
+pub fn node_requirements() -> Vec<Finding> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let system = ["/usr/sbin", "/sbin"].map(PathBuf::from);
+    let dirs: Vec<PathBuf> = std::env::split_paths(&path).chain(system).collect();
+    let program = |(name, package): (&str, &str)| {
+        if dirs.iter().any(|dir| dir.join(name).is_file()) {
+            return Finding::ok("programs", format!("{name} is installed"));
+        }
+        let message = format!("{name} is not installed, and pod networking needs it");
+        Finding::warning("programs", message, format!("install the package {package}"))
+    };
+    PROGRAMS.into_iter().map(program).chain(kernel(Path::new("/"))).collect()
+}
+
+/// `root` is the root of the file system.
+fn kernel(root: &Path) -> Vec<Finding> {
+    const CHECK: &str = "kernel";
+    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let release = read("proc/sys/kernel/osrelease");
+    let index = |name: &str| read(&format!("lib/modules/{}/{name}", release.trim()));
+    let available = [index("modules.builtin"), index("modules.dep")].concat();
+    let module = |(name, purpose): (&str, &str)| {
+        let loaded = root.join("sys/module").join(name).exists()
+            || (name == "br_netfilter" && root.join("proc/sys/net/bridge").exists());
+        if loaded || available.contains(&format!("/{name}.ko")) {
+            Finding::ok(CHECK, format!("{name} is available"))
+        } else if available.is_empty() {
+            Finding::skipped(CHECK, format!("{name} may be built in: there is no module index"))
+        } else {
+            let message = format!("the module {name} is missing; it is needed for {purpose}");
+            Finding::warning(CHECK, message, "install a kernel or module package that has it")
+        }
+    };
+    let mut findings = MODULES.map(module).to_vec();
+    if read("proc/sys/net/ipv4/ip_forward").trim() == "0" {
+        findings.push(Finding::warning(
+            CHECK,
+            "IP forwarding is off, so pods cannot reach other machines",
+            "set net.ipv4.ip_forward=1 with sysctl, and in /etc/sysctl.d",
+        ));
+    }
+    findings
+}
+
+/// Asks systemd whether the clock is synchronized.
+pub async fn clock() -> Finding {
+    const CHECK: &str = "clock";
+    let args = ["show", "--property=NTPSynchronized", "--value"];
+    match output("timedatectl", &args, TIMEDATECTL_TIMEOUT).await.as_deref().map(str::trim) {
+        Some("yes") => Finding::ok(CHECK, "the clock is synchronized"),
+        Some("no") => Finding::warning(
+            CHECK,
+            "the clock is not synchronized, and certificates and tokens have validity periods",
+            "run `timedatectl set-ntp true`, or install chrony",
+        ),
+        _ => Finding::skipped(CHECK, "timedatectl does not report the synchronization state"),
+    }
+}
+
+#[cfg(test)]
+#[path = "system_test.rs"]
+mod tests;
