@@ -1,6 +1,7 @@
 //! Disaster recovery on a stopped master: restore from a snapshot file, rebuild from a peer, and
-//! recovery from quorum loss.
+//! recovery from quorum loss. Also the trial restore that verifies backups.
 
 pub(crate) mod quorum_loss;
 pub(crate) mod rebuild;
 pub(crate) mod restore;
+pub(crate) mod trial;

@@ -24,7 +24,7 @@ use crate::raft::types::{LogId, Membership, StoredMembership, Vote, log_id};
 use crate::state::{APPLIED, RocksBackend, Sink, StateMeta};
 
 /// The databases here are written once and read once.
-const CACHE_BYTES: usize = 1 << 20;
+pub(super) const CACHE_BYTES: usize = 1 << 20;
 
 /// The revision and Raft position of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

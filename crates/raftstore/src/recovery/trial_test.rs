@@ -1,0 +1,34 @@
+use quorate_store::Store as _;
+
+use super::*;
+use crate::tests::cluster_test::Cluster;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_trial_restore_has_the_live_hash_and_checks_current_values() {
+    let cluster = Cluster::start(|_| {}).await;
+    let (leader, _) = cluster.leader().await;
+    for (key, value) in [("secret", "old"), ("other", "x"), ("secret", "new")] {
+        cluster.put(leader, key, value).await.unwrap();
+    }
+    let store = cluster.store(leader);
+    store.compact(store.status().revision - 1, false).await.unwrap();
+    let (mut snapshot, mut content) = (store.snapshot().await.unwrap(), Vec::new());
+    while let Some(chunk) = snapshot.chunks.recv().await {
+        content.extend_from_slice(&chunk.unwrap());
+    }
+    let live = store.hash_kv(snapshot.revision).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("file");
+    let restore = |scratch: &str, expected: &[u8]| {
+        let check = |_: &[u8], value: &[u8]| {
+            if value == expected { Ok(()) } else { Err("wrong value".to_owned()) }
+        };
+        trial_restore(&file, &dir.path().join(scratch), |key| key == b"secret", check)
+    };
+
+    std::fs::write(&file, &content).unwrap();
+    assert_eq!(restore("a", b"new").unwrap(), live);
+    assert!(restore("b", b"old").unwrap_err().to_string().contains("wrong value"));
+    std::fs::write(&file, &content[..content.len() - 1]).unwrap();
+    assert!(matches!(restore("c", b"new"), Err(RaftStoreError::Snapshot { .. })));
+}
