@@ -1,0 +1,42 @@
+//! gRPC service `quorate.v1.Backups`: lists and makes this master's backups.
+
+use std::sync::Arc;
+
+use quorate_operations::backup::Backups;
+use quorate_proto::v1;
+use quorate_proto::v1::backups_server;
+use tonic::{Code, Request, Response, Status};
+
+use crate::error::{operations_status, status};
+
+/// Both calls are limited by the timeouts of [`Backups`], which exceed those of ordinary requests.
+pub(crate) struct BackupsService {
+    pub backups: Option<Arc<Backups>>,
+}
+
+impl BackupsService {
+    fn backups(&self) -> Result<&Backups, Status> {
+        let missing = || status(Code::Unimplemented, "Unimplemented", "this server has no backups");
+        self.backups.as_deref().ok_or_else(missing)
+    }
+}
+
+#[tonic::async_trait]
+impl backups_server::Backups for BackupsService {
+    async fn list(
+        &self,
+        request: Request<v1::ListBackupsRequest>,
+    ) -> Result<Response<v1::ListBackupsResponse>, Status> {
+        let backups = self.backups()?;
+        let listed = backups.list(request.into_inner().include_uploaded).await;
+        listed.map(Response::new).map_err(operations_status)
+    }
+
+    async fn create(
+        &self,
+        _: Request<v1::CreateBackupRequest>,
+    ) -> Result<Response<v1::CreateBackupResponse>, Status> {
+        let backups = self.backups()?;
+        backups.create_and_upload().await.map(Response::new).map_err(operations_status)
+    }
+}

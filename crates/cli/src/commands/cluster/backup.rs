@@ -1,0 +1,197 @@
+//! The `backup` command: lists the masters' verified backups, makes new ones, and downloads them
+//! from S3.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use futures::future::join_all;
+use quorate_client::{Client, ClientError, ClientOptions, Code, v1};
+use quorate_objects::time;
+use serde_json::{Value, json};
+
+use super::status::bytes;
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::{print, table};
+
+/// How long one master may take to make, verify and upload a backup.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
+/// Longer than a master waits for S3, so that its error arrives.
+const S3_LIST_TIMEOUT: Duration = Duration::from_secs(25);
+
+/// Arguments of `quorate backup`.
+#[derive(Args, Debug)]
+pub struct Backup {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// List the verified backups on every master and in S3, the oldest first
+    List {
+        /// Output format
+        #[arg(long, short, value_parser = ["json"])]
+        output: Option<String>,
+    },
+    /// Make and verify a backup on every master; with --backup-url, the leader uploads its own
+    Now,
+    /// Download a backup from S3; needs no cluster
+    ///
+    /// Reads AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and optionally AWS_REGION,
+    /// AWS_ENDPOINT_URL and AWS_SESSION_TOKEN.
+    Download {
+        /// s3://BUCKET/PREFIX for the newest backup, or s3://BUCKET/PREFIX/NAME.snapshot
+        url: String,
+        /// File to write; must not exist
+        file: PathBuf,
+    },
+}
+
+impl Backup {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        match self.action {
+            Action::List { output } => list(context, output.is_some()).await?,
+            Action::Now => now(context).await?,
+            Action::Download { url, file } => {
+                let done = (context.hooks.download_backup)(url, file).await;
+                print::line(&done.map_err(CliError::local)?)?;
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Prints what the reachable masters have. Fails only if none of them answers.
+async fn list(context: &Context, as_json: bool) -> Result<()> {
+    let masters = context.client()?.members().await?;
+    let options = client_options(context)?;
+    let answers = join_all(masters.iter().map(|master| list_on(&options, master, false))).await;
+    let (mut backups, mut problems, mut listed_urls) = (Vec::new(), Vec::new(), Vec::new());
+    let none_answered = answers.iter().all(|answer| answer.is_err());
+    for (master, answer) in masters.iter().zip(answers) {
+        let answer = match answer {
+            Ok(answer) => answer,
+            Err(error) => {
+                problems.push(format!("cannot list the backups of {}: {error}", master.name));
+                continue;
+            }
+        };
+        backups.extend(answer.local);
+        if answer.url.is_empty() || listed_urls.contains(&answer.url) {
+            continue;
+        }
+        listed_urls.push(answer.url);
+        match list_on(&options, master, true).await {
+            Ok(answer) if answer.s3_error.is_empty() => backups.extend(answer.uploaded),
+            Ok(answer) => problems.push(answer.s3_error),
+            Err(error) => problems.push(format!("cannot list the backups in S3: {error}")),
+        }
+    }
+    if none_answered {
+        return Err(CliError::local(problems.join("\n  ")));
+    }
+    for problem in problems {
+        eprintln!("Warning: {problem}");
+    }
+    backups.sort_by_key(|backup| (backup.created, backup.revision));
+    if as_json {
+        return print::line(&format!("{:#}", backups.iter().map(to_json).collect::<Value>()));
+    }
+    if backups.is_empty() {
+        eprintln!("No backups found. `quorate backup now` makes one.");
+        return Ok(());
+    }
+    print::text(&render(&backups, time::timestamp().as_second()))
+}
+
+async fn list_on(
+    options: &ClientOptions,
+    master: &v1::Member,
+    include_uploaded: bool,
+) -> Result<v1::ListBackupsResponse, String> {
+    let least = if include_uploaded { S3_LIST_TIMEOUT } else { Duration::ZERO };
+    let client = client_of(options, master, options.timeout.max(least))?;
+    client.list_backups(include_uploaded).await.map_err(explain)
+}
+
+/// One master at a time, because a backup reads the whole state.
+async fn now(context: &Context) -> Result<()> {
+    let masters = context.client()?.members().await?;
+    let (options, mut problems) = (client_options(context)?, Vec::new());
+    for master in masters {
+        let name = &master.name;
+        let created = match create_on(&options, &master).await {
+            Ok(created) => created,
+            Err(error) => {
+                problems.push(format!("{name}: {error}"));
+                continue;
+            }
+        };
+        let backup = created.backup.unwrap_or_default();
+        let (revision, size) = (backup.revision, bytes(backup.bytes));
+        print::line(&format!("{name}: revision {revision}, {size}, in {}", backup.location))?;
+        if !created.uploaded_url.is_empty() {
+            print::line(&format!("{name}: uploaded to {}", created.uploaded_url))?;
+        }
+        if !created.s3_error.is_empty() {
+            problems.push(format!("{name} failed to upload its backup: {}", created.s3_error));
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
+}
+
+async fn create_on(
+    options: &ClientOptions,
+    master: &v1::Member,
+) -> Result<v1::CreateBackupResponse, String> {
+    // The long timeout is for the work, not for a master that is unreachable.
+    client_of(options, master, options.timeout)?.status().await.map_err(explain)?;
+    client_of(options, master, CREATE_TIMEOUT)?.create_backup().await.map_err(explain)
+}
+
+fn client_options(context: &Context) -> Result<ClientOptions> {
+    let tls = context.cluster()?.tls().map_err(|error| CliError::local(error.to_string()))?;
+    Ok(ClientOptions { timeout: context.timeout(), tls, ..ClientOptions::default() })
+}
+
+fn client_of(
+    options: &ClientOptions,
+    master: &v1::Member,
+    timeout: Duration,
+) -> Result<Client, String> {
+    let options = ClientOptions { timeout, attempt_timeout: timeout, ..options.clone() };
+    Client::new(vec![master.client_url.clone()], options).map_err(explain)
+}
+
+fn explain(error: ClientError) -> String {
+    match error.code {
+        Code::Unimplemented => "it runs an older release; use `quorate snapshot save`".to_owned(),
+        _ => error.message,
+    }
+}
+
+fn to_json(backup: &v1::Backup) -> Value {
+    json!({
+        "master": backup.master, "created": backup.created, "revision": backup.revision,
+        "bytes": backup.bytes, "reason": backup.reason, "location": backup.location,
+    })
+}
+
+fn render(backups: &[v1::Backup], now: i64) -> String {
+    let headings = ["MASTER", "AGE", "REVISION", "SIZE", "REASON", "LOCATION"];
+    let mut rows = vec![headings.map(str::to_owned).to_vec()];
+    for backup in backups {
+        rows.push(vec![
+            backup.master.clone(),
+            time::duration(now - backup.created),
+            backup.revision.to_string(),
+            bytes(backup.bytes),
+            backup.reason.clone(),
+            backup.location.clone(),
+        ]);
+    }
+    table::render(&rows)
+}

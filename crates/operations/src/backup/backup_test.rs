@@ -1,0 +1,213 @@
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use object_store::ObjectStoreExt as _;
+use object_store::memory::InMemory;
+use object_store::path::Path as ObjectPath;
+use quorate_metrics::TextEncoder;
+use quorate_store::{MemoryStore, RequestOp, Store as _, TxnRequest};
+use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
+
+use super::download::fetch;
+use super::*;
+
+struct Fixture {
+    store: Arc<MemoryStore>,
+    temp: TempDir,
+    objects: Arc<InMemory>,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let (temp, objects) = (tempfile::tempdir().unwrap(), Arc::new(InMemory::new()));
+        Self { store: MemoryStore::new(), temp, objects }
+    }
+
+    fn options(&self) -> BackupOptions {
+        testing::options(&self.store, &self.temp.path().join("backups"))
+    }
+
+    fn bucket(&self) -> Bucket {
+        Bucket::for_tests(self.objects.clone())
+    }
+
+    fn with_bucket(&self) -> BackupOptions {
+        BackupOptions { bucket: Some(self.bucket()), ..self.options() }
+    }
+
+    fn start(&self, options: BackupOptions) -> Arc<Backups> {
+        Backups::new(self.store.clone(), options)
+    }
+
+    async fn write(&self) {
+        let success = vec![RequestOp::put("key", "value")];
+        self.store.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
+    }
+
+    async fn overwrite(&self, url: &str) {
+        let path = ObjectPath::from(url.trim_start_matches("s3://bucket/"));
+        self.objects.put(&path, "damaged".into()).await.unwrap();
+    }
+}
+
+fn status(backups: &Backups) -> v1::StatusResponse {
+    let mut status = v1::StatusResponse::default();
+    backups.report(&mut status);
+    status
+}
+
+fn metrics(backups: &Backups) -> String {
+    let mut text = TextEncoder::default();
+    backups.write_metrics(&mut text);
+    text.finish()
+}
+
+fn mode(path: &Path) -> u32 {
+    path.metadata().unwrap().permissions().mode() & 0o777
+}
+
+#[tokio::test]
+async fn a_backup_is_private_and_known_after_a_restart() {
+    let fixture = Fixture::new();
+    let backups = fixture.start(fixture.options());
+    let path = backups.create("manual").await.unwrap();
+    assert_eq!((mode(&path), mode(path.parent().unwrap())), (0o600, 0o700));
+    let scratch = backups.scratch_dir().unwrap();
+    assert_eq!(fs::read_dir(&scratch).unwrap().count(), 0);
+    fs::write(scratch.join("leftover"), "").unwrap();
+
+    let restarted = fixture.start(fixture.options());
+    assert!(!scratch.exists());
+    assert!(status(&restarted).last_backup > 0);
+    let listed = restarted.list(true).await.unwrap().local;
+    assert_eq!((listed.len(), Path::new(&listed[0].location)), (1, path.as_path()));
+}
+
+#[tokio::test]
+async fn retention_spares_other_files_clusters_and_reasons() {
+    let fixture = Fixture::new();
+    let other = fixture.start(BackupOptions { cluster_id: "other".into(), ..fixture.options() });
+    let foreign = other.create("scheduled").await.unwrap();
+    let saved = foreign.with_file_name("0-saved.snapshot");
+    fs::write(&saved, "").unwrap();
+    let backups = fixture.start(fixture.options());
+    let mut paths = vec![foreign, saved, backups.create("pre-restore").await.unwrap()];
+    for _ in 0..3 {
+        fixture.write().await;
+        paths.push(backups.create("scheduled").await.unwrap());
+    }
+    let exist: Vec<bool> = paths.iter().map(|path| path.exists()).collect();
+    assert_eq!(exist, [true, true, true, false, true, true]);
+}
+
+#[tokio::test]
+async fn a_failed_backup_is_reported_and_displaces_nothing() {
+    let fixture = Fixture::new();
+    let options = || BackupOptions { keep: 1, ..fixture.options() };
+    let good = fixture.start(options()).create("scheduled").await.unwrap();
+    let honest = options().verifier;
+    let differs: Verifier = Arc::new(move |file: &Path, scratch: &Path| {
+        honest(file, scratch).map(|found| HashKv { hash: !found.hash, ..found })
+    });
+    let refuses: Verifier = Arc::new(|_: &Path, _: &Path| Err("no key".to_owned()));
+    for (broken, expected) in [
+        (BackupOptions { verifier: differs, ..options() }, "the restored store has hash"),
+        (BackupOptions { verifier: refuses, ..options() }, "no key"),
+        (BackupOptions { disk_reserve: u64::MAX, ..options() }, "not enough disk space"),
+        (BackupOptions { directory: good.join("below-a-file"), ..options() }, "--backup-dir"),
+    ] {
+        let backups = fixture.start(broken);
+        let error = backups.create("scheduled").await.unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+        assert!(status(&backups).warnings[0].contains(expected));
+        assert!(metrics(&backups).contains("quorate_backup_failures_total{target=\"local\"} 1"));
+        assert!(good.exists() && backups.directory.list().unwrap_or_default().len() <= 1);
+    }
+}
+
+#[tokio::test]
+async fn a_concurrent_compaction_causes_a_retry() {
+    let fixture = Fixture::new();
+    let (honest, first) = (fixture.options().verifier, AtomicBool::new(true));
+    let verifier: Verifier = Arc::new(move |file: &Path, scratch: &Path| {
+        let found = honest(file, scratch)?;
+        let compacted = HashKv { hash: 0, compact_revision: found.compact_revision + 1, ..found };
+        Ok(if first.swap(false, Ordering::Relaxed) { compacted } else { found })
+    });
+    let backups = fixture.start(BackupOptions { verifier, ..fixture.options() });
+    backups.create("manual").await.unwrap();
+    assert!(status(&backups).warnings.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_missing_backup_becomes_overdue_only_with_a_schedule() {
+    let fixture = Fixture::new();
+    let interval = Duration::from_secs(60);
+    let scheduled = fixture.start(BackupOptions { interval, ..fixture.options() });
+    let unscheduled = fixture.start(fixture.options());
+    assert!(status(&scheduled).warnings.is_empty());
+    tokio::time::advance(Duration::from_secs(3_600)).await;
+    assert!(status(&scheduled).warnings[0].contains("overdue"));
+    assert!(status(&unscheduled).warnings.is_empty());
+}
+
+#[tokio::test]
+async fn the_leader_uploads_prunes_and_a_download_takes_the_newest() {
+    let fixture = Fixture::new();
+    let backups = fixture.start(fixture.with_bucket());
+    let mut made = Vec::new();
+    for _ in 0..3 {
+        fixture.write().await;
+        made.push(backups.create_and_upload().await.unwrap());
+    }
+    let uploaded = backups.list(true).await.unwrap().uploaded;
+    let urls: Vec<String> = uploaded.into_iter().map(|backup| backup.location).collect();
+    assert_eq!(urls, [made[1].uploaded_url.as_str(), made[2].uploaded_url.as_str()]);
+
+    let (bucket, to) = (fixture.bucket(), fixture.temp.path().join("copy"));
+    assert!(fetch(&bucket, None, &to).await.unwrap().contains(&urls[1]));
+    let original = &made[2].backup.as_ref().unwrap().location;
+    assert_eq!((fs::read(&to).unwrap(), mode(&to)), (fs::read(original).unwrap(), 0o600));
+    assert!(fetch(&bucket, None, &to).await.unwrap_err().contains("already exists"));
+}
+
+#[tokio::test]
+async fn a_damaged_object_is_refused_and_replaced() {
+    let fixture = Fixture::new();
+    let made = fixture.start(fixture.with_bucket()).create_and_upload().await.unwrap();
+    fixture.overwrite(&made.uploaded_url).await;
+    let (bucket, to) = (fixture.bucket(), fixture.temp.path().join("copy"));
+    assert!(fetch(&bucket, None, &to).await.unwrap_err().contains("not a valid snapshot"));
+    assert!(!to.exists() && !to.with_extension("partial").exists());
+
+    let restarted = fixture.start(fixture.with_bucket());
+    assert!(restarted.upload_newest().await.unwrap_err().contains("differed"));
+    assert!(status(&restarted).warnings[0].contains("upload"));
+    assert_eq!(restarted.upload_newest().await, Ok(Some(made.uploaded_url)));
+    assert!(status(&restarted).warnings.is_empty());
+    fetch(&bucket, None, &to).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_follower_uploads_once_it_leads() {
+    let fixture = Fixture::new();
+    let backups = fixture.start(fixture.with_bucket());
+    backups.create("scheduled").await.unwrap();
+    fixture.store.step_down();
+    assert_eq!(backups.upload_newest().await, Ok(None));
+
+    let cancel = CancellationToken::new();
+    let task = tokio::spawn(Arc::clone(&backups).run(cancel.clone()));
+    tokio::task::yield_now().await;
+    fixture.store.set_term(2);
+    let uploaded = async {
+        while fixture.bucket().list().await.unwrap().is_empty() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), uploaded).await.unwrap();
+    cancel.cancel();
+    task.await.unwrap();
+}

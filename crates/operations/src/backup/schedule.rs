@@ -1,0 +1,84 @@
+//! Background tasks: the backup schedule, and the leader's uploads.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{Backups, name};
+
+/// A master without a recent backup makes one this long after it starts.
+const FIRST_DELAY: Duration = Duration::from_secs(60);
+/// Delay after a failure. It doubles with each further one.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(15);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(1_800);
+
+impl Backups {
+    /// Makes scheduled backups and uploads them until cancelled. Failures are logged, reported in
+    /// the master's status, and retried.
+    pub async fn run(self: Arc<Self>, cancel: CancellationToken) {
+        let (local, uploads) = (Box::pin(self.run_schedule()), Box::pin(self.run_uploads()));
+        cancel.run_until_cancelled(futures::future::join(local, uploads)).await;
+    }
+
+    /// Age of the newest local backup. `None` without one, or if it is dated in the future.
+    pub(super) fn age(&self) -> Option<Duration> {
+        let time = self.local.lock().newest.as_ref()?.time;
+        u64::try_from(name::now().as_second() - time.as_second()).ok().map(Duration::from_secs)
+    }
+
+    async fn run_schedule(&self) {
+        let interval = self.options.interval;
+        if interval.is_zero() {
+            return;
+        }
+        let (mut delay, mut failures) = (first_delay(interval, self.age()), 0);
+        loop {
+            sleep(delay).await;
+            let started = tokio::time::Instant::now();
+            if self.back_up("scheduled").await.is_ok() {
+                failures = 0;
+                // Backups that take longer than the interval must not run back to back.
+                delay = interval.saturating_sub(started.elapsed()).max(interval / 2);
+            } else {
+                delay = retry_delay(interval, failures);
+                failures += 1;
+            }
+        }
+    }
+
+    /// A new leader also uploads, so that no change of leader causes a backup to be skipped.
+    async fn run_uploads(&self) {
+        if self.options.bucket.is_none() {
+            return;
+        }
+        let (mut leadership, mut failures) = (self.store.leadership(), 0);
+        loop {
+            if self.upload_newest().await.is_err() {
+                sleep(retry_delay(self.options.interval, failures)).await;
+                failures += 1;
+                continue;
+            }
+            failures = 0;
+            tokio::select! {
+                () = self.created.notified() => {}
+                Ok(()) = leadership.changed() => {}
+            }
+        }
+    }
+}
+
+fn first_delay(interval: Duration, age: Option<Duration>) -> Duration {
+    let due = age.map_or(Duration::ZERO, |age| interval.saturating_sub(age));
+    due.max(FIRST_DELAY.min(interval))
+}
+
+fn retry_delay(interval: Duration, earlier_failures: u32) -> Duration {
+    let limit = if interval.is_zero() { MAX_RETRY_DELAY } else { interval.min(MAX_RETRY_DELAY) };
+    MIN_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(limit)
+}
+
+#[cfg(test)]
+#[path = "schedule_test.rs"]
+mod tests;

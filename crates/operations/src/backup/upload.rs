@@ -1,0 +1,74 @@
+//! Uploads: the leader keeps S3 up to date with its newest local backup, and applies retention there.
+
+use std::time::Duration;
+
+use super::name::{self, BackupName, Stored};
+use super::{Backups, Bucket};
+
+/// Limit of one upload with its verification.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(2 * 3_600);
+
+impl Backups {
+    pub(super) fn is_leader(&self) -> bool {
+        self.store.leadership().borrow().ready.is_some()
+    }
+
+    /// This cluster's backups in S3, the oldest first.
+    pub(super) async fn uploaded_backups(&self, bucket: &Bucket) -> Result<Vec<Stored>, String> {
+        let mut all = bucket.list().await?;
+        let cluster = self.cluster_tag();
+        all.retain(|stored| stored.name.cluster == cluster);
+        Ok(all)
+    }
+
+    /// Uploads the newest local backup unless S3 has a newer one, and returns the URL of the newest
+    /// there. `None`: this master has no bucket or no backup, or is not the leader.
+    pub(super) async fn upload_newest(&self) -> Result<Option<String>, String> {
+        let Some(bucket) = &self.options.bucket else { return Ok(None) };
+        let mut verified = self.uploading.lock().await;
+        let newest = self.local.lock().newest.clone();
+        let Some(name) = newest.filter(|_| self.is_leader()) else { return Ok(None) };
+        let upload = Box::pin(self.upload(bucket, name, &mut verified));
+        let late = |_| Err(format!("timed out after {UPLOAD_TIMEOUT:?}; check the network"));
+        match tokio::time::timeout(UPLOAD_TIMEOUT, upload).await.unwrap_or_else(late) {
+            Ok(newest) => {
+                self.s3.lock().succeed(&newest);
+                Ok(Some(bucket.url_of(&newest)))
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to upload a backup");
+                self.s3.lock().fail(&error);
+                Err(error)
+            }
+        }
+    }
+
+    async fn upload(
+        &self,
+        bucket: &Bucket,
+        name: BackupName,
+        verified: &mut Option<BackupName>,
+    ) -> Result<BackupName, String> {
+        let mut uploaded = self.uploaded_backups(bucket).await?;
+        let newest = uploaded.last().map(|stored| stored.name.clone());
+        if let Some(newer) = newest.as_ref().filter(|newest| **newest > name) {
+            return Ok(newer.clone());
+        }
+        let is_present = newest.as_ref() == Some(&name);
+        // An object that is present may be from an attempt that ended before its verification.
+        if !is_present || verified.as_ref() != Some(&name) {
+            let bytes = bucket.store(&self.directory.path_of(&name), &name, is_present).await?;
+            tracing::info!(url = bucket.url_of(&name), bytes, "backup uploaded and verified");
+            if !is_present {
+                uploaded.push(Stored { name: name.clone(), bytes });
+            }
+            *verified = Some(name.clone());
+        }
+        // The backup counts even if the credentials may not delete.
+        self.s3.lock().succeed(&name);
+        for expired in name::expired(&uploaded, self.options.keep, &name) {
+            bucket.delete(&expired).await?;
+        }
+        Ok(name)
+    }
+}
