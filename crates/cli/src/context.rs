@@ -201,15 +201,19 @@ impl Context {
     /// A client of all masters.
     pub fn client(&self) -> Result<Client> {
         let file = self.cluster()?;
-        let tls = file.tls().map_err(|error| {
+        let live_tls = file.live_tls().map_err(|error| {
             CliError::local(format!(
                 "{error}; on a master run as root, elsewhere copy ca.crt, admin.crt and admin.key \
                  from its /etc/quorate/pki"
             ))
         })?;
         let on_warning: fn(&str) = |text| eprintln!("Warning: {text}");
-        let options =
-            ClientOptions { timeout: self.timeout(), tls, on_warning, ..ClientOptions::default() };
+        let options = ClientOptions {
+            timeout: self.timeout(),
+            live_tls,
+            on_warning,
+            ..ClientOptions::default()
+        };
         let client = Client::from_cluster_file(&file, options)?;
         self.client.get_or_init(|| client.clone());
         Ok(client)

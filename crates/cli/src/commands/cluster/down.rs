@@ -10,7 +10,6 @@ use crate::context::{Context, RemoveTreeHook};
 use crate::error::{CliError, Result};
 use crate::local::kubeconfig::KUBECONFIG;
 use crate::local::{self, LocalCluster, Member};
-use crate::machine::SETTINGS_FILE;
 
 /// Arguments of `quorate down`.
 #[derive(Args, Debug)]
@@ -73,10 +72,9 @@ impl Down {
             let folder = dir.parent().unwrap_or(Path::new(".")).to_owned();
             return Ok(Some(if file { folder } else { dir }));
         }
-        match ClusterFile::discover(None) {
-            // The cluster that `init` or `join` made this machine part of is not a local one.
-            Ok(file) if !file.folder.join(SETTINGS_FILE).exists() => Ok(Some(file.folder)),
-            Ok(_) | Err(quorate_client::ClusterFileError::NoCurrent(_)) => {
+        match ClusterFile::current() {
+            Ok(file) => Ok(Some(file.folder)),
+            Err(quorate_client::ClusterFileError::NoCurrent(_)) => {
                 Ok(Some(local::default_dir()).filter(|dir| dir.exists()))
             }
             // The folder of the last `up` was removed by hand.

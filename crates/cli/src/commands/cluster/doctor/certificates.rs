@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use quorate_objects::time::duration;
-use quorate_pki::{CertificateInfo, issuer_in, split_bundle};
+use quorate_pki::{CertificateInfo, fingerprint, issuer_in, split_bundle};
 
 use super::finding::Finding;
 
@@ -62,7 +62,11 @@ fn certificate(path: &Path, name: &str, bundle: &str, now: i64) -> Finding {
 
 fn validity(name: &str, pem: &str, now: i64) -> Finding {
     let Some(CertificateInfo { not_before, not_after, .. }) = CertificateInfo::from_pem(pem) else {
-        return Finding::failure(CHECK, format!("{name} is not a PEM certificate"), remedy(name));
+        if name == CA_FILE && fingerprint(pem).is_some() {
+            return Finding::skipped(CHECK, format!("a CA in {name} has no common name"));
+        }
+        let message = format!("{name} is not a PEM certificate with a common name");
+        return Finding::failure(CHECK, message, remedy(name));
     };
     let left = not_after - now;
     if now < not_before {
