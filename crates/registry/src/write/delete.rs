@@ -103,6 +103,7 @@ impl Registry {
         if gone {
             txn.delete(key.store_key());
             Allocations::release_all(key.kind, &old.value(), &mut txn);
+            self.revoke_node(key, &mut txn).await?;
         } else {
             txn.put(key.store_key(), encode(&mut new)?);
         }
