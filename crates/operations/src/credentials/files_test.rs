@@ -1,0 +1,84 @@
+#![allow(clippy::unwrap_used)]
+
+use quorate_pki::{NODE_LIFETIME, Tls};
+
+use super::*;
+
+/// A directory with a CA and these certificates.
+fn directory(dir: &Path, certificates: &[(&str, Profile)]) -> CredentialOptions {
+    let authority = CertificateAuthority::new().unwrap();
+    save_bundle(dir, authority.certificate()).unwrap();
+    save_key(dir, CA_KEY, &authority.key()).unwrap();
+    for (name, profile) in certificates {
+        authority.issue(profile).unwrap().save(dir, name).unwrap();
+    }
+    CredentialOptions {
+        tls_dir: dir.to_owned(),
+        data_dir: dir.to_owned(),
+        cluster_id: "test".into(),
+        lifetime: NODE_LIFETIME,
+        extra_hosts: Vec::new(),
+        service: None,
+    }
+}
+
+fn expired(profile: Profile) -> Profile {
+    profile.valid_for(Some(Duration::ZERO))
+}
+
+fn read(dir: &Path, name: &str) -> CertificateInfo {
+    Tls::load(dir, name).unwrap().info().unwrap()
+}
+
+#[test]
+fn expired_certificates_are_renewed_unless_revoked() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let options = directory(
+        dir,
+        &[
+            (MASTER, expired(Profile::master(&[], None))),
+            ("admin", expired(Profile::admin())),
+            ("node-n1", expired(Profile::node("n1"))),
+            ("node-n2", expired(Profile::node("n2"))),
+        ],
+    );
+    let before = read(dir, MASTER);
+    let mut revocations = Revocations::default();
+    revocations.names.insert("system:node:n2".into(), u64::MAX);
+    assert!(reconcile(&options, &TrustRecord::default(), &revocations).problems.is_empty());
+    for (name, expired) in
+        [(MASTER, false), ("admin", false), ("node-n1", false), ("node-n2", true)]
+    {
+        assert_eq!(read(dir, name).is_expired(), expired, "{name}");
+    }
+    let after = read(dir, MASTER);
+    assert!(read(dir, "admin").not_after > after.not_after);
+    assert_eq!((after.id, after.hosts), (before.id, before.hosts));
+}
+
+#[test]
+fn a_long_lived_certificate_changes_only_for_a_new_name_and_stays_long_lived() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path();
+    let mut options = directory(dir, &[(MASTER, Profile::master(&[], None))]);
+    renew_local(&options);
+    assert!(!dir.join(LOCK_FILE).exists());
+
+    options.extra_hosts = vec!["api.example.com".into(), "2001:db8::1".into()];
+    renew_local(&options);
+    let renewed = read(dir, MASTER);
+    assert!(renewed.hosts.ends_with(&options.extra_hosts));
+    assert_eq!(renewed.not_after, LONG_LIVED);
+    assert!(plan(&options, &TrustRecord::default(), &Revocations::default()).is_empty());
+}
+
+#[test]
+fn a_missing_ca_key_is_reported() {
+    let temporary = tempfile::tempdir().unwrap();
+    let options = directory(temporary.path(), &[(MASTER, expired(Profile::master(&[], None)))]);
+    fs::remove_file(temporary.path().join(CA_KEY)).unwrap();
+    let problems = reconcile(&options, &TrustRecord::default(), &Revocations::default()).problems;
+    assert!(problems[0].text.contains("master.crt") && problems[0].text.contains("no ca.key"));
+    assert!(!problems[0].blocks_rotation);
+}
