@@ -16,7 +16,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_objects::kinds;
-use quorate_objects::service_account::ROOT_CA;
+use quorate_objects::service_account::{KEY_NAMESPACE, KEY_SECRET, ROOT_CA};
 use quorate_registry::{Object, ObjectEvent, RegistryError};
 
 use crate::framework::context::{Context, key_of};
@@ -41,8 +41,8 @@ pub type SecretToken = Arc<
 /// How programs in pods, and others that are given a token, reach the masters.
 #[derive(Clone)]
 pub struct ApiAccess {
-    /// The cluster's CA certificate as PEM; empty without TLS.
-    pub ca_certificate: String,
+    /// The cluster's CA certificates as they are now, in PEM; empty without TLS.
+    pub ca_certificate: Arc<dyn Fn() -> String + Send + Sync>,
     /// The masters' URLs as they are now.
     pub urls: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
     /// For Secrets of type `kubernetes.io/service-account-token`.
@@ -58,14 +58,14 @@ impl fmt::Debug for ApiAccess {
 /// Publishes the authority's certificate in every namespace; keys are namespaces.
 pub struct RootCa {
     context: Arc<Context>,
-    ca_certificate: String,
+    access: ApiAccess,
 }
 
 impl RootCa {
     /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
-        Self { context, ca_certificate: access.ca_certificate.clone() }
+        Self { context, access: access.clone() }
     }
 }
 
@@ -79,6 +79,9 @@ impl Controller for RootCa {
         let Some(object) = &event.object else { return Vec::new() };
         if *object.kind == kinds::NAMESPACE {
             return vec![key_of(object)];
+        }
+        if is_signing_key(object) {
+            return self.all_keys();
         }
         let ours = *object.kind == kinds::CONFIG_MAP && object.name() == ROOT_CA;
         let name = object.namespace().to_owned();
@@ -95,7 +98,7 @@ impl Controller for RootCa {
         if namespace.is_none_or(|namespace| namespace.is_deleting()) {
             return Ok(Requeue::Done);
         }
-        let data = BTreeMap::from([(ROOT_CA_FIELD.to_owned(), self.ca_certificate.clone())]);
+        let data = BTreeMap::from([(ROOT_CA_FIELD.to_owned(), (self.access.ca_certificate)())]);
         match self.context.get::<ConfigMap>(&key.name, ROOT_CA) {
             None => {
                 let metadata = meta(&key.name, ROOT_CA);
@@ -189,6 +192,14 @@ impl Controller for ApiService {
         self.endpoints().await?;
         Ok(Requeue::After(MASTER_POLL_INTERVAL))
     }
+}
+
+/// Whether this is the Secret with the service account signing key. A CA rotation writes it after
+/// each change of the masters' CA certificates, which have no watch event of their own.
+pub(crate) fn is_signing_key(object: &Object) -> bool {
+    *object.kind == kinds::SECRET
+        && object.name() == KEY_SECRET
+        && object.namespace() == KEY_NAMESPACE
 }
 
 pub(crate) fn meta(namespace: &str, name: &str) -> ObjectMeta {

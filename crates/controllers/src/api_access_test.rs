@@ -32,7 +32,8 @@ fn masters_are_grouped_by_port() {
 async fn pods_find_the_masters_and_their_authority() {
     let cluster = Cluster::new(0).await;
     let urls = Arc::new(urls);
-    let api = ApiAccess { ca_certificate: "PEM".into(), urls, token: secret_token() };
+    let ca_certificate = Arc::new(|| "PEM".to_owned());
+    let api = ApiAccess { ca_certificate, urls, token: secret_token() };
     let options = LeaderOptions { api: Some(api), ..options() };
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
     let cache = cluster.registry.cache();

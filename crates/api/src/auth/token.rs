@@ -11,11 +11,12 @@ use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::kinds;
+use quorate_objects::service_account::{KEY_FIELD, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD};
+use quorate_operations::credentials::new_signing_key_secret;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, Object, Registry, RegistryError, WriteOptions};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use super::{SERVICE_ACCOUNT_PREFIX, User};
 
@@ -31,10 +32,6 @@ const MAX_SECONDS: i64 = 1 << 32;
 const LEEWAY: i64 = 5;
 /// Size of the cache of verified tokens: the number of workloads expected to use the API at once.
 const MAX_CACHED_TOKENS: usize = 4096;
-/// Where the key is kept: the same for all masters, and replicated like everything else.
-const KEY_NAMESPACE: &str = "kube-system";
-const KEY_SECRET: &str = "service-account-key";
-const KEY_FIELD: &str = "key.der";
 
 /// Why there is no token, or why it does not count.
 #[derive(Debug, thiserror::Error)]
@@ -142,6 +139,8 @@ struct Keys {
     known: Mutex<HashMap<Digest, Arc<Claims>>>,
     signing: EncodingKey,
     verifying: DecodingKey,
+    /// The key that a rotation in progress has replaced.
+    previous: Option<DecodingKey>,
 }
 
 pub(crate) struct Tokens {
@@ -226,7 +225,9 @@ impl Tokens {
         validation.set_issuer(&[ISSUER]);
         validation.validate_exp = false;
         validation.validate_aud = false;
-        let data = jsonwebtoken::decode::<Claims>(token, &keys.verifying, &validation)
+        let decode = |key: &DecodingKey| jsonwebtoken::decode::<Claims>(token, key, &validation);
+        let data = decode(&keys.verifying)
+            .or_else(|error| keys.previous.as_ref().map_or(Err(error), decode))
             .map_err(|error| invalid(error.to_string()))?;
         let claims = Arc::new(data.claims);
         let mut known = keys.known.lock();
@@ -397,16 +398,15 @@ impl Tokens {
             return Ok(Arc::clone(keys));
         }
         let secret = object.typed::<Secret>()?;
-        let der = secret.data.as_ref().and_then(|data| data.get(KEY_FIELD));
-        let der = der.ok_or_else(|| TokenError::Key(format!("the Secret has no {KEY_FIELD}")))?;
-        let random = SystemRandom::new();
-        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &der.0, &random)
-            .map_err(|error| TokenError::Key(error.to_string()))?;
+        let field = |name: &str| secret.data.as_ref().and_then(|data| data.get(name));
+        let der = field(KEY_FIELD)
+            .ok_or_else(|| TokenError::Key(format!("the Secret has no {KEY_FIELD}")))?;
         let keys = Arc::new(Keys {
             revision: object.revision,
             known: Mutex::default(),
             signing: EncodingKey::from_ec_der(&der.0),
-            verifying: DecodingKey::from_ec_der(pair.public_key().as_ref()),
+            verifying: public_key(&der.0)?,
+            previous: field(PREVIOUS_KEY_FIELD).map(|der| public_key(&der.0)).transpose()?,
         });
         *known = Some(Arc::clone(&keys));
         Ok(keys)
@@ -417,18 +417,11 @@ impl Tokens {
         if let Some(keys) = self.stored_keys()? {
             return Ok(keys);
         }
-        let der =
-            EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new())
-                .map_err(|_| TokenError::Key("failed to generate a key".into()))?;
-        let data = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, der.as_ref());
-        let secret = json!({
-            "apiVersion": "v1", "kind": "Secret", "type": "quorate.dev/service-account-key",
-            "metadata": {"name": KEY_SECRET, "namespace": KEY_NAMESPACE},
-            "data": {KEY_FIELD: data},
-        });
+        let secret =
+            new_signing_key_secret().map_err(|error| TokenError::Key(error.to_string()))?;
         // The signing key is never sent to a webhook.
         let options = WriteOptions { skip_plugins: true, ..WriteOptions::default() };
-        match self.registry.create(secret, &options).await {
+        match self.registry.create_typed(&secret, &options).await {
             Ok(object) => self.parse(&object),
             Err(RegistryError::AlreadyExists { .. }) => {
                 let object = self.existing(&kinds::SECRET, KEY_NAMESPACE, KEY_SECRET).await?;
@@ -437,6 +430,14 @@ impl Tokens {
             Err(error) => Err(error.into()),
         }
     }
+}
+
+/// The public half of a signing key in PKCS #8.
+fn public_key(der: &[u8]) -> Result<DecodingKey, TokenError> {
+    let pair =
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &SystemRandom::new())
+            .map_err(|error| TokenError::Key(error.to_string()))?;
+    Ok(DecodingKey::from_ec_der(pair.public_key().as_ref()))
 }
 
 /// The name of the service account that a pod runs with.
@@ -461,3 +462,7 @@ fn same_secret(one: &str, other: &str) -> bool {
     one.len() == other.len()
         && one.iter().zip(other).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
 }
+
+#[cfg(test)]
+#[path = "token_test.rs"]
+mod tests;

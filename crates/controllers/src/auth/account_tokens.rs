@@ -1,6 +1,7 @@
 //! Service account token controller: populates each Secret of type
 //! `kubernetes.io/service-account-token` with a token for the account that it names. These tokens
-//! do not expire and are meant for clients outside the cluster.
+//! do not expire and are meant for clients outside the cluster. They are replaced when the signing
+//! key is.
 
 use std::sync::Arc;
 
@@ -8,15 +9,17 @@ use async_trait::async_trait;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 use quorate_objects::kinds;
+use quorate_objects::service_account::{
+    KEY_ID, KEY_NAMESPACE, KEY_SECRET, TOKEN_SECRET_TYPE, key_id,
+};
 use quorate_registry::{Object, ObjectEvent, Propagation};
 
-use crate::api_access::ApiAccess;
+use crate::api_access::{ApiAccess, is_signing_key};
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-const TYPE: &str = "kubernetes.io/service-account-token";
 /// Annotations: the account, by the user; and its uid, once the Secret holds a token.
 const ACCOUNT: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
@@ -44,16 +47,22 @@ impl AccountTokens {
         let mut secret = Secret::clone(&present);
         let annotations = secret.metadata.annotations.get_or_insert_default();
         annotations.insert(ACCOUNT_UID.to_owned(), account.uid().to_owned());
+        let signing =
+            self.context.registry().cache().get(&kinds::SECRET, KEY_NAMESPACE, KEY_SECRET);
+        let id = signing.as_ref().and_then(|signing| key_id(&signing.meta));
+        let outdated = id.is_some() && id != key_id(&object.meta);
+        annotations.extend(id.map(|id| (KEY_ID.to_owned(), id.to_owned())));
         let data = secret.data.get_or_insert_default();
         let mut put = |field: &str, text: &str| {
             data.insert(field.to_owned(), ByteString(text.as_bytes().to_vec()));
         };
         put("namespace", object.namespace());
         // Without TLS there is none.
-        if !self.access.ca_certificate.is_empty() {
-            put("ca.crt", &self.access.ca_certificate);
+        let bundle = (self.access.ca_certificate)();
+        if !bundle.is_empty() {
+            put("ca.crt", &bundle);
         }
-        if data.get("token").is_none_or(|token| token.0.is_empty()) {
+        if outdated || data.get("token").is_none_or(|token| token.0.is_empty()) {
             let made = (self.access.token)(Arc::clone(&object), account.name().to_owned());
             data.insert("token".to_owned(), ByteString(made.await?.into_bytes()));
         }
@@ -73,6 +82,7 @@ impl Controller for AccountTokens {
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         match &event.object {
             Some(object) if is_ours(object) => vec![key_of(object)],
+            Some(object) if is_signing_key(object) => self.keys(None),
             Some(object) if *object.kind == kinds::SERVICE_ACCOUNT => {
                 self.keys(Some(object.namespace()))
             }
@@ -112,7 +122,7 @@ impl Controller for AccountTokens {
 }
 
 fn is_ours(object: &Object) -> bool {
-    *object.kind == kinds::SECRET && object.field("type") == Some(TYPE)
+    *object.kind == kinds::SECRET && object.field("type") == Some(TOKEN_SECRET_TYPE)
 }
 
 #[cfg(test)]

@@ -6,13 +6,13 @@ use quorate_objects::kinds;
 use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
-use super::{ACCOUNT, TYPE};
+use super::{ACCOUNT, KEY_ID, KEY_NAMESPACE, KEY_SECRET, TOKEN_SECRET_TYPE};
 use crate::fake::{Cluster, options, secret_token};
 use crate::{ApiAccess, ControllerManager, LeaderOptions};
 
 fn secret(name: &str, account: &str) -> Value {
     json!({
-        "apiVersion": "v1", "kind": "Secret", "type": TYPE,
+        "apiVersion": "v1", "kind": "Secret", "type": TOKEN_SECRET_TYPE,
         "metadata": {
             "name": name, "namespace": "default", "annotations": {ACCOUNT: account},
         },
@@ -23,7 +23,8 @@ fn secret(name: &str, account: &str) -> Value {
 async fn secrets_hold_tokens_for_as_long_as_their_account_is_there() {
     let cluster = Cluster::new(0).await;
     let urls = Arc::new(Vec::<String>::new);
-    let api = ApiAccess { ca_certificate: "PEM".into(), urls, token: secret_token() };
+    let ca_certificate = Arc::new(|| "PEM".to_owned());
+    let api = ApiAccess { ca_certificate, urls, token: secret_token() };
     let options = LeaderOptions { api: Some(api), ..options() };
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
     // The first comes before its account.
@@ -46,5 +47,31 @@ async fn secrets_hold_tokens_for_as_long_as_their_account_is_there() {
         cluster.until("its end", |cluster| data(cluster, name).is_none()).await;
     }
     assert_eq!(data(&cluster, "waiting"), Some(Value::Null));
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_new_signing_key_replaces_the_tokens() {
+    let cluster = Cluster::new(0).await;
+    let (ca_certificate, urls) = (Arc::new(String::new), Arc::new(Vec::<String>::new));
+    let api = ApiAccess { ca_certificate, urls, token: secret_token() };
+    let options = LeaderOptions { api: Some(api), ..options() };
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
+    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount",
+                         "metadata": {"name": "robot", "namespace": "default"}});
+    cluster.create(account).await;
+    let mut old = secret("old", "robot");
+    old["data"] = json!({"token": "b2xk"});
+    cluster.create(old).await;
+    let data = |cluster: &Cluster| cluster.get(&kinds::SECRET, "old").unwrap()["data"].clone();
+    cluster.until("the namespace", |cluster| data(cluster)["namespace"].is_string()).await;
+    assert_eq!(data(&cluster)["token"], "b2xk");
+
+    let metadata =
+        json!({"name": KEY_SECRET, "namespace": KEY_NAMESPACE, "annotations": {KEY_ID: "next"}});
+    cluster.create(json!({"apiVersion": "v1", "kind": "Secret", "metadata": metadata})).await;
+    cluster.until("a new token", |cluster| data(cluster)["token"] == "cm9ib3Q=").await;
+    let rewritten = cluster.get(&kinds::SECRET, "old").unwrap();
+    assert_eq!(rewritten["metadata"]["annotations"][KEY_ID], "next");
     leader.stop().await.unwrap();
 }

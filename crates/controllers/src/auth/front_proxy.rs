@@ -13,7 +13,7 @@ use quorate_objects::kinds;
 use quorate_registry::ObjectEvent;
 use quorate_registry::remote::FRONT_PROXY_SECRET;
 
-use crate::api_access::{ApiAccess, created, meta};
+use crate::api_access::{ApiAccess, created, is_signing_key, meta};
 use crate::framework::context::Context;
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -26,12 +26,12 @@ const CONFIG_MAP: &str = "extension-apiserver-authentication";
 /// The controller. Its only key is the ConfigMap.
 pub(crate) struct FrontProxy {
     context: Arc<Context>,
-    cluster_ca: String,
+    access: ApiAccess,
 }
 
 impl FrontProxy {
     pub(crate) fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
-        Self { context, cluster_ca: access.ca_certificate.clone() }
+        Self { context, access: access.clone() }
     }
 
     async fn create_secret(&self) -> Result<Requeue, ControllerError> {
@@ -59,7 +59,7 @@ impl FrontProxy {
         let ca = ca.map(|pem| String::from_utf8_lossy(&pem.0).into_owned()).unwrap_or_default();
         let list = |item: &str| format!("[\"{item}\"]");
         let all = [
-            ("client-ca-file", self.cluster_ca.clone()),
+            ("client-ca-file", (self.access.ca_certificate)()),
             ("requestheader-client-ca-file", ca),
             ("requestheader-allowed-names", list(quorate_pki::FRONT_PROXY)),
             ("requestheader-username-headers", list("X-Remote-User")),
@@ -81,7 +81,8 @@ impl Controller for FrontProxy {
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         let ours = (*object.kind == kinds::SECRET && object.name() == SECRET)
-            || (*object.kind == kinds::CONFIG_MAP && object.name() == CONFIG_MAP);
+            || (*object.kind == kinds::CONFIG_MAP && object.name() == CONFIG_MAP)
+            || is_signing_key(object);
         if ours && object.namespace() == NAMESPACE { self.all_keys() } else { Vec::new() }
     }
 
