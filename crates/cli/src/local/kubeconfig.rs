@@ -5,6 +5,7 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::ClusterFile;
+use quorate_pki::Tls;
 use serde_json::{Value, json};
 
 use crate::error::{CliError, Result};
@@ -24,6 +25,29 @@ const USER: &str = "admin";
 /// When the certificates cannot be read, or no server is known.
 pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
     let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
+    for_user(file, server, &Identity { user: USER, tls: tls.as_ref(), namespace: None })
+}
+
+/// Who a kubeconfig is for.
+pub struct Identity<'a> {
+    /// Name of its user entry.
+    pub user: &'a str,
+    /// `None` for plain HTTP.
+    pub tls: Option<&'a Tls>,
+    /// Default namespace of its contexts.
+    pub namespace: Option<&'a str>,
+}
+
+/// [`of`] with other credentials than the administrator's.
+///
+/// # Errors
+/// When no server is known.
+pub fn for_user(
+    file: &ClusterFile,
+    server: Option<&str>,
+    identity: &Identity<'_>,
+) -> Result<Value> {
+    let tls = identity.tls;
     let encode = |text: &str| STANDARD.encode(text);
     let endpoint = file.endpoint.as_ref().map(|endpoint| endpoint.url.as_str());
     let first = file.masters.first().map(|master| master.url.as_str());
@@ -35,13 +59,19 @@ pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
     );
     let cluster = |(name, url): &(String, &str)| {
         let mut cluster = json!({"server": url});
-        if let Some(tls) = &tls {
+        if let Some(tls) = tls {
             cluster["certificate-authority-data"] = encode(&tls.ca).into();
         }
         json!({"name": name, "cluster": cluster})
     };
-    let context = |(name, _): &(String, &str)| json!({"name": name, "context": {"cluster": name, "user": USER}});
-    let user = tls.as_ref().map_or_else(
+    let context = |(name, _): &(String, &str)| {
+        let mut context = json!({"cluster": name, "user": identity.user});
+        if let Some(namespace) = identity.namespace {
+            context["namespace"] = namespace.into();
+        }
+        json!({"name": name, "context": context})
+    };
+    let user = tls.map_or_else(
         || json!({}),
         |tls| {
             json!({
@@ -54,7 +84,7 @@ pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
         "current-context": DEFAULT_CONTEXT,
         "clusters": servers.iter().map(cluster).collect::<Vec<_>>(),
         "contexts": servers.iter().map(context).collect::<Vec<_>>(),
-        "users": [{"name": USER, "user": user}],
+        "users": [{"name": identity.user, "user": user}],
     }))
 }
 

@@ -1,0 +1,22 @@
+use quorate_client::MasterEntry;
+use quorate_pki::{CertificateAuthority, Profile};
+
+use super::*;
+
+#[test]
+fn the_output_directory_is_a_cluster_directory_of_that_user_only() {
+    let temporary = tempfile::tempdir().unwrap();
+    let dir = temporary.path().join("alice");
+    let tls = CertificateAuthority::new().unwrap().issue(&Profile::user("alice")).unwrap();
+    let url = "https://127.0.0.1:7001".to_owned();
+    let masters = vec![MasterEntry { name: "m1".into(), url, ..MasterEntry::default() }];
+    let file = ClusterFile { masters, ..ClusterFile::default() };
+
+    check_directory(&dir, "alice").unwrap();
+    write_directory(&dir, &file, &tls, "config").unwrap();
+    let written = ClusterFile::load(&dir).unwrap();
+    assert_eq!(written.urls(), file.urls());
+    assert_eq!(written.tls().unwrap().unwrap().cert, tls.cert);
+    check_directory(&dir, "alice").unwrap();
+    assert!(check_directory(&dir, "bob").is_err());
+}
