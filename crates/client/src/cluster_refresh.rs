@@ -1,12 +1,10 @@
 //! Cluster file refresh: keeps the list of masters in `cluster.json` in sync with the cluster's
 //! membership.
 
-use std::os::unix::fs::MetadataExt as _;
-use std::path::Path;
 use std::time::Duration;
 use std::{fs, io};
 
-use quorate_fs_util::replace_file;
+use quorate_fs_util::replace_file_keeping_owner;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
@@ -33,7 +31,10 @@ impl ClusterFile {
         }
         let Ok(Ok(first)) = timeout(STATUS_TIMEOUT, client.status()).await else { return Ok(()) };
         let reported = Membership::new(&self.cluster_id, [&first]);
-        let added: Vec<&Member> = reported.members().filter(|member| !self.lists(member)).collect();
+        let has_new_url = |member: &&Member| {
+            !self.lists(member) || self.masters.iter().any(|master| has_moved(master, member))
+        };
+        let added: Vec<&Member> = reported.members().filter(has_new_url).collect();
         if added.is_empty() && reported.members().count() == self.masters.len() {
             return Ok(());
         }
@@ -59,6 +60,14 @@ impl ClusterFile {
         let before = entries.clone();
         let membership = Membership::new(&file.cluster_id, answers);
         let added: Vec<&Member> = membership.members().filter(|m| !file.lists(m)).collect();
+        for (master, entry) in file.masters.iter().zip(entries.iter_mut()) {
+            if let Some(member) = membership.members().find(|member| has_moved(master, member))
+                && let Some(entry) = entry.as_object_mut()
+            {
+                entry.insert("url".into(), json!(member.client_url));
+                entry.insert("peer_url".into(), json!(member.peer_url));
+            }
+        }
         if membership.may_remove_from(file.masters.len() + added.len()) {
             let is_member = |master| membership.members().any(|m| is_entry_of(master, m));
             let mut keep = file.masters.iter().map(is_member);
@@ -70,7 +79,8 @@ impl ClusterFile {
         if *entries == before || entries.is_empty() {
             return Ok(());
         }
-        replace(&path, &(serde_json::to_string_pretty(&json)? + "\n"))
+        let text = serde_json::to_string_pretty(&json)? + "\n";
+        replace_file_keeping_owner(&path, text.as_bytes(), 0o644)
     }
 }
 
@@ -79,12 +89,9 @@ fn is_entry_of(master: &MasterEntry, member: &Member) -> bool {
     master.name == member.name || master.url == member.client_url
 }
 
-/// Keeps the file's mode, and its owner when root runs the command.
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let old = fs::metadata(path)?;
-    replace_file(path, text.as_bytes(), old.mode() & 0o777)?;
-    fs::set_permissions(path, old.permissions())?;
-    std::os::unix::fs::chown(path, Some(old.uid()), Some(old.gid()))
+/// Whether the master's address has changed. Its `url` cannot tell, as it may be that of a tunnel.
+fn has_moved(master: &MasterEntry, member: &Member) -> bool {
+    master.name == member.name && !master.peer_url.is_empty() && master.peer_url != member.peer_url
 }
 
 #[cfg(test)]

@@ -48,3 +48,22 @@ fn only_a_majority_removes_a_master() {
 fn nothing_is_learned_from_another_cluster() {
     assert_eq!(names(&updated(&["m1"], &[status("red", "x", &["x", "y"])])), ["m1"]);
 }
+
+#[test]
+fn a_master_that_has_moved_gets_its_new_urls_and_a_tunnel_is_kept() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("cluster.json");
+    let masters = json!([
+        {"name": "m1", "url": "https://old:7001", "peer_url": "https://old:7101"},
+        {"name": "m2", "url": "https://tunnel:1", "peer_url": "https://m2:7101"},
+    ]);
+    fs::write(&path, json!({"cluster_id": "blue", "masters": masters}).to_string()).unwrap();
+    let mut answer = status("blue", "m2", &["m1", "m2"]);
+    for member in &mut answer.members {
+        member.peer_url = format!("https://{}:7101", member.name);
+    }
+    ClusterFile::load(&path).unwrap().update(&[answer]).unwrap();
+    let file = ClusterFile::load(&path).unwrap();
+    assert_eq!(file.urls(), ["https://m1:7001", "https://tunnel:1"]);
+    assert_eq!(file.masters[0].peer_url, "https://m1:7101");
+}
