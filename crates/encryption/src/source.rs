@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use quorate_fs_util::replace_file;
+use quorate_fs_util::replace_file_keeping_owner;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 
@@ -118,7 +118,8 @@ pub(crate) fn update_file(
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     // A symbolic link stays one.
     let path = fs::canonicalize(path)?;
-    replace_file(&path, text.as_bytes(), FILE_MODE)?;
+    replace_file_keeping_owner(&path, text.as_bytes(), FILE_MODE)?;
+    // `lock` may have created it as root.
     let directory = fs::metadata(path.parent().unwrap_or(&path))?;
     if fs::metadata(&path)?.uid() == 0 && directory.uid() != 0 {
         chown(&path, Some(directory.uid()), Some(directory.gid()))?;

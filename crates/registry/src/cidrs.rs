@@ -11,7 +11,7 @@ use quorate_objects::net::Ipv4Net;
 use quorate_store::{Consistency, KeyValue, RangeRequest, SharedStore};
 
 use crate::error::RegistryError;
-use crate::txn::proposer::Proposer;
+use crate::txn::sealing::SealingProposer;
 use crate::txn::{Outcome, TxnBuilder};
 
 /// Beside the allocations, where clients of the etcd API cannot change them.
@@ -53,7 +53,7 @@ impl Cidrs {
 /// the cluster has no value yet.
 pub(crate) async fn resolve(
     store: &SharedStore,
-    proposer: &Proposer,
+    proposer: &SealingProposer,
     known: &OnceLock<Cidr>,
     flag: &'static str,
     configured: Ipv4Net,

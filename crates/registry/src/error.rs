@@ -1,6 +1,7 @@
 //! Error type of registry requests, with its mapping from store errors and to Kubernetes `Status`
 //! reasons.
 
+use quorate_encryption::EncryptionError;
 use quorate_objects::{FieldError, Invalid, SelectorError};
 use quorate_store::StoreError;
 
@@ -246,6 +247,17 @@ impl From<Invalid> for RegistryError {
 impl From<SelectorError> for RegistryError {
     fn from(error: SelectorError) -> Self {
         Self::BadRequest(error.to_string())
+    }
+}
+
+impl From<EncryptionError> for RegistryError {
+    fn from(error: EncryptionError) -> Self {
+        let text = error.to_string();
+        match error {
+            // Another master may have the key.
+            EncryptionError::MissingKey { .. } => Self::Unavailable { reason: text, leader: None },
+            _ => Self::Internal(text),
+        }
     }
 }
 

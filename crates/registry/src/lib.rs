@@ -16,6 +16,7 @@ mod patch;
 mod placement;
 mod registry;
 pub mod remote;
+mod sealer;
 mod txn;
 mod warnings;
 mod write;
@@ -35,8 +36,10 @@ pub use patch::apply::{Applied, ApplyOptions, check_manager};
 pub use patch::apply_patch;
 pub use placement::{NewPod, Placement};
 pub use registry::{List, Registry};
+pub use sealer::{ActiveKey, Sealer};
 pub use warnings::Warnings;
 pub use write::delete::Deleted;
+pub use write::revocation::Issuance;
 
 pub use quorate_store::Consistency;
 

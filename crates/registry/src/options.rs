@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::authentication::v1::UserInfo;
+use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{FieldSelector, FieldValidation, Kind, Selector};
 use quorate_store::Term;
@@ -32,6 +33,8 @@ pub struct RegistryOptions {
     pub bookmark_interval: Duration,
     /// Pod Security levels of namespaces without labels.
     pub pod_security: PodSecurityDefaults,
+    /// The keys that encrypt Secrets at rest.
+    pub keys: Keys,
 }
 
 impl Default for RegistryOptions {
@@ -43,6 +46,7 @@ impl Default for RegistryOptions {
             request_timeout: Duration::from_secs(10),
             bookmark_interval: Duration::from_secs(10),
             pod_security: PodSecurityDefaults::default(),
+            keys: Keys::default(),
         }
     }
 }

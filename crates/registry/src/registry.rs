@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{FieldSelector, Kind, Selector, kinds};
 use quorate_store::{Consistency, MemberId, SharedStore, Term};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::admission::chain::{Chain, Plugins, Requester, Subject};
 use crate::admission::locks::NamespaceLocks;
@@ -27,7 +27,7 @@ use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::{ListOptions, ListRevision, RegistryOptions};
 use crate::placement::{NewPod, PlacementChannel};
 use crate::remote::{Aggregator, Remote};
-use crate::txn::proposer::Proposer;
+use crate::txn::sealing::SealingProposer;
 use crate::txn::{Loaded, Outcome, TxnBuilder, read_object};
 
 /// Typed objects over the store. Cheap to clone.
@@ -38,7 +38,7 @@ pub struct Registry {
 
 pub(crate) struct Inner {
     pub store: SharedStore,
-    pub proposer: Proposer,
+    pub proposer: SealingProposer,
     pub cache: Arc<Cache>,
     pub options: RegistryOptions,
     pub heartbeats: Arc<Heartbeats>,
@@ -53,6 +53,8 @@ pub(crate) struct Inner {
     pub plugins: Plugins,
     /// See [`Registry::has_caught_up`].
     pub caught_up: AtomicBool,
+    /// See [`Registry::failed`].
+    pub failure: watch::Receiver<Option<String>>,
 }
 
 /// The answer to a list.
@@ -75,6 +77,17 @@ impl Registry {
     /// [`RegistryError::Timeout`]
     pub async fn wait_synced(&self, timeout: Duration) -> Result<(), RegistryError> {
         self.inner.cache.wait(1, timeout).await
+    }
+
+    /// Resolves, with the reason, when a stored Secret cannot be decrypted. The cache has stopped
+    /// before that revision, so the master must exit. Never resolves otherwise.
+    pub async fn failed(&self) -> String {
+        let mut failure = self.inner.failure.clone();
+        let reason = failure.wait_for(Option::is_some).await.ok().and_then(|set| (*set).clone());
+        match reason {
+            Some(reason) => reason,
+            None => std::future::pending().await,
+        }
     }
 
     /// The cache: reads without waiting.
@@ -369,7 +382,7 @@ impl Registry {
 
     /// The object as the store has it now.
     pub(crate) async fn reload(&self, key: &ObjectKey) -> Result<Loaded, RegistryError> {
-        Ok(Loaded { object: read_object(&self.inner.store, key).await?, verified: true })
+        Ok(Loaded { object: read_object(&self.inner.proposer.sealer, key).await?, verified: true })
     }
 }
 

@@ -13,6 +13,7 @@ use super::convert::{
     consistency, delete_request, put_request, range_request, txn_request, unsigned,
 };
 use super::error::store_status;
+use super::protected::secret_puts;
 
 #[tonic::async_trait]
 impl Kv for Etcd {
@@ -80,6 +81,10 @@ impl Kv for Etcd {
 
 impl Etcd {
     pub(crate) async fn transact(&self, txn: TxnRequest) -> Result<TxnResponse, Status> {
+        let secrets = secret_puts(&txn);
+        if !secrets.is_empty() {
+            Box::pin(self.check_secrets(secrets)).await?;
+        }
         self.store.txn(txn).await.map_err(store_status)
     }
 

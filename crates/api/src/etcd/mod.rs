@@ -16,6 +16,7 @@ mod lock;
 mod maintenance;
 #[cfg(test)]
 mod model_test;
+mod protected;
 mod queue;
 mod require_leader;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryFutureExt as _;
+use quorate_encryption::Keys;
 use quorate_objects::fnv;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::auth_server::AuthServer;
@@ -36,6 +38,7 @@ use quorate_proto::etcd::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::etcd::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::etcd::v3electionpb::election_server::ElectionServer;
 use quorate_proto::etcd::v3lockpb::lock_server::LockServer;
+use quorate_registry::Sealer;
 use quorate_store::{Leadership, MemberId, Revision, SharedStore};
 use tokio::sync::watch as channel;
 use tokio_util::sync::CancellationToken;
@@ -94,6 +97,8 @@ pub(crate) struct EtcdOptions {
     pub all_admins: bool,
     /// Interval of progress notifications.
     pub progress_notify: Duration,
+    /// The keys that encrypt users and roles at rest; the same as the registry's.
+    pub keys: Keys,
 }
 
 impl EtcdOptions {
@@ -104,6 +109,7 @@ impl EtcdOptions {
             auth: None,
             all_admins: false,
             progress_notify: PROGRESS_NOTIFY,
+            keys: Keys::default(),
         }
     }
 }
@@ -112,6 +118,7 @@ impl EtcdOptions {
 #[derive(Clone)]
 pub(crate) struct Etcd {
     store: SharedStore,
+    sealer: Sealer,
     options: Arc<EtcdOptions>,
     cluster_id: u64,
     member_id: MemberId,
@@ -138,6 +145,7 @@ impl Etcd {
             cluster_id: fnv(options.cluster_id.as_bytes()),
             member_id: store.status().id,
             leadership: store.leadership(),
+            sealer: Sealer::new(Arc::clone(&store), options.keys.clone()),
             store,
             options: Arc::new(options),
             leader_lost: Arc::new(channel::Sender::new(())),

@@ -13,7 +13,6 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use quorate_objects::pod::{self, Bound};
 use quorate_objects::quantity::{self, Quantity, parsed};
 use quorate_objects::{Kind, Typed, kinds};
-use quorate_store::SharedStore;
 use serde_json::Value;
 
 use crate::cache::Cache;
@@ -21,6 +20,7 @@ use crate::cache::indexer::View;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::options::Subresource;
+use crate::sealer::Sealer;
 use crate::txn::{TxnBuilder, encode, read_object};
 
 type Amounts = BTreeMap<String, Quantity>;
@@ -60,7 +60,7 @@ impl QuotaUpdates {
 /// Checks writes against the ResourceQuotas of their namespace.
 pub(crate) struct QuotaCheck<'a> {
     pub cache: &'a Cache,
-    pub store: &'a SharedStore,
+    pub sealer: &'a Sealer,
 }
 
 impl QuotaCheck<'_> {
@@ -125,7 +125,7 @@ impl QuotaCheck<'_> {
         let mut counted = QuotaUpdates::default();
         for quota in self.cache.list(&kinds::RESOURCE_QUOTA, Some(&key.namespace)) {
             let quota = if bypass_cache {
-                match read_object(self.store, &quota.key()).await {
+                match read_object(self.sealer, &quota.key()).await {
                     Ok(current) => current,
                     Err(error) if error.is_not_found() => continue,
                     Err(error) => return Err(error),

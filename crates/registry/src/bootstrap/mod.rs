@@ -9,6 +9,7 @@ use std::sync::Arc;
 use quorate_objects::rbac;
 use quorate_store::{SharedStore, Term};
 use serde_json::Value;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::locks::NamespaceLocks;
@@ -21,7 +22,9 @@ use crate::heartbeats::Heartbeats;
 use crate::options::{RegistryOptions, WriteOptions};
 use crate::placement::PlacementChannel;
 use crate::registry::{Inner, Registry};
+use crate::sealer::Sealer;
 use crate::txn::proposer::Proposer;
+use crate::txn::sealing::SealingProposer;
 use crate::write::{events, kind_of};
 
 impl Registry {
@@ -30,11 +33,19 @@ impl Registry {
     pub fn start(store: SharedStore, options: RegistryOptions, cancel: CancellationToken) -> Self {
         let cache = Arc::new(Cache::new(options.watch_ring));
         let (events, queue) = EventRecorder::new();
-        // Task "registry cache": ends with `cancel` only; it logs and retries its failures.
+        let sealer = Sealer::new(Arc::clone(&store), options.keys.clone());
         let pending_writes = Arc::<PendingWrites>::default();
         let known = Arc::clone(&pending_writes);
-        let feed = reflector::run(Arc::clone(&store), Arc::clone(&cache), known, cancel.clone());
-        tokio::spawn(feed);
+        let feed = reflector::run(sealer.clone(), Arc::clone(&cache), known, cancel.clone());
+        let (fail, failure) = watch::channel(None);
+        // Task "registry cache": logs and retries the store's failures. It ends with `cancel`, or at
+        // a Secret that cannot be decrypted: see `Registry::failed`.
+        tokio::spawn(async move {
+            if let Err(error) = feed.await {
+                tracing::error!(%error, "failed to decrypt a Secret; the watch cache has stopped");
+                fail.send_replace(Some(error.to_string()));
+            }
+        });
         let (heartbeats, metrics) = <(Arc<Heartbeats>, _)>::default();
         heartbeats.serve_peer_queries(&*store);
         let quota_locks = NamespaceLocks::default();
@@ -42,7 +53,7 @@ impl Registry {
         let registry = Self {
             inner: Arc::new(Inner {
                 store,
-                proposer,
+                proposer: SealingProposer { proposer, sealer },
                 cache,
                 options,
                 heartbeats,
@@ -55,6 +66,7 @@ impl Registry {
                 aggregator: parking_lot::Mutex::default(),
                 plugins: crate::admission::chain::Plugins::default(),
                 caught_up: false.into(),
+                failure,
             }),
         };
         // Task "event recorder": ends with `cancel` only; an event that cannot be written is
@@ -64,12 +76,14 @@ impl Registry {
     }
 
     /// Creates the system namespaces and PriorityClasses, the StorageClass `local` and the Role for
-    /// extension API servers when they are missing. A new leader calls it.
+    /// extension API servers when they are missing. A new leader calls it. In a new cluster it first
+    /// enables encryption at rest, if this master has a key.
     ///
     /// # Errors
     /// Those of [`Registry::create`].
     pub async fn ensure_system_objects(&self, fence: Option<Term>) -> Result<(), RegistryError> {
         let options = WriteOptions { fence, skip_plugins: true, ..WriteOptions::default() };
+        Box::pin(self.inner.proposer.encrypt_new_cluster(fence)).await?;
         for object in objects::required() {
             self.create_if_missing(object, &options).await?;
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
+use quorate_encryption::{EncryptionError, Keys};
 use quorate_objects::{custom, kinds};
 use quorate_store::{
     Consistency, Event, EventType, KeyRange, KeyValue, RangeRequest, SharedStore, StoreError,
@@ -18,6 +19,7 @@ use crate::cache::prefetch::Prefetcher;
 use crate::cache::{Cache, HistoricChange};
 use crate::object::partial_decode::ScannedObject;
 use crate::object::{Object, ObjectKey, PREFIX};
+use crate::sealer::{Sealer, plaintext};
 
 /// Minimum number of keys per page of a list.
 const MIN_PAGE_SIZE: u64 = 1000;
@@ -25,35 +27,53 @@ const MIN_PAGE_SIZE: u64 = 1000;
 const MAX_PAGES: u64 = 8;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Runs until cancelled. Failures are logged and retried: reads of the cache then time out.
+#[derive(Debug, thiserror::Error)]
+enum SyncError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Encryption(#[from] EncryptionError),
+}
+
+/// Runs until cancelled. The store's failures are logged and retried: reads of the cache then time
+/// out. A Secret that cannot be decrypted ends it, because a cache without it would report the
+/// Secret as deleted.
 pub(crate) async fn run(
-    store: SharedStore,
+    Sealer { store, keys }: Sealer,
     cache: Arc<Cache>,
     pending_writes: Arc<PendingWrites>,
     cancel: CancellationToken,
-) {
+) -> Result<(), EncryptionError> {
     let prefetcher = Prefetcher::start(cancel.clone());
     let mut listed = false;
     loop {
         let step = async {
             if !listed {
-                relist(&store, &cache, &prefetcher).await?;
+                relist(&store, &keys, &cache, &prefetcher).await?;
                 listed = true;
             }
-            follow(&store, &cache, &pending_writes, &prefetcher).await
+            follow(&store, &keys, &cache, &pending_writes, &prefetcher).await
         };
         let result = tokio::select! {
-            () = cancel.cancelled() => return,
+            () = cancel.cancelled() => return Ok(()),
             result = step => result,
         };
-        if let Err(error) = result {
-            if matches!(error, StoreError::Compacted(_)) {
-                listed = false;
+        match result {
+            Ok(()) => {}
+            Err(SyncError::Store(error)) => {
+                if matches!(error, StoreError::Compacted(_)) {
+                    listed = false;
+                }
+                tracing::warn!(%error, "failed to sync the watch cache from the store; retrying");
             }
-            tracing::warn!(%error, "failed to sync the watch cache from the store; retrying");
+            // The source may have gained the key since it was read.
+            Err(SyncError::Encryption(EncryptionError::MissingKey { id, .. })) => {
+                keys.require(&id).await?;
+            }
+            Err(SyncError::Encryption(error)) => return Err(error),
         }
         tokio::select! {
-            () = cancel.cancelled() => return,
+            () = cancel.cancelled() => return Ok(()),
             () = tokio::time::sleep(RETRY_INTERVAL) => {}
         }
     }
@@ -61,9 +81,10 @@ pub(crate) async fn run(
 
 async fn relist(
     store: &SharedStore,
+    keys: &Keys,
     cache: &Cache,
     prefetcher: &Prefetcher,
-) -> Result<(), StoreError> {
+) -> Result<(), SyncError> {
     load_crds(store).await?;
     let everything = KeyRange::prefix(PREFIX);
     let mut request = RangeRequest { limit: MIN_PAGE_SIZE, ..RangeRequest::new(everything) };
@@ -76,7 +97,7 @@ async fn relist(
             request.limit = MIN_PAGE_SIZE.max(page.count / MAX_PAGES);
         }
         for kv in &page.kvs {
-            if let Some((key, object)) = decode(&kv.key, &kv.value, kv.mod_revision) {
+            if let Some((key, object)) = decode(&kv.key, &plaintext(keys, kv)?, kv.mod_revision) {
                 prefetcher.note(&object);
                 list.insert(key, object);
             }
@@ -86,7 +107,12 @@ async fn relist(
         request.range.key = Bytes::from(next);
     }
     if !cache.synced() {
-        let (floor, history) = history(store, &list, request.revision, cache.capacity()).await?;
+        let loaded = history(store, keys, &list, request.revision, cache.capacity()).await;
+        let (floor, history) = match loaded {
+            // Only replaced values need that key. Watchers that ask for them list again.
+            Err(SyncError::Encryption(_)) => (request.revision, Vec::new()),
+            loaded => loaded?,
+        };
         cache.begin(request.revision, list, floor, history);
         return Ok(());
     }
@@ -104,10 +130,11 @@ async fn relist(
 /// one before it was started again, goes on where it was.
 async fn history(
     store: &SharedStore,
+    keys: &Keys,
     list: &BTreeMap<ObjectKey, Arc<Object>>,
     revision: u64,
     capacity: usize,
-) -> Result<(u64, Vec<HistoricChange>), StoreError> {
+) -> Result<(u64, Vec<HistoricChange>), SyncError> {
     let oldest = revision.saturating_sub(u64::try_from(capacity).unwrap_or(u64::MAX));
     let floor = oldest.max(store.status().compact_revision).min(revision);
     let mut watcher = store.watch(WatchRequest {
@@ -125,14 +152,17 @@ async fn history(
         for event in batch.events.iter().filter(|event| event.kv.mod_revision <= revision) {
             // Of a kind that is gone.
             let Some(key) = ObjectKey::parse(&event.kv.key) else { continue };
-            let at = |kv: &KeyValue| {
-                let known = [newest.get(&key), list.get(&key)].into_iter().flatten();
-                let known = known.into_iter().find(|object| object.revision == kv.mod_revision);
-                let decode = || Object::decode(key.kind, &kv.value, kv.mod_revision).ok();
-                known.cloned().or_else(|| decode().map(Arc::new))
+            let at = |kv: Option<&KeyValue>| -> Result<Option<Arc<Object>>, EncryptionError> {
+                let Some(kv) = kv else { return Ok(None) };
+                let mut known = [newest.get(&key), list.get(&key)].into_iter().flatten();
+                if let Some(known) = known.find(|object| object.revision == kv.mod_revision) {
+                    return Ok(Some(Arc::clone(known)));
+                }
+                let plain = plaintext(keys, kv)?;
+                Ok(Object::decode(key.kind, &plain, kv.mod_revision).ok().map(Arc::new))
             };
-            let old = event.prev_kv.as_ref().and_then(at);
-            let new = Some(&event.kv).filter(|_| event.kind == EventType::Put).and_then(at);
+            let old = at(event.prev_kv.as_ref())?;
+            let new = at(Some(&event.kv).filter(|_| event.kind == EventType::Put))?;
             match &new {
                 Some(object) => newest.insert(key.clone(), Arc::clone(object)),
                 None => newest.remove(&key),
@@ -175,10 +205,11 @@ fn sync_crd(key: &ObjectKey, definition: Option<&Object>) {
 
 async fn follow(
     store: &SharedStore,
+    keys: &Keys,
     cache: &Cache,
     pending_writes: &PendingWrites,
     prefetcher: &Prefetcher,
-) -> Result<(), StoreError> {
+) -> Result<(), SyncError> {
     let mut watcher = store.watch(WatchRequest {
         range: KeyRange::prefix(PREFIX),
         start_revision: cache.revision() + 1,
@@ -196,14 +227,18 @@ async fn follow(
             batch = watcher.next() => batch?,
             () = asked => watcher.next().await?,
         };
-        let changes = batch.events.iter().filter_map(|event| change(event, pending_writes));
-        let noted = changes.inspect(|(_, _, new)| new.iter().for_each(|new| prefetcher.note(new)));
-        cache.apply(batch.revision, noted.collect::<Vec<_>>());
+        let mut changes = Vec::with_capacity(batch.events.len());
+        for event in &batch.events {
+            changes.extend(change(event, &plaintext(keys, &event.kv)?, pending_writes));
+        }
+        changes.iter().filter_map(|(_, _, new)| new.as_ref()).for_each(|new| prefetcher.note(new));
+        cache.apply(batch.revision, changes);
     }
 }
 
 fn change(
     event: &Event,
+    value: &[u8],
     pending_writes: &PendingWrites,
 ) -> Option<(ObjectKey, u64, Option<Arc<Object>>)> {
     let revision = event.kv.mod_revision;
@@ -211,13 +246,13 @@ fn change(
         EventType::Put => {
             let (key, object) = match pending_writes.take(&event.kv.key, &event.kv.value) {
                 Some((seen, pod)) => {
-                    let (key, object) = of_seen(&event.kv.key, seen, &event.kv.value, revision)?;
+                    let (key, object) = of_seen(&event.kv.key, seen, value, revision)?;
                     if let Some(pod) = pod {
                         object.keep_typed(pod);
                     }
                     (key, object)
                 }
-                None => decode(&event.kv.key, &event.kv.value, revision)?,
+                None => decode(&event.kv.key, value, revision)?,
             };
             // Before the objects of its kind, which come later.
             sync_crd(&key, Some(&object));

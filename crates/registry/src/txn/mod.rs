@@ -2,19 +2,22 @@
 //! object size limit.
 
 pub(crate) mod proposer;
+pub(crate) mod sealing;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_store::{
     Compare, Consistency, DeleteRangeRequest, KeyRange, KeyValue, MAX_COMMAND_BYTES, Op, OpResult,
-    PutRequest, RangeRequest, SharedStore, Term, TxnRequest,
+    PutRequest, RangeRequest, Term, TxnRequest,
 };
 use serde_json::Value;
 
-use self::proposer::{Conditions, Proposer};
+use self::proposer::Conditions;
+use self::sealing::SealingProposer;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey, without_revision};
+use crate::sealer::Sealer;
 
 /// Space reserved in a command for everything but the object.
 const COMMAND_OVERHEAD_BYTES: usize = 16 * 1024;
@@ -49,7 +52,7 @@ impl TxnBuilder {
     /// Commits the transaction. It takes effect at most once, even across leader changes.
     pub async fn commit(
         self,
-        proposer: &Proposer,
+        proposer: &SealingProposer,
         fence: Option<Term>,
     ) -> Result<Outcome, RegistryError> {
         let request = TxnRequest {
@@ -80,12 +83,14 @@ pub(crate) enum Outcome {
 
 /// Reads an object from the store with a linearizable read, bypassing the cache.
 pub(crate) async fn read_object(
-    store: &SharedStore,
+    sealer: &Sealer,
     key: &ObjectKey,
 ) -> Result<Arc<Object>, RegistryError> {
     let request = RangeRequest::key(key.store_key());
-    let answer = store.range(request, Consistency::Linearizable).await?;
-    decode_kv(key, answer.kvs.first())?.ok_or_else(|| key.not_found())
+    let mut answer = sealer.store.range(request, Consistency::Linearizable).await?;
+    let record = answer.kvs.pop().ok_or_else(|| key.not_found())?;
+    let plain = Box::pin(sealer.open(&record.key, record.value)).await?;
+    Ok(Arc::new(Object::decode(key.kind, &plain, record.mod_revision)?))
 }
 
 /// An object that a decision will be based on.

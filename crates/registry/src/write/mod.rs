@@ -10,6 +10,7 @@ pub(crate) mod events;
 mod evict;
 mod prepare;
 mod resize;
+pub(crate) mod revocation;
 
 use std::sync::Arc;
 
@@ -48,7 +49,7 @@ impl Registry {
     }
 
     fn quotas(&self) -> QuotaCheck<'_> {
-        QuotaCheck { cache: &self.inner.cache, store: &self.inner.store }
+        QuotaCheck { cache: &self.inner.cache, sealer: &self.inner.proposer.sealer }
     }
 
     /// Replaces an object, but for its status. A resourceVersion in the metadata is the
@@ -247,6 +248,7 @@ impl Registry {
         if gone {
             txn.delete(key.store_key());
             Allocations::release_all(key.kind, &old_value, &mut txn);
+            self.revoke_node(key, &mut txn).await?;
         } else {
             allocations.add_to(&mut txn, key);
             // After the allocations: what is found there is looked at by its place.

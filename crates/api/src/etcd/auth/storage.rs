@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use quorate_encryption::ETCD_AUTH_KEY;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_store::KeyRange;
 use quorate_store::{
@@ -16,19 +17,18 @@ use tonic::Status;
 use super::password::{PasswordHash, token, token_user};
 use super::state::State;
 use super::view::{AuthView, Rights};
-use crate::error::internal;
+use crate::error::{internal, registry_status};
 use crate::etcd::Etcd;
 use crate::etcd::error::{self, store_status};
 
-/// Where the state is; below what callers can reach (see `access.rs`).
-const KEY: &[u8] = b"\0quorate/etcd/auth";
 /// Attempts of an update that conflicts with concurrent ones.
 const MAX_ATTEMPTS: usize = 16;
 /// Delay before the state is read again after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
+/// Where the state is; below what callers can reach (see `access.rs`).
 fn key() -> Bytes {
-    Bytes::from_static(KEY)
+    Bytes::from_static(ETCD_AUTH_KEY)
 }
 
 impl Etcd {
@@ -42,7 +42,8 @@ impl Etcd {
         let Some(kv) = found.map_err(store_status)?.kvs.into_iter().next() else {
             return Ok(AuthView::default());
         };
-        let state = State::decode(kv.value)
+        let plain = self.sealer.open(ETCD_AUTH_KEY, kv.value).await.map_err(registry_status)?;
+        let state = State::decode(plain)
             .map_err(|e| internal(format!("failed to decode etcd API users: {e}")))?;
         Ok(AuthView::new(kv.mod_revision, state))
     }
@@ -60,10 +61,13 @@ impl Etcd {
                 return Ok(*self.store.applied().borrow());
             }
             state.revision = state.revision.max(1) + 1;
-            let value = state.encode_to_vec().into();
+            let active = self.sealer.active(Consistency::Serializable).await;
+            let active = active.map_err(store_status)?;
+            let sealed = self.sealer.seal(&active, ETCD_AUTH_KEY, state.encode_to_vec().into());
+            let value = Box::pin(sealed).await.map_err(registry_status)?;
             let put = PutRequest { key: key(), value, ..PutRequest::default() };
             let txn = TxnRequest {
-                compare: vec![Compare::mod_revision(key(), before.revision)],
+                compare: vec![Compare::mod_revision(key(), before.revision), active.unchanged()],
                 success: vec![Op::Put(put).into()],
                 ..TxnRequest::default()
             };

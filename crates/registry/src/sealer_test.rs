@@ -1,0 +1,103 @@
+#![allow(clippy::unwrap_used)]
+
+use std::sync::Arc;
+
+use quorate_objects::kinds;
+use quorate_store::{MemoryStore, Store as _, TxnRequest};
+use serde_json::{Value, json};
+use tokio_util::sync::CancellationToken;
+
+use super::*;
+use crate::txn::{Outcome, TxnBuilder};
+use crate::{ObjectKey, Registry, RegistryOptions, WriteOptions};
+
+const KEY: &[u8] = b"/registry/secrets/default/s";
+
+fn new_keys() -> Keys {
+    Keys::from_text(&Keys::generate().unwrap()).unwrap()
+}
+
+fn master(store: &Arc<MemoryStore>, keys: &Keys) -> Registry {
+    let options = RegistryOptions { keys: keys.clone(), ..RegistryOptions::default() };
+    Registry::start(store.clone(), options, CancellationToken::new())
+}
+
+fn secret(password: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "s", "namespace": "default"},
+           "data": {"password": password}})
+}
+
+async fn key_of_secret(store: &MemoryStore) -> Option<String> {
+    let found = store.range(RangeRequest::key(KEY), Consistency::Linearizable).await.unwrap();
+    sealed_with(&found.kvs[0].value)
+}
+
+#[tokio::test]
+async fn a_new_cluster_seals_secrets_and_every_read_path_opens_them() {
+    let (store, keys) = (MemoryStore::new(), new_keys());
+    let first = master(&store, &keys);
+    first.ensure_system_objects(None).await.unwrap();
+    first.create(secret("b2xk"), &WriteOptions::default()).await.unwrap();
+    first.update(secret("bmV3"), &WriteOptions::default()).await.unwrap();
+    assert_eq!(key_of_secret(&store).await, keys.ids().pop());
+
+    // One has watched the changes, the other lists.
+    for registry in [&first, &master(&store, &keys)] {
+        let read = registry.get(&kinds::SECRET, "default", "s", Consistency::Linearizable);
+        assert_eq!(read.await.unwrap().value()["data"]["password"], "bmV3");
+    }
+    let loaded = first.reload(&ObjectKey::new(&kinds::SECRET, "default", "s")).await.unwrap();
+    assert_eq!(loaded.object.value()["data"]["password"], "bmV3");
+
+    let mut conflicting = TxnBuilder::default();
+    conflicting.expect(KEY.into(), 0);
+    conflicting.put(KEY.into(), "{}".into());
+    let Outcome::Failed(found) = conflicting.commit(&first.inner.proposer, None).await.unwrap()
+    else {
+        panic!("the Secret exists");
+    };
+    assert_eq!(found.len(), 1);
+    assert!(found[0].as_ref().unwrap().value.starts_with(b"{"));
+}
+
+#[tokio::test]
+async fn a_secret_that_precedes_the_system_namespaces_is_sealed() {
+    let (store, keys) = (MemoryStore::new(), new_keys());
+    let registry = master(&store, &keys);
+    let namespace =
+        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "default"}});
+    registry.create(namespace, &WriteOptions::default()).await.unwrap();
+    registry.create(secret("b2xk"), &WriteOptions::default()).await.unwrap();
+    assert_eq!(key_of_secret(&store).await, keys.ids().pop());
+}
+
+#[tokio::test]
+async fn an_existing_cluster_seals_only_after_activation() {
+    let (store, keys) = (MemoryStore::new(), new_keys());
+    master(&store, &Keys::default()).ensure_system_objects(None).await.unwrap();
+    let registry = master(&store, &keys);
+    registry.ensure_system_objects(None).await.unwrap();
+    registry.create(secret("b2xk"), &WriteOptions::default()).await.unwrap();
+    assert_eq!(key_of_secret(&store).await, None);
+
+    store.txn(TxnRequest::put(ACTIVE_KEY, keys.ids().remove(0))).await.unwrap();
+    registry.update(secret("bmV3"), &WriteOptions::default()).await.unwrap();
+    assert_eq!(key_of_secret(&store).await, keys.ids().pop());
+}
+
+#[tokio::test]
+async fn a_master_without_the_key_fails_and_names_it() {
+    let (store, keys) = (MemoryStore::new(), new_keys());
+    let id = keys.ids().remove(0);
+    let (founder, running) = (master(&store, &keys), master(&store, &new_keys()));
+    founder.ensure_system_objects(None).await.unwrap();
+    let refused = running.create(secret("b2xk"), &WriteOptions::default()).await.unwrap_err();
+    assert!(refused.to_string().contains(&id), "{refused}");
+
+    founder.create(secret("b2xk"), &WriteOptions::default()).await.unwrap();
+    let restarted = master(&store, &Keys::default());
+    for registry in [&running, &restarted] {
+        assert!(registry.failed().await.contains(&id));
+    }
+    assert!(!restarted.cache().synced());
+}
