@@ -3,7 +3,9 @@
 
 use std::path::Path;
 
-use rocksdb::{BlockBasedOptions, Cache, DBRecoveryMode, Options};
+use rocksdb::{
+    BlockBasedOptions, BottommostLevelCompaction, Cache, CompactOptions, DBRecoveryMode, Options,
+};
 
 use crate::disk::files::private_directory;
 use crate::disk::torn_write;
@@ -45,6 +47,14 @@ pub(crate) fn database_options(sizes: &Sizes, mut options: Options) -> Options {
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options.set_bytes_per_sync(1 << 20);
+    options
+}
+
+/// Options of a manual compaction that rewrites every file. By default a file that reaches the last
+/// level without overlapping another keeps its deleted values.
+pub(crate) fn full_compaction() -> CompactOptions {
+    let mut options = CompactOptions::default();
+    options.set_bottommost_level_compaction(BottommostLevelCompaction::ForceOptimized);
     options
 }
 

@@ -172,6 +172,14 @@ impl LogReader {
         self.shared.tail.lock().sizes.first_of_last(bytes)
     }
 
+    /// Rewrites all files without the purged entries. The flush also deletes the WAL. Blocking.
+    pub(crate) fn compact_files(&self) -> io::Result<()> {
+        let db = &self.shared.db;
+        db.flush().map_err(io::Error::other)?;
+        db.compact_range_opt(None::<&[u8]>, None::<&[u8]>, &rocks::full_compaction());
+        Ok(())
+    }
+
     /// Entries of `[start, end)`, at least one when there is one, about `bytes` at most.
     fn read(&self, start: u64, end: u64, bytes: usize) -> io::Result<Vec<Entry>> {
         let (range, cached) = {

@@ -43,7 +43,7 @@ pub(crate) struct LogPurger {
     pub min_free_bytes: u64,
 }
 
-fn index(id: Option<LogId>) -> u64 {
+pub(super) fn index(id: Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
 }
 
@@ -87,7 +87,11 @@ impl LogPurger {
             upto = upto.max(snapshot.min(first.saturating_sub(1)));
         }
         if upto > purged && self.may_hold(bytes) {
-            upto = if is_transferring { purged } else { upto.min(self.replicated()) };
+            upto = if is_transferring {
+                purged
+            } else {
+                upto.min(replicated(&self.raft, &self.peers))
+            };
         }
         if upto > purged {
             self.raft.trigger().purge_log(upto).await.ok()?;
@@ -99,17 +103,16 @@ impl LogPurger {
         log_bytes < MAX_RETAINED_BYTES.max(self.state.backend.disk_bytes())
             && free_bytes(&self.data_dir) >= self.min_free_bytes
     }
+}
 
-    /// The index up to which every member that is catching up from this leader has the log.
-    fn replicated(&self) -> u64 {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let answers = |id| {
-            let contact = metrics.heartbeat.as_ref().and_then(|all| *all.get(id)?);
-            contact
-                .is_some_and(|at| at.elapsed() <= self.peers.timers.scale(CATCH_UP_CONTACT_TIMEOUT))
-        };
-        let members = metrics.replication.iter().flatten().filter(|(id, _)| answers(*id));
-        members.map(|(_, matched)| index(*matched)).min().unwrap_or(u64::MAX)
-    }
+/// The index up to which every member that is catching up from this leader has the log.
+pub(super) fn replicated(raft: &Raft, peers: &Peers) -> u64 {
+    let metrics = raft.metrics();
+    let metrics = metrics.borrow_watched();
+    let answers = |id| {
+        let contact = metrics.heartbeat.as_ref().and_then(|all| *all.get(id)?);
+        contact.is_some_and(|at| at.elapsed() <= peers.timers.scale(CATCH_UP_CONTACT_TIMEOUT))
+    };
+    let members = metrics.replication.iter().flatten().filter(|(id, _)| answers(*id));
+    members.map(|(_, matched)| index(*matched)).min().unwrap_or(u64::MAX)
 }

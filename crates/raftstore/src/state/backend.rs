@@ -259,10 +259,23 @@ impl RocksBackend {
     pub(crate) fn compact_files(&self) -> Result<(), BackendError> {
         let families = self.families(*self.live.read())?;
         self.flush_families(&families)?;
+        let options = rocks::full_compaction();
         for family in &families {
-            self.db.compact_range_cf(family, None::<&[u8]>, None::<&[u8]>);
+            self.db.compact_range_cf_opt(family, None::<&[u8]>, None::<&[u8]>, &options);
         }
         Ok(())
+    }
+
+    /// The sequence number of the last write.
+    pub(crate) fn sequence(&self) -> u64 {
+        self.db.latest_sequence_number()
+    }
+
+    /// Whether a view is open that does not see the write with this sequence number.
+    pub(crate) fn has_view_before(&self, sequence: u64) -> bool {
+        let oldest = self.db.property_int_value("rocksdb.oldest-snapshot-sequence");
+        // 0: no view is open.
+        oldest.ok().flatten().is_some_and(|oldest| (1..sequence).contains(&oldest))
     }
 
     /// Hard-links the present content into `target`, which must not exist. Flushes first, so

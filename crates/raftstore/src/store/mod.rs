@@ -29,7 +29,7 @@ use tokio_util::task::TaskTracker;
 use crate::disk::identity::DirectoryLock;
 use crate::fatal::Fatal;
 use crate::leases::Leases;
-use crate::log::WriterThread;
+use crate::log::{LogReader, WriterThread};
 use crate::maintenance::quota::SpacePressure;
 use crate::membership::{self, AdminError, Members};
 use crate::peer::query::QueryHandler;
@@ -54,6 +54,7 @@ pub struct RaftStore {
     pub(crate) data_dir: PathBuf,
     pub(crate) request_timeout: Duration,
     pub(crate) raft: Raft,
+    pub(crate) log: LogReader,
     pub(crate) state: Arc<State>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) proposer: Arc<LocalProposer>,
@@ -422,7 +423,7 @@ impl RaftStore {
     }
 
     /// Waits until the history that is compacted up to `revision` is removed here.
-    async fn swept(&self, revision: Revision) -> Result<(), StoreError> {
+    pub(crate) async fn swept(&self, revision: Revision) -> Result<(), StoreError> {
         let mut compaction = self.state.machine.compaction();
         let swept = compaction.wait_for(|now| now.swept >= revision);
         let stopped = || self.unavailable(Some("this master is shutting down".into()));
@@ -431,7 +432,7 @@ impl RaftStore {
     }
 
     /// Runs what reads a lot away from the async threads.
-    async fn blocking<T: Send + 'static>(
+    pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&State) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {

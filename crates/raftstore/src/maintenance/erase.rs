@@ -1,0 +1,79 @@
+//! Erasure of compacted values from a member's files, for when they must not stay readable there.
+//!
+//! Ordinary maintenance frees the same data, but only when that is worth the I/O. A value lives on
+//! in the Raft log and its WAL, in state files that have not been rewritten, and in the Raft
+//! snapshot, whose hard links keep replaced files.
+
+use std::time::Duration;
+
+use openraft::async_runtime::WatchReceiver as _;
+use quorate_store::{Store as _, StoreError};
+use tokio::time::Instant;
+
+use crate::maintenance::log_purge::{index, replicated};
+use crate::store::RaftStore;
+
+/// Timeout of each wait: for a snapshot, for lagging members, and for readers of an old state.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl RaftStore {
+    /// Implements [`quorate_store::Store::erase_compacted`].
+    pub(crate) async fn erase(&self) -> Result<(), StoreError> {
+        self.swept(self.state.machine.compact_revision()).await?;
+        let sequence = self.state.backend.sequence();
+        self.purge_applied_log().await?;
+        let log = self.log.clone();
+        self.blocking(move |_| {
+            log.compact_files().map_err(|e| StoreError::Internal(e.to_string()))
+        })
+        .await?;
+        // RocksDB keeps whatever an open view can see, such as that of a running backup.
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        while self.state.backend.has_view_before(sequence) {
+            self.pause(deadline, "a snapshot or a check of the state to finish").await?;
+        }
+        self.defragment().await
+    }
+
+    /// Purges every log entry that is applied now.
+    async fn purge_applied_log(&self) -> Result<(), StoreError> {
+        let Some(applied) = self.state.next_index().checked_sub(1) else { return Ok(()) };
+        let deadline = Instant::now() + WAIT_TIMEOUT;
+        loop {
+            let (snapshot, purged) = {
+                let metrics = self.raft.metrics();
+                let metrics = metrics.borrow_watched();
+                (index(metrics.snapshot), index(metrics.purged))
+            };
+            if purged >= applied {
+                return Ok(());
+            }
+            let requested = if snapshot < applied {
+                self.raft.trigger().snapshot().await
+            } else if replicated(&self.raft, &self.peers) >= applied {
+                self.raft.trigger().purge_log(applied).await
+            } else {
+                // A member that is a few entries behind would need a whole snapshot.
+                Ok(())
+            };
+            requested.map_err(|error| StoreError::Internal(error.to_string()))?;
+            self.pause(deadline, "the Raft log to be replicated and purged").await?;
+        }
+    }
+
+    async fn pause(&self, deadline: Instant, awaited: &str) -> Result<(), StoreError> {
+        let unavailable = |reason| Err(StoreError::Unavailable { reason, leader: None });
+        if Instant::now() >= deadline {
+            return unavailable(format!("timed out waiting for {awaited}"));
+        }
+        match self.cancel.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await {
+            Some(()) => Ok(()),
+            None => unavailable("this master is shutting down".to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "erase_test.rs"]
+mod tests;

@@ -1,0 +1,50 @@
+#![allow(clippy::unwrap_used)]
+
+use std::path::{Path, PathBuf};
+
+use quorate_store::Store as _;
+
+use crate::tests::cluster_test::{Cluster, until};
+
+/// No four bytes repeat, so compression leaves it as it is.
+const MARKER: &str = "Zq7Xw2Kp9Vb4Nm6Tj1Hd8Gf3Ls5Rc0Yu";
+
+/// A file below `path` that contains the marker. Files may vanish meanwhile.
+fn find_marker(path: &Path) -> Option<PathBuf> {
+    if let Ok(entries) = std::fs::read_dir(path) {
+        return entries.flatten().find_map(|entry| find_marker(&entry.path()));
+    }
+    let content = std::fs::read(path).ok()?;
+    content.windows(MARKER.len()).any(|window| window == MARKER.as_bytes()).then(|| path.into())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_file_keeps_a_compacted_value() {
+    let mut cluster = Cluster::start(|_| {}).await;
+    let (leader, _) = cluster.leader().await;
+    cluster.put(leader, "k", MARKER).await.unwrap();
+    cluster.equal_hashes().await;
+    // It is in the log's WAL; this puts it into state files and a Raft snapshot as well.
+    cluster.on(leader, |store| async move { store.erase().await }).await.unwrap();
+    assert!(find_marker(&cluster.data_dir(leader).join("snapshots")).is_some());
+
+    let revision = cluster.put(leader, "k", "new").await.unwrap();
+    let compact = |store: std::sync::Arc<crate::RaftStore>| async move {
+        store.compact(revision, false).await
+    };
+    cluster.on(leader, compact).await.unwrap();
+    for i in cluster.alive() {
+        assert_eq!(cluster.get(i, "k").await.as_deref(), Some("new"));
+        assert!(find_marker(&cluster.data_dir(i)).is_some());
+        cluster.on(i, |store| async move { store.erase().await }).await.unwrap();
+        // RocksDB may unlink a replaced file on a background thread.
+        let erased = async || find_marker(&cluster.data_dir(i)).is_none().then_some(());
+        until("no file has the value", erased).await;
+    }
+
+    let follower = cluster.other_than(leader);
+    cluster.kill(follower);
+    cluster.restart(follower).await;
+    assert_eq!(cluster.get(follower, "k").await.as_deref(), Some("new"));
+    cluster.stop().await;
+}
