@@ -161,6 +161,7 @@ clients:
 	@deploy/install-kube-apiserver.sh >/dev/null
 	@deploy/install-traefik.sh >/dev/null
 	@deploy/install-prometheus.sh >/dev/null
+	@deploy/install-seaweedfs.sh >/dev/null
 
 deps:
 	@deploy/install-deps.sh

@@ -11,7 +11,11 @@ use futures::future::Either;
 use quorate_operations::Operations;
 use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
+use quorate_proto::v1::backups_server::BackupsServer;
 use quorate_proto::v1::cluster_server::ClusterServer;
+use quorate_proto::v1::credentials_server::CredentialsServer;
+use quorate_proto::v1::encryption_server::EncryptionServer;
+use quorate_proto::v1::restore_server::RestoreServer;
 use quorate_proto::v1::nodes_server::NodesServer;
 use quorate_proto::v1::objects_server::ObjectsServer;
 use quorate_proto::v1::scheduler_server::SchedulerServer;
@@ -30,6 +34,10 @@ use crate::connections;
 use crate::error::ApiError;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
 use crate::grpc::cluster::ClusterService;
+use crate::grpc::backups::BackupsService;
+use crate::grpc::credentials::CredentialsService;
+use crate::grpc::encryption::EncryptionService;
+use crate::grpc::restore::RestoreService;
 use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
 use crate::grpc::scheduler::{Explain, SchedulerService};
@@ -38,7 +46,7 @@ use crate::middleware::RequestFilterLayer;
 use crate::nodes::NodesService;
 use crate::outbound::Outbound;
 use crate::prometheus;
-use crate::rest::{Backends, Rest};
+use crate::rest::{Backends, Outage, Rest};
 
 /// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
 const BACKLOG: i32 = 4096;
@@ -187,6 +195,7 @@ impl Server {
             nodes: nodes.shared(),
             outbound: Outbound::start(&self.registry, nodes.shared()),
             backends: Backends::default(),
+            outage: Outage::default(),
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
             cancel: cancel.clone(),
         }
@@ -224,8 +233,15 @@ impl Server {
             store: Arc::clone(&self.store),
             explain: self.options.explain.clone(),
         });
+        let Operations { credentials, encryption, backups, restorer } =
+            self.options.operations.clone();
+        let credentials = CredentialsService { credentials, cancel: cancel.clone() };
         let mut routes = Routes::builder();
         routes
+            .add_service(BackupsServer::new(BackupsService { backups }))
+            .add_service(CredentialsServer::new(credentials))
+            .add_service(EncryptionServer::new(EncryptionService { encryption }))
+            .add_service(RestoreServer::new(RestoreService { restorer }))
             .add_service(ObjectsServer::new(objects).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(NodesServer::new(nodes).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(ClusterServer::new(cluster).max_decoding_message_size(MAX_REQUEST_BYTES))
@@ -240,6 +256,7 @@ impl Server {
     async fn etcd(&self, auth: &Arc<Auth>, cancel: &CancellationToken) -> Result<Etcd, ApiError> {
         let options = EtcdOptions {
             auth: self.options.tls.is_some().then(|| Arc::clone(auth)),
+            keys: self.registry.options().keys.clone(),
             all_admins: self.options.etcd_admin,
             ..EtcdOptions::new(&self.options.cluster_id, &self.options.version)
         };

@@ -95,6 +95,9 @@ fn main() -> ExitCode {
         // Its node is not heard until the next agent has started, which must not wait for this one to
         // look through a large volume.
         runtime.shutdown_background();
+    } else {
+        // A master may be verifying a large backup; its next start removes the leftovers.
+        runtime.shutdown_timeout(master::SHUTDOWN_TIMEOUT);
     }
     code
 }
@@ -130,7 +133,13 @@ async fn daemon(log: logging::LogArgs, run: impl Future<Output = anyhow::Result<
 
 fn hooks() -> Hooks {
     Hooks {
-        verify_snapshot: Box::new(|file| Box::pin(snapshot::verify(file))),
+        verify_snapshot: Box::new(|file, keys| Box::pin(snapshot::verify(file, keys))),
+        inspect_snapshot: Box::new(snapshot::inspect),
+        download_backup: Box::new(|url, to| {
+            Box::pin(async move {
+                quorate_operations::backup::download(url, to).await.map_err(|e| e.to_string())
+            })
+        }),
         restore_snapshot: Box::new(|request| Box::pin(snapshot::restore(request))),
         version: env!("CARGO_PKG_VERSION"),
         purge: Box::new(|docker, cluster, volumes| {

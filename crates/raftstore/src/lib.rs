@@ -32,4 +32,5 @@ pub use options::{AutoCompaction, InitialMember, Options, PeerListen};
 pub use recovery::quorum_loss::{Survivor, recover};
 pub use recovery::rebuild::rebuild;
 pub use recovery::restore::{SnapshotInfo, restore, verify};
+pub use recovery::trial::trial_restore;
 pub use store::RaftStore;

@@ -26,7 +26,7 @@ mod user_info;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::http::{HeaderMap, header};
 use quorate_objects::{Kind, kinds};
@@ -174,12 +174,18 @@ pub(crate) struct Decision {
 pub(crate) struct Auth {
     registry: Registry,
     tokens: token::Tokens,
+    started: Instant,
 }
 
 impl Auth {
     pub(crate) fn new(registry: Registry) -> Self {
         let tokens = token::Tokens::new(registry.clone());
-        Self { registry, tokens }
+        Self { registry, tokens, started: Instant::now() }
+    }
+
+    /// Time since the server started.
+    pub(crate) fn age(&self) -> Duration {
+        self.started.elapsed()
     }
 
     /// Who sends this; `None` when they do not show it, or what they show is not valid. A

@@ -11,7 +11,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
@@ -47,6 +47,9 @@ const STREAMS: &[&str] = &[
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
+
+/// A master that has not caught up this long after its start probably has no quorum.
+const SYNC_GRACE: Duration = Duration::from_secs(10);
 
 /// What a master serves before it knows the current roles: its own condition, and the sessions that
 /// carry heartbeats. Its cache may still hold accounts and bindings that have been deleted.
@@ -108,12 +111,18 @@ impl RequestClass {
     }
 
     /// This master does not know yet whether the caller may do this.
-    fn not_ready(&self) -> Response<Body> {
+    fn not_ready(&self, auth: &Auth) -> Response<Body> {
         let text = "RBAC cache not synced yet; retry";
         if self.grpc {
             return unavailable(text).into_http();
         }
-        rest::StatusError::unavailable(text).into_response()
+        if auth.age() < SYNC_GRACE {
+            return rest::StatusError::unavailable(text).into_response();
+        }
+        // Without Retry-After, so that kubectl reports it instead of trying ten more times.
+        let text = "this master has not reached a quorum since it started; see `quorate status`";
+        rest::StatusError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
+            .into_response()
     }
 
     /// The caller is known and may not do this.
@@ -255,7 +264,7 @@ fn authenticate<B>(
         return if class.public { Ok(None) } else { Err(refused()) };
     }
     let refuse = |refusal: Response<Body>| {
-        Box::new(if auth.has_caught_up() { refusal } else { class.not_ready() })
+        Box::new(if auth.has_caught_up() { refusal } else { class.not_ready(auth) })
     };
     let refused = |text: String| refuse(class.forbidden(&text));
     let known = peer.and_then(|peer| auth.authenticate(peer, request.headers()));
@@ -266,7 +275,7 @@ fn authenticate<B>(
     let path = request.uri().path();
     let needs_roles = !class.public && !user.is_in(MASTERS) && !SERVED_BEFORE_SYNC.contains(&path);
     if needs_roles && !auth.has_caught_up() {
-        return Err(Box::new(class.not_ready()));
+        return Err(Box::new(class.not_ready(auth)));
     }
     let caller = auth.impersonate(user, request.headers()).map_err(refused)?;
     // Whatever the body is said to be: what counts is which service will answer.

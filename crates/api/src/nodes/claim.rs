@@ -72,6 +72,11 @@ impl NodeClaim {
         annotations.insert(ANNOTATION.to_owned(), text.clone()) != Some(text)
     }
 
+    /// Removes a Node's claim, so that another machine can take its name. Returns whether it had one.
+    pub fn release(node: &mut ObjectMeta) -> bool {
+        node.annotations.as_mut().and_then(|all| all.remove(ANNOTATION)).is_some()
+    }
+
     /// The cluster in which it holds.
     pub fn cluster(&self) -> &str {
         &self.cluster

@@ -3,7 +3,7 @@
 
 mod admission;
 mod assignments;
-mod claim;
+pub(crate) mod claim;
 pub(crate) mod connect;
 mod feeds;
 mod policy;

@@ -49,9 +49,10 @@ pub(crate) struct PodStream {
     pub output: Output,
 }
 
-/// What comes from a pod, until its end.
+/// What comes from a pod, until its end. It outlives the node's session, which the agent replaces when
+/// it renews its certificate.
 pub(crate) struct Output {
-    session: Arc<Session>,
+    node: String,
     frames: Streaming<v1::AgentFrame>,
 }
 
@@ -59,14 +60,9 @@ impl Output {
     /// The next piece; none at the end. Cancel-safe.
     pub async fn next(&mut self) -> Option<Result<v1::output::Data, Status>> {
         loop {
-            let frame = tokio::select! {
-                biased;
-                frame = self.frames.message() => frame,
-                () = self.session.ended.cancelled() => return Some(Err(lost(&self.session.node))),
-            };
-            return match frame {
+            return match self.frames.message().await {
                 Ok(None) => None,
-                Err(_) => Some(Err(lost(&self.session.node))),
+                Err(_) => Some(Err(lost(&self.node))),
                 Ok(Some(frame)) => match frame.frame {
                     Some(Frame::Output(v1::Output { data: Some(data) })) => Some(Ok(data)),
                     Some(Frame::Failure(failure)) => Some(Err(failed(failure))),
@@ -166,7 +162,7 @@ async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<Pod
     };
     match joined {
         Ok(Ok(AgentEnd { frames, input })) => {
-            Ok(PodStream { input, output: Output { session: Arc::clone(session), frames } })
+            Ok(PodStream { input, output: Output { node: session.node.clone(), frames } })
         }
         _ => Err(unavailable(format!("node {:?} did not open the stream in time", session.node))),
     }

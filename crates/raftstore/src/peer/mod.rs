@@ -110,6 +110,8 @@ pub(crate) struct Peers {
     /// Where the connections live, whoever is the first to use them.
     runtime: Handle,
     peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
+    /// Where Raft's own calls reach each member. openraft keeps its clients when a URL changes.
+    routes: Mutex<HashMap<MemberId, MemberNode>>,
     /// The term of a leader that is gone; 0 for none.
     gone_term: AtomicU64,
 }
@@ -146,6 +148,7 @@ impl Peers {
             tls,
             runtime: Handle::current(),
             peers: Mutex::new(HashMap::new()),
+            routes: Mutex::default(),
             gone_term: AtomicU64::new(0),
         }))
     }
@@ -161,6 +164,18 @@ impl Peers {
         let peer = Arc::new(self.create(id, &info.peer_url)?);
         peers.insert(id, Arc::clone(&peer));
         Ok(peer)
+    }
+
+    /// Sets where Raft's own calls reach a member.
+    pub(crate) fn set_route(&self, id: MemberId, node: MemberNode) {
+        self.routes.lock().insert(id, node);
+    }
+
+    /// The connections for Raft's own calls to a member.
+    pub(crate) fn route(&self, id: MemberId) -> Result<Arc<Peer>, Status> {
+        let node = self.routes.lock().get(&id).cloned();
+        let node = node.ok_or_else(|| Status::unavailable("the member's address is unknown"))?;
+        self.get(id, &node)
     }
 
     /// Asks all of these members at once. Who has no answer within `timeout`, which is scaled to the

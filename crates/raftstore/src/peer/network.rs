@@ -56,8 +56,8 @@ enum Purpose {
 
 impl NetworkFactory {
     fn network(&self, target: MemberId, node: &MemberNode, purpose: Purpose) -> Network {
+        self.peers.set_route(target, node.clone());
         Network {
-            peer: self.peers.get(target, node),
             peers: Arc::clone(&self.peers),
             corrupt: Arc::clone(&self.corrupt),
             id: self.id,
@@ -82,8 +82,6 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 
 /// Calls to one member.
 pub(crate) struct Network {
-    /// An address that does not parse stays an error.
-    peer: Result<Arc<Peer>, Status>,
     peers: Arc<Peers>,
     corrupt: Arc<AtomicBool>,
     id: MemberId,
@@ -95,6 +93,7 @@ pub(crate) struct Network {
 }
 
 struct AppendStream {
+    peer: Arc<Peer>,
     generation: Generation,
     requests: mpsc::Sender<pb::AppendRequest>,
     replies: Streaming<pb::AppendReply>,
@@ -112,8 +111,8 @@ fn malformed(error: Malformed) -> RpcError {
 }
 
 impl Network {
-    fn peer(&self) -> Result<&Arc<Peer>, RpcError> {
-        self.peer.as_ref().map_err(rpc_error)
+    fn peer(&self) -> Result<Arc<Peer>, RpcError> {
+        self.peers.route(self.target).map_err(|status| rpc_error(&status))
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> RpcError {
@@ -146,10 +145,11 @@ impl Network {
         first: Option<Request>,
         limit: Duration,
     ) -> Result<AppendStream, RpcError> {
-        let generation = self.peer()?.generation();
+        let peer = self.peer()?;
+        let generation = peer.generation();
         let mut client = match self.purpose {
-            Purpose::Replication => self.peer()?.bulk(),
-            Purpose::Heartbeat => self.peer()?.urgent(),
+            Purpose::Replication => peer.bulk(),
+            Purpose::Heartbeat => peer.urgent(),
         };
         let (requests, outgoing) = mpsc::channel(MAX_APPENDS_IN_FLIGHT);
         if let Some(first) = first {
@@ -158,7 +158,7 @@ impl Network {
         }
         let open = client.append(ReceiverStream::new(outgoing));
         match tokio::time::timeout(limit, open).await {
-            Ok(Ok(response)) => Ok(AppendStream { generation, requests, replies: response.into_inner() }),
+            Ok(Ok(response)) => Ok(AppendStream { peer, generation, requests, replies: response.into_inner() }),
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(self.timeout(RPCTypes::AppendEntries, limit)),
         }
@@ -272,8 +272,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 Purpose::Heartbeat => option.soft_ttl(),
             };
             let mut outstanding = 0;
-            let generation = self.peer()?.generation();
-            let stream = match self.stream.take().filter(|open| open.generation == generation) {
+            let peer = self.peer()?;
+            let is_current = |open: &AppendStream| {
+                Arc::ptr_eq(&open.peer, &peer) && open.generation == peer.generation()
+            };
+            let stream = match self.stream.take().filter(is_current) {
                 Some(stream) => stream,
                 None => {
                     // Nothing is connected before there is something to send.
@@ -341,7 +344,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let peer = self.peer().map_err(StreamingError::from)?;
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(&self.peers, peer, vote, snapshot) => {
+            sent = snapshot::send(&self.peers, &peer, vote, snapshot) => {
                 let reply = sent.map_err(|status| rpc_error(&status))?;
                 Ok(SnapshotResponse::new(codec::vote_from(reply.vote).map_err(malformed)?))
             }

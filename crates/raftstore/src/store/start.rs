@@ -139,6 +139,7 @@ impl RaftStore {
             disk_reserve: options.disk_reserve,
             step_aside: CancellationToken::new(),
             leadership: Arc::new(watch::Sender::new(leadership)),
+            log: opened.reader,
             fatal: opened.fatal,
             cancel,
             tasks: TaskTracker::new(),

@@ -1,0 +1,243 @@
+//! The flags of `quorate master`, and the options of its parts that follow from them.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_controllers::{ApiAccess, LeaderOptions, RebalanceOptions};
+use quorate_encryption::Keys;
+use quorate_objects::net::Ipv4Net;
+use quorate_pki::Gate;
+use quorate_raftstore::{AutoCompaction, InitialMember, Options};
+use quorate_registry::{PodSecurityDefaults, RegistryOptions};
+use quorate_scheduler::score::Weights;
+use quorate_scheduler::{Explainer, Policy, SchedulerOptions};
+
+use super::backup::BackupArgs;
+use super::credentials::CredentialArgs;
+use super::encryption::EncryptionArgs;
+use crate::founding::Founding;
+use crate::members::InitialMaster;
+
+/// Request timeouts of the store and the registry. Each is shorter than its caller's (10 s for
+/// a client), so that "no quorum" reaches the user as a definite answer, and not as a
+/// timeout that leaves the outcome open.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Runs a master in the foreground.
+#[derive(Args, Debug)]
+// `quorate join` writes options into `machine.env`, and operators append theirs.
+#[command(args_override_self = true)]
+pub struct MasterArgs {
+    /// Name of this master, as listed in --initial-masters
+    #[arg(long)]
+    pub(super) name: String,
+    /// Directory for the Raft log and the state
+    #[arg(long)]
+    pub(super) data_dir: PathBuf,
+    /// Address for clients and agents
+    #[arg(long, default_value = "127.0.0.1:7001")]
+    pub(super) listen: SocketAddr,
+    /// Address for the other masters
+    #[arg(long, default_value = "127.0.0.1:7101")]
+    pub(super) peer_listen: SocketAddr,
+    /// Cluster ID, the same on all masters and nodes
+    #[arg(long)]
+    pub(super) cluster_id: String,
+    /// All masters of a new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on each; quote
+    /// it: it contains `;`)
+    #[arg(long, value_delimiter = ';', required = true)]
+    pub(super) initial_masters: Vec<InitialMaster>,
+    /// Never bootstrap a cluster. With an empty --data-dir this master joins as a new member
+    /// (`quorate members add`); --initial-masters lists the existing masters and this one
+    #[arg(long)]
+    pub(super) join: bool,
+    /// Replace this master's state with a copy from a peer before starting (after a CORRUPT alarm)
+    #[arg(long)]
+    pub(super) rebuild: bool,
+    /// Storage quota in MiB. At this size only writes that free space or keep workloads running are
+    /// accepted
+    #[arg(long, default_value_t = 8192, value_parser = clap::value_parser!(u64).range(16..))]
+    pub(super) size_budget_mb: u64,
+    /// Minutes of history that are kept for watches and old reads; 0: everything
+    #[arg(long, default_value_t = 10)]
+    pub(super) history_minutes: u64,
+    /// Pod CIDR; each node gets a /24 of it
+    #[arg(long, default_value = "10.144.0.0/16")]
+    pub(super) pod_cidr: Ipv4Net,
+    /// CIDR of ClusterIPs
+    #[arg(long, default_value = "10.208.0.0/16")]
+    pub(super) service_cidr: Ipv4Net,
+    /// How much each score counts when the scheduler chooses a node: NAME=NUMBER,… with the names
+    /// that `quorate why` shows; the same on all masters
+    #[arg(long, default_value = "", value_name = "WEIGHTS")]
+    pub(super) score_weights: Weights,
+    /// Directory with ca.crt, master.crt and master.key
+    #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
+    pub(super) tls_dir: Option<PathBuf>,
+    /// Use plain HTTP; loopback addresses only
+    #[arg(long)]
+    pub(super) insecure: bool,
+    /// Treat every client of the etcd API as a cluster admin, who may change the cluster's objects
+    #[arg(long, requires = "insecure")]
+    pub(super) etcd_admin: bool,
+    /// Maximum number of pods that are moved at once to rebalance after nodes return or join;
+    /// 0 disables rebalancing
+    #[arg(long, default_value_t = 0)]
+    pub(super) rebalance_max_moves: usize,
+    /// Interval of the leader's heartbeats, in milliseconds; at least the round trip between masters
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=5_000))]
+    pub(super) heartbeat_ms: u64,
+    /// Election timeout in milliseconds (plus up to 20% jitter; halved when the leader's machine
+    /// is unreachable)
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
+    pub(super) election_ms: u64,
+    /// Seconds without a heartbeat after which a node is NotReady; agents send one every 0.5 s
+    #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().node_grace.as_secs(),
+          value_parser = clap::value_parser!(u64).range(2..=3_600))]
+    pub(super) node_grace_seconds: u64,
+    /// Seconds that a pod without a toleration of its own stays on an unreachable node before it is
+    /// evicted; at least 300 for pods of StatefulSets
+    #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().default_unreachable_seconds,
+          value_parser = clap::value_parser!(u64).range(..=86_400))]
+    pub(super) default_unreachable_toleration_seconds: u64,
+    /// Pod Security level (privileged, baseline or restricted) that is enforced in namespaces without
+    /// an enforce label, except kube-system; the same on all masters
+    #[arg(long, value_name = "LEVEL", default_value = "privileged")]
+    pub(super) pod_security_default: PodSecurityDefaults,
+    /// Remove a master that has been unreachable for this long, such as 30m, once a replacement is a
+    /// voter; 0 never removes one
+    #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse_autopilot)]
+    pub(super) autopilot_remove_after: Duration,
+    #[command(flatten)]
+    pub(super) credentials: CredentialArgs,
+    #[command(flatten)]
+    pub(super) encryption: EncryptionArgs,
+    #[command(flatten)]
+    pub(super) backup: BackupArgs,
+    #[command(flatten)]
+    pub log: crate::logging::LogArgs,
+}
+
+fn parse_autopilot(text: &str) -> Result<Duration, String> {
+    let after = quorate_cli::parse_duration(text)?;
+    if !after.is_zero() && after < Duration::from_secs(5) {
+        return Err("must be 0, or at least 5s".to_owned());
+    }
+    Ok(after)
+}
+
+pub(super) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Gate>) -> Options {
+    let members = args.initial_masters.iter().map(|master| InitialMember {
+        name: master.name.clone(),
+        peer_url: master.peer_url.clone(),
+        client_url: master.client_url.clone(),
+    });
+    Options {
+        request_timeout: STORE_TIMEOUT,
+        heartbeat: Duration::from_millis(args.heartbeat_ms),
+        election_timeout: Duration::from_millis(args.election_ms),
+        join: args.join && !founding.permitted,
+        may_found: founding.may_found,
+        size_budget: args.size_budget_mb << 20,
+        auto_compaction: match args.history_minutes {
+            0 => AutoCompaction::Off,
+            minutes => AutoCompaction::Age(Duration::from_secs(minutes * 60)),
+        },
+        tls,
+        ..Options::new(
+            &args.data_dir,
+            &args.cluster_id,
+            &args.name,
+            args.peer_listen,
+            members.collect(),
+        )
+    }
+}
+
+pub(super) fn registry_options(args: &MasterArgs, keys: Keys) -> RegistryOptions {
+    RegistryOptions {
+        service_cidr: args.service_cidr,
+        request_timeout: REGISTRY_TIMEOUT,
+        pod_security: args.pod_security_default.clone(),
+        keys,
+        ..RegistryOptions::default()
+    }
+}
+
+pub(super) fn leader_options(
+    args: &MasterArgs,
+    explainer: Explainer,
+    api: Option<ApiAccess>,
+) -> LeaderOptions {
+    let policy = Policy { weights: args.score_weights, ..Policy::default() };
+    let scheduler = SchedulerOptions { explainer, policy, ..SchedulerOptions::default() };
+    let max_moves = args.rebalance_max_moves;
+    let rebalance = RebalanceOptions { max_moves, ..RebalanceOptions::default() };
+    LeaderOptions {
+        node_grace: Duration::from_secs(args.node_grace_seconds),
+        default_unreachable_seconds: args.default_unreachable_toleration_seconds,
+        pod_cidr: args.pod_cidr,
+        scheduler,
+        rebalance,
+        api,
+        ..LeaderOptions::default()
+    }
+}
+
+/// The flags that should be equal on all masters. A master that joins receives them.
+pub(super) fn common_options(args: &MasterArgs) -> Vec<String> {
+    let mut options = vec![
+        format!("--pod-cidr={}", args.pod_cidr),
+        format!("--service-cidr={}", args.service_cidr),
+        format!("--size-budget-mb={}", args.size_budget_mb),
+        format!("--history-minutes={}", args.history_minutes),
+        format!("--rebalance-max-moves={}", args.rebalance_max_moves),
+        format!("--heartbeat-ms={}", args.heartbeat_ms),
+        format!("--election-ms={}", args.election_ms),
+        format!("--score-weights={}", args.score_weights),
+    ];
+    // Left out at their defaults, so that a master of release 0.1, which lacks them, can still join.
+    let defaults = LeaderOptions::default();
+    if args.node_grace_seconds != defaults.node_grace.as_secs() {
+        options.push(format!("--node-grace-seconds={}", args.node_grace_seconds));
+    }
+    let seconds = args.default_unreachable_toleration_seconds;
+    if seconds != defaults.default_unreachable_seconds {
+        options.push(format!("--default-unreachable-toleration-seconds={seconds}"));
+    }
+    if !args.autopilot_remove_after.is_zero() {
+        options.push(format!("--autopilot-remove-after={}s", args.autopilot_remove_after.as_secs()));
+    }
+    options.extend(args.credentials.common_option());
+    options.extend(args.backup.common_options());
+    options
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    fn parse(flags: &str) -> MasterArgs {
+        let line = format!(
+            "master --name m --data-dir d --cluster-id c --insecure \
+             --initial-masters m=http://a:1,http://a:2 {flags}"
+        );
+        let command = MasterArgs::augment_args(clap::Command::new("master"));
+        let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
+        MasterArgs::from_arg_matches(&matches).unwrap()
+    }
+
+    #[test]
+    fn eviction_flags_reach_the_controllers_and_joining_masters() {
+        let first = parse("--node-grace-seconds 40 --default-unreachable-toleration-seconds 300");
+        let joined = parse(&common_options(&first).join(" "));
+        let options = leader_options(&joined, Explainer::default(), None);
+        assert_eq!((options.node_grace.as_secs(), options.default_unreachable_seconds), (40, 300));
+        assert!(!common_options(&parse("")).join(" ").contains("seconds"));
+    }
+}

@@ -1,0 +1,81 @@
+//! Starts a master's operational tasks: credentials, encryption, backups, restore and autopilot.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use quorate_controllers::Pause;
+use quorate_encryption::Keys;
+use quorate_operations::backup::{BackupOptions, Backups};
+use quorate_operations::credentials::{
+    CredentialOptions, Credentials, renew_local, stored_revocations,
+};
+use quorate_operations::encryption::Encryption;
+use quorate_operations::restore::{PauseControllers, Restorer};
+use quorate_operations::{Operations, autopilot};
+use quorate_pki::{Gate, LiveTls};
+use quorate_registry::Registry;
+use quorate_store::SharedStore;
+use tokio_util::sync::CancellationToken;
+
+use super::MasterArgs;
+
+/// A master's certificates and encryption keys, which it needs before its ports open.
+pub(super) struct Secrets {
+    tls: Option<(Gate, CredentialOptions)>,
+    pub keys: Keys,
+}
+
+impl Secrets {
+    /// Renews the certificates first, so that a master that was off past their expiry can return.
+    pub async fn load(args: &MasterArgs) -> anyhow::Result<Self> {
+        let mut tls = None;
+        if let Some(dir) = &args.tls_dir {
+            let service = args.service_cidr.nth(1).map(IpAddr::from);
+            let options = args.credentials.options(dir, &args.data_dir, &args.cluster_id, service);
+            renew_local(&options);
+            let gate = Gate::new(LiveTls::load(dir, "master")?);
+            gate.validate()?;
+            gate.set_revocations(stored_revocations(&args.data_dir));
+            tls = Some((gate, options));
+        }
+        let keys = args.encryption.load(args.tls_dir.as_deref(), &args.data_dir).await?;
+        Ok(Self { tls, keys })
+    }
+
+    /// `None` without TLS.
+    pub fn gate(&self) -> Option<Gate> {
+        self.tls.as_ref().map(|(gate, _)| gate.clone())
+    }
+}
+
+/// Spawns the tasks, which end with `cancel`. `pause` must be the controller manager's.
+pub(super) fn start(
+    args: &MasterArgs,
+    (store, registry): (&SharedStore, &Registry),
+    (Secrets { tls, keys }, backup): (Secrets, BackupOptions),
+    pause: Pause,
+    cancel: &CancellationToken,
+) -> Operations {
+    let credentials = tls.map(|(gate, options)| {
+        let credentials = Credentials::new(store.clone(), registry.clone(), gate, options);
+        tokio::spawn(Arc::clone(&credentials).run(cancel.clone()));
+        credentials
+    });
+    let encryption = Encryption::new(store.clone(), keys.clone());
+    let backups = Backups::new(store.clone(), backup);
+    let pause: PauseControllers = Arc::new(move || {
+        let pause = pause.clone();
+        Box::pin(async move { Box::new(pause.hold().await) as Box<dyn Send> })
+    });
+    let restorer = Arc::new(Restorer::new(store.clone(), keys, Arc::clone(&backups), pause));
+    tokio::spawn(Arc::clone(&encryption).run(cancel.clone()));
+    tokio::spawn(Arc::clone(&backups).run(cancel.clone()));
+    tokio::spawn(Arc::clone(&restorer).run(cancel.clone()));
+    tokio::spawn(autopilot::run(store.clone(), args.autopilot_remove_after, cancel.clone()));
+    Operations {
+        credentials,
+        encryption: Some(encryption),
+        backups: Some(backups),
+        restorer: Some(restorer),
+    }
+}
