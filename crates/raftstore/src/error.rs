@@ -119,8 +119,8 @@ pub enum RaftStoreError {
     #[error(
         "master {name:?} is registered in its cluster with a different data directory: its data \
          was lost, including Raft votes and acknowledged log entries. If the disk is not mounted, \
-         mount it; otherwise run `quorate members remove {name}` against another master and \
-         rejoin under a new name"
+         mount it; otherwise run `quorate join` with a master token on this machine, or \
+         `quorate members replace {name} NEW_NAME` if you start masters yourself"
     )]
     LostData {
         /// This member.

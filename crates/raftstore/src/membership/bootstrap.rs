@@ -26,6 +26,7 @@ use crate::error::RaftStoreError;
 use crate::membership::cluster_version::newest_version;
 use crate::membership::epoch::{self, NO_MEMBER};
 use crate::membership::probe::query_states;
+use crate::membership::update::publish_urls;
 use crate::options::InitialMember;
 use crate::peer::Peers;
 use crate::raft::codec::membership_from;
@@ -247,6 +248,7 @@ pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) 
         }
         tokio::time::sleep(SLOW_POLL_INTERVAL).await;
     }
+    publish_urls(&store, &named).await;
 }
 
 /// The task "removal": a member to which nobody sends anything any more would never learn why, so
@@ -263,6 +265,12 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         };
         let applied = store.state.membership_index();
         let replies = query_states(&store.peers, store.id, &nodes).await;
+        // Removal revokes a master's certificate, after which nobody tells it the members. No marker
+        // is written: the data is still good if only the certificate has to be replaced.
+        if store.peers.is_revoked() {
+            let removed = RaftStoreError::Removed { name };
+            return store.fatal.signal(format!("this master's certificate is revoked: {removed}"));
+        }
         let given_up = replies.iter().any(|reply| epoch::of(reply.member) > epoch::of(store.id));
         let newer = replies.into_iter().filter(|reply| reply.membership_index >= applied);
         let answers: Vec<_> = newer.map(PeerState::new).collect();

@@ -1,11 +1,12 @@
-//! Membership changes: adding, promoting and removing members. The leader executes them; followers
-//! forward the request.
+//! Membership changes: adding, promoting, updating and removing members. The leader executes them;
+//! followers forward the request.
 
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_version;
 pub(crate) mod epoch;
 mod probe;
 mod transfer;
+pub(crate) mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -194,6 +195,7 @@ impl Members {
             Change::Add(new) => self.add(member_info_from(new).1).await.map(Some),
             Change::Promote(id) => self.promote(id).await.map(|()| None),
             Change::Remove(id) => self.remove(id).await.map(|()| None),
+            Change::Update(new) => self.update(new).await.map(Some),
             Change::TransferLeader(to) => {
                 self.transfer((to != 0).then_some(to)).await.map(|()| None)
             }
@@ -247,42 +249,38 @@ impl Members {
     async fn promote(&self, id: MemberId) -> Result<(), AdminError> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
-        if membership.get_node(&id).is_none() {
-            return Err(AdminError::NotFound(id));
-        }
+        let name = display_name(id, membership.get_node(&id).ok_or(AdminError::NotFound(id))?);
         if membership.voter_ids().any(|voter| voter == id) {
-            return Err(AdminError::Membership(format!("member {id} is already a voter")));
+            return Err(AdminError::Membership(format!("{name} is already a voter")));
         }
         let lag = lag(&metrics, id);
         if lag.is_none_or(|lag| lag > MAX_PROMOTION_LAG) {
             let lag = lag.map_or("an unknown number of".into(), |lag| lag.to_string());
-            let reason = format!("learner {id} lags by {lag} entries; wait until it has caught up");
+            let reason = format!("{name} lags by {lag} entries; wait until it has caught up");
             return Err(AdminError::Membership(reason));
         }
         self.raft
             .change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([id])), false)
             .await?;
-        tracing::info!(id, "promoted a learner to voter");
+        tracing::info!(id, name, "promoted a learner to voter");
         Ok(())
     }
 
     async fn remove(&self, id: MemberId) -> Result<(), AdminError> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
-        if membership.get_node(&id).is_none() {
-            return Err(AdminError::NotFound(id));
-        }
+        let name = display_name(id, membership.get_node(&id).ok_or(AdminError::NotFound(id))?);
         let voters: BTreeSet<_> = membership.voter_ids().collect();
         if !voters.contains(&id) {
             self.raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false).await?;
-            tracing::info!(id, "removed a learner");
+            tracing::info!(id, name, "removed a learner");
             return Ok(());
         }
         let left: Vec<_> = voters.iter().copied().filter(|voter| *voter != id).collect();
         let answering = self.count_answering(&left).await;
         if answering <= left.len() / 2 {
             let reason = format!(
-                "removing member {id} would leave {} voters, of which {answering} can be reached: \
+                "removing {name} would leave {} voters, of which {answering} can be reached: \
                  no quorum; bring an unreachable voter back first",
                 left.len()
             );
@@ -293,7 +291,7 @@ impl Members {
             return Err(AdminError::NotLeader);
         }
         self.raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false).await?;
-        tracing::info!(id, "removed a member");
+        tracing::info!(id, name, "removed a member");
         Ok(())
     }
 
@@ -362,6 +360,11 @@ impl Members {
             }
         }
     }
+}
+
+/// What messages call a member. One that an etcd client has added has no name until it starts.
+fn display_name(id: MemberId, info: &MemberInfo) -> String {
+    if info.name.is_empty() { format!("member {id:x}") } else { info.name.clone() }
 }
 
 /// How many entries a member lags behind; `None` when nothing of the log is known to be on it.

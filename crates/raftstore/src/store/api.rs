@@ -12,7 +12,7 @@ use quorate_proto::peer::admin_request::Change;
 use quorate_store::metrics::TextEncoder;
 use quorate_store::{
     Alarm, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest, Consistency,
-    HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
+    Feature, HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
     NewMember, PeerQueryHandler, RangeRequest, RangeResponse, Revision, Role, Snapshot, Store,
     StoreError, StoreStatus, TxnRequest, TxnResponse, WatchRequest, Watcher, check_command,
     grant_lease, reads_only, single_operations,
@@ -194,6 +194,36 @@ impl Store for RaftStore {
 
     async fn member_remove(&self, id: MemberId) -> Result<(), StoreError> {
         self.admin(Change::Remove(id)).await.map(drop)
+    }
+
+    async fn member_update(
+        &self,
+        id: MemberId,
+        peer_url: String,
+        client_url: String,
+    ) -> Result<Member, StoreError> {
+        let is_enabled = || Feature::MemberUpdate.is_enabled(self.state.machine.cluster().version);
+        if !is_enabled() {
+            self.catch_up().await?;
+        }
+        if !is_enabled() {
+            return Err(StoreError::Membership(
+                "a master's URLs can change only at cluster version 3: upgrade all masters, then \
+                 run `quorate upgrade finalize`"
+                    .into(),
+            ));
+        }
+        let new = pb::Member { id, peer_url, client_url, ..pb::Member::default() };
+        let updated = self.admin(Change::Update(new)).await?.ok_or_else(|| {
+            StoreError::Internal("the update-member response contains no member".into())
+        })?;
+        // A forwarded reply does not say whether the member votes.
+        let learner = self.raft.voter_ids().all(|voter| voter != id);
+        Ok(Member { learner, ..updated })
+    }
+
+    async fn erase_compacted(&self) -> Result<(), StoreError> {
+        self.erase().await
     }
 
     async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<(), StoreError> {
