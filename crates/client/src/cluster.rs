@@ -27,7 +27,7 @@ impl Client {
     /// The view of every master, in the order of [`Client::endpoints`], all asked at once.
     pub async fn statuses(&self) -> Vec<(String, Result<v1::StatusResponse, ClientError>)> {
         join_all(self.pool.iter().map(|master| async {
-            let mut cluster = ClusterClient::new(master.channel.clone());
+            let mut cluster = ClusterClient::new(master.channel());
             let request = Request::new(v1::StatusRequest {});
             let unavailable = |text| ClientError::new(Code::Unavailable, "Unreachable", text);
             let answer = match timeout(self.options.attempt_timeout, cluster.status(request)).await
@@ -119,6 +119,35 @@ impl Client {
                 ClusterClient::new(c).remove_member(r).await
             });
         done.await.map(drop)
+    }
+
+    /// Changes a member's URLs; an empty one stays as it is.
+    ///
+    /// # Errors
+    /// What every call can meet; `Unimplemented` from older masters.
+    pub async fn update_member(
+        &self,
+        request: v1::UpdateMemberRequest,
+    ) -> Result<v1::Member, ClientError> {
+        let (what, policy) = ("update a master", RetryPolicy::Idempotent);
+        let updated = call(&self.pool, &self.options, what, policy, request, |c, r| async {
+            ClusterClient::new(c).update_member(r).await
+        });
+        Ok(updated.await?.member.unwrap_or_default())
+    }
+
+    /// Drains the node whose certificate this client has, or with `delete` deletes its Node. Returns
+    /// the pods that are still on it.
+    ///
+    /// # Errors
+    /// What every call can meet; `Unauthenticated` once the Node is deleted.
+    pub async fn leave(&self, delete: bool) -> Result<Vec<String>, ClientError> {
+        // The deletion may close the connection. The refusal of the retry then proves its success.
+        let (request, policy) = (v1::LeaveRequest { delete }, RetryPolicy::Safe);
+        let left = call(&self.pool, &self.options, "leave", policy, request, |c, r| async {
+            ClusterClient::new(c).leave(r).await
+        });
+        Ok(left.await?.remaining_pods)
     }
 
     /// A complete image of the state; its first chunk holds the revision. With `stale`, whatever one

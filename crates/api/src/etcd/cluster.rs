@@ -49,14 +49,21 @@ impl Cluster for Etcd {
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         self.guard(&request).await?.admin()?;
-        let r = request.into_inner();
+        let (metadata, _, r) = request.into_parts();
         let url = peer_url(r.peer_ur_ls)?;
-        let members = self.known_members()?;
-        let known = members.iter().find(|m| m.id == r.id).ok_or_else(error::member_not_found)?;
-        if known.peer_ur_ls != [url] {
-            let text = "etcdserver: a member's peer URL cannot be changed: remove the member and \
-                        add a new one";
-            return Err(Status::unimplemented(text));
+        let mut members = self.known_members()?;
+        let known =
+            members.iter_mut().find(|m| m.id == r.id).ok_or_else(error::member_not_found)?;
+        if known.peer_ur_ls.first() != Some(&url) {
+            let update = async {
+                self.store.member_update(r.id, url, String::new()).await.map_err(|e| match e {
+                    StoreError::Membership(why) => {
+                        Status::failed_precondition(format!("etcdserver: {why}"))
+                    }
+                    other => store_status(other),
+                })
+            };
+            *known = member(self.within(&metadata, update).await?);
         }
         Ok(Response::new(pb::MemberUpdateResponse { header: self.header_now(), members }))
     }

@@ -1,20 +1,19 @@
 //! gRPC service `quorate.v1.Cluster`: status, membership, leadership transfer, snapshots,
 //! compaction and upgrades. Status reflects the view of the master that responds.
 
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::{kinds, node};
-use quorate_pki::CertificateAuthority;
+use quorate_operations::Operations;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_server::Cluster;
 use quorate_registry::{Object, Registry, RegistryError};
 use quorate_store::{
-    Alarm, AlarmKind, MemberStatus, NEWEST_VERSION, NewMember, Role, SharedStore, StoreError,
-    StoreStatus,
+    Alarm, AlarmKind, Member, MemberId, MemberStatus, NEWEST_VERSION, NewMember, Role, SharedStore,
+    StoreError, StoreStatus,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
@@ -35,23 +34,13 @@ const PROBE_PEER_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long a compaction may take. It rewrites the whole state.
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-/// What a master needs in order to let other machines join.
-#[derive(Debug)]
-pub struct JoinOptions {
-    /// Signs their certificates.
-    pub authority: CertificateAuthority,
-    /// Address of the Service `kubernetes`, at which masters serve, too.
-    pub service: Option<IpAddr>,
-}
-
 pub(crate) struct ClusterService {
     pub registry: Registry,
     pub store: SharedStore,
     pub auth: Arc<Auth>,
     pub cluster_id: String,
     pub version: String,
-    /// `None`: others cannot join by way of this master.
-    pub joining: Option<Arc<JoinOptions>>,
+    pub operations: Operations,
     /// See [`crate::ApiOptions::master_options`].
     pub master_options: Vec<String>,
 }
@@ -77,7 +66,18 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::JoinResponse>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        within(&metadata, Effect::Write, self.handle_join(caller, r)).await.map(Response::new)
+        let join = Box::pin(self.handle_join(caller, r));
+        within(&metadata, Effect::Write, join).await.map(Response::new)
+    }
+
+    async fn leave(
+        &self,
+        request: Request<v1::LeaveRequest>,
+    ) -> Result<Response<v1::LeaveResponse>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        let leave = Box::pin(self.handle_leave(caller, r));
+        within(&metadata, Effect::Write, leave).await.map(Response::new)
     }
 
     async fn promote_member(
@@ -99,11 +99,18 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
         let (metadata, _, r) = request.into_parts();
         let remove = async {
-            let id = self.member_id(&r.name)?;
-            self.store.member_remove(id).await.map_err(store_status)?;
+            self.remove(self.member_id(&r.name)?).await?;
             Ok(v1::RemoveMemberResponse {})
         };
         within(&metadata, Effect::Write, remove).await.map(Response::new)
+    }
+
+    async fn update_member(
+        &self,
+        request: Request<v1::UpdateMemberRequest>,
+    ) -> Result<Response<v1::UpdateMemberResponse>, Status> {
+        let (metadata, _, r) = request.into_parts();
+        within(&metadata, Effect::Write, self.update(r)).await.map(Response::new)
     }
 
     async fn snapshot(
@@ -206,8 +213,39 @@ impl ClusterService {
         }
         let new = NewMember { name, peer_url, client_url, learner };
         let member = self.store.member_add(new).await.map_err(store_status)?;
+        Ok(self.describe_changed(member))
+    }
+
+    async fn update(
+        &self,
+        new: v1::UpdateMemberRequest,
+    ) -> Result<v1::UpdateMemberResponse, Status> {
+        let v1::UpdateMemberRequest { name, peer_url, client_url } = new;
+        if peer_url.is_empty() && client_url.is_empty() {
+            return Err(bad_request("peer_url, client_url: at least one is required"));
+        }
+        let id = self.member_id(&name)?;
+        let member =
+            self.store.member_update(id, peer_url, client_url).await.map_err(store_status)?;
+        Ok(v1::UpdateMemberResponse { member: Some(self.describe_changed(member)) })
+    }
+
+    /// Removes a member and revokes its certificate. The leader also revokes it, a moment later, so
+    /// a failure here is only logged, and a master that has removed itself need not try.
+    pub(crate) async fn remove(&self, id: MemberId) -> Result<(), Status> {
+        self.store.member_remove(id).await.map_err(store_status)?;
+        if let Some(credentials) = &self.operations.credentials
+            && id != self.store.status().id
+            && let Err(error) = Box::pin(credentials.revoke_removed_masters()).await
+        {
+            tracing::warn!(%error, "failed to revoke the certificate of a removed master");
+        }
+        Ok(())
+    }
+
+    fn describe_changed(&self, member: Member) -> v1::Member {
         let member = MemberStatus { member, matched_index: None, last_contact_ms: None };
-        Ok(describe_member(&self.store.status(), &member))
+        describe_member(&self.store.status(), &member)
     }
 
     async fn free_space(&self, revision: u64) -> Result<v1::CompactResponse, StoreError> {
@@ -232,7 +270,7 @@ impl ClusterService {
     fn describe(&self, s: &StoreStatus) -> v1::StatusResponse {
         let nodes = self.registry.cache().list(&kinds::NODE, None);
         let ready = nodes.iter().filter(|node| is_ready(node)).count();
-        v1::StatusResponse {
+        let mut response = v1::StatusResponse {
             cluster_id: self.cluster_id.clone(),
             name: s.name.clone(),
             version: self.version.clone(),
@@ -255,7 +293,10 @@ impl ClusterService {
             incarnation: self.store.incarnation().unwrap_or(0),
             options: self.master_options.clone(),
             ignored_options: self.registry.ignored_options(),
-        }
+            ..v1::StatusResponse::default()
+        };
+        self.operations.report(&mut response);
+        response
     }
 
     fn member_id(&self, name: &str) -> Result<u64, Status> {
@@ -302,7 +343,7 @@ impl ClusterService {
     }
 }
 
-fn store_status(error: StoreError) -> Status {
+pub(crate) fn store_status(error: StoreError) -> Status {
     match error {
         StoreError::Unsupported(_) => {
             status(Code::Unimplemented, "NotImplemented", error.to_string())

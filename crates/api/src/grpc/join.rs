@@ -1,23 +1,33 @@
 //! Handler of `Cluster.Join`: a machine that presents a join token gets a node certificate, or is
-//! added as a master.
+//! added as a master, in place of an unreachable one of the same name or address.
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use k8s_openapi::api::core::v1::Node;
 use quorate_objects::kinds;
 use quorate_objects::names::dns1123_subdomain;
-use quorate_pki::Profile;
+use quorate_operations::credentials::Credentials;
 use quorate_proto::v1;
 use quorate_proto::v1::join_request::Machine;
-use quorate_registry::{Consistency, RegistryError};
+use quorate_registry::{Consistency, Object, WriteOptions};
+use quorate_store::Member;
+use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::auth::{Attributes, GROUP, User};
-use crate::error::{bad_request, registry_status, status, unavailable};
-use crate::grpc::cluster::{ClusterService, members};
+use crate::error::{bad_request, operations_status, registry_status, status, unavailable};
+use crate::grpc::cluster::{ClusterService, is_ready, members, store_status};
 use crate::grpc::require;
+use crate::nodes::claim::NodeClaim;
 
 /// The default bindings that let join tokens do their work.
 const JOIN_BINDINGS: [&str; 2] = ["system:quorate:join-as-master", "system:quorate:join-as-node"];
+/// How long a member must fail every probe before it is replaced: longer than systemd waits to
+/// restart it.
+const UNREACHABLE_FOR: Duration = Duration::from_millis(1_500);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ClusterService {
     pub(crate) async fn handle_join(
@@ -28,51 +38,49 @@ impl ClusterService {
         let machine = request
             .machine
             .ok_or_else(|| bad_request("machine: must specify either node or master"))?;
-        let (resource, name) = match &machine {
-            Machine::Node(new) => ("nodes", &new.name),
-            Machine::Master(new) => ("masters", &new.name),
+        let (node, master) = match &machine {
+            Machine::Node(new) => (Some(&new.name), new.master.as_ref().map(|m| &m.name)),
+            Machine::Master(new) => (None, Some(&new.name)),
         };
-        let wanted = Attributes {
-            verb: "join".into(),
-            group: GROUP.into(),
-            resource: resource.into(),
-            name: name.clone(),
-            ..Attributes::default()
-        };
-        self.authorize_join(caller.as_deref(), &wanted).await?;
-        dns1123_subdomain(name)
-            .map_err(|rule| bad_request(format!("name: Invalid value: {name:?}: {rule}")))?;
-        // Another master may have it.
-        let joining = self.joining.as_ref().ok_or_else(|| {
-            unavailable(
-                "this master cannot issue certificates: its --tls-dir has no ca.key; create them \
-                 with `quorate certificates`",
-            )
+        for (resource, name) in [("nodes", node), ("masters", master)] {
+            let Some(name) = name else { continue };
+            let wanted = Attributes {
+                verb: "join".into(),
+                group: GROUP.into(),
+                resource: resource.into(),
+                name: name.clone(),
+                ..Attributes::default()
+            };
+            self.authorize_join(caller.as_deref(), &wanted).await?;
+            dns1123_subdomain(name)
+                .map_err(|rule| bad_request(format!("name: Invalid value: {name:?}: {rule}")))?;
+        }
+        let credentials = self.operations.credentials.as_deref().ok_or_else(|| {
+            unavailable("this master cannot issue certificates: it has no --tls-dir with a ca.key")
         })?;
-        let cluster_id = self.cluster_id.clone();
-        let mut response = v1::JoinResponse { cluster_id, ..v1::JoinResponse::default() };
-        let mut added = None;
+        // So that the members are the current ones.
+        self.store.read_revision().await.map_err(store_status)?;
+        let mut response = v1::JoinResponse {
+            cluster_id: self.cluster_id.clone(),
+            masters: members(&self.known_members()?),
+            ..v1::JoinResponse::default()
+        };
         match machine {
-            Machine::Node(new) => {
-                self.check_new_node(&new.name).await?;
-                let (profile, authority) = (Profile::node(&new.name), &joining.authority);
-                response.certificate = authority
-                    .sign(&profile, &new.signing_request)
-                    .map_err(|error| bad_request(format!("signing_request: {error}")))?;
-            }
+            Machine::Node(new) if new.inspect => {}
+            Machine::Node(new) => response.certificate = self.join_node(credentials, &new).await?,
             Machine::Master(new) => {
-                added = Some(self.add(new).await?);
-                response.master = Some(v1::MasterSetup {
-                    authority_key: joining.authority.key(),
-                    service_address: joining.service.map(|s| s.to_string()).unwrap_or_default(),
-                    options: self.master_options.clone(),
-                });
+                response.master = Some(self.master_setup(credentials)?);
+                for old in self.members_to_replace(&new.name, &new.peer_url).await? {
+                    self.remove(old.id).await?;
+                    tracing::info!(old = old.name, new = new.name, "removed a replaced master");
+                    response.masters.retain(|member| member.id != old.id);
+                }
+                let added = self.add(new).await?;
+                response.masters.retain(|member| member.id != added.id);
+                response.masters.push(added);
             }
         }
-        response.masters = members(&self.known_members()?);
-        // This master may not have heard of it yet.
-        let unheard = added.filter(|new| response.masters.iter().all(|known| known.id != new.id));
-        response.masters.extend(unheard);
+        response.ca_bundle = credentials.bundle();
         Ok(response)
     }
 
@@ -100,31 +108,115 @@ impl ClusterService {
         })
     }
 
-    /// Whoever has a token must not get the certificate of a node that is there, or of the agent
-    /// beside a master.
-    async fn check_new_node(&self, name: &str) -> Result<(), Status> {
-        let node = self.registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await;
-        let is_master = self.known_members()?.members.iter().any(|m| m.member.name == name);
-        match node {
-            Err(RegistryError::NotFound { .. }) if is_master => Err(status(
-                Code::AlreadyExists,
-                "AlreadyExists",
-                format!("master {name:?} already exists: choose another --name for this machine"),
-            )),
-            Err(RegistryError::NotFound { .. }) => Ok(()),
-            Err(error) => Err(registry_status(error)),
-            Ok(_) => Err(status(
-                Code::AlreadyExists,
-                "AlreadyExists",
-                format!(
+    fn master_setup(&self, credentials: &Credentials) -> Result<v1::MasterSetup, Status> {
+        let setup = credentials.master_setup().map_err(operations_status)?;
+        let encryption = self.operations.encryption.as_deref();
+        Ok(v1::MasterSetup {
+            authority_key: setup.authority_key,
+            service_address: setup.service.map(|ip| ip.to_string()).unwrap_or_default(),
+            options: self.master_options.clone(),
+            certificate_lifetime_seconds: setup.lifetime.map_or(0, |time| time.as_secs()),
+            encryption_keys: encryption.and_then(|e| e.key_file_text()).unwrap_or_default(),
+            encryption_key_command: encryption.and_then(|e| e.key_command()).unwrap_or_default(),
+        })
+    }
+
+    /// The members with this name or peer URL. Fails if one of them answers.
+    async fn members_to_replace(&self, name: &str, peer_url: &str) -> Result<Vec<Member>, Status> {
+        let all = self.known_members()?.members.into_iter().map(|status| status.member);
+        // One that an etcd client has added has no name, and gets this one.
+        let old: Vec<Member> = all
+            .filter(|old| old.name == name || (old.peer_url == peer_url && !old.name.is_empty()))
+            .collect();
+        if old.is_empty() {
+            return Ok(old);
+        }
+        let deadline = Instant::now() + UNREACHABLE_FOR;
+        while Instant::now() < deadline {
+            let unreachable = self.store.unreachable_members(PROBE_TIMEOUT).await;
+            if let Some(live) = old.iter().find(|old| unreachable.iter().all(|m| m.id != old.id)) {
+                let flag = if live.name == name { "--name" } else { "--address" };
+                return Err(already_exists(format!(
+                    "master {:?} already exists and is running at {}: choose another {flag} for \
+                     this machine, or stop that master to replace it",
+                    live.name, live.peer_url
+                )));
+            }
+            sleep(PROBE_INTERVAL).await;
+        }
+        Ok(old)
+    }
+
+    /// Issues a node's certificate. That revokes the earlier ones of its name, so whoever has a token
+    /// must not get that of another machine's node, or of the agent beside another machine's master.
+    async fn join_node(
+        &self,
+        credentials: &Credentials,
+        new: &v1::JoiningNode,
+    ) -> Result<String, Status> {
+        let (name, request) = (new.name.as_str(), new.signing_request.as_str());
+        if !new.previous_certificate.is_empty() {
+            let reissue = credentials.reissue_node(name, &new.previous_certificate, request);
+            return Box::pin(reissue).await.map_err(operations_status);
+        }
+        let node = match self.registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await
+        {
+            Ok(node) => Some(node),
+            Err(error) if error.is_not_found() => None,
+            Err(error) => return Err(registry_status(error)),
+        };
+        let known = self.known_members()?.members;
+        let namesake = known.iter().find(|m| m.member.name == name).map(|m| m.member.id);
+        if let Some(node) = &node {
+            let is_abandoned = namesake.is_some() && !is_ready(node);
+            if !is_abandoned && !self.is_unclaimed(credentials, node).await? {
+                return Err(already_exists(format!(
                     "node {name:?} already exists: choose another name for the new node, or \
                      delete the old one first (`quorate delete node {name}`)"
-                ),
-            )),
+                )));
+            }
         }
+        let own_master = new.master.as_ref().filter(|master| master.name == name);
+        match own_master {
+            Some(master) if namesake == Some(master.id) => {}
+            Some(master) => {
+                // Refused now, if the master's own call is going to be.
+                self.master_setup(credentials)?;
+                self.members_to_replace(name, &master.peer_url).await?;
+            }
+            None if namesake.is_some() => {
+                return Err(already_exists(format!(
+                    "master {name:?} already exists: choose another --name for this machine, or \
+                     use a master token if this is that master's machine"
+                )));
+            }
+            None => {}
+        }
+        let issue = Box::pin(credentials.issue_node(name, request, new.renews));
+        let certificate = issue.await.map_err(operations_status)?;
+        if node.is_some() {
+            let options = WriteOptions::default();
+            let release = |node: &mut Node| NodeClaim::release(&mut node.metadata);
+            let released = self.registry.modify::<Node>(&kinds::NODE, "", name, &options, release);
+            Box::pin(released).await.map_err(registry_status)?;
+        }
+        Ok(certificate)
     }
+
+    /// Whether the Node came with another cluster's snapshot, and no machine of this one uses it.
+    async fn is_unclaimed(&self, credentials: &Credentials, node: &Object) -> Result<bool, Status> {
+        // The first machine's agent has a certificate from `init`, which no master has seen issued.
+        if NodeClaim::recorded(&node.meta, &self.cluster_id).is_some() {
+            return Ok(false);
+        }
+        credentials.is_unclaimed(node.name()).await.map_err(operations_status)
+    }
+}
+
+fn already_exists(text: String) -> Status {
+    status(Code::AlreadyExists, "AlreadyExists", text)
 }
 
 #[cfg(test)]
 #[path = "join_test.rs"]
-mod tests;
+pub(super) mod tests;

@@ -1,48 +1,47 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::time::Duration;
-
 use quorate_objects::bootstrap_token;
-use quorate_pki::{CertificateAuthority, Subject};
-use quorate_registry::{Registry, RegistryOptions, WriteOptions};
+use quorate_operations::Operations;
+use quorate_pki::Subject;
+use quorate_registry::{Registry, RegistryOptions};
 use quorate_store::MemoryStore;
 use serde_json::json;
+use tempfile::TempDir;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
 use crate::auth::Auth;
-use crate::grpc::cluster::JoinOptions;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-async fn service(joining: Option<JoinOptions>) -> (ClusterService, DropGuard) {
-    let (service, stop) = without_roles(joining).await;
+/// Stops the registry and removes the certificates when it is dropped.
+pub(in crate::grpc) type Guard = (DropGuard, TempDir);
+
+pub(in crate::grpc) async fn service() -> (ClusterService, Guard) {
+    let (service, guard) = without_roles().await;
     service.registry.ensure_system_roles(None).await.unwrap();
-    (service, stop)
+    (service, guard)
 }
 
-async fn without_roles(joining: Option<JoinOptions>) -> (ClusterService, DropGuard) {
-    let cancel = CancellationToken::new();
+async fn without_roles() -> (ClusterService, Guard) {
+    let (cancel, dir) = (CancellationToken::new(), tempfile::tempdir().unwrap());
     let store = MemoryStore::new();
     let registry = Registry::start(store.clone(), RegistryOptions::default(), cancel.clone());
     registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
+    let credentials = Credentials::for_tests(store.clone(), registry.clone(), dir.path()).unwrap();
     let service = ClusterService {
         auth: Arc::new(Auth::new(registry.clone())),
         registry,
         store,
         cluster_id: "blue".into(),
         version: String::new(),
-        joining: joining.map(Arc::new),
+        operations: Operations { credentials: Some(credentials), ..Operations::default() },
         master_options: Vec::new(),
     };
-    (service, cancel.drop_guard())
-}
-
-fn joining() -> JoinOptions {
-    JoinOptions { authority: CertificateAuthority::new().unwrap(), service: None }
+    (service, (cancel.drop_guard(), dir))
 }
 
 /// Whoever shows a token with these groups.
@@ -51,15 +50,27 @@ fn bearer(group: &str) -> Option<Arc<User>> {
     Some(Arc::new(User { name: "system:bootstrap:abcdef".into(), groups, ..User::default() }))
 }
 
-fn node(name: &str) -> v1::JoinRequest {
+fn joining(name: &str) -> v1::JoiningNode {
     let signing_request = quorate_pki::request().unwrap().1;
-    let new = v1::JoiningNode { name: name.into(), signing_request };
+    v1::JoiningNode { name: name.into(), signing_request, ..v1::JoiningNode::default() }
+}
+
+fn request(new: v1::JoiningNode) -> v1::JoinRequest {
     v1::JoinRequest { machine: Some(Machine::Node(new)) }
+}
+
+fn node(name: &str) -> v1::JoinRequest {
+    request(joining(name))
+}
+
+pub(in crate::grpc) async fn create_node(service: &ClusterService, name: &str) {
+    let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
+    service.registry.create(node, &WriteOptions::default()).await.unwrap();
 }
 
 #[tokio::test]
 async fn a_node_gets_the_certificate_of_its_name_and_no_other() {
-    let (service, _stop) = service(Some(joining())).await;
+    let (service, _stop) = service().await;
     let nodes = || bearer(bootstrap_token::NODES);
     let joined = service.handle_join(nodes(), node("n1")).await.unwrap();
     assert_eq!((joined.cluster_id.as_str(), joined.master), ("blue", None));
@@ -68,21 +79,19 @@ async fn a_node_gets_the_certificate_of_its_name_and_no_other() {
     assert_eq!(subject.common_name, "system:node:n1");
     assert_eq!(subject.organisations, ["system:nodes"]);
 
-    let there = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
-    service.registry.create(there, &WriteOptions::default()).await.unwrap();
+    create_node(&service, "n1").await;
     let taken = service.handle_join(nodes(), node("n1")).await.unwrap_err();
     assert_eq!(taken.code(), Code::AlreadyExists, "{taken}");
     let wrong = service.handle_join(nodes(), node("N 1")).await.unwrap_err();
     assert!(wrong.message().starts_with("name: "), "{wrong}");
-    let new = v1::JoiningNode { name: "n2".into(), signing_request: "x".into() };
-    let unsigned = v1::JoinRequest { machine: Some(Machine::Node(new)) };
+    let unsigned = request(v1::JoiningNode { signing_request: "x".into(), ..joining("n2") });
     let wrong = service.handle_join(nodes(), unsigned).await.unwrap_err();
     assert!(wrong.message().starts_with("signing_request: "), "{wrong}");
 }
 
 #[tokio::test]
 async fn a_token_for_nodes_makes_no_master() {
-    let (service, _stop) = service(Some(joining())).await;
+    let (service, _stop) = service().await;
     let master = || {
         let new = v1::AddMemberRequest {
             name: "m4".into(),
@@ -107,7 +116,8 @@ async fn a_token_for_nodes_makes_no_master() {
 
 #[tokio::test]
 async fn without_the_authoritys_key_another_master_is_asked() {
-    let (service, _stop) = service(None).await;
+    let (mut service, _stop) = service().await;
+    service.operations.credentials = None;
     let refused =
         service.handle_join(bearer(bootstrap_token::NODES), node("n1")).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
@@ -116,7 +126,7 @@ async fn without_the_authoritys_key_another_master_is_asked() {
 
 #[tokio::test]
 async fn a_join_before_the_default_roles_exist_is_told_to_retry() {
-    let (service, _stop) = without_roles(Some(joining())).await;
+    let (service, _stop) = without_roles().await;
     let early = service.handle_join(bearer(bootstrap_token::NODES), node("n1")).await.unwrap_err();
     assert_eq!(early.code(), Code::Unavailable, "{early}");
     service.registry.ensure_system_roles(None).await.unwrap();
@@ -125,9 +135,42 @@ async fn a_join_before_the_default_roles_exist_is_told_to_retry() {
 
 #[tokio::test]
 async fn a_node_is_refused_the_name_of_a_master() {
-    let (service, _stop) = service(Some(joining())).await;
+    let (service, _stop) = service().await;
     let name = service.store.status().name;
     let taken = service.handle_join(bearer(bootstrap_token::NODES), node(&name)).await.unwrap_err();
     assert_eq!(taken.code(), Code::AlreadyExists, "{taken}");
     assert!(taken.message().contains(&format!("master {name:?} already exists")), "{taken}");
+}
+
+#[tokio::test]
+async fn a_node_that_has_its_key_gets_its_name_back() {
+    let (service, _stop) = service().await;
+    let join = async |new| service.handle_join(bearer(bootstrap_token::NODES), request(new)).await;
+    let first = joining("n1");
+    let previous_certificate = join(first.clone()).await.unwrap().certificate;
+    create_node(&service, "n1").await;
+    let inspected = join(v1::JoiningNode { inspect: true, ..joining("n1") }).await.unwrap();
+    assert!(inspected.certificate.is_empty() && !inspected.ca_bundle.is_empty());
+    let again = v1::JoiningNode { previous_certificate, ..first };
+    let signing_request = joining("n1").signing_request;
+    join(v1::JoiningNode { signing_request, ..again.clone() }).await.unwrap_err();
+    assert!(!join(again).await.unwrap().certificate.is_empty());
+}
+
+#[tokio::test]
+async fn only_a_live_masters_own_machine_gets_its_node() {
+    let (service, _stop) = service().await;
+    let own = service.store.status();
+    create_node(&service, &own.name).await;
+    create_node(&service, "n1").await;
+    let join = async |group: &str, name: &str, id: u64| {
+        let master = Some(v1::Member { id, name: name.to_owned(), ..v1::Member::default() });
+        let new = v1::JoiningNode { master, ..joining(name) };
+        service.handle_join(bearer(group), request(new)).await.map(drop).map_err(|e| e.code())
+    };
+    let (nodes, masters) = (bootstrap_token::NODES, bootstrap_token::MASTERS);
+    assert_eq!(join(nodes, &own.name, own.id).await, Err(Code::PermissionDenied));
+    assert_eq!(join(masters, &own.name, 0).await, Err(Code::AlreadyExists));
+    assert_eq!(join(masters, "n1", 0).await, Err(Code::AlreadyExists));
+    assert_eq!(join(masters, &own.name, own.id).await, Ok(()));
 }

@@ -7,6 +7,7 @@ pub(crate) mod convert;
 pub(crate) mod credentials;
 pub(crate) mod encryption;
 mod join;
+mod leave;
 pub(crate) mod objects;
 pub(crate) mod objects_list;
 pub(crate) mod restore;

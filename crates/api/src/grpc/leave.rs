@@ -1,0 +1,89 @@
+//! Handler of `Cluster.Leave`: a node drains and deletes itself, with only its own certificate.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::Node;
+use quorate_objects::kinds;
+use quorate_proto::v1;
+use quorate_registry::{Consistency, DeleteOptions, Object, RegistryError, WriteOptions};
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+use crate::auth::User;
+use crate::error::{registry_status, status};
+use crate::grpc::cluster::{ClusterService, is_ready};
+
+/// How long one call evicts pods; the next call goes on.
+const EVICTION_TIME: Duration = Duration::from_secs(1);
+
+impl ClusterService {
+    pub(crate) async fn handle_leave(
+        &self,
+        caller: Option<Arc<User>>,
+        request: v1::LeaveRequest,
+    ) -> Result<v1::LeaveResponse, Status> {
+        let name = caller.as_deref().and_then(User::node).ok_or_else(|| {
+            let text = "only a node may leave, with its own certificate; to remove another node, \
+                        use `quorate drain` and `quorate delete node`";
+            status(Code::PermissionDenied, "Forbidden", text)
+        })?;
+        let remaining = if request.delete {
+            let options = DeleteOptions::default();
+            let deleted = Box::pin(self.registry.delete(&kinds::NODE, "", name, &options)).await;
+            deleted.map(|_| Vec::new())
+        } else {
+            self.drain(name).await
+        };
+        match remaining {
+            Ok(remaining_pods) => Ok(v1::LeaveResponse { remaining_pods }),
+            Err(error) if error.is_not_found() => Ok(v1::LeaveResponse::default()),
+            Err(error) => Err(registry_status(error)),
+        }
+    }
+
+    /// Cordons a node and evicts its pods. Returns those that are still there.
+    async fn drain(&self, name: &str) -> Result<Vec<String>, RegistryError> {
+        let (registry, options) = (&self.registry, WriteOptions::default());
+        let cordon = |node: &mut Node| {
+            node.spec.get_or_insert_default().unschedulable.replace(true) != Some(true)
+        };
+        Box::pin(registry.modify::<Node>(&kinds::NODE, "", name, &options, cordon)).await?;
+        let node = registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await?;
+        let deadline = Instant::now() + EVICTION_TIME;
+        let mut remaining = Vec::new();
+        for pod in registry.cache().pods_on(name) {
+            // Without its agent, a pod terminates only when the Node is deleted.
+            if is_of_daemon_set(&pod) || (pod.is_deleting() && !is_ready(&node)) {
+                continue;
+            }
+            let state = if pod.is_deleting() {
+                "terminating".to_owned()
+            } else if Instant::now() >= deadline {
+                "not evicted yet".to_owned()
+            } else {
+                self.evict(&pod).await
+            };
+            remaining.push(format!("{}/{} ({state})", pod.namespace(), pod.name()));
+        }
+        Ok(remaining)
+    }
+
+    /// Evicts a pod, and describes the outcome. A refusal must not keep the other pods.
+    async fn evict(&self, pod: &Object) -> String {
+        let options = DeleteOptions { uid: Some(pod.uid().to_owned()), ..DeleteOptions::default() };
+        match Box::pin(self.registry.evict(pod.namespace(), pod.name(), &options)).await {
+            Ok(_) => "terminating".to_owned(),
+            Err(error) => error.to_string(),
+        }
+    }
+}
+
+fn is_of_daemon_set(pod: &Object) -> bool {
+    let mut owners = pod.meta.owner_references.iter().flatten();
+    owners.any(|owner| owner.controller == Some(true) && owner.kind == "DaemonSet")
+}
+
+#[cfg(test)]
+#[path = "leave_test.rs"]
+mod tests;
