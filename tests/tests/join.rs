@@ -246,11 +246,36 @@ async fn go_on_from<'h>(
     c.run("master")?;
     c.wait_seen(&["c"], &["a", "b", "c"]).await?;
     let token = c.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
-    for (machine, name) in [(a, "a2"), (b, "b2")] {
+    for (machine, name) in [(&mut *a, "a2"), (&mut *b, "b2")] {
         machine.folder.set_file_name(name);
         std::fs::create_dir(&machine.folder)?;
         let printed = machine.become_part(&["join", &token, "--no-agent"], name, None).await?;
         machine.run_all(&printed.ok()?)?;
     }
-    c.wait_seen(&["a2", "b2", "c"], &["a", "b", "c"]).await
+    c.wait_seen(&["a2", "b2", "c"], &["a", "b", "c"]).await?;
+    repair_and_leave(c, b, &token).await
+}
+
+/// `join` repairs the machine of the master b2, which then leaves.
+async fn repair_and_leave(c: &Machine<'_>, b: &mut Machine<'_>, token: &str) -> Result<()> {
+    let join = ["join", token, "--no-agent"];
+    let live = c.become_part(&["join", token], "c", None).await?.ok()?;
+    ensure!(live.contains("nothing to do"), "{live}");
+
+    b.kill("master").await?;
+    let [config, data] = ["etc", "data"].map(|dir| b.folder.join(dir).display().to_string());
+    std::fs::remove_dir_all(b.folder.join("data/master"))?;
+    let printed = b.become_part(&join, "b2", None).await?.ok()?;
+    b.run_all(&printed)?;
+    b.wait_seen(&["a2", "b2", "c"], &["a", "b", "c"]).await?;
+
+    b.kill("master").await?;
+    let leave = ["leave", "--config-dir", &config, "--data-dir", &data];
+    for _ in 0..2 {
+        b.quorate(&leave, None).await?.ok()?;
+    }
+    for gone in ["etc/machine.env", "etc/pki/ca.key", "data/master"] {
+        ensure!(!b.folder.join(gone).exists(), "{gone} is still there");
+    }
+    c.wait_seen(&["a2", "c"], &["a", "b", "c"]).await
 }

@@ -114,6 +114,10 @@ async fn put(cluster: &TestCluster, key: &str, value: &str) -> Result<()> {
     .map(drop)
 }
 
+fn key_file(cluster: &TestCluster) -> String {
+    cluster.dir().join("pki/encryption.key").display().to_string()
+}
+
 /// What `--initial-masters` said when the masters of the cluster were started.
 fn initial_masters(cluster: &TestCluster) -> Result<String> {
     let args = arguments(cluster, "m1")?;
@@ -159,7 +163,9 @@ async fn a_dead_master_is_replaced_by_a_new_one(cluster: Arc<TestCluster>) -> Re
     let known = format!("{};{}", initial_masters_of(&cluster, &leader)?, place.entry("m4"));
     let id = cluster.file()?.cluster_id;
     let data = cluster.dir().join("m4-data");
-    let mut m4 = Master::start(&cluster, ("m4", &place), (&id, &known), &data, &["--join"])?;
+    let key = key_file(&cluster);
+    let flags = ["--join", "--encryption-key-file", &key];
+    let mut m4 = Master::start(&cluster, ("m4", &place), (&id, &known), &data, &flags)?;
     ensure!(m4.get("replaced/meanwhile").await? == "2");
     wait_for("a vote for m4", WAIT_TIMEOUT, async || {
         let members = members(&cluster).await?;
@@ -340,19 +346,26 @@ async fn the_data_of_every_version_opens_and_can_be_finalized(
         let (masters, restored) = (place.entry("m1"), dir.join("restored").display().to_string());
         let snapshot = format!("{fixture}/cluster.snapshot");
         let of = ["--name", "m1", "--cluster-id", "fixture", "--initial-masters", &masters];
-        let restore =
-            [&["snapshot", "restore", &snapshot, "--data-dir", &restored], of.as_slice()].concat();
+        let key = format!("{fixture}/encryption.key");
+        let keys = if version >= 3 { vec!["--encryption-key-file", &key] } else { Vec::new() };
+        let restore = ["snapshot", "restore", &snapshot, "--data-dir", &restored];
+        let restore = [restore.as_slice(), of.as_slice(), keys.as_slice()].concat();
         cluster.quorate(&restore).await?.ok()?;
 
         for data in [dir.join("m1"), dir.join("restored")] {
             let mut master =
-                Master::start(&cluster, ("m1", &place), ("fixture", &masters), &data, &[])?;
+                Master::start(&cluster, ("m1", &place), ("fixture", &masters), &data, &keys)?;
             ensure!(
                 master.get("kept").await? == "second" && master.get("deleted").await?.is_empty()
             );
             let kept =
                 at(&cluster, &master, &["get", "configmap", "kept", "-o", "json"]).await?.json()?;
             ensure!(kept["data"]["answer"] == "42", "{kept}");
+            if !keys.is_empty() {
+                let get = ["get", "secret", "kept", "-o", "json"];
+                let secret = at(&cluster, &master, &get).await?.json()?;
+                ensure!(secret["data"]["answer"] == "NDI=", "{secret}");
+            }
             let current = async || -> Result<serde_json::Value> {
                 Ok(at(&cluster, &master, &["version", "-o", "json"]).await?.json()?["clusterVersion"].take())
             };
@@ -427,7 +440,9 @@ async fn a_snapshot_makes_a_new_cluster(cluster: Arc<TestCluster>) -> Result<()>
     cluster.quorate(&restore(path)).await?.ok()?;
     cluster.quorate(&restore(path)).await?.fails_with(&["already belongs to a master"])?;
     let new = ("from-snapshot", masters.as_str());
-    let mut n1 = Master::start(&cluster, ("n1", &place), new, &data, &[])?;
+    let key = key_file(&cluster);
+    let flags = ["--encryption-key-file", &key];
+    let mut n1 = Master::start(&cluster, ("n1", &place), new, &data, &flags)?;
     ensure!(n1.get("kept/00").await? == "before", "what was written after the snapshot");
     ensure!(n1.get("kept/49").await? == "before");
     etcdctl(&n1.url, &["put", "kept/00", "again"], None).await?.ok()?;

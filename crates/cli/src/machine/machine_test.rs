@@ -1,4 +1,5 @@
-use std::path::Path;
+use quorate_encryption::{KEY_FILE, Keys};
+use quorate_pki::{CertificateAuthority, NODE_LIFETIME, Tls};
 
 use super::*;
 
@@ -6,24 +7,23 @@ fn machine(dir: &Path) -> Machine {
     Machine {
         name: "m1".into(),
         address: [192, 0, 2, 1].into(),
+        tls_sans: Vec::new(),
         config: dir.join("etc"),
         data: dir.join("data"),
         start: false,
     }
 }
 
-fn cluster(machine: &Machine) -> Cluster {
-    Cluster {
-        id: "blue".into(),
-        masters: vec![machine.member()],
-        master_options: vec!["--join".into(), "--election-ms=2000".into()],
-    }
+fn settings_with(machine: &Machine, masters: usize) -> Settings {
+    let mut settings = machine.settings("blue", &vec![machine.member(); masters]);
+    settings.add_master_options(&["--join".into(), "--election-ms=2000".into(), "--join".into()]);
+    settings
 }
 
 #[test]
 fn commands_are_those_of_the_units_with_the_settings() {
     let machine = machine(Path::new("/tmp/x"));
-    let settings = machine.settings(&cluster(&machine));
+    let settings = settings_with(&machine, 1);
     let folders = [(CONFIG_DIR, machine.config.as_path()), (DATA_DIR, machine.data.as_path())];
     let master = Unit::Master.command(&settings, &folders).unwrap();
     let (binary, rest) = master.split_once(' ').unwrap();
@@ -34,8 +34,7 @@ fn commands_are_those_of_the_units_with_the_settings() {
          --listen 192.0.2.1:7001 --peer-listen 192.0.2.1:7101 --initial-masters \
          m1=https://192.0.2.1:7001,https://192.0.2.1:7101 --join --election-ms=2000"
     );
-    let two = Cluster { masters: vec![machine.member(); 2], ..cluster(&machine) };
-    let settings = machine.settings(&two);
+    let settings = settings_with(&machine, 2);
     let master = Unit::Master.command(&settings, &folders).unwrap();
     assert!(master.contains("7101;m1=") && master.contains(" 'm1="), "{master}");
     let agent = Unit::Agent.command(&settings, &folders).unwrap();
@@ -47,40 +46,99 @@ fn commands_are_those_of_the_units_with_the_settings() {
 }
 
 #[test]
-fn the_settings_are_read_alike_by_systemd_and_by_a_shell() {
-    let machine = machine(Path::new("/tmp/x"));
-    let two = Cluster { masters: vec![machine.member(); 2], ..cluster(&machine) };
-    let text = systemd::environment(&machine.settings(&two));
-    let script = format!("{text}\nprintf %s \"$INITIAL|$MASTER_OPTIONS\"");
+fn the_settings_are_read_alike_by_a_shell_and_by_the_cli() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut settings = settings_with(&machine(dir.path()), 2);
+    let command = r#"printf '%s\n' "$(cat `echo key`)" \"#;
+    settings.set(KEY_COMMAND, command);
+    settings.save(dir.path()).unwrap();
+    let text = fs::read_to_string(dir.path().join(SETTINGS_FILE)).unwrap();
+    let script = format!("{text}\nprintf %s \"$INITIAL|$MASTER_OPTIONS|${KEY_COMMAND}\"");
     let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
     let one = "m1=https://192.0.2.1:7001,https://192.0.2.1:7101";
-    let wanted = format!("{one};{one}|--join --election-ms=2000");
+    let wanted = format!("{one};{one}|--join --election-ms=2000|{command}");
     assert_eq!(String::from_utf8_lossy(&output.stdout), wanted);
+    assert_eq!(Settings::load(dir.path()).unwrap().unwrap().get(KEY_COMMAND), command);
+    let flag = "--encryption-key-command 'printf ";
+    assert!(Unit::Master.command(&settings, &[]).unwrap().contains(flag));
+    assert!(!Unit::Agent.command(&settings, &[]).unwrap().contains(flag));
+}
+
+#[test]
+fn an_edit_keeps_the_operators_lines() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(SETTINGS_FILE);
+    let own = "# ADDRESS=old\nMASTER_OPTIONS='--tls-san a --tls-san=b'\n";
+    fs::write(&path, format!("ADDRESS=192.0.2.1\n{own}")).unwrap();
+    let mut settings = Settings::load(dir.path()).unwrap().unwrap();
+    assert_eq!(settings.flag_values("MASTER_OPTIONS", "--tls-san"), ["a", "b"]);
+    settings.set("ADDRESS", "192.0.2.2");
+    settings.save(dir.path()).unwrap();
+    assert_eq!(fs::read_to_string(path).unwrap(), format!("ADDRESS=\"192.0.2.2\"\n{own}"));
+}
+
+#[test]
+fn an_installed_machine_is_found_with_its_units() {
+    let dir = tempfile::tempdir().unwrap();
+    let machine = machine(dir.path());
+    let load = || Installed::load(&machine.config, &machine.data, false).unwrap();
+    assert!(load().is_none());
+    create_dir(&machine.config).unwrap();
+    settings_with(&machine, 1).save(&machine.config).unwrap();
+    assert_eq!(load().unwrap().units, [Unit::Agent]);
+    machine.write_master_pki(&CertificateAuthority::new().unwrap(), None, None).unwrap();
+    assert_eq!(load().unwrap().units, [Unit::Master]);
+    machine.write_cluster_file("blue", &[machine.member()], true).unwrap();
+    let found = load().unwrap();
+    assert_eq!(found.units, [Unit::Master, Unit::Agent]);
+    assert_eq!(found.urls(), ["https://192.0.2.1:7001"]);
+}
+
+#[test]
+fn init_is_unfinished_only_until_the_cluster_exists() {
+    let dir = tempfile::tempdir().unwrap();
+    let machine = machine(dir.path());
+    assert!(!machine.has_unfinished_init().unwrap());
+    machine.mark_master_data(FOUNDING_PERMIT).unwrap();
+    assert!(machine.has_unfinished_init().unwrap());
+    fs::write(machine.data_dir(Unit::Master).join(IDENTITY), r#"{"incarnation": 7}"#).unwrap();
+    assert!(!machine.has_unfinished_init().unwrap());
+}
+
+#[test]
+fn a_new_address_keeps_the_masters_credential() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = Machine { tls_sans: vec!["api.example.com".into()], ..machine(dir.path()) };
+    old.write_master_pki(&CertificateAuthority::new().unwrap(), None, Some(NODE_LIFETIME)).unwrap();
+    let info = || Tls::load(&old.pki(), "master").unwrap().info().unwrap();
+    let before = info();
+    Machine { address: [192, 0, 2, 9].into(), ..old.clone() }.certify_address().unwrap();
+    let after = info();
+    assert_eq!(after.id, before.id);
+    for host in ["192.0.2.9", "api.example.com"] {
+        assert!(after.hosts.iter().any(|name| name == host), "{after:?}");
+    }
 }
 
 #[tokio::test]
-async fn a_machine_that_belongs_to_a_cluster_is_left_alone() {
+async fn an_earlier_encryption_key_is_never_overwritten() {
     let dir = tempfile::tempdir().unwrap();
-    let machine_args = || MachineArgs {
-        address: Ipv4Addr::LOCALHOST,
-        name: Some("m1".into()),
-        no_start: true,
-        config_dir: dir.path().to_owned(),
-        data_dir: dir.path().to_owned(),
-    };
-    let machine = Machine::new(machine_args(), &[]).await.unwrap();
-    machine.set_up(&cluster(&machine), &[Unit::Master]).unwrap();
-    let found = quorate_client::ClusterFile::load(dir.path()).unwrap();
-    assert_eq!(found.urls(), ["https://127.0.0.1:7001"]);
-    let refused = Machine::new(machine_args(), &[]).await.unwrap_err().to_string();
-    assert!(refused.contains("already belongs to a cluster"), "{refused}");
+    let [old, new] = [(); 2].map(|()| Keys::from_text(&Keys::generate().unwrap()).unwrap());
+    for one in [&old, &old, &new] {
+        keys::install(dir.path(), Some(one)).await.unwrap();
+    }
+    assert_eq!(keys::files(dir.path()).len(), 2);
+    let aside = format!("{KEY_FILE}.{}", old.ids()[0]);
+    for (file, wanted) in [(KEY_FILE, &new), (aside.as_str(), &old)] {
+        assert_eq!(Keys::load_optional(dir.path().join(file)).await.unwrap().ids(), wanted.ids());
+    }
 }
 
 #[test]
 fn an_agent_can_tell_that_its_machine_has_a_master() {
     let dir = tempfile::tempdir().unwrap();
     let machine = machine(dir.path());
-    machine.write_master_pki(&CertificateAuthority::new().unwrap(), None).unwrap();
+    machine.write_master_pki(&CertificateAuthority::new().unwrap(), None, None).unwrap();
     assert!(!has_installed_master(&machine.pki()), "a cluster of `up` has no settings");
     fs::write(machine.config.join(SETTINGS_FILE), "CLUSTER=\"blue\"\n").unwrap();
     assert!(has_installed_master(&machine.pki()));
@@ -93,24 +151,10 @@ fn an_authority_that_is_there_is_taken_and_half_of_one_refused() {
     let dir = tempfile::tempdir().unwrap();
     let machine = machine(dir.path());
     let authority = CertificateAuthority::new().unwrap();
-    pki::write_ca(&machine.pki(), &authority).unwrap();
+    machine.write_master_pki(&authority, None, None).unwrap();
     assert_eq!(machine.authority().unwrap().certificate(), authority.certificate());
     fs::remove_file(machine.pki().join("ca.key")).unwrap();
     assert!(machine.authority().unwrap_err().to_string().contains("without its ca.key"));
-}
-
-#[tokio::test]
-async fn a_master_needs_an_address_of_this_machine() {
-    let dir = tempfile::tempdir().unwrap();
-    let machine_args = MachineArgs {
-        address: [192, 0, 2, 1].into(),
-        name: Some("m1".into()),
-        no_start: true,
-        config_dir: dir.path().to_owned(),
-        data_dir: dir.path().to_owned(),
-    };
-    let refused = Machine::new(machine_args, &[Unit::Master]).await.unwrap_err().to_string();
-    assert!(refused.contains("--address 192.0.2.1"), "{refused}");
 }
 
 #[test]

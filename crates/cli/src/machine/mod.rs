@@ -1,35 +1,48 @@
-//! Machine setup for `init` and `join`: writes this machine's certificates and settings, and the
-//! systemd units that run its master and agent.
+//! Machine setup for `init`, `join`, `set-address` and `leave`: this machine's certificates, keys
+//! and settings, and the systemd units that run its master and agent.
 
-mod systemd;
+mod certificates;
+mod data;
+mod installed;
+pub mod keys;
+mod settings;
+pub mod systemd;
 
-use std::fs;
-use std::net::{Ipv4Addr, TcpListener};
-use std::path::PathBuf;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
 
 use clap::Args;
-use quorate_client::v1;
+use quorate_client::{Client, ClientOptions, ClusterFile, v1};
 use quorate_objects::names::dns1123_subdomain;
-use quorate_pki::{CertificateAuthority, CertificateError, Profile, Tls};
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use crate::error::{CliError, Result};
 use crate::local::file::{FILE, write_atomically};
-use crate::local::{docker, pki};
 use crate::output::print;
+pub use certificates::certificate_error;
+pub use data::{ADDRESS_CHANGED, FOUNDING_PERMIT, IDENTITY, LOCK, RESTORED_MARKER, empty_data_dir};
+pub use installed::{Directories, Installed, LEFT_MARKER};
+pub use settings::{KEY_COMMAND, Settings};
 pub use systemd::Unit;
 
-/// Default directories, as written in the systemd units.
-const CONFIG_DIR: &str = "/etc/quorate";
-const DATA_DIR: &str = "/var/lib/quorate";
+/// The default directory for certificates and settings, as written in the systemd units.
+pub(crate) const CONFIG_DIR: &str = "/etc/quorate";
+/// The default directory for data, as written in the systemd units.
+pub(crate) const DATA_DIR: &str = "/var/lib/quorate";
 /// The units' environment file, next to [`FILE`].
-const SETTINGS_FILE: &str = "machine.env";
-/// An empty file in a master's data directory that lets it found its cluster, once.
-pub const FOUNDING_PERMIT: &str = "found-cluster";
-/// The master's client and peer ports, and the local API load balancer's URL, as in the units.
-const CLIENT_PORT: u16 = 7001;
-const PEER_PORT: u16 = 7101;
+pub(crate) const SETTINGS_FILE: &str = "machine.env";
+/// The master's port for clients, as in its unit.
+pub(crate) const CLIENT_PORT: u16 = 7001;
+/// The master's port for other masters, as in its unit.
+pub(crate) const PEER_PORT: u16 = 7101;
+/// The local API load balancer's URL, as in the agent's unit.
 const ENDPOINT_URL: &str = "https://127.0.0.1:7000";
+/// How long a newly started master may take to report a leader.
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flags that identify this machine, shared by `init` and `join`.
 #[derive(Args, Clone, Debug)]
@@ -40,6 +53,9 @@ pub struct MachineArgs {
     /// Name of this machine's master and node [default: the hostname]
     #[arg(long, value_parser = parse_name)]
     name: Option<String>,
+    /// Additional DNS name or IP address for the master's certificate; can be repeated
+    #[arg(long, value_name = "NAME", value_parser = parse_host)]
+    tls_san: Vec<String>,
     /// Write the configuration and print the commands to run, instead of starting systemd units
     #[arg(long)]
     no_start: bool,
@@ -51,73 +67,69 @@ pub struct MachineArgs {
     data_dir: PathBuf,
 }
 
+impl MachineArgs {
+    /// What `init` or `join` has set up in these directories, if anything.
+    ///
+    /// # Errors
+    /// When the settings cannot be read.
+    pub fn installed(&self) -> Result<Option<Installed>> {
+        Installed::load(&self.config_dir, &self.data_dir, !self.no_start)
+    }
+}
+
 /// A name that masters and nodes may have; it becomes a folder's, too.
 pub fn parse_name(text: &str) -> Result<String, String> {
     dns1123_subdomain(text).map(|()| text.to_owned())
 }
 
+fn parse_host(text: &str) -> Result<String, String> {
+    let host = text.to_ascii_lowercase();
+    let name = host.strip_prefix("*.").unwrap_or(&host);
+    if host.parse::<IpAddr>().is_ok() || dns1123_subdomain(name).is_ok() {
+        return Ok(host);
+    }
+    Err("must be a DNS name or an IP address, without a scheme or a port".to_owned())
+}
+
 /// This machine.
 #[derive(Clone, Debug)]
 pub struct Machine {
-    /// Of its master and its node.
+    /// Name of its master and its node.
     pub name: String,
-    address: Ipv4Addr,
-    config: PathBuf,
-    data: PathBuf,
-    /// Shall systemd start what belongs here?
-    start: bool,
-}
-
-/// What this machine is to know of its cluster.
-#[derive(Clone, Debug)]
-pub struct Cluster {
-    /// Its identity.
-    pub id: String,
-    /// All masters, with this one if it is one.
-    pub masters: Vec<v1::Member>,
-    /// Options of `quorate master`.
-    pub master_options: Vec<String>,
+    /// Where the other machines reach it.
+    pub address: Ipv4Addr,
+    /// Further names in its master's certificate.
+    pub tls_sans: Vec<String>,
+    /// Its certificates and settings; the directory that `--cluster` takes.
+    pub config: PathBuf,
+    /// The parent of its data directories.
+    pub data: PathBuf,
+    /// Whether systemd runs its master and agent.
+    pub start: bool,
 }
 
 impl Machine {
-    /// Checks that this machine belongs to no cluster yet, and that `units` can run here: nothing may
-    /// be changed elsewhere for a machine that cannot take part.
+    /// The machine that the flags describe. Without `--name` it keeps the name that it has in its
+    /// cluster.
     ///
     /// # Errors
-    /// Why it cannot.
-    pub async fn new(machine_args: MachineArgs, units: &[Unit]) -> Result<Self> {
-        let MachineArgs { address, name, no_start, config_dir: config, data_dir: data } =
-            machine_args;
-        let name = match name {
+    /// When it has no valid name.
+    pub fn new(args: MachineArgs, installed: Option<&Installed>) -> Result<Self> {
+        let MachineArgs { address, name, tls_san, no_start, config_dir, data_dir } = args;
+        let name = match name.or_else(|| installed.map(|found| found.machine.name.clone())) {
             Some(name) => name,
             None => host_name()?,
         };
-        let machine = Self { name, address, config, data, start: !no_start };
-        let settings = machine.config.join(SETTINGS_FILE);
-        if settings.exists() {
-            return Err(CliError::local(format!(
-                "this machine already belongs to a cluster: {} exists. To remove it from that \
-                 cluster, see \"Remove a machine\" in docs/operations.md",
-                settings.display()
-            )));
-        }
-        if machine.start {
-            systemd::check()?;
-            if units.contains(&Unit::Agent) {
-                let remedy = "install and start Docker, or pass --no-agent to run only a master";
-                docker::ping(docker::DEFAULT, remedy).await?;
-            }
-        }
-        if units.contains(&Unit::Master) {
-            for port in [CLIENT_PORT, PEER_PORT] {
-                TcpListener::bind((address, port)).map_err(|error| {
-                    CliError::local(format!(
-                        "--address {address}: a master cannot listen on port {port} there: {error}"
-                    ))
-                })?;
-            }
-        }
-        Ok(machine)
+        let (tls_sans, config, data) = (tls_san, config_dir, data_dir);
+        Ok(Self { name, address, tls_sans, config, data, start: !no_start })
+    }
+
+    /// Checks that systemd can be used, if it is to run the units.
+    ///
+    /// # Errors
+    /// What is missing.
+    pub fn check_systemd(&self) -> Result<()> {
+        if self.start { systemd::check() } else { Ok(()) }
     }
 
     /// This machine's master, as others will know it.
@@ -132,124 +144,50 @@ impl Machine {
         }
     }
 
-    /// The authority whose files somebody has put here, or a new one.
-    ///
-    /// # Errors
-    /// When only half of one is here.
-    pub fn authority(&self) -> Result<CertificateAuthority> {
-        let dir = self.pki();
-        if let Some(authority) = CertificateAuthority::load(&dir)? {
-            return Ok(authority);
-        }
-        if dir.join("ca.crt").exists() {
-            return Err(CliError::local(format!(
-                "{} has a ca.crt without its ca.key: add the key, or remove the certificate",
-                dir.display()
-            )));
-        }
-        CertificateAuthority::new().map_err(certificate_error)
-    }
-
-    /// Writes the certificates of a master, of the agent beside it, and of whoever administers the
-    /// cluster from this machine. `service` is where pods reach masters.
-    ///
-    /// # Errors
-    /// When one cannot be made or written.
-    pub fn write_master_pki(
-        &self,
-        authority: &CertificateAuthority,
-        service: Option<std::net::IpAddr>,
-    ) -> Result<()> {
-        let dir = self.pki();
-        pki::write_ca(&dir, authority)?;
-        for (file, profile) in [
-            ("master".to_owned(), Profile::master(&[self.address.to_string()], service)),
-            (self.node_file(), Profile::node(&self.name)),
-            ("admin".to_owned(), Profile::admin()),
-            ("monitoring".to_owned(), Profile::monitoring()),
-        ] {
-            pki::write(&dir, &file, &authority.issue(&profile).map_err(certificate_error)?)?;
-        }
-        Ok(())
-    }
-
-    /// Writes the certificate that the masters have given this machine's agent.
-    ///
-    /// # Errors
-    /// When it cannot be written.
-    pub fn write_node_pki(&self, tls: &Tls) -> Result<()> {
-        pki::write(&self.pki(), &self.node_file(), tls)?;
-        write_atomically(&self.pki().join("ca.crt"), tls.ca.as_bytes(), 0o644)
-    }
-
-    /// Lets the next start of this machine's master found the cluster. The permit lies on the disk that
-    /// is to hold the data, so it is gone whenever the data is.
-    ///
-    /// # Errors
-    /// When the data directory is in use, or cannot be written.
-    pub fn permit_founding(&self) -> Result<()> {
-        let dir = self.data.join("master");
-        if dir.join("identity.json").exists() {
-            return Err(CliError::local(format!(
-                "{} holds the data of another cluster's master: move it away, or remove it",
-                dir.display()
-            )));
-        }
-        let failed = |error| CliError::local(format!("cannot create {}: {error}", dir.display()));
-        fs::create_dir_all(&dir).map_err(failed)?;
-        write_atomically(&dir.join(FOUNDING_PERMIT), b"", 0o600)
-    }
-
-    /// Writes the settings, and starts `units`, or prints how to.
-    ///
-    /// # Errors
-    /// When a file cannot be written, or systemd refuses.
-    pub fn set_up(&self, cluster: &Cluster, units: &[Unit]) -> Result<()> {
-        if units.contains(&Unit::Master) {
-            self.write_cluster_file(cluster, units.contains(&Unit::Agent))?;
-        }
-        let settings = self.settings(cluster);
-        // It goes last: it says that this machine belongs to the cluster.
-        let text = systemd::environment(&settings);
-        write_atomically(&self.config.join(SETTINGS_FILE), text.as_bytes(), 0o644)?;
-        if self.start {
-            return systemd::start(units, &self.pki());
-        }
-        print::line("Run these commands under your process supervisor:")?;
-        let folders = [(CONFIG_DIR, self.config.as_path()), (DATA_DIR, self.data.as_path())];
-        for unit in units {
-            print::line(&format!("  {}", unit.command(&settings, &folders)?))?;
-        }
-        Ok(())
-    }
-
-    /// Does systemd run what belongs here?
+    /// The directory of its certificates and keys.
     #[must_use]
-    pub fn is_started(&self) -> bool {
-        self.start
-    }
-
-    /// The folder that `--cluster` takes.
-    #[must_use]
-    pub fn config(&self) -> &std::path::Path {
-        &self.config
-    }
-
-    fn pki(&self) -> PathBuf {
+    pub fn pki(&self) -> PathBuf {
         self.config.join("pki")
     }
 
-    fn node_file(&self) -> String {
-        format!("node-{}", self.name)
+    /// The settings of a machine that is new in a cluster, without any flags.
+    #[must_use]
+    pub fn settings(&self, cluster_id: &str, masters: &[v1::Member]) -> Settings {
+        let mut settings = Settings::default();
+        settings.set("MASTER", &self.name);
+        settings.set("NODE", &self.name);
+        settings.set("ADDRESS", &self.address.to_string());
+        settings.set("CLUSTER", cluster_id);
+        settings.set_masters(masters);
+        settings.set("MASTER_OPTIONS", "");
+        settings.set("AGENT_OPTIONS", "");
+        settings
     }
 
-    /// By which the command line finds the cluster on this machine. The agent's `endpoint` leads to a
-    /// master that lives, also when all that are there today are gone.
-    fn write_cluster_file(&self, cluster: &Cluster, endpoint: bool) -> Result<()> {
+    /// The flags that every master of `init` and `join` has. With `--join`, nothing but the founding
+    /// permit lets it found a cluster.
+    #[must_use]
+    pub fn master_options(&self) -> Vec<String> {
+        let sans = self.tls_sans.iter().map(|name| format!("--tls-san={name}"));
+        ["--join".to_owned()].into_iter().chain(sans).collect()
+    }
+
+    /// Writes the file by which the CLI finds the cluster on this machine. The agent's `endpoint`
+    /// leads to a live master even when all of today's are gone.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn write_cluster_file(
+        &self,
+        cluster_id: &str,
+        masters: &[v1::Member],
+        endpoint: bool,
+    ) -> Result<()> {
         let master =
             |m: &v1::Member| json!({"name": m.name, "url": m.client_url, "peer_url": m.peer_url});
-        let masters: Vec<_> = cluster.masters.iter().map(master).collect();
-        let mut file = json!({"cluster_id": cluster.id, "masters": masters});
+        let masters: Vec<_> =
+            masters.iter().filter(|m| !m.client_url.is_empty()).map(master).collect();
+        let mut file = json!({"cluster_id": cluster_id, "masters": masters});
         if endpoint {
             file["endpoint"] = json!({"url": ENDPOINT_URL, "fallback": true});
         }
@@ -257,49 +195,103 @@ impl Machine {
         write_atomically(&self.config.join(FILE), text.as_bytes(), 0o644)
     }
 
-    /// The variables that the units use.
-    fn settings(&self, cluster: &Cluster) -> Vec<(&'static str, String)> {
-        let initial = |member: &v1::Member| {
-            format!("{}={},{}", member.name, member.client_url, member.peer_url)
-        };
-        let list = |of: &dyn Fn(&v1::Member) -> String, between: &str| {
-            cluster.masters.iter().map(of).collect::<Vec<_>>().join(between)
-        };
-        vec![
-            ("MASTER", self.name.clone()),
-            ("NODE", self.name.clone()),
-            ("ADDRESS", self.address.to_string()),
-            ("CLUSTER", cluster.id.clone()),
-            ("INITIAL", list(&initial, ";")),
-            ("MASTERS", list(&|member| member.client_url.clone(), ",")),
-            ("MASTER_OPTIONS", cluster.master_options.join(" ")),
-            ("AGENT_OPTIONS", String::new()),
-        ]
+    /// Saves the settings, which marks this machine as part of the cluster. Then starts `units` and
+    /// waits for them, or prints their commands.
+    ///
+    /// # Errors
+    /// When the file cannot be written, or a unit does not start.
+    pub async fn launch(&self, settings: &Settings, units: &[Unit]) -> Result<()> {
+        if !self.config.join(SETTINGS_FILE).exists() {
+            // `leave` removes it after the settings, and may have been interrupted in between.
+            remove_file(&self.config.join(LEFT_MARKER))?;
+        }
+        settings.save(&self.config)?;
+        if units.is_empty() {
+            return Ok(());
+        }
+        if self.start {
+            systemd::start(units, &self.pki())?;
+            return if units.contains(&Unit::Master) { self.wait_ready().await } else { Ok(()) };
+        }
+        print::line("Run these commands under your process supervisor:")?;
+        let folders = [(CONFIG_DIR, self.config.as_path()), (DATA_DIR, self.data.as_path())];
+        for unit in units {
+            if self.is_running(*unit) {
+                eprintln!("stop the running {} first", unit.daemon());
+            }
+            print::line(&format!("  {}", unit.command(settings, &folders)?))?;
+        }
+        Ok(())
+    }
+
+    /// Stops a unit, if systemd runs it.
+    ///
+    /// # Errors
+    /// When systemd refuses.
+    pub fn stop(&self, unit: Unit) -> Result<()> {
+        if self.start { systemd::stop(unit) } else { Ok(()) }
+    }
+
+    /// Waits until this machine's master knows a leader, and makes its cluster the default one.
+    async fn wait_ready(&self) -> Result<()> {
+        ClusterFile::make_current(&self.config)?;
+        let deadline = Instant::now() + START_TIMEOUT;
+        loop {
+            // Read each time: the master renews an expired admin.crt when it starts.
+            let tls = ClusterFile::load(&self.config)?.tls()?;
+            let options = ClientOptions { tls, ..ClientOptions::default() };
+            let client = Client::new(vec![self.member().client_url], options)?;
+            let answer = match client.status().await {
+                Ok(status) if !status.leader.is_empty() => return Ok(()),
+                Ok(_) => "it has no leader".to_owned(),
+                Err(error) => error.message,
+            };
+            if Instant::now() >= deadline {
+                return Err(CliError::local(format!(
+                    "the master on this machine is not ready after {START_TIMEOUT:?}: {answer}\n  \
+                     see `journalctl -u {}`",
+                    Unit::Master.name()
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
     }
 }
 
 /// Has `init` or `join`, of any release, set up the machine that has its certificates in `pki` for this
 /// cluster?
 #[must_use]
-pub fn is_installed(pki: &std::path::Path, cluster_id: &str) -> bool {
+pub fn is_installed(pki: &Path, cluster_id: &str) -> bool {
     let text = fs::read_to_string(pki.join("..").join(SETTINGS_FILE)).unwrap_or_default();
     let is_ours = |line: &str| {
         line.strip_prefix("CLUSTER=").is_some_and(|id| id.trim().trim_matches('"') == cluster_id)
     };
-    // The first line tells it from a file that a tool of the operator's has written for the units.
-    text.contains(systemd::environment(&[]).trim_end()) && text.lines().any(is_ours)
+    text.contains(settings::HEADER) && text.lines().any(is_ours)
 }
 
 /// Whether `init` or `join`, of any release, has set up a master on the machine that has its
 /// certificates in `pki`.
 #[must_use]
-pub fn has_installed_master(pki: &std::path::Path) -> bool {
+pub fn has_installed_master(pki: &Path) -> bool {
     pki.join("master.crt").exists() && pki.join("..").join(SETTINGS_FILE).exists()
 }
 
-/// Converts a certificate or key error.
-pub fn certificate_error(error: CertificateError) -> CliError {
-    CliError::local(format!("cannot create certificates: {error}"))
+/// Removes a file, if it exists.
+///
+/// # Errors
+/// When the disk refuses; the message names the file.
+pub fn remove_file(path: &Path) -> Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(CliError::local(format!("cannot remove {}: {error}", path.display())))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn create_dir(path: &Path) -> Result<()> {
+    fs::create_dir_all(path)
+        .map_err(|error| CliError::local(format!("cannot create {}: {error}", path.display())))
 }
 
 fn host_name() -> Result<String> {

@@ -1,15 +1,15 @@
-//! systemd integration: installs the binary and the master and agent units, renders their
-//! environment file, and starts them.
+//! systemd integration: installs the binary and the master and agent units, and starts, stops and
+//! removes them.
 
-use std::fmt::Write as _;
 use std::fs;
-use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::unistd::{User, geteuid};
 
+use super::settings::{KEY_COMMAND, Settings};
 use crate::error::{CliError, Result};
 use crate::local::file::write_atomically;
 
@@ -26,8 +26,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// Whose process a master is.
 const MASTER_USER: &str = "quorate";
-/// What a master reads, and nobody else does.
-const MASTER_KEYS: [&str; 2] = ["master.key", "ca.key"];
 
 /// What runs on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +46,22 @@ impl Unit {
         }
     }
 
+    /// Its subcommand, which also names its data directory.
+    #[must_use]
+    pub fn daemon(self) -> &'static str {
+        match self {
+            Self::Master => "master",
+            Self::Agent => "agent",
+        }
+    }
+
+    /// Whether systemd runs and has its unit file.
+    #[must_use]
+    pub fn is_installed(self) -> bool {
+        Path::new(SYSTEMD_RUNTIME_DIR).exists()
+            && [UNIT_DIR, PACKAGED_UNIT_DIR].iter().any(|dir| self.file(dir).exists())
+    }
+
     fn file(self, directory: &str) -> PathBuf {
         Path::new(directory).join(format!("{}.service", self.name()))
     }
@@ -64,7 +78,8 @@ impl Unit {
     ///
     /// # Errors
     /// When it is unknown where this binary is.
-    pub fn command(self, settings: &[(&str, String)], folders: &[(&str, &Path)]) -> Result<String> {
+    pub fn command(self, settings: &Settings, folders: &[(&str, &Path)]) -> Result<String> {
+        let variables = settings.variables();
         let own = std::env::current_exe()?;
         let text = self.text().replace("\\\n", " ");
         let start = text.lines().find_map(|line| line.strip_prefix("ExecStart="));
@@ -75,14 +90,19 @@ impl Unit {
                 word = word.replace(usual, &other.display().to_string());
             }
             // A variable without braces is as many words as it has.
-            if let Some((_, value)) = settings.iter().find(|(name, _)| word == format!("${name}")) {
-                words.extend(value.split_whitespace().map(quoted));
+            if let Some(name) = word.strip_prefix('$').filter(|name| !name.starts_with('{')) {
+                words.extend(settings.get(name).split_whitespace().map(quoted));
                 continue;
             }
-            for (name, value) in settings {
+            for (name, value) in &variables {
                 word = word.replace(&format!("${{{name}}}"), value);
             }
             words.push(quoted(&word));
+        }
+        // A master that systemd starts finds it in its environment.
+        let key_command = settings.get(KEY_COMMAND);
+        if self == Self::Master && !key_command.is_empty() {
+            words.extend(["--encryption-key-command".to_owned(), quoted(&key_command)]);
         }
         Ok(words.join(" "))
     }
@@ -96,19 +116,6 @@ fn quoted(word: &str) -> String {
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
     }
-}
-
-/// The file that the units read.
-pub fn environment(settings: &[(&str, String)]) -> String {
-    let mut text =
-        "# Settings of quorate-master.service and quorate-agent.service. Restart them after a \
-                    change.\n"
-            .to_owned();
-    for (name, value) in settings {
-        // Writing to a String cannot fail.
-        let _ = writeln!(text, "{name}=\"{value}\"");
-    }
-    text
 }
 
 /// Can systemd start something here?
@@ -146,7 +153,7 @@ pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
         }
     }
     if units.contains(&Unit::Master) {
-        chown_master_keys(pki)?;
+        share_pki(pki)?;
     }
     run(&["systemctl", "daemon-reload"])?;
     for unit in units {
@@ -188,8 +195,40 @@ fn install_binary() -> Result<()> {
     fs::rename(&new, there).map_err(failed)
 }
 
-/// The master's user reads its keys, and nobody but root does beside it.
-fn chown_master_keys(pki: &Path) -> Result<()> {
+/// Stops a unit, if it is installed, and waits for that.
+///
+/// # Errors
+/// When systemd refuses.
+pub fn stop(unit: Unit) -> Result<()> {
+    if unit.is_installed() { run(&["systemctl", "stop", unit.name()]) } else { Ok(()) }
+}
+
+/// Disables both units, which must be stopped, and removes the unit files that [`start`] wrote.
+///
+/// # Errors
+/// When systemd or the disk refuses.
+pub fn uninstall() -> Result<()> {
+    for unit in [Unit::Agent, Unit::Master].into_iter().filter(|unit| unit.is_installed()) {
+        run(&["systemctl", "disable", unit.name()])?;
+        super::remove_file(&unit.file(UNIT_DIR))?;
+    }
+    run(&["systemctl", "daemon-reload"])
+}
+
+/// The master renews the certificates in `pki` and adds encryption keys, so all of it is its own.
+fn share_pki(pki: &Path) -> Result<()> {
+    // Whatever root's umask is, that user must get to them.
+    for name in ["..", "."] {
+        fs::set_permissions(pki.join(name), fs::Permissions::from_mode(0o755))?;
+    }
+    give_to_master(pki)
+}
+
+/// Makes the master's user, which it creates if necessary, the owner of a directory tree.
+///
+/// # Errors
+/// When the user cannot be created, or the disk refuses.
+pub fn give_to_master(dir: &Path) -> Result<()> {
     let find = || User::from_name(MASTER_USER).map_err(|e| CliError::local(e.to_string()));
     if find()?.is_none() {
         let shell = "/usr/sbin/nologin";
@@ -197,17 +236,9 @@ fn chown_master_keys(pki: &Path) -> Result<()> {
     }
     let missing = || CliError::local(format!("user {MASTER_USER} does not exist"));
     let user = find()?.ok_or_else(missing)?;
-    // Whatever root's umask is, that user must get to them and read the certificates.
-    let public = [("..", 0o755), (".", 0o755), ("ca.crt", 0o644), ("master.crt", 0o644)];
-    for (name, mode) in public {
-        fs::set_permissions(pki.join(name), fs::Permissions::from_mode(mode))?;
-    }
-    for key in MASTER_KEYS.map(|key| pki.join(key)) {
-        chown(&key, Some(user.uid.as_raw()), Some(user.gid.as_raw())).map_err(|error| {
-            CliError::local(format!("cannot chown {} to {MASTER_USER}: {error}", key.display()))
-        })?;
-    }
-    Ok(())
+    // The directory itself may be a link to another disk; links inside it are not followed.
+    let dir = fs::canonicalize(dir)?.display().to_string();
+    run(&["chown", "-R", &format!("{}:{}", user.uid, user.gid), &dir])
 }
 
 fn run(command: &[&str]) -> Result<()> {

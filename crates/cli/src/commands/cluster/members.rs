@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use quorate_client::{Client, ClusterFile, v1};
 use serde_json::{Map, Value};
 
@@ -35,6 +35,20 @@ enum Action {
         /// Name of the learner
         name: String,
     },
+    /// Change the URLs at which a master is reached
+    ///
+    /// On a machine that `init` or `join` has set up, use `quorate set-address` instead.
+    #[command(group(ArgGroup::new("urls").required(true).multiple(true)))]
+    Update {
+        /// Name of the master
+        name: String,
+        /// URL at which the other masters reach it
+        #[arg(long, value_name = "URL", group = "urls")]
+        peer_url: Option<String>,
+        /// URL at which clients reach it
+        #[arg(long, value_name = "URL", group = "urls")]
+        client_url: Option<String>,
+    },
     /// Remove a master permanently
     Remove {
         /// Name of the master
@@ -56,7 +70,7 @@ enum Action {
 
 #[derive(Args, Debug)]
 struct Add {
-    /// Name of the new master; names of earlier masters cannot be reused
+    /// Name of the new master
     name: String,
     /// URL at which the other masters reach it
     #[arg(long, value_name = "URL")]
@@ -78,6 +92,17 @@ impl Members {
             Action::Promote { name } => {
                 client.promote_member(&name).await?;
                 print::line(&format!("{name} promoted to voter"))?;
+            }
+            Action::Update { name, peer_url, client_url } => {
+                let request = v1::UpdateMemberRequest {
+                    name,
+                    peer_url: peer_url.unwrap_or_default(),
+                    client_url: client_url.unwrap_or_default(),
+                };
+                let member = client.update_member(request).await?;
+                record(context, |file| set_urls(file, &member));
+                let v1::Member { name, client_url, peer_url, .. } = member;
+                print::line(&format!("{name} updated: clients {client_url}, peers {peer_url}"))?;
             }
             Action::Remove { name } => remove(context, &client, &name).await?,
             Action::Replace { old, new } => {
@@ -102,7 +127,23 @@ impl Members {
 async fn remove(context: &Context, client: &Client, name: &str) -> Result<()> {
     client.remove_member(name).await?;
     record(context, |file| file::remove_master(file, name));
+    if context.cluster().is_ok_and(|file| file.urls().iter().any(|url| url.starts_with("https:"))) {
+        eprintln!(
+            "note: the disk of {name} may still hold the CA key and the encryption key. Run \
+             `quorate leave` there; if you no longer control that disk, run `quorate ca rotate` \
+             and `quorate encryption rotate`"
+        );
+    }
     print::line(&format!("{name} removed"))
+}
+
+/// Gives a master's entry in a cluster file the member's URLs.
+pub(super) fn set_urls(file: &mut Map<String, Value>, member: &v1::Member) {
+    let Some(Value::Array(masters)) = file.get_mut("masters") else { return };
+    for master in masters.iter_mut().filter(|master| master["name"] == member.name.as_str()) {
+        master["url"] = member.client_url.as_str().into();
+        master["peer_url"] = member.peer_url.as_str().into();
+    }
 }
 
 async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
@@ -111,7 +152,7 @@ async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
     let member = client.add_member(request).await?;
     record(context, |file| file::add_master(file, &member));
     let vote = if learner { "" } else { "; it is promoted to voter once it has caught up" };
-    print::line(&format!("{} added as member {}{vote}", member.name, member.id))
+    print::line(&format!("{} added as a learner{vote}", member.name))
 }
 
 /// Brings `cluster.json` up to date, and the kubeconfig beside it. The cluster has changed by then, so

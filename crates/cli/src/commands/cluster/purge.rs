@@ -7,15 +7,11 @@ use std::process::ExitCode;
 use clap::Args;
 use serde::Deserialize;
 
-use crate::context::{Context, RemoveTreeHook};
+use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::local::{docker, process};
+use crate::machine::{IDENTITY, LOCK, empty_data_dir};
 use crate::output::print;
-
-/// Says whose an agent's directory is. It goes last: until then this can be done again.
-const IDENTITY: &str = "identity.json";
-/// Locked by an agent as long as it runs.
-const LOCK: &str = "lock";
 
 /// Arguments of `quorate purge`.
 #[derive(Args, Debug)]
@@ -40,23 +36,31 @@ struct Identity {
 
 impl Purge {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let dir = &self.data_dir;
-        let Identity { cluster_id, node_name } = identity(dir)?;
-        let _lock = lock(dir)?;
-        process::stop_dns(dir).await?;
-        let docker = docker::address(self.docker.as_deref());
-        let purged = (context.hooks.purge)(docker, cluster_id.clone(), self.volumes).await;
-        let purged = purged.map_err(CliError::local)?;
-        (context.hooks.clean_up_node)(dir, false)
-            .and_then(|()| empty(dir, &context.hooks.remove_tree))
-            .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
-        print::line(&format!(
-            "removed {} containers, {} networks and {} volumes of cluster {cluster_id}, and the data \
-             of node {node_name}",
-            purged.containers, purged.networks, purged.volumes
-        ))?;
+        purge_node(context, &self.data_dir, self.docker.as_deref(), self.volumes).await?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Removes a stopped agent's DNS server, containers, networks, nftables tables, links and data.
+pub(super) async fn purge_node(
+    context: &Context,
+    dir: &Path,
+    docker: Option<&str>,
+    volumes: bool,
+) -> Result<()> {
+    let Identity { cluster_id, node_name } = identity(dir)?;
+    let _lock = lock(dir)?;
+    process::stop_dns(dir).await?;
+    let purged = (context.hooks.purge)(docker::address(docker), cluster_id.clone(), volumes).await;
+    let purged = purged.map_err(CliError::local)?;
+    (context.hooks.clean_up_node)(dir, false)
+        .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
+    empty_data_dir(context, dir)?;
+    print::line(&format!(
+        "removed {} containers, {} networks and {} volumes of cluster {cluster_id}, and the data of \
+         node {node_name}",
+        purged.containers, purged.networks, purged.volumes
+    ))
 }
 
 /// Whose directory it is; nothing but an agent's is emptied.
@@ -80,17 +84,6 @@ fn lock(dir: &Path) -> Result<File> {
         ))
     })?;
     Ok(file)
-}
-
-/// The directory itself stays: it may be a mount, or somebody else's to make.
-fn empty(dir: &Path, tree: &RemoveTreeHook) -> std::io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_name() != IDENTITY {
-            tree(&entry.path())?;
-        }
-    }
-    fs::remove_file(dir.join(IDENTITY))
 }
 
 #[cfg(test)]

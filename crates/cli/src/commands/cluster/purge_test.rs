@@ -10,19 +10,15 @@ type Asked = Arc<Mutex<Vec<(String, String, bool)>>>;
 fn context(asked: &Asked) -> Context {
     let asked = Arc::clone(asked);
     let hooks = Hooks {
-        verify_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
-        restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
         purge: Box::new(move |docker, cluster, volumes| {
             asked.lock().unwrap().push((docker, cluster, volumes));
             Box::pin(async { Ok(Purged::default()) })
         }),
-        subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
-        clean_up_node: Box::new(|_, _| Ok(())),
         remove_tree: Box::new(|path| match path.is_dir() {
             true => fs::remove_dir_all(path),
             false => fs::remove_file(path),
         }),
-        version: "",
+        ..Hooks::for_tests()
     };
     let globals =
         Globals { cluster: None, namespace: None, request_timeout: Duration::from_secs(1) };
