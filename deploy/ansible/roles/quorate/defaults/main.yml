@@ -1,0 +1,7 @@
+---
+# See deploy/ansible/README.md. quorate_package and quorate_address have no default.
+quorate_name: "{{ inventory_hostname_short | lower }}"
+quorate_init_options: []
+quorate_join_options: []
+quorate_finalize: false
+quorate_wait_seconds: 300

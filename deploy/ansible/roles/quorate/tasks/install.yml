@@ -1,0 +1,44 @@
+---
+- name: Create the directory for the package
+  ansible.builtin.file:
+    path: "{{ quorate_copy | dirname }}"
+    state: directory
+    mode: "0755"
+
+- name: Copy the package
+  ansible.builtin.copy:
+    src: "{{ quorate_package }}"
+    dest: "{{ quorate_copy }}"
+    mode: "0644"
+  register: quorate_copied
+
+- name: Install the Debian package
+  ansible.builtin.apt:
+    deb: "{{ quorate_copy }}"
+    allow_downgrade: true
+    install_recommends: false
+  when: quorate_is_deb and not (ansible_check_mode and quorate_copied is changed)
+
+- name: Install the tarball
+  when: not quorate_is_deb and not (ansible_check_mode and quorate_copied is changed)
+  block:
+    - name: Unpack the tarball
+      ansible.builtin.unarchive:
+        src: "{{ quorate_copy }}"
+        dest: /usr/local
+        remote_src: true
+        extra_opts: [--strip-components=1, --no-overwrite-dir]
+
+    - name: Find the units that init or join has installed
+      ansible.builtin.find:
+        paths: /etc/systemd/system
+        patterns: [quorate-master.service, quorate-agent.service]
+      register: quorate_units
+
+    - name: Update those units
+      ansible.builtin.copy:
+        src: /usr/local/share/quorate/systemd/{{ item | basename }}
+        dest: "{{ item }}"
+        remote_src: true
+        mode: "0644"
+      loop: "{{ quorate_units.files | map(attribute='path') | list }}"
