@@ -11,8 +11,8 @@ machines=(1 2 3)
 # The lab ends when this script does, and so closes its standard input.
 coproc "$script" serve
 server=$COPROC_PID input=${COPROC[1]}
-read -r id <&"${COPROC[0]}"
-lab() { timeout 180 "$script" "$id" "$@"; }
+read -r lab_id <&"${COPROC[0]}"
+lab() { timeout 180 "$script" "$lab_id" "$@"; }
 on() { lab on "m$1" "${@:2}"; } # on MACHINE COMMAND...
 
 check() { # check DESCRIPTION COMMAND...

@@ -2,11 +2,11 @@
 # Test machines with real systemd and Docker, on which the manual's commands run unchanged. Needs root.
 #
 #   machines.sh serve                  creates a lab, prints its ID, and removes it when stdin closes
-#   machines.sh ID share FILE NAME     makes a program /srv/shared/NAME on the machines that boot later
+#   machines.sh ID share FILE NAME     copies a file to /srv/shared/NAME, which all machines see
+#   machines.sh ID libraries PROGRAM   gives machines that boot later the libraries that PROGRAM needs
 #   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker
 #   machines.sh ID on mN COMMAND...    runs a command there, as root in /root
 #   machines.sh ID shutdown mN         powers it off in order
-#   machines.sh ID cut mN              cuts its power
 #   machines.sh ID erase mN            cuts its power and empties its disk
 #
 # A lab is a PID, mount and network namespace with a bridge that leads nowhere. A machine is a set of
@@ -68,12 +68,13 @@ hold() {
     cat >/dev/null
 }
 
+share() { install "$1" "$lab/shared/$2"; }
+
 # A development build finds RocksDB in the home directory, which the machines do not have.
-share() {
+libraries() {
     local library
-    install "$1" "$lab/shared/$2"
     for library in $(ldd "$1" 2>/dev/null | awk '$3 ~ /^\// && $3 !~ /^\/(usr\/)?lib/ { print $3 }'); do
-        cp --no-clobber --dereference "$library" $lab/shared/lib/ || true
+        [ -e "$lab/shared/lib/${library##*/}" ] || install "$library" $lab/shared/lib/
     done
 }
 
@@ -207,11 +208,10 @@ erase() {
 
 inside() {
     [ -e $lab/cgroup ] || die "not a lab"
-    [ "$1" = share ] || [[ ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
+    [[ $1 =~ share|libraries || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
     case $1 in
-        share | boot | on | erase) "$@" ;;
+        share | libraries | boot | on | erase) "$@" ;;
         shutdown) stop "$2" RTMIN+4 ;;
-        cut) stop "$2" KILL ;;
         *) die "unknown command $1" ;;
     esac
 }
