@@ -65,7 +65,8 @@ RELEASED := 77dfe58
 test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
 	old=$${QUORATE_OLD_BIN:-$$(deploy/build-old-release.sh $(RELEASED))}; \
 	$(CARGO_BUILD); \
-	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test upgrade -- --ignored --nocapture
+	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test upgrade -- --ignored --nocapture; \
+	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test operations manual -- --nocapture
 
 reference: deps ## Regenerates docs/reference from the binary
 	$(CARGO_BUILD)
@@ -162,6 +163,7 @@ clients:
 	@deploy/install-traefik.sh >/dev/null
 	@deploy/install-prometheus.sh >/dev/null
 	@deploy/install-seaweedfs.sh >/dev/null
+	@deploy/install-ansible.sh >/dev/null
 
 deps:
 	@deploy/install-deps.sh

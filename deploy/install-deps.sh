@@ -54,6 +54,10 @@ if [ "${1:-}" != --build ]; then
     need busybox-static have_static_busybox
     need docker.io have docker
     need etcd-client have etcdctl
+    # For the test machines, and Ansible on them.
+    need systemd test -x /lib/systemd/systemd
+    need binutils have strip
+    need python3 test -x /usr/bin/python3
     # The tests ask a master as pods do, and fetch kubectl, Helm, the Python client and Kubernetes' API
     # server.
     need curl have curl

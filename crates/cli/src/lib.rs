@@ -24,7 +24,8 @@ use clap::{ArgAction, CommandFactory, Parser};
 
 pub use commands::Command;
 pub use context::{
-    Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, SnapshotSummary, VerifySnapshotHook,
+    Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, SnapshotSummary,
+    VerifySnapshotHook,
 };
 pub use duration::parse as parse_duration;
 pub use error::CliError;

@@ -179,8 +179,8 @@ impl Watch {
     async fn open(&mut self) -> Result<(), ClientError> {
         let master = self.client.pool.get(self.next_master);
         let request = v1::WatchRequest { revision: self.cursor.complete, ..self.request.clone() };
-        let mut objects = ObjectsClient::new(master.channel())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES);
+        let mut objects =
+            ObjectsClient::new(master.channel()).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let opened = objects.watch(Request::new(request));
         let opened = self.client.pool.wait_or_probe(self.next_master, PROBE_AFTER, opened);
         let (reached, problem) = match timeout(OPEN_TIMEOUT, opened).await {

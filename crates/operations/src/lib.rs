@@ -14,8 +14,8 @@ use std::sync::Arc;
 use quorate_metrics::TextEncoder;
 use quorate_proto::v1::StatusResponse;
 
-pub use error::{OperationsError, Result};
 pub(crate) use error::require_feature;
+pub use error::{OperationsError, Result};
 
 /// The parts that the API server calls. An embedded server may lack any of them.
 #[derive(Clone, Default)]

@@ -128,7 +128,8 @@ pub async fn open_stream(
 ) -> Result<impl Future<Output = ()> + use<>> {
     let watch = Endpoint::grpc("/grpc.health.v1.Health/Watch");
     let mut channel = identity.channel(&master.url)?;
-    let mut body = send(&mut channel, watch.request(identity, EMPTY_GRPC_MESSAGE)?).await?.into_body();
+    let mut body =
+        send(&mut channel, watch.request(identity, EMPTY_GRPC_MESSAGE)?).await?.into_body();
     ensure!(body.frame().await.context("the stream ended at once")??.is_data());
     Ok(async move {
         drop(body.collect().await);

@@ -33,8 +33,10 @@ impl Identity {
     /// A token of a service account in the default namespace.
     pub async fn of_account(pki: &Path, url: &str, account: &str) -> Result<Self> {
         let path = format!("/api/v1/namespaces/default/serviceaccounts/{account}/token");
-        let request = r#"{"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}"#;
-        let answer = endpoints::json(&Self::read(pki, "admin")?, url, "POST", &path, request).await?;
+        let request =
+            r#"{"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}"#;
+        let answer =
+            endpoints::json(&Self::read(pki, "admin")?, url, "POST", &path, request).await?;
         let token = answer["status"]["token"].as_str().with_context(|| answer.to_string())?;
         Ok(Self { token: Some(token.to_owned()), ..Self::anonymous(pki)? })
     }
@@ -43,7 +45,11 @@ impl Identity {
     pub fn with_foreign_signature(&self) -> Self {
         let claims = self.token.as_ref().and_then(|token| token.rsplit_once('.'));
         let token = claims.map(|(claims, signature)| {
-            format!("{claims}.{}{}", &signature[40..80], [&signature[..40], &signature[80..]].concat())
+            format!(
+                "{claims}.{}{}",
+                &signature[40..80],
+                [&signature[..40], &signature[80..]].concat()
+            )
         });
         Self { token, ..self.clone() }
     }
@@ -68,7 +74,8 @@ impl Identity {
         params.distinguished_name.push(DnType::OrganizationName, "system:masters");
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
-        (params.not_before, params.not_after) = (date_time_ymd(2024, 1, 1), date_time_ymd(year, 1, 1));
+        (params.not_before, params.not_after) =
+            (date_time_ymd(2024, 1, 1), date_time_ymd(year, 1, 1));
         let key = KeyPair::generate()?;
         let certificate = Some((params.signed_by(&key, issuer)?.pem(), key.serialize_pem()));
         Ok(Self { certificate, ..Self::anonymous(pki)? })

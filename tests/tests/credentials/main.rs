@@ -46,7 +46,11 @@ async fn revocable(cluster: &TestCluster) -> Result<Vec<Revocable>> {
         ("removed master", Identity::read(&dir.join("m3/etc/pki"), "master")?, "members remove m3"),
         ("deleted service account", token, "delete serviceaccount robot"),
     ];
-    let row = |(name, identity, revoke): (_, _, &str)| Revocable { name, identity, revoke: revoke.into() };
+    let row = |(name, identity, revoke): (_, _, &str)| Revocable {
+        name,
+        identity,
+        revoke: revoke.into(),
+    };
     Ok(rows.into_iter().map(row).collect())
 }
 
@@ -63,7 +67,10 @@ async fn revoked_expired_and_foreign_credentials_open_nothing() -> Result<()> {
     let current = Identity::master_until(&pki, 2043)?;
     ensure!(discovery.call(&current, &master).await? == Outcome::Served);
     ensure!(state.call(&current, &master).await? == Outcome::Served);
-    ensure!(state.call(&admin, &master).await? == Outcome::Forbidden, "an administrator is no peer");
+    ensure!(
+        state.call(&admin, &master).await? == Outcome::Forbidden,
+        "an administrator is no peer"
+    );
 
     let mut invalid = vec![
         ("expired master", Identity::master_until(&pki, 2025)?),

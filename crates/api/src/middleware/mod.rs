@@ -106,8 +106,7 @@ impl RequestClass {
         if self.grpc {
             return status(Code::Unauthenticated, "Unauthorized", text).into_http();
         }
-        rest::StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", text)
-            .into_response()
+        rest::StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", text).into_response()
     }
 
     /// This master does not know yet whether the caller may do this.

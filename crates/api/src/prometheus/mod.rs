@@ -27,10 +27,16 @@ pub(crate) fn routes(
     registry: Registry,
     operations: Operations,
 ) -> Router {
-    route(router, store, metrics, operations).route("/metrics/cluster", get(|| cluster::answer(registry)))
+    route(router, store, metrics, operations)
+        .route("/metrics/cluster", get(|| cluster::answer(registry)))
 }
 
-fn route(router: Router, store: SharedStore, metrics: Arc<Metrics>, operations: Operations) -> Router {
+fn route(
+    router: Router,
+    store: SharedStore,
+    metrics: Arc<Metrics>,
+    operations: Operations,
+) -> Router {
     let answer = move || {
         let (store, metrics) = (Arc::clone(&store), Arc::clone(&metrics));
         let operations = operations.clone();

@@ -47,8 +47,12 @@ impl ExtensionServer {
     /// With `client_ca`, it accepts only clients with a certificate from that CA.
     pub async fn start(client_ca: Option<&str>, handler: Handler) -> Self {
         let hosts = vec!["127.0.0.1".to_owned(), "extension.default.svc".to_owned()];
-        let profile =
-            Profile { common_name: "extension".into(), organisation: "test".into(), hosts, ..Profile::admin() };
+        let profile = Profile {
+            common_name: "extension".into(),
+            organisation: "test".into(),
+            hosts,
+            ..Profile::admin()
+        };
         let tls = CertificateAuthority::new().unwrap().issue(&profile).unwrap();
         let acceptor = acceptor(&tls, client_ca);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -209,7 +209,8 @@ pub(super) fn common_options(args: &MasterArgs) -> Vec<String> {
         options.push(format!("--default-unreachable-toleration-seconds={seconds}"));
     }
     if !args.autopilot_remove_after.is_zero() {
-        options.push(format!("--autopilot-remove-after={}s", args.autopilot_remove_after.as_secs()));
+        options
+            .push(format!("--autopilot-remove-after={}s", args.autopilot_remove_after.as_secs()));
     }
     options.extend(args.credentials.common_option());
     options.extend(args.backup.common_options());

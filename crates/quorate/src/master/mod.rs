@@ -149,7 +149,13 @@ async fn serve(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         explain: Some(explain(explainer)),
         etcd_admin: args.etcd_admin,
-        operations: operations::start(args, (&shared, &registry), (secrets, backup), pause, &serving),
+        operations: operations::start(
+            args,
+            (&shared, &registry),
+            (secrets, backup),
+            pause,
+            &serving,
+        ),
         master_options: common_options(args),
         ..ApiOptions::new(listener, &args.cluster_id)
     };

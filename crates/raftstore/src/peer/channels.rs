@@ -45,7 +45,9 @@ impl LiveChannels {
         {
             match open(&self.endpoint, Some(&now), &self.runtime, channels.generation + 1) {
                 Ok(new) => *channels = new,
-                Err(error) => tracing::warn!(%error, "failed to use the new certificates for a peer"),
+                Err(error) => {
+                    tracing::warn!(%error, "failed to use the new certificates for a peer")
+                }
             }
             *used = now;
         }

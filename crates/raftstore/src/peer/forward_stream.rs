@@ -123,7 +123,8 @@ impl Peer {
     async fn forwards(&self) -> Result<Arc<ForwardStream>, Status> {
         let mut kept = self.forwards.lock().await;
         let generation = self.generation();
-        if let Some((_, open)) = kept.as_ref().filter(|(of, it)| *of == generation && it.is_open()) {
+        if let Some((_, open)) = kept.as_ref().filter(|(of, it)| *of == generation && it.is_open())
+        {
             return Ok(Arc::clone(open));
         }
         let (requests, outgoing) = mpsc::channel(MAX_PENDING_REQUESTS);

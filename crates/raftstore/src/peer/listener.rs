@@ -46,7 +46,10 @@ pub(super) fn incoming(
                 Err(error) => return Some(Err(error)),
             };
             let accepted = accept(stream, gate).await;
-            accepted.inspect_err(|error| tracing::debug!(%error, "peer handshake failed")).ok().map(Ok)
+            accepted
+                .inspect_err(|error| tracing::debug!(%error, "peer handshake failed"))
+                .ok()
+                .map(Ok)
         }
     });
     handshakes.buffer_unordered(MAX_CONCURRENT_HANDSHAKES).filter_map(std::future::ready)

@@ -158,7 +158,9 @@ impl Network {
         }
         let open = client.append(ReceiverStream::new(outgoing));
         match tokio::time::timeout(limit, open).await {
-            Ok(Ok(response)) => Ok(AppendStream { peer, generation, requests, replies: response.into_inner() }),
+            Ok(Ok(response)) => {
+                Ok(AppendStream { peer, generation, requests, replies: response.into_inner() })
+            }
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(self.timeout(RPCTypes::AppendEntries, limit)),
         }

@@ -562,14 +562,17 @@ fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
 async fn masters_speak_tls_and_refuse_strangers() {
     let [tls, node] = certificates(["system:masters", "system:nodes"]);
     let [foreign] = certificates(["system:masters"]);
-    let mut cluster =
-        Cluster::start_with("https", move |options| options.tls = Some(Gate::new(tls.clone().into()))).await;
+    let mut cluster = Cluster::start_with("https", move |options| {
+        options.tls = Some(Gate::new(tls.clone().into()))
+    })
+    .await;
     let (leader, _) = cluster.leader().await;
     let follower = cluster.other_than(leader);
     cluster.put(follower, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
     let info = info(&cluster, leader);
-    let peers = |tls: Tls| Peers::new("test", Some(Gate::new(tls.into())), Default::default()).unwrap();
+    let peers =
+        |tls: Tls| Peers::new("test", Some(Gate::new(tls.into())), Default::default()).unwrap();
     // A certificate of another authority opens nothing, and nor does one of a node.
     let mut client = peers(foreign).get(1, &info).unwrap().urgent();
     client.state(StateRequest {}).await.unwrap_err();

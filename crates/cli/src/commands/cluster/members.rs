@@ -152,7 +152,7 @@ async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
     let member = client.add_member(request).await?;
     record(context, |file| file::add_master(file, &member));
     let vote = if learner { "" } else { "; it is promoted to voter once it has caught up" };
-    print::line(&format!("{} added as a learner{vote}", member.name))
+    print::line(&format!("{} added as member {}{vote}", member.name, member.id))
 }
 
 /// Brings `cluster.json` up to date, and the kubeconfig beside it. The cluster has changed by then, so
