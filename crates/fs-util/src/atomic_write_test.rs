@@ -33,7 +33,7 @@ fn what_a_killed_process_has_left_says_nothing_of_who_may_read() {
     let path = folder.path().join("file.json");
     let left = folder.path().join("file.new");
     fs::write(&left, "a longer beginning").unwrap();
-    fs::set_permissions(&left, fs::Permissions::from_mode(0o644)).unwrap();
+    fs::set_permissions(&left, Permissions::from_mode(0o644)).unwrap();
     replace_file(&path, b"new", 0o600).unwrap();
     assert_eq!(fs::read(&path).unwrap(), b"new");
     assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);

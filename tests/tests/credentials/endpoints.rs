@@ -23,6 +23,9 @@ const OTHER_ROUTES: &[&str] = &[
     "/openapi/v3",
     "/metrics",
     "/metrics/cluster",
+];
+/// etcd's JSON gateway, which has only POST routes.
+const GATEWAY_ROUTES: &[&str] = &[
     "/v3/kv/range",
     "/v3/kv/put",
     "/v3/watch",
@@ -157,6 +160,7 @@ pub async fn opened<'e>(
 
 pub async fn all(admin: &Identity, master: &MasterEntry) -> Result<Vec<Endpoint>> {
     let mut all: Vec<_> = OTHER_METHODS.iter().map(|path| Endpoint::grpc(*path)).collect();
+    all.extend(GATEWAY_ROUTES.iter().map(|path| Endpoint::rest("POST", *path)));
     let protos = Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto");
     for folder in ["quorate/v1", "quorate/peer/v1", "etcd"] {
         for file in std::fs::read_dir(protos.join(folder))? {

@@ -528,7 +528,7 @@ async fn what_a_decision_costs() {
     }
     f.bind("admin", Some("default"), jane()).await;
     let jane_ = user("jane", &[]);
-    let started = std::time::Instant::now();
+    let started = Instant::now();
     for _ in 0..ROUNDS {
         assert!(f.may(&jane_, "list pods default"));
         assert!(!f.may(&jane_, "list nodes"));
@@ -541,16 +541,16 @@ async fn what_a_decision_costs() {
     };
     let token = f.auth.tokens.issue(&wanted, None).await.unwrap().token;
     f.caught_up().await;
-    let started = std::time::Instant::now();
+    let started = Instant::now();
     f.auth.tokens.authenticate(&token).unwrap();
     eprintln!("a token for the first time: {:?}", started.elapsed());
-    let started = std::time::Instant::now();
+    let started = Instant::now();
     for _ in 0..ROUNDS {
         f.auth.tokens.authenticate(&token).unwrap();
     }
     eprintln!("and then: {:?}", started.elapsed() / ROUNDS);
     let peer = certified("jane", "dev");
-    let started = std::time::Instant::now();
+    let started = Instant::now();
     for _ in 0..ROUNDS {
         f.auth.authenticate(&peer, &HeaderMap::new()).unwrap();
     }

@@ -66,6 +66,11 @@ impl ClusterService {
             ..v1::JoinResponse::default()
         };
         match machine {
+            // Until a master of this release has led, intact data looks like a lost disk.
+            Machine::Node(new) if new.inspect && self.is_led_by_release_0_1() => {
+                let text = "cannot repair a machine yet: upgrade all masters first";
+                return Err(status(Code::FailedPrecondition, "Conflict", text));
+            }
             Machine::Node(new) if new.inspect => {}
             Machine::Node(new) => response.certificate = self.join_node(credentials, &new).await?,
             Machine::Master(new) => {
@@ -82,6 +87,11 @@ impl ClusterService {
         }
         response.ca_bundle = credentials.bundle();
         Ok(response)
+    }
+
+    fn is_led_by_release_0_1(&self) -> bool {
+        self.store.incarnation().is_none()
+            && self.store.status().cluster_version == quorate_store::OLDEST_VERSION
     }
 
     /// A refusal is final, so it must not come from a stale cache, or from a cluster whose first

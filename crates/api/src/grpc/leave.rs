@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 use quorate_objects::kinds;
 use quorate_proto::v1;
 use quorate_registry::{Consistency, DeleteOptions, Object, RegistryError, WriteOptions};
+use quorate_store::Feature;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -28,6 +29,11 @@ impl ClusterService {
                         use `quorate drain` and `quorate delete node`";
             status(Code::PermissionDenied, "Forbidden", text)
         })?;
+        // Without revocation it could register again, and so shed its taints.
+        if !Feature::Credentials.is_enabled(self.store.status().cluster_version) {
+            let text = "a node can remove itself only after `quorate upgrade finalize`";
+            return Err(status(Code::PermissionDenied, "Forbidden", text));
+        }
         let remaining = if request.delete {
             let options = DeleteOptions::default();
             let deleted = Box::pin(self.registry.delete(&kinds::NODE, "", name, &options)).await;

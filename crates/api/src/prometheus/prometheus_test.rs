@@ -8,6 +8,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::http::Request;
 use http_body_util::BodyExt as _;
+use quorate_operations::Operations;
 use quorate_store::{MemoryStore, Store as _};
 use tower::ServiceExt as _;
 

@@ -6,7 +6,7 @@ use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
 use object_store::path::Path as ObjectPath;
 use quorate_metrics::TextEncoder;
-use quorate_store::{MemoryStore, RequestOp, Store as _, TxnRequest};
+use quorate_store::{MemoryStore, Store as _, TxnRequest};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
@@ -42,8 +42,7 @@ impl Fixture {
     }
 
     async fn write(&self) {
-        let success = vec![RequestOp::put("key", "value")];
-        self.store.txn(TxnRequest { success, ..TxnRequest::default() }).await.unwrap();
+        self.store.txn(TxnRequest::put("key", "value")).await.unwrap();
     }
 
     async fn overwrite(&self, url: &str) {

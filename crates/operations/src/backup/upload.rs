@@ -57,7 +57,12 @@ impl Backups {
         let is_present = newest.as_ref() == Some(&name);
         // An object that is present may be from an attempt that ended before its verification.
         if !is_present || verified.as_ref() != Some(&name) {
-            let bytes = bucket.store(&self.directory.path_of(&name), &name, is_present).await?;
+            let path = self.directory.path_of(&name);
+            // A file that was damaged since must not replace an intact object.
+            check_file(path.clone())
+                .await
+                .map_err(|error| format!("cannot upload {name}: {error}; run `quorate backup now`"))?;
+            let bytes = bucket.store(&path, &name, is_present).await?;
             tracing::info!(url = bucket.url_of(&name), bytes, "backup uploaded and verified");
             if !is_present {
                 uploaded.push(Stored { name: name.clone(), bytes });
@@ -71,4 +76,13 @@ impl Backups {
         }
         Ok(name)
     }
+}
+
+/// Verifies the checksum of a snapshot file.
+async fn check_file(path: std::path::PathBuf) -> std::io::Result<()> {
+    let check = move || {
+        let file = std::io::BufReader::new(std::fs::File::open(path)?);
+        quorate_store::read_snapshot_file(file, |_, _, _| Ok(()))
+    };
+    tokio::task::spawn_blocking(check).await?
 }

@@ -153,6 +153,8 @@ fn reissue(
     // Only a rotation shortens a long-lived certificate: until then the cluster may be rolled back
     // to a release that renews nothing.
     let lifetime = if EXPORTED.contains(&name.as_str()) { USER_LIFETIME } else { options.lifetime };
+    let is_external = info.id.created_ms() == 0 && !for_rotation;
+    let lifetime = if is_external { lifetime.max(info.lifetime()) } else { lifetime };
     let profile = profile.valid_for((for_rotation || !long_lived).then_some(lifetime));
     Some(Step::Reissue { name, profile, authority: next.unwrap_or(issuer), for_rotation })
 }

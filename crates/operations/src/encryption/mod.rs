@@ -14,7 +14,7 @@ use quorate_metrics::TextEncoder;
 use quorate_proto::v1;
 use quorate_registry::{ActiveKey, Sealer};
 use quorate_store::{
-    Consistency, Feature, KeyRange, MemberId, RangeRequest, SharedStore, StoreError, TxnRequest,
+    Consistency, Feature, KeyRange, MemberId, RangeRequest, STAGING_PREFIX, SharedStore, StoreError, TxnRequest,
     WatchRequest,
 };
 use tokio_util::sync::CancellationToken;
@@ -140,6 +140,8 @@ impl Encryption {
     pub async fn reencrypt(&self, id: &str) -> Result<u64> {
         let active = self.require_active(id).await?;
         let rewritten = self.rewrite_values(&active).await?;
+        // What a restore has staged under the earlier key can no longer be committed.
+        self.store.txn(TxnRequest::delete(KeyRange::prefix(STAGING_PREFIX))).await?;
         request_cache::evict_stale_values(&*self.store, id).await?;
         let revision = self.store.read_revision().await?;
         match self.store.compact(revision, false).await {

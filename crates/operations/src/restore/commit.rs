@@ -59,7 +59,7 @@ impl Restore {
     async fn commit_with_retries(&self) -> Result<RestoreResponse> {
         for _ in 0..MAX_ATTEMPTS {
             let (base, Plan { changes, summary }) = self.prepare().await?;
-            let checksum = self.stage(StagedChanges { changes }).await?;
+            let checksum = self.stage(StagedChanges { changes }, base).await?;
             match self.propose(scope::request(base, checksum)).await {
                 Ok(done) if done.succeeded => {
                     return Ok(RestoreResponse { revision: done.revision, ..summary });
@@ -105,13 +105,20 @@ impl Restore {
     }
 
     /// Stores the changes, and returns their checksum.
-    async fn stage(&self, changes: StagedChanges) -> Result<u64> {
+    async fn stage(&self, changes: StagedChanges, base: Revision) -> Result<u64> {
         let deadline = Instant::now() + STAGING_TIMEOUT;
         let (checksum, txns) = changes.into_txns();
         for txn in txns {
             if Instant::now() > deadline {
                 let reason = "staging the changes timed out".to_owned();
                 return Err(StoreError::Overloaded(reason).into());
+            }
+            // The values may be plaintext, which must not be stored once encryption is enabled.
+            let active = RangeRequest::key(ACTIVE_KEY);
+            let active = self.store.range(active, Consistency::Linearizable).await?;
+            if active.kvs.first().is_some_and(|record| record.mod_revision > base) {
+                let text = "nothing was restored, because the encryption key changed; try again";
+                return Err(OperationsError::Precondition(text.into()));
             }
             self.store.propose(Command { fence: self.term, ..Command::from(txn) }).await?;
         }

@@ -4,6 +4,7 @@
 //! cannot roll back: running containers, volume data and credentials.
 
 use quorate_objects::service_account::{KEY_ID, ROOT_CA, TOKEN_SECRET_TYPE};
+use quorate_objects::storage::VOLUME_PROTECTION;
 use quorate_store::Revision;
 use serde_json::Value;
 
@@ -101,13 +102,19 @@ impl Merger<'_> {
             }
             return if retains { retained(saved) } else { Target::Saved };
         }
-        if keeps_claim || is_deleting(now) {
+        // A PV that is being deleted still has its data while the finalizer holds it.
+        let mut finalizers = now["metadata"]["finalizers"].as_array().into_iter().flatten();
+        let is_protected = finalizers.any(|name| name == VOLUME_PROTECTION);
+        if keeps_claim || (is_deleting(now) && !is_protected) {
             return Target::Current;
         }
         let text = "PVs without a PVC in the snapshot were kept with reclaim policy Retain; delete \
                     them when their data is no longer needed";
         self.warnings.push((text, name.to_owned()));
-        retained(now)
+        let mut kept = now.clone();
+        set(&mut kept, "/metadata", "deletionTimestamp", Value::Null);
+        set(&mut kept, "/metadata", "deletionGracePeriodSeconds", Value::Null);
+        retained(&kept)
     }
 
     /// Whether the PVC that `reference` names exists after the restore, and is not being deleted.

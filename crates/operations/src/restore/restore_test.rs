@@ -169,6 +169,25 @@ async fn a_volume_that_loses_its_claim_is_retained() {
 }
 
 #[tokio::test]
+async fn a_terminating_volume_that_is_still_bound_keeps_its_data() {
+    let cluster = Cluster::new().await;
+    let file = cluster.save();
+    let metadata = json!({
+        "uid": "v",
+        "deletionTimestamp": "2026-01-01T00:00:00Z",
+        "finalizers": ["kubernetes.io/pv-protection"],
+    });
+    let claim = json!({"namespace": "a", "name": "c", "uid": "c"});
+    let spec = json!({"persistentVolumeReclaimPolicy": "Delete", "claimRef": claim});
+    cluster.put("persistentvolumes/v", json!({"metadata": metadata, "spec": spec})).await;
+    cluster.put("persistentvolumeclaims/a/c", object("c")).await;
+    cluster.restore(&file).await.unwrap();
+    let volume = cluster.get("persistentvolumes/v").await;
+    assert_eq!(volume["spec"]["persistentVolumeReclaimPolicy"], "Retain");
+    assert!(volume["metadata"]["deletionTimestamp"].is_null(), "{volume}");
+}
+
+#[tokio::test]
 async fn a_crd_outlives_its_objects_in_the_events_of_the_one_revision() {
     let cluster = Cluster::new().await;
     let crd = "customresourcedefinitions.apiextensions.k8s.io/ants.example.test";

@@ -52,8 +52,10 @@ impl SealingProposer {
     ) -> Result<TxnResponse, RegistryError> {
         // A stale reading fails the comparison, which returns the current record.
         let mut active = self.sealer.active(Consistency::Serializable).await?;
-        if active.id.is_none() {
+        if active.id.is_none() && !self.sealer.keys.ids().is_empty() {
             self.encrypt_new_cluster(conditions.fence).await?;
+            // Plaintext would enter the Raft log even if the comparison failed.
+            active = self.sealer.active(Consistency::Linearizable).await?;
         }
         for _ in 0..MAX_ATTEMPTS {
             let mut sealed = txn.clone();

@@ -113,6 +113,7 @@ impl Model {
                 self.compact_revision = *revision;
                 Ok(None)
             }
+            CommandKind::Restore(_) => unreachable!("restore_test.rs covers it"),
             CommandKind::Txn(request) => self.whole_txn(request).map(Some),
             CommandKind::Batch(request) => {
                 let each = request.txns.iter().map(|txn| self.whole_txn(txn));

@@ -88,7 +88,7 @@ impl Leave {
     /// masters are known to remain.
     async fn leave_cluster(&self, context: &Context, installed: &Installed) -> Result<bool> {
         let (machine, mut urls) = (&installed.machine, installed.urls());
-        let mut remaining = None;
+        let (mut remaining, mut others_remain) = (None, true);
         if installed.has(Unit::Master) {
             let found = find_member(context, installed).await;
             let Some((is_member, others)) = self.forced("leave the control plane", found)? else {
@@ -116,7 +116,8 @@ impl Leave {
                 client.remove_member(&machine.name).await?;
                 print::line(&format!("master {} removed", machine.name))
             };
-            self.forced("remove the master", removed.await)?;
+            // Without a quorum, the listed masters may be gone for good.
+            others_remain = self.forced("remove the master", removed.await)?.is_some();
         }
         // An agent that still runs would register its Node again in a cluster without revocation.
         machine.ensure_stopped(&[Unit::Agent, Unit::Master])?;
@@ -127,7 +128,7 @@ impl Leave {
                 eprintln!("If the cluster goes on, run `quorate delete node {name}` there.");
             }
         }
-        Ok(true)
+        Ok(others_remain)
     }
 
     async fn drain(&self, client: &Client) -> Result<()> {
@@ -189,8 +190,13 @@ async fn find_member(context: &Context, installed: &Installed) -> Result<(bool, 
     urls.sort_by_key(|url| *url == own.client_url);
     let mut others = installed.client(context, "admin", urls)?.members().await?;
     let before = others.len();
-    // Another machine may have taken over the name.
-    others.retain(|m| m.name != own.name || (Some(m.id) != id && m.peer_url != own.peer_url));
+    // Another machine may have taken over the name, and the address too.
+    let has_address = std::net::TcpListener::bind((machine.address, 0)).is_ok();
+    let is_own = |member: &v1::Member| match id {
+        Some(id) => member.id == id,
+        None => has_address && member.peer_url == own.peer_url,
+    };
+    others.retain(|member| member.name != own.name || !is_own(member));
     if others.iter().all(|member| member.learner) {
         return Err(CliError::local(format!(
             "{} is the last master of its cluster: leaving destroys the cluster",

@@ -40,8 +40,8 @@ impl Joiner<'_> {
                 settings.set_masters(&cluster.masters);
                 changed.push("has a new list of masters");
             }
-            // A running agent reads its certificates again, but not its settings.
-            if is_stranded && !units.contains(&Unit::Agent) {
+            // No agent reads its settings again, and one of release 0.1 not its certificates.
+            if !changed.is_empty() && !units.contains(&Unit::Agent) {
                 machine.stop(Unit::Agent)?;
                 units.push(Unit::Agent);
             }
@@ -100,7 +100,9 @@ impl Joiner<'_> {
     fn intact_member<'c>(&self, cluster: &'c v1::JoinResponse) -> Result<Option<&'c v1::Member>> {
         let Some(found) = self.machine.identity(Unit::Master)? else { return Ok(None) };
         // A master that starts on an empty disk finds its old ID, but never receives any state.
-        let has_state = found.cluster_id == cluster.cluster_id && found.incarnation.is_some();
+        // Release 0.1 records neither an incarnation nor a version.
+        let has_state = found.cluster_id == cluster.cluster_id
+            && (found.incarnation.is_some() || found.version == 0);
         Ok(cluster.masters.iter().find(|member| has_state && member.id == found.member_id))
     }
 
