@@ -113,7 +113,7 @@ impl<'a> CallState<'a> {
         let reached = self.reached();
         let tried: Vec<_> = self.attempts.into_iter().enumerate().map(attempt).collect();
         tracing::debug!(what = self.what, reached, "failed to complete the request on any master");
-        all_masters_failed(self.what, tried, self.leader)
+        all_masters_failed(self.what, tried, self.leader, pool.fallback.as_deref())
     }
 }
 

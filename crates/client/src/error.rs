@@ -95,6 +95,12 @@ impl ClientError {
         self.reason == "Invalid"
     }
 
+    /// The TLS handshakes failed because of either side's certificate.
+    #[must_use]
+    pub fn is_certificate_rejected(&self) -> bool {
+        self.reason == CERTIFICATE_REJECTED
+    }
+
     /// The write may or may not have taken effect.
     #[must_use]
     pub fn outcome_unknown(&self) -> bool {
@@ -217,17 +223,20 @@ fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     if text == "deadline has elapsed" { "connection timed out".into() } else { text }
 }
 
-/// The error for a call that failed on every master.
+/// The error for a call that failed on every master. `fallback` is listed, but is not counted as
+/// a master.
 pub(crate) fn all_masters_failed(
     what: &str,
     tried: Vec<Attempt>,
     leader: Option<String>,
+    fallback: Option<&str>,
 ) -> ClientError {
-    let total = tried.len();
-    let reached = tried.iter().filter(|attempt| attempt.reached).count();
+    let masters = || tried.iter().filter(|attempt| Some(attempt.endpoint.as_str()) != fallback);
+    let total = masters().count();
+    let reached = masters().filter(|attempt| attempt.reached).count();
     let majority = total / 2 + 1;
-    let rejected = tried.iter().filter(|attempt| is_rejection(&attempt.problem)).count();
-    let rejected = rejected >= majority || (rejected > 0 && reached == 0);
+    let rejected = masters().filter(|attempt| is_rejection(&attempt.problem)).count() >= majority
+        || (reached == 0 && tried.iter().any(|attempt| is_rejection(&attempt.problem)));
     let mut message = if rejected {
         format!("{what}: the TLS handshake with the masters failed:")
     } else if reached == 0 {

@@ -12,7 +12,7 @@ fn attempts(reached: usize, total: usize) -> Vec<Attempt> {
 
 #[test]
 fn nobody_reachable_names_every_endpoint_and_what_to_do() {
-    let error = all_masters_failed("list pods", attempts(0, 3), None);
+    let error = all_masters_failed("list pods", attempts(0, 3), None, None);
     assert!(error.message.starts_with("list pods: none of 3 masters responded"), "{error}");
     assert!(error.message.contains("http://127.0.0.1:7002: connection refused"), "{error}");
     assert!(error.message.contains("quorate status"), "{error}");
@@ -21,10 +21,16 @@ fn nobody_reachable_names_every_endpoint_and_what_to_do() {
 
 #[test]
 fn a_minority_reachable_says_that_the_majority_is_missing() {
-    let error = all_masters_failed("create", attempts(1, 3), None);
+    let error = all_masters_failed("create", attempts(1, 3), None, None);
     assert!(error.message.contains("only 1 of 3 masters is reachable"), "{error}");
     assert!(error.message.contains("--stale"), "{error}");
     assert_eq!(error.reason, "Unavailable");
+}
+
+#[test]
+fn the_load_balancer_is_not_counted_as_a_master() {
+    let error = all_masters_failed("list", attempts(2, 4), None, Some("http://127.0.0.1:7000"));
+    assert!(error.message.contains("only 1 of 3 masters is reachable"), "{error}");
 }
 
 #[test]

@@ -95,11 +95,20 @@ impl Client {
     /// # Errors
     /// When there is no URL, or one is malformed.
     pub fn new(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
+        Self::with_fallback(&endpoints, None, options)
+    }
+
+    fn with_fallback(
+        endpoints: &[String],
+        fallback: Option<String>,
+        options: ClientOptions,
+    ) -> Result<Self, ClientError> {
         let live = options.live_tls.clone().or_else(|| options.tls.clone().map(LiveTls::from));
-        let pool = match live {
-            Some(live) => pool::Pool::with_certificates(&endpoints, live)?,
-            None => pool::Pool::new(&endpoints, None)?,
+        let mut pool = match live {
+            Some(live) => pool::Pool::with_certificates(endpoints, live)?,
+            None => pool::Pool::new(endpoints, None)?,
         };
+        pool.fallback = fallback;
         Ok(Self { pool: Arc::new(pool), options })
     }
 
@@ -117,7 +126,8 @@ impl Client {
                 ClientError::new(Code::InvalidArgument, "BadRequest", e.to_string())
             })?;
         }
-        Self::new(file.urls(), options)
+        let fallback = file.fallback().filter(|_| !file.masters.is_empty());
+        Self::with_fallback(&file.urls(), fallback, options)
     }
 
     /// The masters' URLs, as given.

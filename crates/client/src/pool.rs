@@ -66,6 +66,8 @@ pub(crate) struct Pool {
     certificates: Option<Arc<Certificates>>,
     /// Which one answered last.
     preferred: AtomicUsize,
+    /// The URL among `masters` that is a load balancer's.
+    pub(crate) fallback: Option<String>,
 }
 
 impl Pool {
@@ -76,7 +78,7 @@ impl Pool {
             return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
         }
         let masters = urls.iter().map(|url| connect(url, tls)).collect::<Result<_, _>>()?;
-        Ok(Self { masters, certificates: None, preferred: AtomicUsize::new(0) })
+        Ok(Self { masters, certificates: None, preferred: AtomicUsize::new(0), fallback: None })
     }
 
     /// A pool that authenticates with these certificates, and follows their files.

@@ -223,7 +223,7 @@ impl Watch {
         let since = *self.failing.get_or_insert_with(Instant::now);
         if since.elapsed() >= self.retry_timeout {
             let tried = self.problems.iter().flatten().cloned().collect();
-            return Err(all_masters_failed("watch", tried, None));
+            return Err(all_masters_failed("watch", tried, None, pool.fallback.as_deref()));
         }
         let pause = jittered(self.pause);
         self.pause = (self.pause * 2).min(MAX_BACKOFF);
