@@ -36,6 +36,15 @@ impl CliError {
         Self::Local(message.into())
     }
 
+    /// The text without the `error:` prefix, for use inside another message.
+    #[must_use]
+    pub fn message(&self) -> String {
+        match self {
+            Self::Local(message) | Self::Server { message, .. } => message.clone(),
+            other => other.to_string(),
+        }
+    }
+
     /// Is it a master's answer with this reason?
     #[must_use]
     pub fn is(&self, wanted: &str) -> bool {

@@ -21,7 +21,7 @@ pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, String>
     let checked = if keys.is_some() {
         "decryption checked"
     } else {
-        "not checked; pass --encryption-key-file to check"
+        "not checked; pass --encryption-key-file or --encryption-key-command to check"
     };
     let (info, contents) = check(file, keys).await?;
     let mut text = format!("intact: {}", describe(info));

@@ -21,6 +21,8 @@ pub const LOCK: &str = "lock";
 pub const FOUNDING_PERMIT: &str = "found-cluster";
 /// An empty file that tells a master that its state came from a cluster with another CA.
 pub const RESTORED_MARKER: &str = "restored-from-snapshot";
+/// An empty file that a master writes when it learns that it was removed from its cluster.
+pub const REMOVED_MARKER: &str = "removed";
 /// An empty file that tells a master to publish the URLs that it is started with.
 pub const ADDRESS_CHANGED: &str = "address-changed";
 

@@ -51,7 +51,7 @@ pub struct Installed {
 }
 
 impl Installed {
-    pub(super) fn load(config: &Path, data: &Path, start: bool) -> Result<Option<Self>> {
+    pub(crate) fn load(config: &Path, data: &Path, start: bool) -> Result<Option<Self>> {
         let Some(settings) = Settings::load(config)? else { return Ok(None) };
         let address = settings.get("ADDRESS").parse().map_err(|_| {
             let path = config.join(SETTINGS_FILE);

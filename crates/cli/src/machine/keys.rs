@@ -34,9 +34,14 @@ pub async fn install(pki: &Path, keys: Option<&Keys>) -> Result<()> {
 }
 
 /// Whether this is the key file, or one that [`install`] has set aside.
-#[must_use]
-pub fn is_key_file(path: &Path) -> bool {
+fn is_key_file(path: &Path) -> bool {
     path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(KEY_FILE))
+}
+
+/// Whether `leave` keeps this file. One that was set aside may be the only copy, so it always stays.
+#[must_use]
+pub fn is_kept(path: &Path, keep_current: bool) -> bool {
+    is_key_file(path) && (keep_current || !path.ends_with(KEY_FILE))
 }
 
 /// The key files in `pki`.

@@ -135,6 +135,13 @@ async fn an_earlier_encryption_key_is_never_overwritten() {
 }
 
 #[test]
+fn a_key_that_was_set_aside_is_always_kept() {
+    let kept = |name: &str, keep_current| keys::is_kept(&Path::new("pki").join(name), keep_current);
+    assert!(kept("encryption.key.1a2b", false) && kept(KEY_FILE, true));
+    assert!(!kept(KEY_FILE, false) && !kept("ca.key", true));
+}
+
+#[test]
 fn an_agent_can_tell_that_its_machine_has_a_master() {
     let dir = tempfile::tempdir().unwrap();
     let machine = machine(dir.path());

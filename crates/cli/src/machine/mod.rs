@@ -23,7 +23,10 @@ use crate::error::{CliError, Result};
 use crate::local::file::{FILE, write_atomically};
 use crate::output::print;
 pub use certificates::certificate_error;
-pub use data::{ADDRESS_CHANGED, FOUNDING_PERMIT, IDENTITY, LOCK, RESTORED_MARKER, empty_data_dir};
+pub use data::{
+    ADDRESS_CHANGED, FOUNDING_PERMIT, IDENTITY, LOCK, REMOVED_MARKER, RESTORED_MARKER,
+    empty_data_dir,
+};
 pub use installed::{Directories, Installed, LEFT_MARKER};
 pub use settings::{KEY_COMMAND, Settings};
 pub use systemd::Unit;
@@ -211,7 +214,11 @@ impl Machine {
         }
         if self.start {
             systemd::start(units, &self.pki())?;
-            return if units.contains(&Unit::Master) { self.wait_ready().await } else { Ok(()) };
+            // The master first: if it fails, the agent may be waiting for it.
+            if units.contains(&Unit::Master) {
+                self.wait_ready().await?;
+            }
+            return if units.contains(&Unit::Agent) { systemd::wait_for_agent() } else { Ok(()) };
         }
         print::line("Run these commands under your process supervisor:")?;
         let folders = [(CONFIG_DIR, self.config.as_path()), (DATA_DIR, self.data.as_path())];
@@ -236,7 +243,9 @@ impl Machine {
     async fn wait_ready(&self) -> Result<()> {
         ClusterFile::make_current(&self.config)?;
         let deadline = Instant::now() + START_TIMEOUT;
+        let mut restarts = systemd::RestartWatch::new(Unit::Master);
         loop {
+            restarts.check()?;
             // Read each time: the master renews an expired admin.crt when it starts.
             let tls = ClusterFile::load(&self.config)?.tls()?;
             let options = ClientOptions { tls, ..ClientOptions::default() };

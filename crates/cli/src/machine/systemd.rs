@@ -22,6 +22,10 @@ const PACKAGED_UNIT_DIR: &str = "/lib/systemd/system";
 /// How long the agent may take to start, and how often systemd is polled.
 const AGENT_START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// After this many restarts, a unit that is starting counts as failed.
+const MAX_RESTARTS: u32 = 2;
+/// How many journal lines an error quotes.
+const MAX_JOURNAL_LINES: usize = 3;
 /// Exists when the machine was booted with systemd.
 const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// Whose process a master is.
@@ -137,7 +141,7 @@ pub fn check() -> Result<()> {
 /// Debian package's, which must stay upgradable by dpkg.
 ///
 /// # Errors
-/// When that is refused, or the agent does not start.
+/// When that is refused.
 pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
     let packaged = std::env::current_exe()? == Path::new(PACKAGED_BINARY)
         && units.iter().all(|unit| unit.file(PACKAGED_UNIT_DIR).exists());
@@ -160,16 +164,68 @@ pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
         // The start of a master has no time limit; the caller waits for it with one.
         run(&["systemctl", "enable", "--now", "--no-block", unit.name()])?;
     }
-    if units.contains(&Unit::Agent) {
-        wait_for_agent()?;
-    }
     Ok(())
 }
 
-fn wait_for_agent() -> Result<()> {
-    let name = Unit::Agent.name();
+/// Detects a unit that keeps failing while a command waits for it to start.
+pub struct RestartWatch {
+    unit: Unit,
+    /// The lowest count seen: it may include earlier failures, and a manual start resets it.
+    baseline: u32,
+}
+
+impl RestartWatch {
+    /// Restarts count from the first [`check`](Self::check).
+    #[must_use]
+    pub fn new(unit: Unit) -> Self {
+        Self { unit, baseline: u32::MAX }
+    }
+
+    /// Asks systemd how often it has restarted the unit.
+    ///
+    /// # Errors
+    /// When the unit keeps failing; the message quotes its journal.
+    pub fn check(&mut self) -> Result<()> {
+        let name = self.unit.name();
+        let count = output(&["systemctl", "show", "--property=NRestarts", "--value", name]);
+        let count = count.ok().and_then(|text| text.trim().parse::<u32>().ok());
+        if !count.is_some_and(|count| self.has_failed(count)) {
+            return Ok(());
+        }
+        let journal = ["journalctl", "-u", name, "--since=-1min", "--lines=100", "--output=cat"];
+        let journal = output(&journal).unwrap_or_else(|error| error.message());
+        Err(CliError::local(format!(
+            "{name} fails to start:\n  {}\nsystemd keeps restarting it; see `journalctl -u {name}`",
+            last_errors(&journal).join("\n  ")
+        )))
+    }
+
+    fn has_failed(&mut self, restarts: u32) -> bool {
+        self.baseline = self.baseline.min(restarts);
+        restarts - self.baseline >= MAX_RESTARTS
+    }
+}
+
+/// The last error lines of a journal, or its last lines if it has none.
+fn last_errors(journal: &str) -> Vec<&str> {
+    let is_error = |line: &&str| line.to_ascii_lowercase().contains("error");
+    let mut lines: Vec<&str> = journal.lines().filter(is_error).collect();
+    if lines.is_empty() {
+        lines = journal.lines().collect();
+    }
+    lines.dedup();
+    lines.split_off(lines.len().saturating_sub(MAX_JOURNAL_LINES))
+}
+
+/// Waits until the agent's unit is active.
+///
+/// # Errors
+/// When it keeps failing, or takes too long.
+pub fn wait_for_agent() -> Result<()> {
+    let (name, mut restarts) = (Unit::Agent.name(), RestartWatch::new(Unit::Agent));
     let deadline = Instant::now() + AGENT_START_TIMEOUT;
     while run(&["systemctl", "is-active", "--quiet", name]).is_err() {
+        restarts.check()?;
         if Instant::now() >= deadline {
             return Err(CliError::local(format!(
                 "{name} has not started after {AGENT_START_TIMEOUT:?}; see `journalctl -u {name}`"
@@ -242,12 +298,21 @@ pub fn give_to_master(dir: &Path) -> Result<()> {
 }
 
 fn run(command: &[&str]) -> Result<()> {
+    output(command).map(drop)
+}
+
+/// Runs a command, and returns its standard output.
+fn output(command: &[&str]) -> Result<String> {
     let line = command.join(" ");
     let failed = |why: &dyn std::fmt::Display| CliError::local(format!("`{line}` failed: {why}"));
     let (program, args) = command.split_first().unwrap_or((&"", &[]));
     let output = Command::new(program).args(args).output().map_err(|error| failed(&error))?;
     if output.status.success() {
-        return Ok(());
+        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
     Err(failed(&String::from_utf8_lossy(&output.stderr).trim()))
 }
+
+#[cfg(test)]
+#[path = "systemd_test.rs"]
+mod tests;

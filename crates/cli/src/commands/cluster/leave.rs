@@ -74,7 +74,7 @@ impl Leave {
         match outcome {
             Ok(value) => Ok(Some(value)),
             Err(error) if self.force => {
-                eprintln!("warning: failed to {step}: {error}");
+                eprintln!("warning: failed to {step}: {}", error.message());
                 Ok(None)
             }
             Err(error) => Err(CliError::Plain(format!(
@@ -84,11 +84,24 @@ impl Leave {
         }
     }
 
-    /// Drains the node, removes the member, stops both, and deletes the Node. Returns whether other
-    /// masters are known to remain.
+    fn confirm_last_master(&self, name: &str) -> Result<()> {
+        let last = format!("{name} is the last master of its cluster");
+        if !self.force {
+            return Err(CliError::local(format!(
+                "{last}. `quorate leave --force` destroys the cluster and all its objects; to keep \
+                 them, join another master first"
+            )));
+        }
+        eprintln!("warning: {last}: destroying the cluster");
+        Ok(())
+    }
+
+    /// Drains the node, removes the member, stops both, and deletes the Node. Returns whether the
+    /// key file is this cluster's, and other masters are known to remain.
     async fn leave_cluster(&self, context: &Context, installed: &Installed) -> Result<bool> {
         let (machine, mut urls) = (&installed.machine, installed.urls());
-        let (mut remaining, mut others_remain) = (None, true);
+        // A key file on a worker was left by an earlier cluster.
+        let (mut remaining, mut others_remain) = (None, installed.has(Unit::Master));
         if installed.has(Unit::Master) {
             let found = find_member(context, installed).await;
             let Some((is_member, others)) = self.forced("leave the control plane", found)? else {
@@ -99,6 +112,9 @@ impl Leave {
                 );
                 return Ok(false);
             };
+            if others.iter().all(|member| member.learner) {
+                return self.confirm_last_master(&machine.name).map(|()| false);
+            }
             urls = others.iter().map(|member| member.client_url.clone()).collect();
             remaining = is_member.then_some(others);
         }
@@ -197,12 +213,6 @@ async fn find_member(context: &Context, installed: &Installed) -> Result<(bool, 
         None => has_address && member.peer_url == own.peer_url,
     };
     others.retain(|member| member.name != own.name || !is_own(member));
-    if others.iter().all(|member| member.learner) {
-        return Err(CliError::local(format!(
-            "{} is the last master of its cluster: leaving destroys the cluster",
-            own.name
-        )));
-    }
     let is_member = others.len() < before;
     others.retain(|member| !member.client_url.is_empty());
     Ok((is_member, others))
@@ -243,18 +253,20 @@ fn report_backups(installed: &Installed) -> Result<bool> {
 }
 
 /// Removes what `init` or `join` has put into the configuration directory; the settings go last.
-fn remove_config(context: &Context, installed: &Installed, keep_keys: bool) -> Result<()> {
+fn remove_config(context: &Context, installed: &Installed, keep_key: bool) -> Result<()> {
     let (config, pki) = (&installed.machine.config, installed.machine.pki());
     for entry in fs::read_dir(&pki).into_iter().flatten() {
         let path = entry?.path();
-        if !(keep_keys && keys::is_key_file(&path)) {
+        if !keys::is_kept(&path, keep_key) {
             (context.hooks.remove_tree)(&path)
                 .map_err(|e| CliError::local(format!("cannot remove {}: {e}", path.display())))?;
         }
     }
     for path in keys::files(&pki) {
         let path = path.display();
-        print::line(&format!("kept {path}: the cluster's backups cannot be restored without it"))?;
+        print::line(&format!(
+            "kept {path}: backups that use this key cannot be restored without it"
+        ))?;
     }
     ClusterFile::forget_current(config);
     for file in [FILE, SETTINGS_FILE, LEFT_MARKER] {

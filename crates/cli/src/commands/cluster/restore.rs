@@ -64,7 +64,9 @@ impl Restore {
 /// The leader's name, and a client of only that master.
 async fn connect_to_leader(context: &Context) -> Result<(String, Client)> {
     let (file, client) = (context.cluster()?, context.client()?);
-    let statuses = client.statuses().await;
+    let mut statuses = client.statuses().await;
+    // The load balancer may send the next connection to another master.
+    statuses.retain(|(url, _)| file.fallback().as_ref() != Some(url));
     let leaders = statuses.into_iter().filter_map(|(url, status)| Some((url, status.ok()?)));
     let leader = leaders.filter(|(_, status)| status.has_quorum).max_by_key(|(_, one)| one.term);
     let (name, url) = match leader {

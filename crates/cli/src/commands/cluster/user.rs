@@ -135,12 +135,12 @@ impl Add {
         if self.server.as_ref().is_some_and(|url| !url.starts_with("https://")) {
             return Err(CliError::local("--server must begin with https://"));
         }
-        self.output_dir.as_deref().map_or(Ok(()), |dir| check_directory(dir, &self.name))
+        self.output_dir.as_deref().map_or(Ok(()), |dir| prepare_directory(dir, &self.name))
     }
 }
 
-/// Only the same user's directory may be overwritten, and never the cluster's own.
-fn check_directory(dir: &Path, user: &str) -> Result<()> {
+/// Creates the directory. Only the same user's may be overwritten, and never the cluster's own.
+fn prepare_directory(dir: &Path, user: &str) -> Result<()> {
     let pem = std::fs::read_to_string(dir.join(PKI).join(format!("{ADMIN}.crt")));
     let owner = pem.ok().and_then(|pem| CertificateInfo::from_pem(&pem));
     let taken = [ClusterFile::FILE_NAME, KUBECONFIG, PKI].iter().any(|it| dir.join(it).exists());
@@ -151,16 +151,21 @@ fn check_directory(dir: &Path, user: &str) -> Result<()> {
             dir.display()
         )));
     }
+    // Creating it proves write access. If it stayed empty, a second attempt would be refused above.
+    let _ = std::fs::remove_dir(create_pki(dir)?);
     Ok(())
 }
 
-fn write_directory(dir: &Path, file: &ClusterFile, tls: &Tls, config: &str) -> Result<()> {
+fn create_pki(dir: &Path) -> Result<PathBuf> {
     let pki = dir.join(PKI);
-    DirBuilder::new()
-        .recursive(true)
-        .mode(0o700)
-        .create(&pki)
-        .map_err(|error| CliError::local(format!("cannot create {}: {error}", pki.display())))?;
+    DirBuilder::new().recursive(true).mode(0o700).create(&pki).map_err(|error| {
+        CliError::local(format!("--output-dir: cannot create {}: {error}", pki.display()))
+    })?;
+    Ok(pki)
+}
+
+fn write_directory(dir: &Path, file: &ClusterFile, tls: &Tls, config: &str) -> Result<()> {
+    let pki = create_pki(dir)?;
     tls.save(&pki, ADMIN)?;
     quorate_pki::save_bundle(&pki, &tls.ca)?;
     let masters: Vec<Value> =

@@ -12,11 +12,21 @@ fn the_output_directory_is_a_cluster_directory_of_that_user_only() {
     let masters = vec![MasterEntry { name: "m1".into(), url, ..MasterEntry::default() }];
     let file = ClusterFile { masters, ..ClusterFile::default() };
 
-    check_directory(&dir, "alice").unwrap();
+    prepare_directory(&dir, "alice").unwrap();
     write_directory(&dir, &file, &tls, "config").unwrap();
     let written = ClusterFile::load(&dir).unwrap();
     assert_eq!(written.urls(), file.urls());
     assert_eq!(written.tls().unwrap().unwrap().cert, tls.cert);
-    check_directory(&dir, "alice").unwrap();
-    assert!(check_directory(&dir, "bob").is_err());
+    prepare_directory(&dir, "alice").unwrap();
+    assert!(prepare_directory(&dir, "bob").is_err());
+}
+
+#[test]
+fn a_file_is_refused_and_a_failed_attempt_can_be_repeated() {
+    let temporary = tempfile::tempdir().unwrap();
+    let (file, dir) = (temporary.path().join("file"), temporary.path().join("alice"));
+    std::fs::write(&file, "").unwrap();
+    assert!(prepare_directory(&file, "alice").is_err());
+    prepare_directory(&dir, "alice").unwrap();
+    prepare_directory(&dir, "alice").unwrap();
 }

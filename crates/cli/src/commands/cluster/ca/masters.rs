@@ -127,21 +127,20 @@ impl Masters {
         })
     }
 
-    fn client(&self, urls: Vec<String>) -> Result<Client> {
+    fn options(&self) -> Result<ClientOptions> {
         let tls = Some(self.tls()?);
-        let options = ClientOptions { timeout: self.timeout, tls, ..ClientOptions::default() };
-        Ok(Client::new(urls, options)?)
+        Ok(ClientOptions { timeout: self.timeout, tls, ..ClientOptions::default() })
     }
 
     fn any(&self) -> Result<Client> {
-        self.client(self.file.urls())
+        Ok(Client::from_cluster_file(&self.file, self.options()?)?)
     }
 
     fn one(&self, member: &v1::Member) -> Result<Client> {
         if member.client_url.is_empty() {
             return Err(CliError::local("it has been added but has never started"));
         }
-        self.client(vec![member.client_url.clone()])
+        Ok(Client::new(vec![member.client_url.clone()], self.options()?)?)
     }
 
     async fn status_of(&self, member: v1::Member) -> (v1::Member, Result<v1::CaStatus>) {

@@ -19,10 +19,9 @@ pub async fn check(file: &ClusterFile, findings: &mut Vec<Finding>) -> Option<Re
     let report = match Box::pin(status::health(file)).await {
         Ok(report) => report,
         Err(error) => {
-            let reason = error.to_string();
             findings.push(Finding::failure(
                 "cluster",
-                format!("cannot query the masters: {}", reason.trim_start_matches("error: ")),
+                format!("cannot query the masters: {}", error.message()),
                 "on a master run as root; elsewhere copy ca.crt, admin.crt and admin.key from a \
                  master's /etc/quorate/pki",
             ));

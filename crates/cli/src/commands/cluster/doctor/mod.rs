@@ -7,6 +7,7 @@ mod cluster;
 mod disk;
 mod finding;
 mod installation;
+mod membership;
 mod network;
 mod redact;
 mod system;
@@ -24,7 +25,7 @@ use super::status::Report;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::local::docker;
-use crate::machine::{CONFIG_DIR, DATA_DIR};
+use crate::machine::{CONFIG_DIR, DATA_DIR, Installed, Unit};
 use crate::output::print;
 use finding::{Finding, Level};
 use installation::Installation;
@@ -135,6 +136,27 @@ async fn check_host(context: &Context, plan: &Preflight, docker: &str) -> Vec<Fi
     findings
 }
 
+async fn check_membership(
+    context: &Context,
+    installed: &Installed,
+    report: Option<&Report>,
+    findings: &mut Vec<Finding>,
+) {
+    if installed.has(Unit::Master)
+        && let Some(removed) = membership::removed_master(&installed.machine, report)
+    {
+        // Starting it would not help.
+        let start = format!("systemctl start {}", Unit::Master.name());
+        for finding in findings.iter_mut().filter(|finding| finding.remedy.contains(&start)) {
+            finding.remedy.clone_from(&removed.remedy);
+        }
+        findings.push(removed);
+    }
+    if installed.has(Unit::Agent) {
+        findings.push(membership::node(context, installed).await);
+    }
+}
+
 /// What `doctor` found, and what it examined.
 #[derive(Default)]
 struct Diagnosis {
@@ -178,7 +200,7 @@ impl Doctor {
         let mut findings = Vec::new();
         if let Some(installation) = &installation {
             let plan = installation.plan(self.data_dir.clone(), cluster.as_ref());
-            findings.push(network::address(plan.address, plan.master));
+            findings.push(network::address(plan.address, true));
             findings.extend(network::listening(plan.address, plan.master, plan.agent).await);
             findings.extend(check_host(context, &plan, &installation.docker()).await);
         } else if let Some(file) = &cluster {
@@ -208,6 +230,11 @@ impl Doctor {
                 "cluster",
                 "a node has no administrator's certificate; run `quorate doctor` on a master too",
             )),
+        }
+        if let Some(dir) = dir
+            && let Ok(Some(installed)) = Installed::load(dir, &self.data_dir, false)
+        {
+            Box::pin(check_membership(context, &installed, report.as_ref(), &mut findings)).await;
         }
         Ok(Diagnosis { findings, installation, cluster, report })
     }

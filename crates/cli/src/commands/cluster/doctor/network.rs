@@ -29,8 +29,9 @@ const MIN_ROUTE_PREFIX: u8 = 8;
 /// A description of a network, and its addresses.
 type Network = (String, Ipv4Net);
 
-/// Checks that the address belongs to this machine. A node's may be a NAT address.
-pub fn address(address: Ipv4Addr, master: bool) -> Finding {
+/// Checks that the address belongs to this machine. If it is not `required`, a missing one is only a
+/// warning: a new node's may be a NAT address.
+pub fn address(address: Ipv4Addr, required: bool) -> Finding {
     const CHECK: &str = "address";
     if address.is_unspecified() {
         return Finding::skipped(CHECK, "pass --address to check this machine's address");
@@ -38,7 +39,7 @@ pub fn address(address: Ipv4Addr, master: bool) -> Finding {
     match TcpListener::bind((address, 0)) {
         Err(error) => Finding::new(
             CHECK,
-            if master { Level::Failure } else { Level::Warning },
+            if required { Level::Failure } else { Level::Warning },
             format!("--address {address}: cannot listen on it: {error}"),
             "use one of this machine's addresses, which `ip address` lists; if an installed \
              machine's address has changed, run `quorate set-address`",

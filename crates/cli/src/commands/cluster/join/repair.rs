@@ -63,7 +63,8 @@ impl Joiner<'_> {
             let state = if machine.start { "has been started" } else { "is not running" };
             return print::line(&format!("{name} already belongs to this cluster, and {state}"));
         }
-        print::line(&format!("{name} {}: see `quorate status`", changed.join(" and ")))
+        let check = if installed.has(Unit::Master) { "status" } else { "doctor" };
+        print::line(&format!("{name} {}: see `quorate {check}`", changed.join(" and ")))
     }
 
     /// A repair changes neither the cluster of a machine, nor its name, address or role.

@@ -236,6 +236,9 @@ pub fn build(
     let cluster_id = answers.first().map(|a| a.cluster_id.clone()).unwrap_or_default();
     let cluster_version = answers.iter().map(|a| a.cluster_version.max(1)).max().unwrap_or(0);
     let leader_name = leader.map(|leader| leader.name.clone()).unwrap_or_default();
+    let most_current = answers.iter().max_by_key(|answer| answer.revision);
+    // A user who may not list nodes still gets the masters' counts.
+    let counts = most_current.filter(|answer| nodes.is_empty() && answer.nodes_total > 0);
     let nodes = node_rows(agents, nodes, pods);
     let ready = nodes.iter().filter(|node| node.status.starts_with("Ready")).count();
     let mut problems = problems(dir, &masters, &nodes, quorum, leader);
@@ -246,7 +249,6 @@ pub fn build(
              has lost its data (docs/operations.md, \"A master is lost\")"
         )
     }));
-    let most_current = answers.iter().max_by_key(|answer| answer.revision);
     let health = match (quorum, problems.is_empty()) {
         (false, _) => "unavailable",
         (true, false) => "degraded",
@@ -265,8 +267,8 @@ pub fn build(
         certificate_expires: masters.iter().filter_map(|master| master.certificate_expires).min(),
         encryption_key: most_current.map(|a| a.encryption_key.clone()).unwrap_or_default(),
         masters,
-        nodes_ready: ready,
-        nodes_total: nodes.len(),
+        nodes_ready: counts.map_or(ready, |answer| answer.nodes_ready as usize),
+        nodes_total: counts.map_or(nodes.len(), |answer| answer.nodes_total as usize),
         nodes,
         problems,
     }

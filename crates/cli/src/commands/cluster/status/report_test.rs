@@ -47,6 +47,13 @@ fn all_well() {
 }
 
 #[test]
+fn without_a_list_of_nodes_the_masters_counts_are_used() {
+    let status = StatusResponse { nodes_ready: 2, nodes_total: 3, ..answer("m1", "leader", 5) };
+    let r = report(vec![master("m1", Ok(status))]);
+    assert_eq!((r.nodes_ready, r.nodes_total), (2, 3));
+}
+
+#[test]
 fn one_dead_is_degraded() {
     let r = report(vec![dead("m1"), alive("m2", "leader"), alive("m3", "follower")]);
     assert_eq!((r.health, r.quorum, r.tolerance), ("degraded", true, 0));
