@@ -6,7 +6,7 @@ use std::sync::Arc;
 use anyhow::{Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Options, TestCluster};
+use quorate_testkit::{Kubectl, Options, TestCluster};
 use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
@@ -43,9 +43,9 @@ fn service(name: &str) -> String {
     )
 }
 
-async fn field(cluster: &TestCluster, what: &str, path: &str) -> Result<String> {
+async fn field(kubectl: &Kubectl, what: &str, path: &str) -> Result<String> {
     let path = format!("jsonpath={{{path}}}");
-    Ok(cluster.quorate(&["get", what, "-o", &path]).await?.ok()?.trim().to_owned())
+    Ok(kubectl.ok(&["get", what, "-o", &path]).await?.trim().to_owned())
 }
 
 /// The container ID of the one ready pod of a Deployment.
@@ -57,9 +57,11 @@ async fn container(cluster: &TestCluster, name: &str) -> Result<Option<String>> 
 
 async fn a_running_cluster_is_rolled_back(cluster: Arc<TestCluster>) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
+    // The quorate CLI does not support custom resources.
+    let kubectl = Kubectl::newest(&cluster).await?;
     let before = [deployment("stays"), deployment("returns"), secret("b2xk"), service("old")];
     cluster.apply(&(before.concat() + CRD)).await?;
-    cluster.wait("the CRD is served", async || cluster.apply(ANT).await).await?;
+    cluster.wait("the CRD is served", async || kubectl.apply(ANT).await).await?;
     let running = container(&cluster, "stays").await?;
     container(&cluster, "returns").await?;
     let file = cluster.dir().join("state.snapshot").display().to_string();
@@ -67,18 +69,19 @@ async fn a_running_cluster_is_rolled_back(cluster: Arc<TestCluster>) -> Result<(
     has(&cluster.quorate(&["snapshot", "verify", &file]).await?.ok()?, &["decryption checked"])?;
 
     for what in ["deployment/returns", "service/old", "crd/ants.example.test"] {
-        cluster.quorate(&["delete", what]).await?.ok()?;
+        kubectl.ok(&["delete", what]).await?;
     }
     cluster.apply(&[deployment("goes"), secret("bmV3"), service("new")].concat()).await?;
     container(&cluster, "goes").await?;
     let preview = cluster.quorate(&["restore", &file, "--dry-run"]).await?.ok()?;
     has(&preview, &["default/returns", "default/login", "default/goes", "nothing was changed"])?;
-    ensure!(field(&cluster, "secret/login", ".data.password").await? == "bmV3");
+    ensure!(field(&kubectl, "secret/login", ".data.password").await? == "bmV3");
 
     has(&cluster.quorate(&["restore", &file]).await?.ok()?, &["the previous state is in"])?;
-    ensure!(field(&cluster, "secret/login", ".data.password").await? == "b2xk");
-    ensure!(field(&cluster, "service/old", ".spec.ports[0].nodePort").await? == "31977");
-    ensure!(field(&cluster, "ants/one", ".spec.legs").await? == "6");
+    ensure!(field(&kubectl, "secret/login", ".data.password").await? == "b2xk");
+    ensure!(field(&kubectl, "service/old", ".spec.ports[0].nodePort").await? == "31977");
+    let legs = async || field(&kubectl, "ants/one", ".spec.legs").await;
+    ensure!(cluster.wait("the CRD is served again", legs).await? == "6");
     ensure!(cluster.apply(&service("new")).await.is_err(), "the NodePort is allocated twice");
     container(&cluster, "returns").await?;
     cluster
