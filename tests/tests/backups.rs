@@ -13,7 +13,6 @@ use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::{self, has};
 use quorate_testkit::{Options, TestCluster, http};
 use serde_json::{Value, json};
-use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 /// SeaweedFS creates the bucket on the first upload.
@@ -35,8 +34,8 @@ async fn backups_are_scheduled_uploaded_and_monitored() -> Result<()> {
     let prometheus = Prometheus::start(&cluster, &temp.path().join("prometheus"), ports.number())?;
     let master = cluster.leader().await?;
     cluster.apply(SECRET).await?;
-    let listening = async || Ok(TcpStream::connect(s3.address).await.map(drop)?);
-    cluster.wait("SeaweedFS listens", listening).await.with_context(|| s3.log())?;
+    let created = cluster.wait("the bucket exists", async || s3.create_bucket().await);
+    created.await.with_context(|| s3.log())?;
 
     let flags = ["--backup-interval", "1s", "--backup-keep", "2", "--backup-url", URL];
     let command = cluster.command_of(&master)?;
@@ -225,6 +224,14 @@ impl SeaweedFs {
         let process = command.spawn().context("failed to start SeaweedFS")?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, base + 1));
         Ok(Self { _process: process, dir: dir.to_owned(), address, sockets })
+    }
+
+    async fn create_bucket(&self) -> Result<()> {
+        let user = format!("{}:{}", KEY[0].1, KEY[1].1);
+        let url = format!("http://{}/backups", self.address);
+        let signed = ["--aws-sigv4", "aws:amz:us-east-1:s3", "--user", &user];
+        let args = [&signed[..], &["--noproxy", "*", "-fsS", "-X", "PUT", &url]].concat();
+        process::run("curl", &args, &[], None).await?.ok().map(drop)
     }
 
     /// Overrides the variables with which the caller's environment could redirect a request.

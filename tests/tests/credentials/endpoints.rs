@@ -16,14 +16,8 @@ use tonic::{Code, Status};
 use crate::identity::Identity;
 
 const EMPTY_GRPC_MESSAGE: &[u8] = &[0; 5];
-const OTHER_ROUTES: &[&str] = &[
-    "/api",
-    "/apis",
-    "/openapi/v2",
-    "/openapi/v3",
-    "/metrics",
-    "/metrics/cluster",
-];
+const OTHER_ROUTES: &[&str] =
+    &["/api", "/apis", "/openapi/v2", "/openapi/v3", "/metrics", "/metrics/cluster"];
 /// etcd's JSON gateway, which has only POST routes.
 const GATEWAY_ROUTES: &[&str] = &[
     "/v3/kv/range",

@@ -425,10 +425,17 @@ async fn either_side_that_goes_ends_the_other() {
     assert_eq!(stream.hear().await, None, "the caller has gone");
 
     let forward = client.port_forward("default", "p", options);
-    let (forward, _stream) = tokio::join!(forward, Stream::open(&master, &mut session));
+    let (forward, stream) = tokio::join!(forward, Stream::open(&master, &mut session));
+    let mut forward = forward.unwrap();
+    // An agent replaces its session when it renews its certificate.
     drop(session);
-    let error = soon("an error", forward.unwrap().output.next()).await.unwrap_err();
-    assert!(error.message.contains("connection to node"), "{error}");
+    let _next = self::session(&master, 1).await;
+    let data = output::Data::Stdout("still here".into());
+    stream.say(data.clone()).await;
+    assert_eq!(soon("more output", forward.output.next()).await.unwrap(), Some(data));
+    drop(stream);
+    let end = soon("the end", forward.output.next()).await;
+    assert!(!matches!(end, Ok(Some(_))), "{end:?}");
 }
 
 #[tokio::test]

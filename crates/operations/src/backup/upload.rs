@@ -59,9 +59,9 @@ impl Backups {
         if !is_present || verified.as_ref() != Some(&name) {
             let path = self.directory.path_of(&name);
             // A file that was damaged since must not replace an intact object.
-            check_file(path.clone())
-                .await
-                .map_err(|error| format!("cannot upload {name}: {error}; run `quorate backup now`"))?;
+            check_file(path.clone()).await.map_err(|error| {
+                format!("cannot upload {name}: {error}; run `quorate backup now`")
+            })?;
             let bytes = bucket.store(&path, &name, is_present).await?;
             tracing::info!(url = bucket.url_of(&name), bytes, "backup uploaded and verified");
             if !is_present {

@@ -14,8 +14,8 @@ use quorate_metrics::TextEncoder;
 use quorate_proto::v1;
 use quorate_registry::{ActiveKey, Sealer};
 use quorate_store::{
-    Consistency, Feature, KeyRange, MemberId, RangeRequest, STAGING_PREFIX, SharedStore, StoreError, TxnRequest,
-    WatchRequest,
+    Consistency, Feature, KeyRange, MemberId, RangeRequest, STAGING_PREFIX, SharedStore,
+    StoreError, TxnRequest, WatchRequest,
 };
 use tokio_util::sync::CancellationToken;
 

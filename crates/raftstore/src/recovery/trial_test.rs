@@ -31,4 +31,5 @@ async fn a_trial_restore_has_the_live_hash_and_checks_current_values() {
     assert!(restore("b", b"old").unwrap_err().to_string().contains("wrong value"));
     std::fs::write(&file, &content[..content.len() - 1]).unwrap();
     assert!(matches!(restore("c", b"new"), Err(RaftStoreError::Snapshot { .. })));
+    cluster.stop().await;
 }
