@@ -28,26 +28,9 @@ unit: ## Tests inside the crates; they need neither root nor Docker
 	@deploy/install-deps.sh --build
 	$(CARGO) test --workspace --lib --bins
 
-# `--test NAME` for every integration test of the workspace, except those named.
-e2e_tests = $(addprefix --test ,$(filter-out $(1),$(shell cargo metadata --no-deps --format-version 1 | \
-    jq -r '.packages[].targets[] | select(.kind == ["test"]) | .name')))
-
-# Processes wait for each other most of the time, so the chaos harness, which takes as long as half of
-# the others, runs beside them. Its verdicts count time: the others give way to it. And they say
-# what went wrong, which a backtrace of the test would only bury. $(1): options for the chaos tests.
-define run_e2e
-	$(CARGO) test --workspace --test '*' --no-run
-	log=$$(mktemp); \
-	RUST_LIB_BACKTRACE=0 $(CARGO) test --workspace --test chaos -- $(1) >"$$log" 2>&1 & chaos=$$!; \
-	failed=0; \
-	nice $(CARGO) test --workspace --no-fail-fast $(call e2e_tests,chaos) -- --test-threads=1 || failed=1; \
-	wait $$chaos || failed=1; \
-	cat "$$log"; rm "$$log"; exit $$failed
-endef
-
 e2e: clients ## Tests of the real binary: real processes, real Docker
 	$(CARGO_BUILD)
-	$(call run_e2e)
+	tests/run-e2e.sh
 
 # Where test-dist unpacks the package. Not in the home directory: some tests run it as another user.
 UNPACKED := /var/tmp/quorate-test-dist
@@ -56,7 +39,7 @@ test-dist: export QUORATE_BIN := $(UNPACKED)/usr/bin/quorate
 test-dist: dist clients ## Tests the Debian package: under systemd, and with the end-to-end tests
 	tests/dist/contents.sh dist $(UNPACKED)
 	tests/dist/systemd.sh dist/quorate_*.deb
-	$(call run_e2e,--skip fault_injection::)
+	tests/run-e2e.sh --skip fault_injection::
 	rm -r $(UNPACKED)
 
 # The commit of the last release.
