@@ -8,11 +8,16 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
 use futures::future::Either;
-use quorate_pki::Tls;
+use quorate_operations::Operations;
+use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
+use quorate_proto::v1::backups_server::BackupsServer;
 use quorate_proto::v1::cluster_server::ClusterServer;
+use quorate_proto::v1::credentials_server::CredentialsServer;
+use quorate_proto::v1::encryption_server::EncryptionServer;
 use quorate_proto::v1::nodes_server::NodesServer;
 use quorate_proto::v1::objects_server::ObjectsServer;
+use quorate_proto::v1::restore_server::RestoreServer;
 use quorate_proto::v1::scheduler_server::SchedulerServer;
 use quorate_registry::Registry;
 use quorate_store::SharedStore;
@@ -28,16 +33,20 @@ use crate::concurrency::Metrics;
 use crate::connections;
 use crate::error::ApiError;
 use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
-use crate::grpc::cluster::{ClusterService, JoinOptions};
+use crate::grpc::backups::BackupsService;
+use crate::grpc::cluster::ClusterService;
+use crate::grpc::credentials::CredentialsService;
+use crate::grpc::encryption::EncryptionService;
 use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
+use crate::grpc::restore::RestoreService;
 use crate::grpc::scheduler::{Explain, SchedulerService};
 use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
 use crate::middleware::RequestFilterLayer;
 use crate::nodes::NodesService;
 use crate::outbound::Outbound;
 use crate::prometheus;
-use crate::rest::{Backends, Rest};
+use crate::rest::{Backends, Outage, Rest};
 
 /// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
 const BACKLOG: i32 = 4096;
@@ -51,7 +60,7 @@ pub struct ApiOptions {
     /// Already bound, so that a taken port is reported before anything else starts.
     pub listen: TcpListener,
     /// `None`: plain HTTP, on loopback addresses only.
-    pub tls: Option<Tls>,
+    pub tls: Option<Gate>,
     /// Version of the binary.
     pub version: String,
     /// Agents of another cluster are refused.
@@ -62,8 +71,8 @@ pub struct ApiOptions {
     pub heartbeat_interval: Duration,
     /// Every client of the etcd API is a cluster admin; has no effect with TLS.
     pub etcd_admin: bool,
-    /// How other machines join; `None`: not by way of this master.
-    pub joining: Option<Arc<JoinOptions>>,
+    /// Credentials, encryption, backups and restore.
+    pub operations: Operations,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
 }
@@ -80,7 +89,7 @@ impl ApiOptions {
             explain: None,
             heartbeat_interval: Duration::from_millis(500),
             etcd_admin: false,
-            joining: None,
+            operations: Operations::default(),
             master_options: Vec::new(),
         }
     }
@@ -116,7 +125,10 @@ impl Server {
         if self.options.tls.is_none() && !address.ip().is_loopback() {
             return Err(ApiError::PlainText(address));
         }
-        let tls = self.options.tls.as_ref().map(connections::acceptor).transpose()?;
+        let tls = self.options.tls.clone();
+        if let Some(gate) = &tls {
+            gate.validate().map_err(|error| ApiError::Certificates(error.to_string()))?;
+        }
         let reporter = HealthReporter::new();
         let auth = Arc::new(Auth::new(self.registry.clone()));
         let nodes = self.nodes(&auth, &cancel);
@@ -125,7 +137,8 @@ impl Server {
         let etcd = self.etcd(&auth, &cancel).await?;
         let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
         let (store, registry) = (Arc::clone(&self.store), self.registry.clone());
-        let routes = prometheus::routes(routes, store, self.metrics(), registry);
+        let operations = self.options.operations.clone();
+        let routes = prometheus::routes(routes, store, self.metrics(), registry, operations);
         let routes =
             routes.fallback(move |request: Request<Body>| Arc::clone(&rest).serve(request));
         let (mut kv, mut routes) = (etcd.kv(), routes);
@@ -182,6 +195,7 @@ impl Server {
             nodes: nodes.shared(),
             outbound: Outbound::start(&self.registry, nodes.shared()),
             backends: Backends::default(),
+            outage: Outage::default(),
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
             cancel: cancel.clone(),
         }
@@ -212,15 +226,22 @@ impl Server {
             auth: Arc::clone(auth),
             cluster_id: self.options.cluster_id.clone(),
             version: self.options.version.clone(),
-            joining: self.options.joining.clone(),
+            operations: self.options.operations.clone(),
             master_options: self.options.master_options.clone(),
         };
         let scheduler = SchedulerServer::new(SchedulerService {
             store: Arc::clone(&self.store),
             explain: self.options.explain.clone(),
         });
+        let Operations { credentials, encryption, backups, restorer } =
+            self.options.operations.clone();
+        let credentials = CredentialsService { credentials, cancel: cancel.clone() };
         let mut routes = Routes::builder();
         routes
+            .add_service(BackupsServer::new(BackupsService { backups }))
+            .add_service(CredentialsServer::new(credentials))
+            .add_service(EncryptionServer::new(EncryptionService { encryption }))
+            .add_service(RestoreServer::new(RestoreService { restorer }))
             .add_service(ObjectsServer::new(objects).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(NodesServer::new(nodes).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(ClusterServer::new(cluster).max_decoding_message_size(MAX_REQUEST_BYTES))
@@ -235,6 +256,7 @@ impl Server {
     async fn etcd(&self, auth: &Arc<Auth>, cancel: &CancellationToken) -> Result<Etcd, ApiError> {
         let options = EtcdOptions {
             auth: self.options.tls.is_some().then(|| Arc::clone(auth)),
+            keys: self.registry.options().keys.clone(),
             all_admins: self.options.etcd_admin,
             ..EtcdOptions::new(&self.options.cluster_id, &self.options.version)
         };

@@ -2,10 +2,14 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+mod backups;
 mod call;
+mod certificates;
 mod cluster;
 mod cluster_file;
 mod cluster_refresh;
+mod credentials;
+mod encryption;
 mod error;
 mod http;
 mod join_token;
@@ -16,6 +20,7 @@ mod node;
 mod object;
 mod objects;
 mod pool;
+mod restore;
 mod scheduler;
 #[cfg(test)]
 mod testing;
@@ -24,7 +29,7 @@ mod watch;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_pki::Tls;
+use quorate_pki::{LiveTls, Tls};
 
 pub use cluster_file::{ClusterFile, ClusterFileError, EndpointEntry, MasterEntry, NodeEntry};
 pub use error::{Attempt, ClientError, Field};
@@ -53,6 +58,8 @@ pub struct ClientOptions {
     pub attempt_timeout: Duration,
     /// Certificates, for https endpoints.
     pub tls: Option<Tls>,
+    /// Certificates whose files the client follows; used in place of `tls`.
+    pub live_tls: Option<LiveTls>,
     /// Called with each warning that a master returns.
     pub on_warning: fn(&str),
 }
@@ -63,6 +70,7 @@ impl Default for ClientOptions {
             timeout: Duration::from_secs(10),
             attempt_timeout: ATTEMPT_TIMEOUT,
             tls: None,
+            live_tls: None,
             on_warning: |_| {},
         }
     }
@@ -87,12 +95,25 @@ impl Client {
     /// # Errors
     /// When there is no URL, or one is malformed.
     pub fn new(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
-        let tls = options.tls.as_ref().map(Tls::client);
-        let pool = pool::Pool::new(&endpoints, tls.as_ref())?;
+        Self::with_fallback(&endpoints, None, options)
+    }
+
+    fn with_fallback(
+        endpoints: &[String],
+        fallback: Option<String>,
+        options: ClientOptions,
+    ) -> Result<Self, ClientError> {
+        let live = options.live_tls.clone().or_else(|| options.tls.clone().map(LiveTls::from));
+        let mut pool = match live {
+            Some(live) => pool::Pool::with_certificates(endpoints, live)?,
+            None => pool::Pool::new(endpoints, None)?,
+        };
+        pool.fallback = fallback;
         Ok(Self { pool: Arc::new(pool), options })
     }
 
     /// A client of the cluster that a `cluster.json` describes, with the certificates beside it.
+    /// It follows their files, unless `options` names certificates.
     ///
     /// # Errors
     /// When the file lists no master, or the certificates cannot be read.
@@ -100,12 +121,13 @@ impl Client {
         file: &ClusterFile,
         mut options: ClientOptions,
     ) -> Result<Self, ClientError> {
-        if options.tls.is_none() {
-            options.tls = file.tls().map_err(|e| {
+        if options.tls.is_none() && options.live_tls.is_none() {
+            options.live_tls = file.live_tls().map_err(|e| {
                 ClientError::new(Code::InvalidArgument, "BadRequest", e.to_string())
             })?;
         }
-        Self::new(file.urls(), options)
+        let fallback = file.fallback().filter(|_| !file.masters.is_empty());
+        Self::with_fallback(&file.urls(), fallback, options)
     }
 
     /// The masters' URLs, as given.

@@ -89,7 +89,8 @@ struct Cursor {
     /// Some of this revision has been seen, namely of these objects (a transaction may change
     /// many objects at one revision, and the stream may break between them).
     partial: u64,
-    seen: HashSet<(String, String, String)>,
+    /// A restore can delete an object and create another of its name, so the flag marks deletions.
+    seen: HashSet<(String, String, String, bool)>,
     /// Are the initial objects still coming?
     initial: bool,
     /// Some of them have been handed out. Nobody would say if one of those were deleted before
@@ -178,8 +179,8 @@ impl Watch {
     async fn open(&mut self) -> Result<(), ClientError> {
         let master = self.client.pool.get(self.next_master);
         let request = v1::WatchRequest { revision: self.cursor.complete, ..self.request.clone() };
-        let mut objects = ObjectsClient::new(master.channel.clone())
-            .max_decoding_message_size(MAX_RESPONSE_BYTES);
+        let mut objects =
+            ObjectsClient::new(master.channel()).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let opened = objects.watch(Request::new(request));
         let opened = self.client.pool.wait_or_probe(self.next_master, PROBE_AFTER, opened);
         let (reached, problem) = match timeout(OPEN_TIMEOUT, opened).await {
@@ -222,7 +223,7 @@ impl Watch {
         let since = *self.failing.get_or_insert_with(Instant::now);
         if since.elapsed() >= self.retry_timeout {
             let tried = self.problems.iter().flatten().cloned().collect();
-            return Err(all_masters_failed("watch", tried, None));
+            return Err(all_masters_failed("watch", tried, None, pool.fallback.as_deref()));
         }
         let pause = jittered(self.pause);
         self.pause = (self.pause * 2).min(MAX_BACKOFF);
@@ -251,7 +252,8 @@ impl Cursor {
                 self.finish(event.revision - 1);
                 self.partial = event.revision;
             }
-            let key = (object.kind.clone(), object.namespace.clone(), object.name.clone());
+            let deleted = kind == Type::Deleted;
+            let key = (object.kind.clone(), object.namespace.clone(), object.name.clone(), deleted);
             if !self.seen.insert(key) {
                 return Ok(None);
             }
