@@ -70,7 +70,7 @@ struct Removal {
 
 impl History {
     fn observe(&mut self, now: Duration, term: Option<Term>, members: &[MemberStatus]) {
-        // Only a leader knows who answers, so each one starts counting anew.
+        // Only a leader knows who answers, so each new leader restarts the count.
         let counting = term.is_some() && term == self.term;
         self.term = term;
         let promoted = (!self.voters.is_empty()).then_some(now);
