@@ -13,7 +13,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-fs-util", &[]),
     ("quorate-metrics", &[]),
     ("quorate-net-util", &[]),
-    ("quorate-objects", &["quorate-clock"]),
+    ("quorate-yaml", &[]),
+    ("quorate-compose", &["quorate-yaml"]),
+    ("quorate-objects", &["quorate-clock", "quorate-yaml"]),
     ("quorate-pki", &["quorate-clock"]),
     ("quorate-proto", &[]),
     ("quorate-store", &["quorate-clock"]),
@@ -60,6 +62,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "quorate-cli",
         &[
             "quorate-client",
+            "quorate-compose",
             "quorate-encryption",
             "quorate-objects",
             "quorate-pki",
