@@ -2,14 +2,13 @@
 //! reported by another. Kept in memory; not replicated through Raft.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use parking_lot::RwLock;
 use quorate_store::{MemberId, Store};
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+
+use crate::peer_query::{self, Query, Response};
 
 /// Liveness of nodes, fed by their sessions with this master, and by what other masters say when
 /// they are asked; read by the node monitor.
@@ -25,19 +24,6 @@ struct LastHeartbeat {
     here: Option<Instant>,
     /// By any master; never before `here`.
     anywhere: Instant,
-}
-
-/// Asks another master for the last heartbeats of these nodes.
-#[derive(Serialize, Deserialize)]
-struct HeartbeatQuery {
-    nodes: Vec<String>,
-}
-
-/// Response to a [`HeartbeatQuery`]: milliseconds since each node's last heartbeat. Nodes that the
-/// master has never seen are omitted.
-#[derive(Serialize, Deserialize)]
-struct HeartbeatAges {
-    ages_ms: HashMap<String, u64>,
 }
 
 impl Default for Heartbeats {
@@ -94,12 +80,6 @@ impl Heartbeats {
         self.changes.subscribe()
     }
 
-    /// Registers the handler for heartbeat queries from other masters.
-    pub(crate) fn serve_peer_queries(self: &Arc<Self>, store: &dyn Store) {
-        let heartbeats = Arc::clone(self);
-        store.answer_members(Arc::new(move |question| heartbeats.answer(&question)));
-    }
-
     /// Queries the other masters for the last heartbeats of `nodes`, and records their responses.
     /// Returns how many of the nodes each master has seen within `recent`. Takes one round trip, or
     /// `timeout` if a master does not respond.
@@ -110,39 +90,30 @@ impl Heartbeats {
         recent: Duration,
         timeout: Duration,
     ) -> Vec<(MemberId, usize)> {
-        // A list of texts can be written as JSON.
-        let question = serde_json::to_vec(&HeartbeatQuery { nodes }).unwrap_or_default();
         // Ages count from here: a little too old is on the safe side.
         let asked = Instant::now();
-        let answers = store.ask_members(question.into(), timeout).await;
-        let count = |(member, answer): (MemberId, Bytes)| {
-            let answer = serde_json::from_slice::<HeartbeatAges>(&answer)
-                .inspect_err(|error| tracing::warn!(member, %error, "failed to decode heartbeat query response"))
-                .ok()?;
-            Some((member, self.note(answer, asked, recent)))
+        let responses = peer_query::ask(store, &Query { nodes, topic: None }, timeout).await;
+        let count = |(member, response): (MemberId, Response)| {
+            (member, self.note(response.ages_ms, asked, recent))
         };
-        answers.into_iter().filter_map(count).collect()
+        responses.into_iter().map(count).collect()
     }
 
-    fn answer(&self, question: &[u8]) -> Bytes {
-        let Ok(HeartbeatQuery { nodes }) = serde_json::from_slice(question) else {
-            tracing::warn!("failed to decode heartbeat query from another master");
-            return Bytes::new();
-        };
+    /// Milliseconds since the last heartbeat of each of `nodes` that this master has seen.
+    pub(crate) fn ages_ms(&self, nodes: Vec<String>) -> HashMap<String, u64> {
         let known = self.nodes.read();
         // Only what was heard here: hearsay would go round for ever.
         let age = |node: String| {
             let age = known.get(&node)?.here?.elapsed();
             Some((node, u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
         };
-        let ages_ms = nodes.into_iter().filter_map(age).collect();
-        serde_json::to_vec(&HeartbeatAges { ages_ms }).unwrap_or_default().into()
+        nodes.into_iter().filter_map(age).collect()
     }
 
-    fn note(&self, answer: HeartbeatAges, asked: Instant, recent: Duration) -> usize {
+    fn note(&self, ages_ms: HashMap<String, u64>, asked: Instant, recent: Duration) -> usize {
         let mut known = self.nodes.write();
         let mut heard = 0;
-        for (node, age) in answer.ages_ms {
+        for (node, age) in ages_ms {
             let age = Duration::from_millis(age);
             // Before this machine was started: as good as never.
             let Some(when) = asked.checked_sub(age) else { continue };

@@ -10,13 +10,8 @@ fn heard(node: &str, ago: Duration) -> Heartbeats {
 /// Far more than a test takes.
 const GRACE: Duration = Duration::from_secs(10);
 
-fn question(nodes: &[&str]) -> Vec<u8> {
-    serde_json::to_vec(&serde_json::json!({ "nodes": nodes })).expect("JSON")
-}
-
 fn note(ours: &Heartbeats, theirs: &Heartbeats) -> usize {
-    let answer = serde_json::from_slice(&theirs.answer(&question(&["n1", "n2"])));
-    ours.note(answer.expect("an answer"), Instant::now(), GRACE)
+    ours.note(theirs.ages_ms(vec!["n1".into(), "n2".into()]), Instant::now(), GRACE)
 }
 
 #[test]
@@ -49,5 +44,4 @@ fn a_node_that_only_others_have_ever_heard_is_alive() {
     assert_eq!(note(&ours, &theirs), 1);
     assert!(ours.last("n1").expect("hearsay").elapsed() < GRACE);
     assert!(ours.last_here("n1").is_none() && ours.last("n2").is_none());
-    assert!(theirs.answer(b"what?").is_empty());
 }

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{FieldSelector, Kind, Selector, kinds};
 use quorate_store::{Consistency, MemberId, SharedStore, Term};
+use serde_json::Value;
 use tokio::sync::{mpsc, watch};
 
 use crate::admission::chain::{Chain, Plugins, Requester, Subject};
@@ -25,6 +26,7 @@ use crate::metrics::Metrics;
 use crate::object::partial_decode::ScannedObject;
 use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::{ListOptions, ListRevision, RegistryOptions};
+use crate::peer_query::{self, PeerTopic, Query, Responder};
 use crate::placement::{NewPod, PlacementChannel};
 use crate::remote::{Aggregator, Remote};
 use crate::txn::sealing::SealingProposer;
@@ -42,6 +44,7 @@ pub(crate) struct Inner {
     pub cache: Arc<Cache>,
     pub options: RegistryOptions,
     pub heartbeats: Arc<Heartbeats>,
+    pub responder: Arc<Responder>,
     pub metrics: Metrics,
     pub events: EventRecorder,
     pub quota_locks: NamespaceLocks,
@@ -112,6 +115,25 @@ impl Registry {
         timeout: Duration,
     ) -> Vec<(MemberId, usize)> {
         self.inner.heartbeats.query_peers(&*self.inner.store, nodes, recent, timeout).await
+    }
+
+    /// Answers other masters' [`Registry::ask_peers`] on `topic`, as long as `handler` lives.
+    pub fn serve_peer_topic(&self, topic: &'static str, handler: Weak<dyn PeerTopic>) {
+        self.inner.responder.serve(topic, handler);
+    }
+
+    /// Sends `request` to the other masters' handlers of `topic`; needs no quorum. A master that
+    /// does not serve the topic replies `None`; one that does not respond within `timeout` is
+    /// omitted.
+    pub async fn ask_peers(
+        &self,
+        topic: &str,
+        request: Value,
+        timeout: Duration,
+    ) -> Vec<(MemberId, Option<Value>)> {
+        let query = Query { topic: Some((topic.to_owned(), request)), ..Query::default() };
+        let responses = peer_query::ask(&*self.inner.store, &query, timeout).await;
+        responses.into_iter().map(|(member, response)| (member, response.reply)).collect()
     }
 
     /// Transfers leadership to another master.

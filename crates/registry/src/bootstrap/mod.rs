@@ -20,6 +20,7 @@ use crate::error::RegistryError;
 use crate::events::EventRecorder;
 use crate::heartbeats::Heartbeats;
 use crate::options::{RegistryOptions, WriteOptions};
+use crate::peer_query::Responder;
 use crate::placement::PlacementChannel;
 use crate::registry::{Inner, Registry};
 use crate::sealer::Sealer;
@@ -47,7 +48,7 @@ impl Registry {
             }
         });
         let (heartbeats, metrics) = <(Arc<Heartbeats>, _)>::default();
-        heartbeats.serve_peer_queries(&*store);
+        let responder = Responder::install(&*store, Arc::clone(&heartbeats));
         let quota_locks = NamespaceLocks::default();
         let proposer = Proposer::new(Arc::clone(&store), options.request_timeout);
         let registry = Self {
@@ -57,6 +58,7 @@ impl Registry {
                 cache,
                 options,
                 heartbeats,
+                responder,
                 metrics,
                 events,
                 quota_locks,
