@@ -47,6 +47,7 @@ use crate::nodes::NodesService;
 use crate::outbound::Outbound;
 use crate::prometheus;
 use crate::rest::{Backends, Outage, Rest};
+use crate::ui::Dashboard;
 
 /// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
 const BACKLOG: i32 = 4096;
@@ -139,6 +140,8 @@ impl Server {
         let (store, registry) = (Arc::clone(&self.store), self.registry.clone());
         let operations = self.options.operations.clone();
         let routes = prometheus::routes(routes, store, self.metrics(), registry, operations);
+        let dashboard = self.dashboard();
+        let routes = dashboard.routes(routes);
         let routes =
             routes.fallback(move |request: Request<Body>| Arc::clone(&rest).serve(request));
         let (mut kv, mut routes) = (etcd.kv(), routes);
@@ -152,7 +155,7 @@ impl Server {
         });
         let health = report_health(&reporter, &self.registry, &cancel);
         let roles = Arc::clone(&auth);
-        let beside = async { tokio::join!(health, roles.catch_up()).0 };
+        let beside = async { tokio::join!(health, roles.catch_up(), dashboard.run()).0 };
         let filter = RequestFilterLayer { metrics: Arc::clone(&self.metrics), auth };
         let service = GatewayLayer.layer(filter.layer(routes));
         // Itself, not a copy: when it is dropped nobody may listen any more, or clients that come
@@ -201,6 +204,20 @@ impl Server {
         }
     }
 
+    fn scheduler(&self) -> SchedulerService {
+        SchedulerService { store: Arc::clone(&self.store), explain: self.options.explain.clone() }
+    }
+
+    fn dashboard(&self) -> Dashboard {
+        Dashboard::new(
+            self.registry.clone(),
+            Arc::clone(&self.store),
+            self.options.operations.clone(),
+            self.options.version.clone(),
+            self.scheduler(),
+        )
+    }
+
     fn routes(
         &self,
         nodes: NodesService,
@@ -229,10 +246,7 @@ impl Server {
             operations: self.options.operations.clone(),
             master_options: self.options.master_options.clone(),
         };
-        let scheduler = SchedulerServer::new(SchedulerService {
-            store: Arc::clone(&self.store),
-            explain: self.options.explain.clone(),
-        });
+        let scheduler = SchedulerServer::new(self.scheduler());
         let Operations { credentials, encryption, backups, restorer } =
             self.options.operations.clone();
         let credentials = CredentialsService { credentials, cancel: cancel.clone() };

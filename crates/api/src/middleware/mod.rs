@@ -27,7 +27,7 @@ use crate::error::{status, unavailable};
 use crate::etcd;
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::response_body::attach_guard;
-use crate::rest;
+use crate::{rest, ui};
 use audit::AuditEntry;
 use body_timeout::DeadlineBody;
 
@@ -271,7 +271,9 @@ fn authenticate<B>(
         let refused = || refuse(class.unknown_caller("Unauthorized"));
         return if class.public { Ok(None) } else { Err(refused()) };
     };
-    let path = request.uri().path();
+    // The dashboard's data routes are authorized as the gRPC methods that they correspond to.
+    let method = ui::grpc_method(request.uri().path());
+    let path = method.unwrap_or_else(|| request.uri().path());
     let needs_roles = !class.public && !user.is_in(MASTERS) && !SERVED_BEFORE_SYNC.contains(&path);
     if needs_roles && !auth.has_caught_up() {
         return Err(Box::new(class.not_ready(auth)));
@@ -279,7 +281,7 @@ fn authenticate<B>(
     let caller = auth.impersonate(user, request.headers()).map_err(refused)?;
     // Whatever the body is said to be: what counts is which service will answer.
     auth.require_call(&caller.user, path).map_err(refused)?;
-    if !class.grpc && !class.public && !path.starts_with("/api") {
+    if !class.grpc && !class.public && method.is_none() && !path.starts_with("/api") {
         let verb = request.method().as_str().to_ascii_lowercase();
         auth.require(&caller.user, &Attributes::path(&verb, path)).map_err(refused)?;
     }

@@ -180,8 +180,7 @@ impl Rest {
         }
         let path = parts.uri.path();
         if ui::is_ours(path) {
-            let page = ui::serve(path, &*self.store, &self.registry).await;
-            return page.ok_or_else(StatusError::no_resource);
+            return ui::serve(path).ok_or_else(StatusError::no_resource);
         }
         let path = path.trim_end_matches('/');
         if let Some(path) = path.strip_prefix("/openapi/v3") {

@@ -1,84 +1,112 @@
-//! Web dashboard: serves the static files in this directory, and `/ui/status` for the control plane
-//! status that the Kubernetes API does not provide.
+//! Dashboard: the static files in this directory, and two read-only routes for what the Kubernetes
+//! API does not provide. See `docs/dashboard.md`.
 //!
 //! The static files are public because they contain no data; the page fetches data with the
 //! viewer's credentials. Its content security policy forbids external resources and framing.
 
-use std::time::Duration;
+mod assets;
+mod elections;
+mod status;
+mod why;
 
-use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION};
-use axum::http::{HeaderName, StatusCode};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::http::header::{
+    CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, LOCATION, X_CONTENT_TYPE_OPTIONS,
+};
+use axum::http::{Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
-use quorate_objects::kinds;
+use axum::routing::get;
+use quorate_operations::Operations;
 use quorate_registry::Registry;
-use quorate_store::Store;
-use serde_json::json;
+use quorate_store::SharedStore;
+use serde_json::Value;
 
-use crate::etcd::alarm_name;
-use crate::grpc::cluster::is_ready;
+use crate::grpc::scheduler::SchedulerService;
+use status::Reporter;
 
-/// Name, media type and content.
-const FILES: [(&str, &str, &str); 5] = [
-    ("", "text/html; charset=utf-8", include_str!("index.html")),
-    ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
-    ("app.js", "text/javascript; charset=utf-8", include_str!("app.js")),
-    ("api.js", "text/javascript; charset=utf-8", include_str!("api.js")),
-    ("kinds.js", "text/javascript; charset=utf-8", include_str!("kinds.js")),
-];
-/// What is no file but an answer.
 const STATUS: &str = "/ui/status";
+const WHY: &str = "/ui/why";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
-/// A master that does not respond within this time is shown as unreachable.
-const PEER_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// Is it a part of the page that everybody may see?
-pub(crate) fn is_public(path: &str) -> bool {
-    is_ours(path) && path != STATUS
+/// The gRPC method whose authorization applies to this path, if it is a data route.
+pub(crate) fn grpc_method(path: &str) -> Option<&'static str> {
+    match path {
+        STATUS => Some("/quorate.v1.Cluster/Status"),
+        WHY => Some("/quorate.v1.Scheduler/Explain"),
+        _ => None,
+    }
 }
 
-/// Is the path one of the page's?
+/// Whether the path is served without credentials.
+pub(crate) fn is_public(path: &str) -> bool {
+    is_ours(path) && grpc_method(path).is_none()
+}
+
+/// Whether the path belongs to the dashboard.
 pub(crate) fn is_ours(path: &str) -> bool {
     path == "/ui" || path.starts_with("/ui/")
 }
 
-/// Leads browsers to the page.
+/// Redirects a browser to a relative URL.
 pub(crate) fn redirect(to: &'static str) -> Response {
     (StatusCode::FOUND, [(LOCATION, to)]).into_response()
 }
 
-/// Answers a path of the page; `None`: there is no such file.
-pub(crate) async fn serve(path: &str, store: &dyn Store, registry: &Registry) -> Option<Response> {
-    if path == STATUS {
-        let text = status(store, registry).await.to_string();
-        return Some(([(CONTENT_TYPE, "application/json")], text).into_response());
-    }
-    // Its files are named relative to it.
+/// Serves a static file; `None` if there is no such file.
+pub(crate) fn serve(path: &str) -> Option<Response> {
+    // The page refers to its files by relative URLs, so it needs the trailing slash.
     let Some(name) = path.strip_prefix("/ui/") else { return Some(redirect("ui/")) };
-    let (_, kind, content) = FILES.iter().find(|(file, _, _)| *file == name)?;
-    let headers: [(HeaderName, &str); 3] =
-        [(CONTENT_TYPE, *kind), (CONTENT_SECURITY_POLICY, POLICY), (CACHE_CONTROL, "no-cache")];
-    Some((headers, *content).into_response())
+    let (media_type, content) = assets::find(name)?;
+    let headers = [
+        (CONTENT_TYPE, media_type),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (CACHE_CONTROL, "no-cache"),
+        (X_CONTENT_TYPE_OPTIONS, "nosniff"),
+    ];
+    Some((headers, content).into_response())
 }
 
-/// Which masters answer this one, and what it knows of them.
-async fn status(store: &dyn Store, registry: &Registry) -> serde_json::Value {
-    let status = store.status();
-    // About no node at all: who answers lives.
-    let answers = registry.query_peer_heartbeats(Vec::new(), PEER_TIMEOUT, PEER_TIMEOUT).await;
-    let lives = |id| id == status.id || answers.iter().any(|(member, _)| *member == id);
-    let members = status.members.iter().map(|one| &one.member).map(|member| {
-        json!({"name": member.name, "learner": member.learner, "answers": lives(member.id)})
-    });
-    let nodes = registry.cache().list(&kinds::NODE, None);
-    json!({
-        "members": members.collect::<Vec<_>>(),
-        "leader": status.leadership.leader.as_ref().map(|leader| &leader.name),
-        "term": status.leadership.term,
-        "nodesReady": nodes.iter().filter(|node| is_ready(node)).count(),
-        "nodesTotal": nodes.len(),
-        "alarms": status.own_alarms().map(alarm_name).collect::<Vec<_>>(),
-    })
+/// The state behind the data routes.
+pub(crate) struct Dashboard {
+    reporter: Arc<Reporter>,
+    scheduler: Arc<SchedulerService>,
+}
+
+impl Dashboard {
+    pub(crate) fn new(
+        registry: Registry,
+        store: SharedStore,
+        operations: Operations,
+        version: String,
+        scheduler: SchedulerService,
+    ) -> Self {
+        let reporter = Reporter::start(registry, store, operations, version);
+        Self { reporter, scheduler: Arc::new(scheduler) }
+    }
+
+    /// Adds the data routes. The middleware authorizes them; see [`grpc_method`].
+    pub(crate) fn routes(&self, router: Router) -> Router {
+        let (reporter, scheduler) = (Arc::clone(&self.reporter), Arc::clone(&self.scheduler));
+        let status = move || async move { json(&reporter.cluster_status().await) };
+        let why = move |request: Request<Body>| async move {
+            why::explain(&scheduler, request.into_parts().0).await.map(|value| json(&value))
+        };
+        router.route(STATUS, get(status)).route(WHY, get(why))
+    }
+
+    /// Records elections until the store stops.
+    pub(crate) async fn run(&self) {
+        self.reporter.record_elections().await;
+    }
+}
+
+fn json(value: &Value) -> Response {
+    let headers = [(CONTENT_TYPE, "application/json"), (CACHE_CONTROL, "no-store")];
+    (headers, value.to_string()).into_response()
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod admission;
 mod agent;
 mod aggregation;
 mod custom;
+mod dashboard;
 mod extension_server;
 mod faults;
 mod limits;

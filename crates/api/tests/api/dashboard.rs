@@ -1,0 +1,52 @@
+//! Tests of the dashboard's data routes.
+
+use axum::http::{Method, StatusCode};
+use serde_json::{Value, json};
+
+use crate::master::Master;
+use crate::rest::Http;
+
+async fn get_as_ann(http: &Http, path: &str) -> (StatusCode, Value) {
+    http.send(http.request(Method::GET, path, &[("impersonate-user", "ann")], "")).await
+}
+
+/// Gives the user `ann` one more RBAC rule.
+async fn grant(master: &Master, name: &str, rule: Value) {
+    let object = |kind: &str| json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": {"name": name}});
+    let (mut role, mut binding) = (object("ClusterRole"), object("ClusterRoleBinding"));
+    role["rules"] = json!([rule]);
+    binding["roleRef"] = json!({"kind": "ClusterRole", "name": name});
+    binding["subjects"] = json!([{"kind": "User", "name": "ann"}]);
+    master.add(role).await;
+    master.add(binding).await;
+}
+
+#[tokio::test]
+async fn status_needs_no_role_and_is_read_only() {
+    let master = Master::start().await;
+    master.registry.ensure_system_roles(None).await.unwrap();
+    let http = Http::new(&master);
+    let (code, status) = get_as_ann(&http, "/ui/status").await;
+    assert_eq!(code, StatusCode::OK, "{status}");
+    assert_eq!(status["members"][0]["answers"], true);
+    assert_eq!(status["members"][0]["details"]["version"], env!("CARGO_PKG_VERSION"));
+    assert_eq!(status["elections"][0]["leader"], status["members"][0]["name"]);
+    assert_eq!(status["elections"][0]["term"], status["term"]);
+    let (code, _) = http.call(Method::POST, "/ui/status", &json!({})).await;
+    assert_eq!(code, StatusCode::METHOD_NOT_ALLOWED);
+}
+
+#[tokio::test]
+async fn why_needs_the_permission_of_the_grpc_method() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    grant(&master, "paths", json!({"nonResourceURLs": ["/ui/*"], "verbs": ["get"]})).await;
+    let (code, refusal) = get_as_ann(&http, "/ui/why?namespace=default&name=web").await;
+    assert_eq!(code, StatusCode::FORBIDDEN);
+    assert!(refusal["message"].as_str().unwrap().contains("decisions"), "{refusal}");
+    let rule = json!({"apiGroups": ["quorate.dev"], "resources": ["decisions"], "verbs": ["get"]});
+    grant(&master, "decisions", rule).await;
+    // Authorized, so the request is validated.
+    let (code, refusal) = get_as_ann(&http, "/ui/why?namespace=default").await;
+    assert_eq!(code, StatusCode::BAD_REQUEST, "{refusal}");
+}
