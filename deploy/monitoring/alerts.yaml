@@ -53,6 +53,30 @@ groups:
         annotations:
           summary: "The p99 fsync latency of master {{ $labels.instance }} exceeds 500 ms"
           description: "Move its data directory to a faster or less busy disk."
+      - alert: ApiErrors
+        expr: |-
+          sum by (instance) (rate(apiserver_request_total{job="quorate",code=~"5..",verb!="CONNECT"}[5m]))
+          > 0.05 * sum by (instance) (rate(apiserver_request_total{job="quorate",verb!="CONNECT"}[5m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 5% of the REST requests to master {{ $labels.instance }} fail with a server error"
+          description: "Run `quorate status`, and group apiserver_request_total by resource and code."
+      - alert: GrpcErrors
+        expr: |-
+          sum by (instance, grpc_service) (rate(grpc_server_handled_total{job="quorate",grpc_code=~"Unknown|DeadlineExceeded|Internal|Unavailable|DataLoss"}[5m]))
+          > 0.05 * sum by (instance, grpc_service) (rate(grpc_server_handled_total{job="quorate"}[5m]))
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "More than 5% of the calls to {{ $labels.grpc_service }} on master {{ $labels.instance }} fail with a server error"
+          description: "Run `quorate status`, and group grpc_server_handled_total by method and code."
+      - alert: ControllerStuck
+        expr: workqueue_longest_running_processor_seconds{job="quorate"} > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.name }} controller has been reconciling one object for more than 5 minutes"
+          description: "Read the log of master {{ $labels.instance }}, and check the admission webhooks."
   - name: quorate-backups
     rules:
       - alert: BackupOverdue
@@ -110,6 +134,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is not ready"
           description: "Run `quorate doctor` on that machine."
+      - alert: PodsUnschedulable
+        expr: sum by (job) (scheduler_pending_pods{job="quorate"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pods have been waiting for a node for 15 minutes"
+          description: "`quorate why` explains pods that are not scheduled."
       - alert: ContainerRestarting
         expr: max without (instance) (increase(kube_pod_container_status_restarts_total[15m])) > 3
         labels: {severity: warning}

@@ -156,11 +156,13 @@ fn strings_at(field: &str, value: &Value) -> Vec<String> {
     }
 }
 
-/// The identifiers with an underscore that are not functions. No label in use has an underscore.
+/// The identifiers with an underscore that are neither functions nor labels.
 fn metric_names(query: &str) -> Vec<&str> {
     let is_separator = |c: char| !c.is_ascii_alphanumeric() && c != '_';
     let words = query.split_inclusive(is_separator).filter(|word| !word.ends_with('('));
-    words.map(|word| word.trim_end_matches(is_separator)).filter(|w| w.contains('_')).collect()
+    let is_metric =
+        |word: &&str| word.contains('_') && !["grpc_code", "grpc_service"].contains(word);
+    words.map(|word| word.trim_end_matches(is_separator)).filter(is_metric).collect()
 }
 
 /// A command for the program that `deploy/install-NAME.sh` installs. It runs in the new directory

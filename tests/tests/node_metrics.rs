@@ -1,5 +1,5 @@
 //! End-to-end tests of what monitoring tools read from a node: log links, and the kubelet's
-//! endpoints below `nodes/proxy`, which a real Prometheus scrapes.
+//! endpoints below `nodes/proxy`, which a real Prometheus scrapes together with the masters.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -19,12 +19,27 @@ use tokio::process::{Child, Command};
 
 fn main() -> ExitCode {
     let cases = cases![
-        prometheus_scrapes_the_node_through_the_api,
+        prometheus_scrapes_the_node_and_the_masters,
         every_master_serves_the_summary_to_those_who_may_read_it,
         log_links_appear_and_disappear_with_their_pod,
     ];
     suite::main(Options { nodes: 1, ..Options::default() }, cases)
 }
+
+/// Queries that have one result once kubectl has created an account and a pod has started.
+const ACTIVITY: &[&str] = &[
+    r#"sum(apiserver_request_total{resource="serviceaccounts",subresource="token",code="201"}) > 0"#,
+    "histogram_quantile(0.5, sum by (le) (apiserver_request_duration_seconds_bucket)) > 0",
+    r#"sum(grpc_server_handled_total{grpc_service="quorate.v1.Objects",grpc_code="OK"}) > 0"#,
+    r#"sum(grpc_server_handling_seconds_count{grpc_service="quorate.v1.Objects"}) > 0"#,
+    r#"sum(scheduler_schedule_attempts_total{result="scheduled"}) > 0"#,
+    r#"sum(workqueue_work_duration_seconds_count{name="serviceaccount"}) > 0"#,
+    r#"kubelet_started_containers_total{container_type="container"} > 0"#,
+    r#"kubelet_runtime_operations_total{operation_type="run_podsandbox"} > 0"#,
+    "kubelet_pod_start_duration_seconds_count > 0",
+    "kubeproxy_sync_proxy_rules_duration_seconds_count > 0",
+    r#"quorate_agent_sessions == scalar(sum(up{job="masters"}))"#,
+];
 
 /// Applies a pod that prints "hello", and waits until it is ready.
 async fn start_pod(cluster: &TestCluster, name: &str) -> Result<Pod> {
@@ -60,7 +75,7 @@ async fn account(kubectl: &Kubectl, name: &str, resources: &[&str]) -> Result<St
     Ok(kubectl.ok(&["create", "token", name]).await?.trim().to_owned())
 }
 
-async fn prometheus_scrapes_the_node_through_the_api(cluster: Arc<TestCluster>) -> Result<()> {
+async fn prometheus_scrapes_the_node_and_the_masters(cluster: Arc<TestCluster>) -> Result<()> {
     let kubectl = Kubectl::newest(&cluster).await?;
     let token = account(&kubectl, "prometheus", &["nodes", "nodes/proxy"]).await?;
     let prometheus = Prometheus::start(&cluster, &token)?;
@@ -81,6 +96,9 @@ async fn prometheus_scrapes_the_node_through_the_api(cluster: Arc<TestCluster>) 
         format!("container_cpu_usage_seconds_total{resource} > 0"),
     ] {
         cluster.wait(&query, async || prometheus.has_one_result(&query).await).await?;
+    }
+    for query in ACTIVITY {
+        cluster.wait(query, async || prometheus.has_one_result(query).await).await?;
     }
     Ok(())
 }
@@ -163,8 +181,13 @@ impl Prometheus {
         ensure!(program.is_file(), "{name} not found; run deploy/install-prometheus.sh");
         let dir = cluster.dir().join("prometheus");
         fs::create_dir_all(&dir)?;
-        let server = cluster.file()?.masters.first().context("no master")?.url.clone();
-        let config = Self::config(&server, &cluster.dir().join("pki/ca.crt"), token);
+        let masters: Vec<String> =
+            cluster.file()?.masters.into_iter().map(|master| master.url).collect();
+        let pki = cluster.dir().join("pki");
+        let server = masters.first().context("no master")?;
+        let mut jobs = Self::node_jobs(server, &pki.join("ca.crt"), token);
+        jobs.push(Self::masters_job(&masters, &pki));
+        let config = json!({"global": {"scrape_interval": "2s"}, "scrape_configs": jobs});
         fs::write(dir.join("prometheus.yml"), config.to_string())?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
         let process = Command::new(&program)
@@ -180,7 +203,7 @@ impl Prometheus {
     }
 
     /// The usual node jobs: discovered with the role `node`, and relabelled to go through the API.
-    fn config(server: &str, ca: &Path, token: &str) -> Value {
+    fn node_jobs(server: &str, ca: &Path, token: &str) -> Vec<Value> {
         let (tls, authorization) = (json!({"ca_file": ca}), json!({"credentials": token}));
         let job = |name: &str, path: &str| {
             json!({
@@ -204,12 +227,24 @@ impl Prometheus {
                 ],
             })
         };
-        let jobs = [
+        vec![
             job("nodes", "metrics"),
             job("cadvisor", "metrics/cadvisor"),
             job("resource", "metrics/resource"),
-        ];
-        json!({"global": {"scrape_interval": "2s"}, "scrape_configs": jobs})
+        ]
+    }
+
+    fn masters_job(urls: &[String], pki: &Path) -> Value {
+        let targets: Vec<&str> =
+            urls.iter().map(|url| url.trim_start_matches("https://")).collect();
+        json!({
+            "job_name": "masters", "scheme": "https", "static_configs": [{"targets": targets}],
+            "tls_config": {
+                "ca_file": pki.join("ca.crt"),
+                "cert_file": pki.join("admin.crt"),
+                "key_file": pki.join("admin.key"),
+            },
+        })
     }
 
     /// Fails, with the errors of the targets, unless an instant query returns exactly one series.

@@ -113,8 +113,15 @@ async fn the_metrics_reference_is_current() -> Result<()> {
     let cluster = TestCluster::start(options).await?;
     let address = cluster.file()?.masters[0].url.trim_start_matches("http://").parse()?;
     let mut page = format!("# Metrics reference\n\n{NOTICE}\n");
-    for path in ["/metrics", "/metrics/cluster"] {
-        let text = http::get(address, path, Duration::from_secs(30)).await?;
+    for path in [
+        "/metrics",
+        "/metrics/cluster",
+        "/api/v1/nodes/NAME/proxy/metrics",
+        "/api/v1/nodes/NAME/proxy/metrics/cadvisor",
+        "/api/v1/nodes/NAME/proxy/metrics/resource",
+    ] {
+        let target = path.replace("NAME", "hollow-0");
+        let text = http::get(address, &target, Duration::from_secs(30)).await?;
         let lines = |prefix: &str| -> BTreeMap<&str, &str> {
             text.lines().filter_map(|line| line.strip_prefix(prefix)?.split_once(' ')).collect()
         };

@@ -11,6 +11,7 @@ mod eviction;
 mod host_files;
 mod log_links;
 mod machine;
+mod metrics;
 mod network;
 mod node;
 mod pods;
@@ -49,6 +50,7 @@ use machine::MachineId;
 use resources::{Cgroups, NodeResources, PodCgroups, TreeSettings};
 use runtime::docker::Docker;
 use runtime::hollow::Hollow;
+use runtime::metered::Metered;
 use runtime::{Runtime, RuntimeInfo};
 use session::connections::Connections;
 use session::{Hello, SessionEvent, Sessions};
@@ -202,6 +204,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
         resources: budget.node,
         // Replaced once the cluster is known, because the tree is named after it.
         cgroups: Arc::new(PodCgroups::disabled()),
+        metrics: Arc::default(),
     };
     let connect = async |cluster: String| {
         data_dir.claim(&name, &cluster)?;
@@ -270,6 +273,7 @@ pub async fn run_hollow(
             host: info.host.clone(),
             resources,
             cgroups: Arc::clone(&cgroups),
+            metrics: Arc::default(),
         };
         let (runtime, known) = (Hollow::new(Arc::clone(&addresses)), options.cluster_id.clone());
         let connect = async |_| Ok((Arc::new(runtime) as Arc<dyn Runtime>, None));
@@ -341,7 +345,8 @@ async fn serve_node(
         return Ok(());
     };
     let _ = hello.cluster_id.set(cluster.clone());
-    let (runtime, cgroups) = connect(cluster.clone()).await?;
+    let (inner, cgroups) = connect(cluster.clone()).await?;
+    let runtime = Arc::new(Metered { inner, metrics: Arc::clone(&machine.metrics) });
     if let Some(cgroups) = cgroups {
         machine.cgroups = Arc::new(cgroups);
     }

@@ -3,10 +3,13 @@
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use quorate_metrics::Counter;
 
 use crate::auth::{MASTERS, User};
 use crate::limits::{MAX_IN_FLIGHT, MAX_STREAMS};
+use crate::middleware::RequestMetrics;
 
 /// One user may hold a quarter of the permits, so that some remain for others. `system:masters` is
 /// exempt.
@@ -33,11 +36,13 @@ impl InFlight {
 #[derive(Debug)]
 pub struct Metrics {
     /// Requests taken.
-    pub requests: AtomicU64,
+    pub requests: Counter,
     /// Requests refused because too many were in flight.
-    pub shed: AtomicU64,
+    pub shed: Counter,
     /// Requests answered at once with an error.
-    pub failed: AtomicU64,
+    pub failed: Counter,
+    /// Codes and latency, by route and method.
+    pub(crate) by_route: Arc<RequestMetrics>,
     unary: InFlight,
     streams: InFlight,
     /// Nobody can choose a name that meets another one's.
@@ -46,9 +51,9 @@ pub struct Metrics {
 
 impl Default for Metrics {
     fn default() -> Self {
-        let (requests, shed, failed) = Default::default();
+        let (requests, shed, failed, by_route) = Default::default();
         let (unary, streams) = (InFlight::new(MAX_IN_FLIGHT), InFlight::new(MAX_STREAMS));
-        Self { requests, shed, failed, unary, streams, names: RandomState::new() }
+        Self { requests, shed, failed, by_route, unary, streams, names: RandomState::new() }
     }
 }
 

@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
 use futures::future::Either;
+use quorate_metrics::Collect;
 use quorate_operations::Operations;
 use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
@@ -76,6 +77,8 @@ pub struct ApiOptions {
     pub operations: Operations,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
+    /// Other parts of the master whose metrics `/metrics` serves.
+    pub collectors: Vec<Arc<dyn Collect>>,
 }
 
 impl ApiOptions {
@@ -92,6 +95,7 @@ impl ApiOptions {
             etcd_admin: false,
             operations: Operations::default(),
             master_options: Vec::new(),
+            collectors: Vec::new(),
         }
     }
 }
@@ -137,9 +141,13 @@ impl Server {
         let _probes = rest.start_aggregation();
         let etcd = self.etcd(&auth, &cancel).await?;
         let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
-        let (store, registry) = (Arc::clone(&self.store), self.registry.clone());
-        let operations = self.options.operations.clone();
-        let routes = prometheus::routes(routes, store, self.metrics(), registry, operations);
+        let sources = prometheus::Sources {
+            store: Arc::clone(&self.store),
+            requests: self.metrics(),
+            operations: self.options.operations.clone(),
+            others: self.options.collectors.clone(),
+        };
+        let routes = prometheus::routes(routes, sources, self.registry.clone());
         let dashboard = self.dashboard();
         let routes = dashboard.routes(routes);
         let routes =

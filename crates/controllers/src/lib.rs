@@ -23,6 +23,7 @@ mod workloads;
 pub use api_access::ApiAccess;
 pub use endpoints::SERVICE_NAME;
 pub use framework::error::LeaderError;
+pub use framework::metrics::ControllerMetrics;
 pub use manager::{ControllerManager, LeaderOptions, Pause, PauseGuard, lead};
 pub use rebalance::RebalanceOptions;
 

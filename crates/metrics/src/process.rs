@@ -1,6 +1,6 @@
 //! Metrics of the running process, read from `/proc/self`.
 
-use crate::TextEncoder;
+use crate::Scrape;
 
 /// Unit of CPU times in /proc (Linux's `USER_HZ`, the same on all machines).
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -8,14 +8,14 @@ const TICKS_PER_SECOND: f64 = 100.0;
 const PAGE_BYTES: u64 = 4096;
 
 /// Adds the `process_*` metrics, under the names that Prometheus' own libraries use.
-pub fn write(text: &mut TextEncoder) {
+pub fn write(scrape: &mut Scrape) {
     let resident = resident_bytes();
-    text.gauge("process_resident_memory_bytes", "Resident memory.", resident);
+    scrape.gauge("process_resident_memory_bytes", "Resident memory.", resident);
     if let Some(seconds) = cpu_seconds() {
-        text.counter("process_cpu_seconds_total", "User and system CPU time.", seconds);
+        scrape.counter("process_cpu_seconds_total", "User and system CPU time.", seconds);
     }
     if let Ok(files) = std::fs::read_dir("/proc/self/fd") {
-        text.gauge("process_open_fds", "Open file descriptors.", files.count());
+        scrape.gauge("process_open_fds", "Open file descriptors.", files.count());
     }
 }
 

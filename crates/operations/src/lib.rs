@@ -11,7 +11,7 @@ pub mod restore;
 
 use std::sync::Arc;
 
-use quorate_metrics::TextEncoder;
+use quorate_metrics::Scrape;
 use quorate_proto::v1::StatusResponse;
 
 pub(crate) use error::require_feature;
@@ -45,15 +45,15 @@ impl Operations {
     }
 
     /// Adds each part's metrics.
-    pub fn write_metrics(&self, text: &mut TextEncoder) {
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
         if let Some(credentials) = &self.credentials {
-            credentials.write_metrics(text);
+            credentials.write_metrics(scrape);
         }
         if let Some(encryption) = &self.encryption {
-            encryption.write_metrics(text);
+            encryption.write_metrics(scrape);
         }
         if let Some(backups) = &self.backups {
-            backups.write_metrics(text);
+            backups.write_metrics(scrape);
         }
     }
 }

@@ -1,24 +1,22 @@
 //! Prometheus metrics of the Raft store.
 
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-
-use quorate_store::metrics::{Histogram, TextEncoder, WATCHERS};
+use quorate_store::metrics::{Counter, Histogram, Scrape, WATCHERS};
 
 /// Counters and histograms of one member.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
     /// Proposals that came to nothing, as far as is known.
-    pub failed: AtomicU64,
+    pub failed: Counter,
     /// Leaders that this member has seen.
-    pub leader_changes: AtomicU64,
+    pub leader_changes: Counter,
     /// From the first change of a group until its sync.
     pub log_sync: Histogram,
     /// Writing one group of applied entries.
     pub apply: Histogram,
     /// Entries per group of the log.
-    pub log_entries: AtomicU64,
+    pub log_entries: Counter,
     /// Groups of the log.
-    pub log_groups: AtomicU64,
+    pub log_groups: Counter,
     /// Making a snapshot.
     pub snapshot_build: Histogram,
     /// Installing a received one.
@@ -37,13 +35,13 @@ pub(crate) struct Gauges {
 
 impl Metrics {
     /// Adds everything that the status does not say. Names are etcd's where the meaning is.
-    pub(crate) fn write(&self, text: &mut TextEncoder, now: &Gauges) {
-        text.gauge("etcd_server_proposals_pending", "Proposals in flight.", now.in_flight);
+    pub(crate) fn write(&self, scrape: &mut Scrape, now: &Gauges) {
+        scrape.gauge("etcd_server_proposals_pending", "Proposals in flight.", now.in_flight);
         let help = "Highest Raft log index known to be committed.";
-        text.gauge("etcd_server_proposals_committed_total", help, now.committed);
-        text.gauge(WATCHERS, "Number of active watchers.", now.watchers);
-        text.gauge("quorate_leases", "Number of active leases.", now.leases);
-        for (name, help, value) in [
+        scrape.gauge("etcd_server_proposals_committed_total", help, now.committed);
+        scrape.gauge(WATCHERS, "Number of active watchers.", now.watchers);
+        scrape.gauge("quorate_leases", "Number of active leases.", now.leases);
+        for (name, help, counter) in [
             ("etcd_server_proposals_failed_total", "Failed proposals.", &self.failed),
             (
                 "etcd_server_leader_changes_seen_total",
@@ -57,7 +55,7 @@ impl Metrics {
             ),
             ("quorate_log_entries_total", "Entries written to the Raft log.", &self.log_entries),
         ] {
-            text.counter(name, help, value.load(Relaxed));
+            scrape.metric(name, help, counter);
         }
         for (name, help, histogram) in [
             (
@@ -86,7 +84,7 @@ impl Metrics {
                 &self.sweep,
             ),
         ] {
-            histogram.write(text, name, help);
+            scrape.metric(name, help, histogram);
         }
     }
 }

@@ -5,6 +5,7 @@
 mod bind;
 pub mod decide;
 pub mod filter;
+mod metrics;
 pub mod preempt;
 pub mod queue;
 pub mod reason;
@@ -16,6 +17,7 @@ pub mod trace;
 mod volume_binding;
 
 pub use decide::{Decision, Outcome, Policy, Unschedulable, decide};
+pub use metrics::SchedulerMetrics;
 pub use run::{SchedulerOptions, Standby, run};
 pub use snapshot::ClusterSnapshot;
 pub use trace::Explainer;

@@ -46,6 +46,17 @@ impl QueueState {
     }
 }
 
+/// The number of pods in each part of the queue; those in flight are in none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct PendingPods {
+    /// To be tried now.
+    pub active: usize,
+    /// To be tried after a delay.
+    pub back_off: usize,
+    /// Waiting for the cluster to change.
+    pub unschedulable: usize,
+}
+
 type Rank = (Reverse<i32>, u64);
 
 /// The queue. Every pod in it is in exactly one place: active, backing off, unschedulable, or
@@ -93,6 +104,16 @@ impl Queue {
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    /// Counts the pods in each part.
+    #[must_use]
+    pub fn pending(&self) -> PendingPods {
+        PendingPods {
+            active: self.active.len(),
+            back_off: self.back_off.len(),
+            unschedulable: self.unschedulable.values().map(BTreeSet::len).sum(),
+        }
     }
 
     /// Does no pod wait?

@@ -386,8 +386,12 @@ impl Store for MemoryStore {
         Ok(())
     }
 
-    fn write_metrics(&self, text: &mut metrics::TextEncoder) {
-        text.gauge(metrics::WATCHERS, "Number of active watchers.", self.machine.hub().watchers());
+    fn write_metrics(&self, scrape: &mut metrics::Scrape) {
+        scrape.gauge(
+            metrics::WATCHERS,
+            "Number of active watchers.",
+            self.machine.hub().watchers(),
+        );
     }
 
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>> {

@@ -370,7 +370,7 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Adds what the status does not say, under etcd's names where the meaning is the same.
-    fn write_metrics(&self, text: &mut metrics::TextEncoder);
+    fn write_metrics(&self, scrape: &mut metrics::Scrape);
 
     /// Asks every other member something that is in its memory only; nothing is replicated, and
     /// no quorum is needed. Returns the answers that came within `timeout`. A store without other

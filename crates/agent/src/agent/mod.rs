@@ -31,6 +31,7 @@ use crate::eviction::PulledImages;
 use crate::eviction::monitor::{self, Notice};
 use crate::log_links::LogLinks;
 use crate::machine::MachineId;
+use crate::metrics::AgentMetrics;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
 use crate::network::manager::{NetworkInputs, NetworkManager};
@@ -118,6 +119,8 @@ pub(crate) struct Machine {
     pub resources: NodeResources,
     /// The cgroups of its pods.
     pub cgroups: Arc<PodCgroups>,
+    /// The counters of its agent.
+    pub metrics: Arc<AgentMetrics>,
 }
 
 /// Builds what the pod workers share.
@@ -154,6 +157,7 @@ fn pod_context(
         evictions: Arc::default(),
         log_links,
         pulled,
+        metrics: Arc::clone(&machine.metrics),
     })
 }
 
@@ -187,6 +191,7 @@ impl Agent {
             data_dir: machine.data_dir.as_deref(),
             runtime: &runtime,
             assignments: &shared,
+            metrics: &machine.metrics,
         };
         let (net, proxy) = NetworkManager::start(machine.network, inputs, &cancel, serving);
         let (internal, internal_receiver) = mpsc::channel(1024);
@@ -312,6 +317,7 @@ impl Agent {
                     return Ok(());
                 }
                 debug!(session, url, "session established");
+                self.context.metrics.sessions.established.inc();
                 self.welcomed = true;
                 let (named, in_sync) = (Vec::new(), false);
                 let up = Session { url: url.clone(), named, control, channel, reconnect, in_sync };
@@ -320,7 +326,12 @@ impl Agent {
                 self.deduplicate_urls(&url, &welcome.master_name);
                 self.sessions_changed();
             }
-            SessionEvent::Down { session } => self.down(session),
+            SessionEvent::Down { session } => {
+                if !self.up.contains_key(&session) {
+                    self.context.metrics.sessions.failures.inc();
+                }
+                self.down(session);
+            }
             SessionEvent::Duplicate { message } => return Err(AgentError::Duplicate(message)),
             SessionEvent::Replaced { message } => {
                 error!(error = message, "a master rejected this agent: a newer one has registered");
@@ -362,6 +373,7 @@ impl Agent {
     }
 
     fn sessions_changed(&mut self) {
+        self.context.metrics.sessions.open.set(self.up.len() as i64);
         self.choose_channel();
         let channels = self.up.iter().map(|(session, up)| (*session, up.channel.clone())).collect();
         self.channels.send_if_modified(|known| {

@@ -23,6 +23,7 @@ use super::services::table::{self, LocalNode, Table};
 use super::services::{Services, table_name};
 use crate::AgentOptions;
 use crate::assignments::{Change, NodeRoutes, SharedAssignments};
+use crate::metrics::AgentMetrics;
 use crate::node::NodeProblems;
 use crate::runtime::Runtime;
 
@@ -34,6 +35,7 @@ pub struct NetworkInputs<'a> {
     pub data_dir: Option<&'a Path>,
     pub runtime: &'a Arc<dyn Runtime>,
     pub assignments: &'a SharedAssignments,
+    pub metrics: &'a Arc<AgentMetrics>,
 }
 
 /// The node's network. On a hollow node nothing is started and no error is ever reported.
@@ -96,7 +98,7 @@ impl NetworkManager {
         cancel: &CancellationToken,
         serving: CancellationToken,
     ) -> (Self, Option<JoinHandle<()>>) {
-        let NetworkInputs { options, cluster, data_dir, runtime, assignments } = inputs;
+        let NetworkInputs { options, cluster, data_dir, runtime, assignments, metrics } = inputs;
         let waiting = || NetworkState::NotReady("the node has no pod CIDR yet".into());
         let (ready, state) = watch::channel(if enabled { waiting() } else { NetworkState::Ready });
         let dns = ClusterDns::start(options, data_dir, cluster, assignments, &state, cancel);
@@ -135,12 +137,17 @@ impl NetworkManager {
         };
         // Task "overlay": what fails is reported and retried.
         tokio::spawn(overlay.run(cancel.clone()));
-        let proxy = manager.serve(cluster, serving);
+        let proxy = manager.serve(cluster, metrics, serving);
         (manager, Some(proxy))
     }
 
     /// Spawns the tasks that serve Services' addresses. Each reports and retries what fails.
-    fn serve(&mut self, cluster: &str, cancel: CancellationToken) -> JoinHandle<()> {
+    fn serve(
+        &mut self,
+        cluster: &str,
+        metrics: &Arc<AgentMetrics>,
+        cancel: CancellationToken,
+    ) -> JoinHandle<()> {
         let node_address = self.address;
         let mut problems = || {
             let (sender, receiver) = watch::channel(Vec::new());
@@ -157,6 +164,7 @@ impl NetworkManager {
             proxy_table,
             proxy_problems,
             problems: problems(),
+            metrics: Arc::clone(metrics),
         };
         tokio::spawn(services.run(cancel.clone()));
         let assigned = self.floating.subscribe();

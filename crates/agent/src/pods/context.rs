@@ -12,6 +12,7 @@ use super::volumes::service_account::TokenCache;
 use crate::assignments::SharedAssignments;
 use crate::eviction::{Evictions, PulledImages};
 use crate::log_links::LogLinks;
+use crate::metrics::AgentMetrics;
 use crate::network::bridge::NetworkState;
 use crate::network::ipam::IpAllocator;
 use crate::network::policy::PolicyEnforcer;
@@ -62,6 +63,8 @@ pub struct Context {
     pub log_links: LogLinks,
     /// The images that this agent pulled and may therefore remove.
     pub pulled: PulledImages,
+    /// The node's Prometheus counters.
+    pub metrics: Arc<AgentMetrics>,
 }
 
 /// Why a step failed.

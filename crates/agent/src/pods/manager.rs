@@ -44,6 +44,7 @@ impl Manager {
 
     /// These pods are assigned, and no others.
     pub fn assign(&mut self, pods: &[Arc<Pod>]) {
+        self.context.metrics.pods.desired.set(pods.len() as i64);
         let mut assigned = BTreeSet::new();
         for pod in pods {
             let reference = pod_ref(pod);

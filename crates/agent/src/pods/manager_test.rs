@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use quorate_metrics::{Collect as _, Scrape};
 use quorate_proto::v1;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -58,6 +59,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         evictions: Arc::default(),
         log_links: LogLinks::default(),
         pulled: PulledImages::default(),
+        metrics: Arc::default(),
     };
     let manager = Manager::new(Arc::new(context));
     Fixture { fake, outbox, manager, objects, _network: sender, folder }
@@ -132,6 +134,18 @@ async fn a_pod_comes_up_is_ready_and_goes_with_its_status() {
         .map(|event| event.reason.as_str())
         .collect();
     assert_eq!(about_a, ["Pulled", "Created", "Started"]);
+    let mut scrape = Scrape::default();
+    fixture.manager.context.metrics.write_metrics(&mut scrape);
+    let metrics = scrape.finish();
+    for sample in [
+        "kubelet_desired_pods 1",
+        "kubelet_started_pods_total 1",
+        "kubelet_started_pods_errors_total 0",
+        "kubelet_started_containers_total{container_type=\"container\"} 2",
+        "kubelet_pod_start_duration_seconds_count 1",
+    ] {
+        assert!(metrics.lines().any(|line| line == sample), "{sample} is not in\n{metrics}");
+    }
     object.metadata.deletion_timestamp = serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap();
     fixture.manager.assign(&[Arc::new(object)]);
     fixture

@@ -3,6 +3,7 @@
 
 pub mod docker;
 pub mod hollow;
+pub(crate) mod metered;
 mod spec;
 
 use std::net::IpAddr;

@@ -2,7 +2,7 @@
 //! empty labels: a pod has no `container` and no `image`, and the machine has `id="/"`.
 
 use quorate_metrics::Kind::{Counter, Gauge};
-use quorate_metrics::{Kind, TextEncoder};
+use quorate_metrics::{Kind, Sample, Scrape};
 
 use super::procfs::{Interface, Traffic};
 use super::seconds;
@@ -12,6 +12,8 @@ use crate::runtime::{ContainerInfo, PodRef};
 
 /// The period of CPU quotas, in microseconds.
 const CPU_PERIOD: f64 = 100_000.0;
+
+type Labels = Vec<(&'static str, String)>;
 
 /// What a series describes: the machine, a pod, its sandbox or a container.
 #[derive(Default)]
@@ -30,16 +32,19 @@ struct Subject<'a> {
 }
 
 impl<'a> Subject<'a> {
-    fn labels(&self) -> [(&'a str, &'a str); 6] {
+    /// Its sample of a metric that has these further labels.
+    fn sample<V>(&self, extra: &[(&'static str, &str)], value: V) -> Sample<Labels, V> {
         let (record, pod) = (self.record, self.pod);
-        [
+        let own = [
             ("container", record.map_or("", |record| record.container.as_str())),
             ("id", self.id),
             ("image", record.map_or("", |record| record.image.as_str())),
             ("name", record.map_or("", |record| record.id.as_str())),
             ("namespace", pod.map_or("", |pod| pod.namespace.as_str())),
             ("pod", pod.map_or("", |pod| pod.name.as_str())),
-        ]
+        ];
+        let labels = own.iter().chain(extra).map(|&(name, text)| (name, text.to_owned()));
+        Sample(labels.collect(), value)
     }
 
     /// Its record, unless it is a sandbox.
@@ -55,7 +60,7 @@ impl<'a> Subject<'a> {
 }
 
 struct Writer<'a> {
-    text: TextEncoder,
+    scrape: Scrape,
     subjects: Vec<Subject<'a>>,
 }
 
@@ -65,7 +70,7 @@ pub fn metrics(snapshot: &Snapshot) -> String {
     for pod in &snapshot.pods {
         add_pod(&mut subjects, pod, snapshot.node.image_fs.as_ref());
     }
-    let mut writer = Writer { text: TextEncoder::default(), subjects };
+    let mut writer = Writer { scrape: Scrape::default(), subjects };
     writer.cpu();
     writer.memory();
     writer.specs();
@@ -75,10 +80,10 @@ pub fn metrics(snapshot: &Snapshot) -> String {
     let now = snapshot.time.as_second() as f64;
     let help = "Time of this measurement, in Unix time.";
     writer.family("container_last_seen", Gauge, help, |_| Some(now));
-    let (mut text, capacity) = (writer.text, snapshot.node.capacity);
-    text.gauge("machine_cpu_cores", "Logical CPUs.", capacity.cpu_millis as f64 / 1e3);
-    text.gauge("machine_memory_bytes", "Memory capacity.", capacity.memory_bytes);
-    text.finish()
+    let (mut scrape, capacity) = (writer.scrape, snapshot.node.capacity);
+    scrape.gauge("machine_cpu_cores", "Logical CPUs.", capacity.cpu_millis as f64 / 1e3);
+    scrape.gauge("machine_memory_bytes", "Memory capacity.", capacity.memory_bytes);
+    scrape.finish()
 }
 
 fn machine(snapshot: &Snapshot) -> Subject<'_> {
@@ -124,29 +129,16 @@ impl Writer<'_> {
         help: &str,
         value: impl Fn(&Subject<'_>) -> Option<f64>,
     ) {
-        self.text.header(name, kind, help);
-        self.samples(name, &[], value);
-    }
-
-    fn samples(
-        &mut self,
-        name: &str,
-        extra: &[(&'static str, &'static str)],
-        value: impl Fn(&Subject<'_>) -> Option<f64>,
-    ) {
-        for subject in &self.subjects {
-            if let Some(value) = value(subject) {
-                let mut labels = subject.labels().to_vec();
-                labels.extend_from_slice(extra);
-                self.text.sample(name, labels, value);
-            }
-        }
+        let samples = self.subjects.iter().filter_map(|s| Some(s.sample(&[], value(s)?)));
+        self.scrape.family(name, kind, help, samples);
     }
 
     fn cpu(&mut self) {
-        let name = "container_cpu_usage_seconds_total";
-        self.text.header(name, Counter, "CPU time used.");
-        self.samples(name, &[("cpu", "total")], |s| Some(seconds(s.usage?.cpu_nanos)));
+        let used = self
+            .subjects
+            .iter()
+            .filter_map(|s| Some(s.sample(&[("cpu", "total")], seconds(s.usage?.cpu_nanos))));
+        self.scrape.family("container_cpu_usage_seconds_total", Counter, "CPU time used.", used);
         let (name, help) = ("container_cpu_cfs_periods_total", "Elapsed CPU quota periods.");
         self.family(name, Counter, help, |s| Some(s.limited()?.cpu_periods as f64));
         let (name, help) = ("container_cpu_cfs_throttled_periods_total", "Throttled periods.");
@@ -165,11 +157,15 @@ impl Writer<'_> {
         self.family(name, Gauge, help, |s| Some(s.cgroup?.rss_bytes as f64));
         let (name, help) = ("container_memory_cache", "Page cache, in bytes.");
         self.family(name, Gauge, help, |s| Some(s.cgroup?.cache_bytes as f64));
-        let name = "container_memory_failures_total";
-        self.text.header(name, Counter, "Page faults.");
         let labels = |kind: &'static str| [("failure_type", kind), ("scope", "hierarchy")];
-        self.samples(name, &labels("pgfault"), |s| Some(s.cgroup?.page_faults as f64));
-        self.samples(name, &labels("pgmajfault"), |s| Some(s.cgroup?.major_page_faults as f64));
+        let measured = self.subjects.iter().filter_map(|s| Some((s, s.cgroup?)));
+        let faults = measured.flat_map(|(s, cgroup)| {
+            [
+                s.sample(&labels("pgfault"), cgroup.page_faults),
+                s.sample(&labels("pgmajfault"), cgroup.major_page_faults),
+            ]
+        });
+        self.scrape.family("container_memory_failures_total", Counter, "Page faults.", faults);
     }
 
     fn specs(&mut self) {
@@ -191,14 +187,15 @@ impl Writer<'_> {
     fn network(&mut self, direction: &str, traffic: fn(&Interface) -> Traffic) {
         let mut counter = |suffix: &str, what: &str, value: fn(Traffic) -> u64| {
             let name = format!("container_network_{direction}_{suffix}_total");
-            self.text.header(&name, Counter, &format!("{what} on {direction}."));
-            for subject in &self.subjects {
-                for interface in subject.network {
-                    let extra = [("interface", interface.name.as_str())];
-                    let labels = subject.labels().into_iter().chain(extra);
-                    self.text.sample(&name, labels, value(traffic(interface)));
-                }
-            }
+            let samples = self.subjects.iter().flat_map(|subject| {
+                subject.network.iter().map(move |interface| {
+                    subject.sample(
+                        &[("interface", interface.name.as_str())],
+                        value(traffic(interface)),
+                    )
+                })
+            });
+            self.scrape.family(&name, Counter, &format!("{what} on {direction}."), samples);
         };
         counter("bytes", "Bytes", |traffic| traffic.bytes);
         counter("packets", "Packets", |traffic| traffic.packets);
@@ -208,14 +205,12 @@ impl Writer<'_> {
 
     fn disks(&mut self) {
         let mut gauge = |name: &str, help: &str, value: fn(&Disk, u64) -> u64| {
-            self.text.header(name, Gauge, help);
-            for subject in &self.subjects {
-                for &(disk, used) in &subject.disks {
-                    let extra = [("device", disk.device.as_str())];
-                    let labels = subject.labels().into_iter().chain(extra);
-                    self.text.sample(name, labels, value(disk, used));
-                }
-            }
+            let samples = self.subjects.iter().flat_map(|subject| {
+                subject.disks.iter().map(move |&(disk, used)| {
+                    subject.sample(&[("device", disk.device.as_str())], value(disk, used))
+                })
+            });
+            self.scrape.family(name, Gauge, help, samples);
         };
         gauge("container_fs_usage_bytes", "Space used on the file system.", |_, used| used);
         gauge("container_fs_limit_bytes", "Size of the file system.", |d, _| d.usage.capacity);

@@ -109,7 +109,9 @@ impl Stats {
     pub async fn read(&self, endpoint: Endpoint) -> Result<String, RuntimeError> {
         Ok(match endpoint {
             Endpoint::Health => self.context.runtime.info().await.map(|_| "ok".to_owned())?,
-            Endpoint::Metrics => kubelet::metrics(&self.measure(Detail::Full).await?),
+            Endpoint::Metrics => {
+                kubelet::metrics(&self.measure(Detail::Full).await?, &self.context.metrics)
+            }
             Endpoint::Cadvisor => cadvisor::metrics(&self.measure(Detail::Full).await?),
             Endpoint::Resource => kubelet::resource(&self.measure(Detail::CpuAndMemory).await?),
             Endpoint::Summary => self.summary(Detail::Full).await?,

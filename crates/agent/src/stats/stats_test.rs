@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::json;
 
 use super::*;
+use crate::metrics::AgentMetrics;
 use crate::pods::fake::record;
 use crate::resources::{CgroupUsage, MachineUsage};
 use crate::runtime::{Role, RunState};
@@ -68,7 +69,7 @@ fn cadvisor_series_are_unique_and_only_of_measured_figures() {
 #[test]
 fn kubelet_metrics_count_containers_and_sum_pods() {
     let snapshot = measured(1_500_000_000);
-    let text = kubelet::metrics(&snapshot);
+    let text = kubelet::metrics(&snapshot, &AgentMetrics::default());
     assert_eq!(values(&text, "kubelet_running_pods", ""), ["1"]);
     assert_eq!(values(&text, "kubelet_running_containers", ""), ["0", "1", "3"]);
     let (text, time) = (kubelet::resource(&snapshot), snapshot.time.as_millisecond());

@@ -4,12 +4,12 @@
 
 mod audit;
 mod body_timeout;
+mod metrics;
 mod origin_check;
 mod write_timeout;
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -30,6 +30,8 @@ use crate::response_body::attach_guard;
 use crate::{rest, ui};
 use audit::AuditEntry;
 use body_timeout::DeadlineBody;
+use metrics::Observation;
+pub(crate) use metrics::RequestMetrics;
 
 /// Calls that stay open as long as the client likes.
 const STREAMS: &[&str] = &[
@@ -190,12 +192,13 @@ where
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let class = RequestClass::of(&request);
         let metrics = Arc::clone(&self.metrics);
-        metrics.requests.fetch_add(1, Ordering::Relaxed);
+        metrics.requests.inc();
+        let observation = Observation::start(&metrics.by_route, &class, &request);
         let caller = match authenticate(&self.auth, &class, &request) {
             Ok(caller) => caller,
             Err(refused) => {
-                metrics.failed.fetch_add(1, Ordering::Relaxed);
-                return Box::pin(async move { Ok(*refused) });
+                metrics.failed.inc();
+                return Box::pin(async move { Ok(observation.finish(*refused)) });
             }
         };
         // Whoever asks whether this master lives hears it, however many others there are.
@@ -203,9 +206,9 @@ where
         let permit =
             counted.map(|caller| Permit::take(&metrics, class.stream, caller.authenticated_user()));
         let Ok(permit) = permit.transpose() else {
-            metrics.shed.fetch_add(1, Ordering::Relaxed);
+            metrics.shed.inc();
             let refused = class.overloaded(request.uri().path());
-            return Box::pin(async move { Ok(refused) });
+            return Box::pin(async move { Ok(observation.finish(refused)) });
         };
         let connection = request.extensions_mut().remove::<Arc<Connection>>();
         if let Some(connection) = connection.as_ref().filter(|_| permit.is_some()) {
@@ -228,12 +231,13 @@ where
             let response = answer.await?;
             let failed = class.failed(&response);
             if failed {
-                metrics.failed.fetch_add(1, Ordering::Relaxed);
+                metrics.failed.inc();
             }
             let code = response.status().as_u16();
             let (method, path) = (&entry.method, &entry.path);
             tracing::debug!(%method, path, code, failed, elapsed = ?start.elapsed(), "request");
             let response = if failed { reword(response, path) } else { response };
+            let response = observation.finish(response);
             entry.answered(code, failed);
             // A stream is open until its body is dropped, not until its headers are sent.
             Ok(if class.stream && !failed {

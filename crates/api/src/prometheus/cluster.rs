@@ -8,13 +8,13 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use quorate_metrics::{Kind, Sample, Scrape};
 use quorate_objects::k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use quorate_objects::k8s_openapi::api::batch::v1::Job;
 use quorate_objects::k8s_openapi::api::core::v1::Node;
 use quorate_objects::{Typed, kinds, quantity};
 use quorate_registry::metrics::Usage;
 use quorate_registry::{Cache, Metrics, Object, Registry};
-use quorate_store::metrics::{Kind, Sample, TextEncoder};
 use serde::Deserialize;
 
 use super::FORMAT;
@@ -36,12 +36,12 @@ pub(super) async fn answer(registry: Registry) -> Response {
 }
 
 fn render(cache: &Cache, metrics: &Metrics) -> String {
-    let mut text = TextEncoder::default();
-    nodes(&mut text, cache);
-    workloads(&mut text, cache);
-    pods(&mut text, cache);
-    usage(&mut text, metrics);
-    text.finish()
+    let mut scrape = Scrape::default();
+    nodes(&mut scrape, cache);
+    workloads(&mut scrape, cache);
+    pods(&mut scrape, cache);
+    usage(&mut scrape, metrics);
+    scrape.finish()
 }
 
 /// All objects of a type; what cannot be decoded is left out, and was logged when it came.
@@ -50,7 +50,7 @@ fn all<T: Typed>(cache: &Cache) -> Vec<(Arc<Object>, Arc<T>)> {
     objects.filter_map(|object| object.typed().ok().map(|typed| (object, typed))).collect()
 }
 
-fn nodes(text: &mut TextEncoder, cache: &Cache) {
+fn nodes(scrape: &mut Scrape, cache: &Cache) {
     let nodes = all::<Node>(cache);
     let name = |object: &Object| ("node", object.name().to_owned());
     let conditions = nodes.iter().flat_map(|(object, node)| {
@@ -61,13 +61,13 @@ fn nodes(text: &mut TextEncoder, cache: &Cache) {
         })
     });
     let help = "The condition of a node.";
-    text.family("kube_node_status_condition", Kind::Gauge, help, conditions);
+    scrape.family("kube_node_status_condition", Kind::Gauge, help, conditions);
     let cordoned = |node: &Node| node.spec.as_ref().and_then(|spec| spec.unschedulable);
     let unschedulable = nodes
         .iter()
         .map(|(object, node)| Sample([name(object)], u8::from(cordoned(node).unwrap_or_default())));
     let help = "Whether a node is unschedulable (cordoned).";
-    text.family("kube_node_spec_unschedulable", Kind::Gauge, help, unschedulable);
+    scrape.family("kube_node_spec_unschedulable", Kind::Gauge, help, unschedulable);
     let allocatable = nodes.iter().flat_map(|(object, node)| {
         let resources = node.status.as_ref().and_then(|status| status.allocatable.as_ref());
         RESOURCES.into_iter().filter_map(move |(resource, unit)| {
@@ -77,11 +77,11 @@ fn nodes(text: &mut TextEncoder, cache: &Cache) {
         })
     });
     let help = "Allocatable resources of a node.";
-    text.family("kube_node_status_allocatable", Kind::Gauge, help, allocatable);
+    scrape.family("kube_node_status_allocatable", Kind::Gauge, help, allocatable);
 }
 
-fn workloads(text: &mut TextEncoder, cache: &Cache) {
-    let mut deployments = WorkloadGauges::<Deployment>::new(text, cache, "deployment");
+fn workloads(scrape: &mut Scrape, cache: &Cache) {
+    let mut deployments = WorkloadGauges::<Deployment>::new(scrape, cache, "deployment");
     deployments.add("kube_deployment_spec_replicas", "Desired replicas.", |deployment| {
         deployment.spec.replicas
     });
@@ -89,12 +89,12 @@ fn workloads(text: &mut TextEncoder, cache: &Cache) {
     deployments.add("kube_deployment_status_replicas_available", help, |deployment| {
         deployment.status.as_ref()?.available_replicas
     });
-    let mut sets = WorkloadGauges::<StatefulSet>::new(text, cache, "statefulset");
+    let mut sets = WorkloadGauges::<StatefulSet>::new(scrape, cache, "statefulset");
     sets.add("kube_statefulset_replicas", "Desired replicas.", |set| set.spec.replicas);
     sets.add("kube_statefulset_status_replicas_ready", "Ready replicas.", |set| {
         set.status.as_ref()?.ready_replicas
     });
-    let mut sets = WorkloadGauges::<DaemonSet>::new(text, cache, "daemonset");
+    let mut sets = WorkloadGauges::<DaemonSet>::new(scrape, cache, "daemonset");
     let help = "Nodes that should run the daemon pod.";
     sets.add("kube_daemonset_status_desired_number_scheduled", help, |set| {
         Some(set.status.as_ref()?.desired_number_scheduled)
@@ -102,7 +102,7 @@ fn workloads(text: &mut TextEncoder, cache: &Cache) {
     sets.add("kube_daemonset_status_number_ready", "Nodes whose pod is ready.", |set| {
         Some(set.status.as_ref()?.number_ready)
     });
-    let mut jobs = WorkloadGauges::<Job>::new(text, cache, "job_name");
+    let mut jobs = WorkloadGauges::<Job>::new(scrape, cache, "job_name");
     jobs.add("kube_job_status_active", "Active pods.", |job| job.status.as_ref()?.active);
     jobs.add("kube_job_status_failed", "Failed pods.", |job| job.status.as_ref()?.failed);
     jobs.add("kube_job_status_succeeded", "Succeeded pods.", |job| job.status.as_ref()?.succeeded);
@@ -110,15 +110,15 @@ fn workloads(text: &mut TextEncoder, cache: &Cache) {
 
 /// Writes one gauge per object of a workload kind.
 struct WorkloadGauges<'t, T> {
-    text: &'t mut TextEncoder,
+    scrape: &'t mut Scrape,
     objects: Vec<(Arc<Object>, Arc<T>)>,
     label: &'static str,
 }
 
 impl<'t, T: Typed> WorkloadGauges<'t, T> {
     /// `label` is that of the name.
-    fn new(text: &'t mut TextEncoder, cache: &Cache, label: &'static str) -> Self {
-        Self { text, objects: all(cache), label }
+    fn new(scrape: &'t mut Scrape, cache: &Cache, label: &'static str) -> Self {
+        Self { scrape, objects: all(cache), label }
     }
 
     /// What an object does not say is 0.
@@ -127,7 +127,7 @@ impl<'t, T: Typed> WorkloadGauges<'t, T> {
             let name = (self.label, object.name().to_owned());
             Sample([namespace(object), name], number(typed).unwrap_or_default())
         });
-        self.text.family(name, Kind::Gauge, help, samples);
+        self.scrape.family(name, Kind::Gauge, help, samples);
     }
 }
 
@@ -168,7 +168,7 @@ struct PartialWaitingState {
     reason: String,
 }
 
-fn pods(text: &mut TextEncoder, cache: &Cache) {
+fn pods(scrape: &mut Scrape, cache: &Cache) {
     let pods = cache.list(&kinds::POD, None);
     let of = |object: &Object| [namespace(object), ("pod", object.name().to_owned())];
     let field = |object: &Object, path| object.field(path).unwrap_or_default().to_owned();
@@ -177,12 +177,12 @@ fn pods(text: &mut TextEncoder, cache: &Cache) {
         let uid = ("uid", pod.uid().to_owned());
         Sample([namespace, name, uid, ("node", field(pod, "spec.nodeName"))], 1)
     });
-    text.family("kube_pod_info", Kind::Gauge, "Pod UID and node.", places);
+    scrape.family("kube_pod_info", Kind::Gauge, "Pod UID and node.", places);
     let phases = pods.iter().map(|pod| {
         let [namespace, name] = of(pod);
         Sample([namespace, name, ("phase", field(pod, "status.phase"))], 1)
     });
-    text.family("kube_pod_status_phase", Kind::Gauge, "The phase of a pod.", phases);
+    scrape.family("kube_pod_status_phase", Kind::Gauge, "The phase of a pod.", phases);
     let mut containers = Vec::new();
     for pod in &pods {
         // The registry has checked it.
@@ -195,17 +195,17 @@ fn pods(text: &mut TextEncoder, cache: &Cache) {
         Sample(labels, container.restart_count)
     });
     let help = "Number of container restarts.";
-    text.family("kube_pod_container_status_restarts_total", Kind::Counter, help, restarts);
+    scrape.family("kube_pod_container_status_restarts_total", Kind::Counter, help, restarts);
     let waiting = containers.iter().filter_map(|(pod, container)| {
         let [namespace, name] = of(pod);
         let reason = ("reason", container.state.waiting.as_ref()?.reason.clone());
         Some(Sample([namespace, name, ("container", container.name.clone()), reason], 1))
     });
     let help = "Reason why a container is waiting.";
-    text.family("kube_pod_container_status_waiting_reason", Kind::Gauge, help, waiting);
+    scrape.family("kube_pod_container_status_waiting_reason", Kind::Gauge, help, waiting);
 }
 
-fn usage(text: &mut TextEncoder, metrics: &Metrics) {
+fn usage(scrape: &mut Scrape, metrics: &Metrics) {
     let (mut nodes, mut containers) = (Vec::new(), Vec::new());
     for (node, measured) in metrics.all() {
         for pod in &measured.pods {
@@ -226,13 +226,13 @@ fn usage(text: &mut TextEncoder, metrics: &Metrics) {
     };
     let bytes = |usage: Usage| usage.memory_bytes as f64;
     let help = "CPU usage of a node, in cores.";
-    text.family("quorate_node_cpu_cores", Kind::Gauge, help, of_nodes(cores));
+    scrape.family("quorate_node_cpu_cores", Kind::Gauge, help, of_nodes(cores));
     let help = "Memory working set of a node, in bytes.";
-    text.family("node_memory_working_set_bytes", Kind::Gauge, help, of_nodes(bytes));
+    scrape.family("node_memory_working_set_bytes", Kind::Gauge, help, of_nodes(bytes));
     let help = "CPU usage of a container, in cores.";
-    text.family("quorate_container_cpu_cores", Kind::Gauge, help, of_containers(cores));
+    scrape.family("quorate_container_cpu_cores", Kind::Gauge, help, of_containers(cores));
     let help = "Memory working set of a container, in bytes.";
-    text.family("container_memory_working_set_bytes", Kind::Gauge, help, of_containers(bytes));
+    scrape.family("container_memory_working_set_bytes", Kind::Gauge, help, of_containers(bytes));
 }
 
 #[cfg(test)]

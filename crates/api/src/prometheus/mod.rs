@@ -4,110 +4,106 @@
 mod cluster;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use quorate_metrics::CONTENT_TYPE as FORMAT;
+use quorate_metrics::{CONTENT_TYPE as FORMAT, Collect, Scrape};
 use quorate_operations::Operations;
 use quorate_registry::Registry;
-use quorate_store::metrics::TextEncoder;
 use quorate_store::{Role, SharedStore, StoreStatus};
 
 use crate::concurrency::Metrics;
 use crate::etcd::has_leader;
 
+/// Everything that `/metrics` reports on.
+pub(crate) struct Sources {
+    pub store: SharedStore,
+    pub requests: Arc<Metrics>,
+    pub operations: Operations,
+    pub others: Vec<Arc<dyn Collect>>,
+}
+
 /// Adds the routes.
-pub(crate) fn routes(
-    router: Router,
-    store: SharedStore,
-    metrics: Arc<Metrics>,
-    registry: Registry,
-    operations: Operations,
-) -> Router {
-    route(router, store, metrics, operations)
-        .route("/metrics/cluster", get(|| cluster::answer(registry)))
+pub(crate) fn routes(router: Router, sources: Sources, registry: Registry) -> Router {
+    let sources = Arc::new(sources);
+    let own =
+        move || async move { ([(CONTENT_TYPE, FORMAT)], render(&sources).await).into_response() };
+    router.route("/metrics", get(own)).route("/metrics/cluster", get(|| cluster::answer(registry)))
 }
 
-fn route(
-    router: Router,
-    store: SharedStore,
-    metrics: Arc<Metrics>,
-    operations: Operations,
-) -> Router {
-    let answer = move || {
-        let (store, metrics) = (Arc::clone(&store), Arc::clone(&metrics));
-        let operations = operations.clone();
-        async move {
-            let has_leader = has_leader(&*store).await;
-            let mut text = render(&store.status(), has_leader, &metrics);
-            store.write_metrics(&mut text);
-            operations.write_metrics(&mut text);
-            ([(CONTENT_TYPE, FORMAT)], text.finish()).into_response()
-        }
-    };
-    router.route("/metrics", get(answer))
-}
-
-fn render(status: &StoreStatus, has_leader: bool, metrics: &Metrics) -> TextEncoder {
-    let mut text = TextEncoder::default();
+async fn render(sources: &Sources) -> String {
+    let has_leader = has_leader(&*sources.store).await;
+    let mut scrape = Scrape::default();
     let help = "1 if this master can reach a leader that has a quorum.";
-    text.gauge("etcd_server_has_leader", help, u8::from(has_leader));
-    store(&mut text, status);
-    requests(&mut text, metrics);
-    quorate_metrics::process::write(&mut text);
-    text
+    scrape.gauge("etcd_server_has_leader", help, u8::from(has_leader));
+    store(&mut scrape, &sources.store.status());
+    sources.store.write_metrics(&mut scrape);
+    requests(&mut scrape, &sources.requests);
+    sources.operations.write_metrics(&mut scrape);
+    for other in &sources.others {
+        other.write_metrics(&mut scrape);
+    }
+    quorate_metrics::process::write(&mut scrape);
+    scrape.finish()
 }
 
-fn store(text: &mut TextEncoder, s: &StoreStatus) {
+fn store(scrape: &mut Scrape, s: &StoreStatus) {
     let bit = u8::from;
-    text.gauge("etcd_server_is_leader", "1 if this master is leader.", bit(s.role == Role::Leader));
+    scrape.gauge(
+        "etcd_server_is_leader",
+        "1 if this master is leader.",
+        bit(s.role == Role::Leader),
+    );
     let learner = s.role == Role::Learner;
-    text.gauge("etcd_server_is_learner", "1 if this master is a learner.", bit(learner));
+    scrape.gauge("etcd_server_is_learner", "1 if this master is a learner.", bit(learner));
     let ready = s.leadership.ready.is_some();
-    text.gauge(
+    scrape.gauge(
         "quorate_leader_work_running",
         "1 if the scheduler and controllers run on this master.",
         bit(ready),
     );
-    text.gauge("quorate_raft_term", "Current Raft term.", s.leadership.term);
-    text.gauge("quorate_raft_last_index", "Last index in the Raft log.", s.last_index);
-    text.gauge("etcd_server_proposals_applied_total", "Last applied Raft index.", s.applied_index);
-    text.gauge("etcd_debugging_mvcc_current_revision", "Current store revision.", s.revision);
+    scrape.gauge("quorate_raft_term", "Current Raft term.", s.leadership.term);
+    scrape.gauge("quorate_raft_last_index", "Last index in the Raft log.", s.last_index);
+    scrape.gauge(
+        "etcd_server_proposals_applied_total",
+        "Last applied Raft index.",
+        s.applied_index,
+    );
+    scrape.gauge("etcd_debugging_mvcc_current_revision", "Current store revision.", s.revision);
     let help = "Revision up to which history is compacted.";
-    text.gauge("etcd_debugging_mvcc_compact_revision", help, s.compact_revision);
+    scrape.gauge("etcd_debugging_mvcc_compact_revision", help, s.compact_revision);
     let help = "Size of the state database on disk, in bytes.";
-    text.gauge("etcd_mvcc_db_total_size_in_bytes", help, s.state_bytes);
+    scrape.gauge("etcd_mvcc_db_total_size_in_bytes", help, s.state_bytes);
     let help = "Estimated size of the live (not deleted or compacted) state, in bytes.";
-    text.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, s.state_bytes_in_use);
+    scrape.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", help, s.state_bytes_in_use);
     let help = "Size of the state database and the Raft log on disk, in bytes.";
-    text.gauge("quorate_store_disk_bytes", help, s.disk_bytes);
+    scrape.gauge("quorate_store_disk_bytes", help, s.disk_bytes);
     let help = "Storage quota in bytes; 0 if unlimited.";
-    text.gauge("etcd_server_quota_backend_bytes", help, s.budget_bytes);
-    text.gauge("quorate_store_alarms", "Number of active alarms.", s.alarms.len());
+    scrape.gauge("etcd_server_quota_backend_bytes", help, s.budget_bytes);
+    scrape.gauge("quorate_store_alarms", "Number of active alarms.", s.alarms.len());
     if let Some(ms) = s.quorum_ack_ms {
         let seconds = ms as f64 / 1e3;
         let help = "Seconds since a quorum last acknowledged this leader.";
-        text.gauge("quorate_leader_quorum_age_seconds", help, seconds);
+        scrape.gauge("quorate_leader_quorum_age_seconds", help, seconds);
     }
 }
 
-fn requests(text: &mut TextEncoder, metrics: &Metrics) {
-    let of = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    text.counter("quorate_api_requests_total", "Requests received.", of(&metrics.requests));
+fn requests(scrape: &mut Scrape, metrics: &Metrics) {
+    scrape.metric("quorate_api_requests_total", "Requests received.", &metrics.requests);
     let help = "Requests refused because too many were in flight.";
-    text.counter("quorate_api_requests_shed_total", help, of(&metrics.shed));
+    scrape.metric("quorate_api_requests_shed_total", help, &metrics.shed);
     let help = "Requests that failed with an immediate error response.";
-    text.counter("quorate_api_requests_failed_total", help, of(&metrics.failed));
+    scrape.metric("quorate_api_requests_failed_total", help, &metrics.failed);
     let help = "Requests in flight, excluding streams.";
-    text.gauge("quorate_api_requests_in_flight", help, metrics.in_flight());
-    text.gauge(
+    scrape.gauge("quorate_api_requests_in_flight", help, metrics.in_flight());
+    scrape.gauge(
         "quorate_api_streams_open",
         "Open watch, session and log streams.",
         metrics.open_streams(),
     );
+    metrics.by_route.write_metrics(scrape);
 }
 
 #[cfg(test)]

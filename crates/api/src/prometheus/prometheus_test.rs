@@ -1,41 +1,53 @@
 #![allow(clippy::unwrap_used)]
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use axum::Router;
-use axum::body::Body;
-use axum::http::Request;
-use http_body_util::BodyExt as _;
-use quorate_operations::Operations;
-use quorate_store::{MemoryStore, Store as _};
-use tower::ServiceExt as _;
+use quorate_store::MemoryStore;
 
-use super::{render, route};
-use crate::concurrency::Metrics;
+use super::*;
 use crate::testing::faulty_store::FaultyStore;
 
-#[test]
-fn every_metric_is_described_once_and_has_a_number() {
-    let store = MemoryStore::new();
-    let text = render(&store.status(), true, &Metrics::default()).finish();
+struct Other;
+
+impl Collect for Other {
+    fn write_metrics(&self, scrape: &mut Scrape) {
+        scrape.gauge("other", "Of another part of the master.", 7);
+    }
+}
+
+fn sources(store: SharedStore) -> Sources {
+    Sources {
+        store,
+        requests: Arc::default(),
+        operations: Operations::default(),
+        others: vec![Arc::new(Other)],
+    }
+}
+
+#[tokio::test]
+async fn every_metric_is_described_once_and_has_a_number() {
+    let text = render(&sources(MemoryStore::new())).await;
     let mut names = BTreeSet::new();
-    let mut lines = text.lines();
-    while let Some(help) = lines.next() {
-        let name = help.strip_prefix("# HELP ").unwrap().split(' ').next().unwrap();
-        assert!(names.insert(name.to_owned()), "{name} twice");
+    for metric in text.split("# HELP ").skip(1) {
+        let mut lines = metric.lines();
+        let name = lines.next().unwrap().split(' ').next().unwrap();
+        assert!(names.insert(name), "{name} twice");
         assert!(lines.next().unwrap().starts_with(&format!("# TYPE {name} ")), "{name}");
-        let (same, value) = lines.next().unwrap().split_once(' ').unwrap();
-        assert_eq!(same, name);
-        value.parse::<f64>().unwrap();
+        for sample in lines {
+            let (same, value) = sample.split_once(' ').unwrap();
+            assert_eq!(same, name);
+            value.parse::<f64>().unwrap();
+        }
     }
     for name in
-        ["etcd_server_has_leader", "etcd_mvcc_db_total_size_in_bytes", "process_cpu_seconds_total"]
+        ["etcd_mvcc_db_total_size_in_bytes", "process_cpu_seconds_total", "apiserver_request_total"]
     {
         assert!(names.contains(name), "{name} is missing");
     }
-    assert!(text.contains("\netcd_server_has_leader 1\n"), "{text}");
+    for sample in ["\netcd_server_has_leader 1\n", "\nother 7\n"] {
+        assert!(text.contains(sample), "{text}");
+    }
 }
 
 /// What it believes is that the last leader still leads.
@@ -43,9 +55,6 @@ fn every_metric_is_described_once_and_has_a_number() {
 async fn a_master_that_is_cut_off_has_no_leader() {
     let store = FaultyStore::new(MemoryStore::new());
     store.cut_off.store(true, Ordering::Relaxed);
-    let router = route(Router::new(), store, Arc::default(), Operations::default());
-    let request = Request::get("/metrics").body(Body::empty()).unwrap();
-    let body = router.oneshot(request).await.unwrap().into_body();
-    let text = String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap();
+    let text = render(&sources(store)).await;
     assert!(text.contains("\netcd_server_has_leader 0\n"), "{text}");
 }

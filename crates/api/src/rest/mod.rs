@@ -55,7 +55,7 @@ use versions::Version;
 
 pub(crate) use aggregation::Backends;
 pub(crate) use outage::Outage;
-pub(crate) use path::{connects, is_public, is_stream};
+pub(crate) use path::{connects, is_public, is_stream, resource_request};
 pub(crate) use status::StatusError;
 
 use crate::auth::{Attributes, Auth, Review, User};
@@ -371,6 +371,18 @@ fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     kinds::find(|kind| {
         kind.plural == plural && kind.group == group && kind.version == version && kind.is_served()
     })
+}
+
+/// The group, version and resource of a request, if they name a stored kind in a served version.
+pub(crate) fn served_as(
+    request: &ResourceRequest,
+) -> Option<(&'static str, &'static str, &'static str)> {
+    let ResourceRequest { group, version, resource, .. } = request;
+    match find(group, version, resource) {
+        Some(kind) => Some((kind.group, kind.version, kind.plural)),
+        None => Version::find(group, version, resource)
+            .map(|other| (other.group, other.version, other.kind.plural)),
+    }
 }
 
 /// Where one can begin.

@@ -179,8 +179,15 @@ pub(crate) fn connects(method: &Method, uri: &Uri) -> bool {
     if !path.contains('%') && !CONNECT_SUBRESOURCES.iter().any(|last| path.ends_with(last)) {
         return false;
     }
-    let target = Target::parse(method, uri, &Query::of(uri));
-    matches!(target, Ok(Some(Target::Resource(request))) if request.connects())
+    resource_request(method, uri).is_some_and(|request| request.connects())
+}
+
+/// The request, if it is a valid one for a resource.
+pub(crate) fn resource_request(method: &Method, uri: &Uri) -> Option<ResourceRequest> {
+    match Target::parse(method, uri, &Query::of(uri)) {
+        Ok(Some(Target::Resource(request))) => Some(request),
+        _ => None,
+    }
 }
 
 /// May everybody ask for it?

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use quorate_store::metrics::TextEncoder;
+use quorate_store::metrics::Scrape;
 use quorate_store::{
     Alarm, Command, CommandResult, Consistency, HashKv, Leadership, LeaseGranted, LeaseId,
     LeaseInfo, Member, MemberId, MemoryStore, NewMember, RangeRequest, RangeResponse, Revision,
@@ -131,8 +131,8 @@ impl Store for FaultyStore {
         self.store.defragment().await
     }
 
-    fn write_metrics(&self, text: &mut TextEncoder) {
-        self.store.write_metrics(text);
+    fn write_metrics(&self, scrape: &mut Scrape) {
+        self.store.write_metrics(scrape);
     }
 
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>> {

@@ -37,7 +37,7 @@ pub enum Requeue {
 /// which is at least as new as everything this controller has written.
 #[async_trait]
 pub trait Controller: Send + Sync + 'static {
-    /// For logs.
+    /// For logs and metrics; unique.
     fn name(&self) -> &'static str;
 
     /// The keys to reconcile because of a watch event.

@@ -4,4 +4,5 @@
 pub(crate) mod context;
 pub(crate) mod controller;
 pub(crate) mod error;
+pub(crate) mod metrics;
 pub(crate) mod queue;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use quorate_metrics::{Counter, Histogram};
 use quorate_objects::Kind;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -15,6 +16,8 @@ const BACK_OFF_LONGEST: Duration = Duration::from_secs(10);
 /// No key waits longer than a day. Times that users write may lie further ahead than an [`Instant`]
 /// can; whoever is woken too early waits again.
 const WAIT_LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
+/// Upper bounds of the buckets of waiting and working times, in seconds.
+const DURATION_BOUNDS: &[f64] = &[0.0001, 0.001, 0.01, 0.1, 0.25, 1.0, 2.5, 10.0, 60.0];
 
 /// What a reconciliation is about: an object, which may exist or not.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -37,6 +40,39 @@ impl std::fmt::Display for Key {
     }
 }
 
+/// What a queue has done so far. Clones share their values.
+#[derive(Clone, Debug)]
+pub struct QueueCounters {
+    pub adds: Counter,
+    pub retries: Counter,
+    /// From when a key is ready until a worker takes it.
+    pub waited: Histogram,
+    /// From then until the worker gives it back.
+    pub worked: Histogram,
+}
+
+impl Default for QueueCounters {
+    fn default() -> Self {
+        Self {
+            adds: Counter::default(),
+            retries: Counter::default(),
+            waited: Histogram::new(DURATION_BOUNDS),
+            worked: Histogram::new(DURATION_BOUNDS),
+        }
+    }
+}
+
+/// What a queue holds at one moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QueueLoad {
+    /// Keys that wait for a worker, without those that wait for a time.
+    pub depth: usize,
+    /// For how long keys have been worked on, in total.
+    pub unfinished: Duration,
+    /// The longest of these times.
+    pub longest: Duration,
+}
+
 /// A queue without duplicates, in which a key is worked on by one worker at a time, with
 /// back-off per key. Its size is bounded by the number of objects.
 #[derive(Debug, Default)]
@@ -47,17 +83,19 @@ pub struct WorkQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    ready: VecDeque<Key>,
+    /// With the time at which each became ready.
+    ready: VecDeque<(Key, Instant)>,
     /// In `ready`.
     queued: HashSet<Key>,
-    /// Being worked on.
-    busy: HashSet<Key>,
+    /// Being worked on, since this time.
+    busy: HashMap<Key, Instant>,
     /// Being worked on, and to be looked at again afterwards.
     again: HashSet<Key>,
     later: BTreeMap<(Instant, u64), Key>,
     due: HashMap<Key, (Instant, u64)>,
     failures: HashMap<Key, u32>,
     sequence: u64,
+    counters: QueueCounters,
 }
 
 impl State {
@@ -65,10 +103,11 @@ impl State {
         if let Some(at) = self.due.remove(&key) {
             self.later.remove(&at);
         }
-        if self.busy.contains(&key) {
+        if self.busy.contains_key(&key) {
             self.again.insert(key);
         } else if self.queued.insert(key.clone()) {
-            self.ready.push_back(key);
+            self.counters.adds.inc();
+            self.ready.push_back((key, Instant::now()));
         }
     }
 
@@ -93,14 +132,28 @@ impl State {
                 self.add(key);
             }
         }
-        let key = self.ready.pop_front()?;
+        let (key, since) = self.ready.pop_front()?;
+        self.counters.waited.observe(now.saturating_duration_since(since));
         self.queued.remove(&key);
-        self.busy.insert(key.clone());
+        self.busy.insert(key.clone(), now);
         Some(key)
     }
 }
 
 impl WorkQueue {
+    /// An empty queue that adds to these counters.
+    pub fn new(counters: QueueCounters) -> Self {
+        Self { state: Mutex::new(State { counters, ..State::default() }), changed: Notify::new() }
+    }
+
+    /// What it holds at `now`.
+    pub fn load(&self, now: Instant) -> QueueLoad {
+        let state = self.state.lock();
+        let ages = || state.busy.values().map(|since| now.saturating_duration_since(*since));
+        let (unfinished, longest) = (ages().sum(), ages().max().unwrap_or_default());
+        QueueLoad { depth: state.ready.len(), unfinished, longest }
+    }
+
     /// Adds a key, unless it is there.
     pub fn add(&self, key: Key) {
         self.state.lock().add(key);
@@ -154,6 +207,7 @@ impl WorkQueue {
 
     fn failed_at(&self, key: &Key, now: Instant) {
         let mut state = self.state.lock();
+        state.counters.retries.inc();
         let failures = state.failures.entry(key.clone()).or_default();
         *failures = failures.saturating_add(1);
         let factor = 2_u32.saturating_pow(*failures - 1);
@@ -166,7 +220,9 @@ impl WorkQueue {
     }
 
     fn release(state: &mut State, key: &Key, again: Option<Duration>, now: Instant) {
-        state.busy.remove(key);
+        if let Some(since) = state.busy.remove(key) {
+            state.counters.worked.observe(now.saturating_duration_since(since));
+        }
         if state.again.remove(key) {
             state.add(key.clone());
         } else if let Some(wait) = again {

@@ -90,3 +90,15 @@ async fn every_worker_is_woken() {
     names.sort();
     assert_eq!(names, ["a", "b", "c"]);
 }
+
+#[test]
+fn the_load_shows_work_that_is_stuck() {
+    let (queue, start, second) = (WorkQueue::default(), Instant::now(), Duration::from_secs(1));
+    for name in ["a", "b", "c"] {
+        queue.add(key(name));
+    }
+    queue.state.lock().take(start).unwrap();
+    queue.state.lock().take(start + second).unwrap();
+    let expected = QueueLoad { depth: 1, unfinished: 5 * second, longest: 3 * second };
+    assert_eq!(queue.load(start + 3 * second), expected);
+}

@@ -283,7 +283,7 @@ fn start_controllers(
     // One after the other: together they would keep the processors from everybody else.
     let turns = Arc::new(Semaphore::new(1));
     for (controller, context) in controllers {
-        let queue = Arc::new(WorkQueue::default());
+        let queue = options.metrics.new_queue(controller.name());
         routes.push((Arc::clone(&controller), Arc::clone(&queue)));
         for number in 0..controller.workers().unwrap_or(options.workers) {
             let (c, q, x) = (Arc::clone(&controller), Arc::clone(&queue), Arc::clone(&context));

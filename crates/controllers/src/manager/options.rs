@@ -1,12 +1,15 @@
 //! Configuration of the controller manager and the scheduler.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_metrics::Collect;
 use quorate_objects::net::Ipv4Net;
 use quorate_scheduler::SchedulerOptions;
 
 use super::pause::Pause;
 use crate::api_access::ApiAccess;
+use crate::framework::metrics::ControllerMetrics;
 use crate::rebalance::RebalanceOptions;
 
 /// Settings of leader work; the same on all masters.
@@ -40,6 +43,16 @@ pub struct LeaderOptions {
     pub scheduler: SchedulerOptions,
     /// Lets a restore stop the controllers and the scheduler that [`crate::lead`] runs.
     pub pause: Pause,
+    /// Where the work queues are measured.
+    pub metrics: ControllerMetrics,
+}
+
+impl LeaderOptions {
+    /// The metrics of the controllers and the scheduler that run with these options.
+    #[must_use]
+    pub fn collectors(&self) -> Vec<Arc<dyn Collect>> {
+        vec![Arc::new(self.metrics.clone()), Arc::new(self.scheduler.metrics.clone())]
+    }
 }
 
 impl Default for LeaderOptions {
@@ -58,6 +71,7 @@ impl Default for LeaderOptions {
             api: None,
             scheduler: SchedulerOptions::default(),
             pause: Pause::default(),
+            metrics: ControllerMetrics::default(),
         }
     }
 }

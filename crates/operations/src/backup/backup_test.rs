@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use object_store::ObjectStoreExt as _;
 use object_store::memory::InMemory;
 use object_store::path::Path as ObjectPath;
-use quorate_metrics::TextEncoder;
+use quorate_metrics::Scrape;
 use quorate_store::{MemoryStore, Store as _, TxnRequest};
 use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
@@ -58,9 +58,9 @@ fn status(backups: &Backups) -> v1::StatusResponse {
 }
 
 fn metrics(backups: &Backups) -> String {
-    let mut text = TextEncoder::default();
-    backups.write_metrics(&mut text);
-    text.finish()
+    let mut scrape = Scrape::default();
+    backups.write_metrics(&mut scrape);
+    scrape.finish()
 }
 
 fn mode(path: &Path) -> u32 {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_metrics::{Kind, Sample, TextEncoder};
+use quorate_metrics::{Kind, Sample, Scrape};
 use quorate_objects::time;
 use quorate_proto::v1::StatusResponse;
 
@@ -37,25 +37,25 @@ impl Backups {
     }
 
     /// Adds the backup metrics. The target `s3` is present only with `--backup-url`.
-    pub fn write_metrics(&self, text: &mut TextEncoder) {
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
         let mut targets = vec![("local", self.local.lock().clone())];
         if self.options.bucket.is_some() {
             targets.push(("s3", self.s3.lock().clone()));
         }
         let label = |target: &str| [("target", target.to_owned())];
-        text.family(
+        scrape.family(
             "quorate_backup_last_success_timestamp_seconds",
             Kind::Gauge,
             "Unix time of the newest verified backup, by target (local or s3); 0 if none is known.",
             targets.iter().map(|(name, target)| Sample(label(name), target.last_success())),
         );
-        text.family(
+        scrape.family(
             "quorate_backup_failures_total",
             Kind::Counter,
             "Failed backups and uploads, by target.",
             targets.iter().map(|(name, Target { failures, .. })| Sample(label(name), *failures)),
         );
-        text.gauge(
+        scrape.gauge(
             "quorate_backup_interval_seconds",
             "Time between scheduled backups; 0 if they are disabled.",
             self.options.interval.as_secs(),

@@ -1,6 +1,6 @@
 //! Certificate expiry in a master's status and metrics.
 
-use quorate_metrics::{Kind, Sample, TextEncoder};
+use quorate_metrics::{Kind, Sample, Scrape};
 use quorate_objects::time;
 use quorate_pki::{CertificateInfo, split_bundle};
 use quorate_proto::v1::StatusResponse;
@@ -71,9 +71,9 @@ impl Credentials {
     }
 
     /// Adds the expiry of the certificates that this master has or sees.
-    pub fn write_metrics(&self, text: &mut TextEncoder) {
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
         let samples = self.expiries().into_iter();
-        text.family(
+        scrape.family(
             "quorate_certificate_expiration_timestamp_seconds",
             Kind::Gauge,
             "When a certificate expires; of CAs and connected nodes, the earliest.",

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_encryption::{ACTIVE_KEY, COMPLETED_KEY, EncryptionError, KeySource, Keys};
-use quorate_metrics::TextEncoder;
+use quorate_metrics::Scrape;
 use quorate_proto::v1;
 use quorate_registry::{ActiveKey, Sealer};
 use quorate_store::{
@@ -192,9 +192,9 @@ impl Encryption {
     }
 
     /// Adds `quorate_encryption_enabled`.
-    pub fn write_metrics(&self, text: &mut TextEncoder) {
+    pub fn write_metrics(&self, scrape: &mut Scrape) {
         let enabled = u8::from(self.records.lock().active.is_some());
-        text.gauge("quorate_encryption_enabled", "1 if Secrets are encrypted at rest.", enabled);
+        scrape.gauge("quorate_encryption_enabled", "1 if Secrets are encrypted at rest.", enabled);
     }
 
     /// Keeps what [`Self::report`] shows current, until `cancel`. Failures are retried.

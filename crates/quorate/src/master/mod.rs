@@ -157,6 +157,7 @@ async fn serve(
             &serving,
         ),
         master_options: common_options(args),
+        collectors: options.collectors(),
         ..ApiOptions::new(listener, &args.cluster_id)
     };
     let server = Server::new(registry.clone(), shared.clone(), api_options);

@@ -88,7 +88,7 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
             Ok(()) => {
                 failpoint::pass(after);
                 shared.metrics.log_sync.observe(begin.elapsed());
-                shared.metrics.log_groups.fetch_add(1, Relaxed);
+                shared.metrics.log_groups.inc();
                 report(shared, group.drain(..));
             }
             Err(error) => return fail(group, jobs, fatal, &error),
@@ -137,7 +137,7 @@ fn report(shared: &Shared, group: std::vec::Drain<'_, Job>) {
         Change::Append { entries, .. } => entries.len() as u64,
         _ => 0,
     });
-    shared.metrics.log_entries.fetch_add(entries.sum(), Relaxed);
+    shared.metrics.log_entries.inc_by(entries.sum());
     if let Some(ticket) = ticket {
         shared.tail.lock().durable(ticket);
     }

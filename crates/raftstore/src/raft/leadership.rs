@@ -97,7 +97,7 @@ impl LeadershipTask {
             let leader = current.leader.as_ref().map(|leader| leader.id);
             if leader.is_some() && leader != seen {
                 seen = leader;
-                self.state.metrics.leader_changes.fetch_add(1, Relaxed);
+                self.state.metrics.leader_changes.inc();
             }
             self.state.machine.lessor().lead(ready);
             self.sender.send_if_modified(|published| {

@@ -9,7 +9,7 @@ use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
-use quorate_store::metrics::TextEncoder;
+use quorate_store::metrics::Scrape;
 use quorate_store::{
     Alarm, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest, Consistency,
     Feature, HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
@@ -253,7 +253,7 @@ impl Store for RaftStore {
         Ok(())
     }
 
-    fn write_metrics(&self, text: &mut TextEncoder) {
+    fn write_metrics(&self, scrape: &mut Scrape) {
         let committed = self.raft.metrics().borrow_watched().local_committed;
         let now = Gauges {
             in_flight: self.proposer.in_flight(),
@@ -261,7 +261,7 @@ impl Store for RaftStore {
             watchers: self.state.machine.hub().watchers(),
             leases: self.state.machine.lessor().ids().len(),
         };
-        self.state.metrics.write(text, &now);
+        self.state.metrics.write(scrape, &now);
     }
 
     async fn ask_members(&self, question: Bytes, timeout: Duration) -> Vec<(MemberId, Bytes)> {

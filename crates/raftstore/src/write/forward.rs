@@ -124,7 +124,7 @@ impl LocalProposer {
             Ok(_permit) => self.groups.propose_one(command, deadline).await,
             Err(refusal) => Err(refusal),
         };
-        self.state.metrics.failed.fetch_add(u64::from(outcome.is_err()), Relaxed);
+        self.state.metrics.failed.inc_by(u64::from(outcome.is_err()));
         outcome
     }
 
@@ -145,7 +145,7 @@ impl LocalProposer {
             Err(refusal) => vec![Err(refusal); count],
         };
         let failed = outcomes.iter().filter(|outcome| outcome.is_err()).count();
-        self.state.metrics.failed.fetch_add(failed as u64, Relaxed);
+        self.state.metrics.failed.inc_by(failed as u64);
         outcomes
     }
 

@@ -22,9 +22,10 @@ use self::observe::ClusterChanges;
 use crate::bind::{self, Attempt, BatchResult, CommitResult};
 use crate::decide::{Decision, Outcome, Policy, decide_class};
 use crate::filter::{self, NodeView};
+use crate::metrics::{AttemptResult, SchedulerMetrics};
 use crate::preempt::Preemption;
-use crate::queue::QueuedPod;
-use crate::snapshot::{PodKey, UNBLOCKED_BY_POD_REMOVAL};
+use crate::queue::{PendingPods, QueuedPod};
+use crate::snapshot::{Class, PodKey, UNBLOCKED_BY_POD_REMOVAL};
 use crate::trace::{ExplainError, ExplainRequest, Explainer};
 
 /// Delay before relisting after the watch was interrupted.
@@ -49,6 +50,8 @@ pub struct SchedulerOptions {
     pub resync_interval: Duration,
     /// Where decisions are explained.
     pub explainer: Explainer,
+    /// Where attempts and pending pods are counted.
+    pub metrics: SchedulerMetrics,
 }
 
 impl Default for SchedulerOptions {
@@ -62,6 +65,7 @@ impl Default for SchedulerOptions {
             back_off_longest: Duration::from_secs(10),
             resync_interval: Duration::from_secs(30),
             explainer: Explainer::default(),
+            metrics: SchedulerMetrics::default(),
         }
     }
 }
@@ -105,6 +109,7 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
         }
     }
     explainer.end(term);
+    options.metrics.set_pending(PendingPods::default());
 }
 
 struct Scheduler {
@@ -112,8 +117,8 @@ struct Scheduler {
     term: Term,
     options: SchedulerOptions,
     cluster: ClusterCache,
-    settled: mpsc::Receiver<BatchResult>,
-    report: mpsc::Sender<BatchResult>,
+    settled: mpsc::Receiver<(BatchResult, Duration)>,
+    report: mpsc::Sender<(BatchResult, Duration)>,
     in_flight: usize,
     assumed_pods: AssumedPods,
 }
@@ -143,11 +148,12 @@ impl Scheduler {
         loop {
             self.cluster.queue.tick(Instant::now());
             self.schedule();
+            self.options.metrics.set_pending(self.cluster.queue.pending());
             let due = self.cluster.queue.next_due().map(tokio::time::Instant::from_std);
             let event = tokio::select! {
                 event = self.cluster.next() => event?,
-                Some(settled) = self.settled.recv() => {
-                    if !self.settle(settled) {
+                Some((settled, took)) = self.settled.recv() => {
+                    if !self.settle(settled, took) {
                         return Ok(());
                     }
                     continue;
@@ -208,6 +214,7 @@ impl Scheduler {
     /// Decides about waiting pods, and hands the decisions to tasks that commit them.
     fn schedule(&mut self) {
         while self.in_flight < self.options.batches_in_flight && self.cluster.queue.has_active() {
+            let started = Instant::now();
             let mut attempts = Vec::new();
             let mut decisions = Vec::new();
             while attempts.len() < self.options.batch.max(1)
@@ -231,9 +238,17 @@ impl Scheduler {
                     BatchResult::default()
                 });
                 // Nobody listens any more when the scheduler has ended.
-                let _ = report.send(settled).await;
+                let _ = report.send((settled, started.elapsed())).await;
             });
         }
+    }
+
+    /// Runs the scheduling algorithm for a pod.
+    fn decide(&mut self, key: &PodKey, class: &Class) -> Decision {
+        let started = Instant::now();
+        let decision = decide_class(&mut self.cluster.snapshot, &self.options.policy, key, class);
+        self.options.metrics.decided(started.elapsed());
+        decision
     }
 
     /// Decides about a pod, and takes the decision for done.
@@ -241,7 +256,7 @@ impl Scheduler {
         let QueuedPod { pod, revision, class, .. } = waiting;
         // What an earlier attempt assumed, and whose fate was not known, counts no more.
         self.cluster.snapshot.forget(&key);
-        let decision = decide_class(&mut self.cluster.snapshot, &self.options.policy, &key, &class);
+        let decision = self.decide(&key, &class);
         let mut open = Vec::new();
         match (&decision.outcome, &decision.preemption) {
             (Outcome::Node(node), _) => {
@@ -267,6 +282,7 @@ impl Scheduler {
     }
 
     fn note_victims(&self, by: &PodKey, preemption: &Preemption) {
+        self.options.metrics.preempted(preemption.victims.len());
         let PodKey { namespace, name, .. } = by;
         let what = format!("preempted by {namespace}/{name} on {}", preemption.node);
         for victim in &preemption.victims {
@@ -275,7 +291,7 @@ impl Scheduler {
     }
 
     /// Takes in what came of a batch. Says whether the term goes on.
-    fn settle(&mut self, settled: BatchResult) -> bool {
+    fn settle(&mut self, settled: BatchResult, took: Duration) -> bool {
         self.in_flight -= 1;
         let now = Instant::now();
         for key in settled.staying {
@@ -285,6 +301,9 @@ impl Scheduler {
             }
         }
         for (key, verdict) in settled.verdicts {
+            if let Some(result) = attempt_result(verdict) {
+                self.options.metrics.attempted(result, took);
+            }
             match verdict {
                 // The cache will show it, and takes it out of the queue.
                 CommitResult::Bound => {}
@@ -348,6 +367,16 @@ impl Scheduler {
         let decision =
             self.cluster.snapshot.without(&key, |s| decide_class(s, policy, &key, &class));
         (key, decision)
+    }
+}
+
+/// An attempt for a deleted pod, or by a deposed leader, is not counted.
+fn attempt_result(verdict: CommitResult) -> Option<AttemptResult> {
+    match verdict {
+        CommitResult::Bound => Some(AttemptResult::Scheduled),
+        CommitResult::Unschedulable(_) => Some(AttemptResult::Unschedulable),
+        CommitResult::Conflict | CommitResult::Unknown => Some(AttemptResult::Error),
+        CommitResult::Gone | CommitResult::Fenced => None,
     }
 }
 

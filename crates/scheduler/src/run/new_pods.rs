@@ -12,11 +12,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::Scheduler;
 use crate::bind;
-use crate::decide::{Decision, decide_class};
+use crate::decide::Decision;
+use crate::metrics::AttemptResult;
 use crate::snapshot::PodKey;
 
-/// A pod, its scheduling decision, and whether it was stored (`None`: unknown).
-type WriteOutcome = (PodKey, Decision, Option<bool>);
+/// A pod, its scheduling decision, when that began, and whether it was stored (`None`: unknown).
+type WriteOutcome = (PodKey, Decision, Instant, Option<bool>);
 
 /// New pods that were given a node and whose creation is in flight.
 #[derive(Default)]
@@ -52,7 +53,8 @@ impl Scheduler {
             return;
         }
         let key = PodKey::of(&pod);
-        let decision = decide_class(&mut self.cluster.snapshot, &self.options.policy, &key, &class);
+        let started = Instant::now();
+        let decision = self.decide(&key, &class);
         let Some(node) = decision.node().map(str::to_owned) else { return };
         let (written, outcome) = oneshot::channel();
         let placement = Placement { node: node.clone(), fence: self.term, written };
@@ -60,7 +62,7 @@ impl Scheduler {
         drop(pod);
         if answer.send(placement).is_ok() {
             self.cluster.snapshot.assume(key.clone(), &class, &node);
-            let outcome = async move { (key, decision, outcome.await.ok()) };
+            let outcome = async move { (key, decision, started, outcome.await.ok()) };
             self.assumed_pods.being_written.push(outcome.boxed());
         }
     }
@@ -69,14 +71,18 @@ impl Scheduler {
     pub(super) fn take_written(&mut self, first: WriteOutcome) {
         let mut decisions = Vec::new();
         let mut next = Some(first);
-        while let Some((key, decision, written)) = next {
+        while let Some((key, decision, started, written)) = next {
             match (written, decision.node()) {
                 // The cache will show it.
                 (Some(true), Some(node)) => {
                     self.registry.events().record(bind::assigned(&key, node, self.term));
+                    self.options.metrics.attempted(AttemptResult::Scheduled, started.elapsed());
                     decisions.push((key, decision));
                 }
-                (None, _) => self.assumed_pods.unconfirmed.push((Instant::now(), key)),
+                (None, _) => {
+                    self.options.metrics.attempted(AttemptResult::Error, started.elapsed());
+                    self.assumed_pods.unconfirmed.push((Instant::now(), key));
+                }
                 _ => self.forget(&key),
             }
             next = self.assumed_pods.next().now_or_never().flatten();

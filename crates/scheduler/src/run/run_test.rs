@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_metrics::{Collect as _, Scrape};
 use quorate_objects::{Typed as _, pod, storage};
 use quorate_registry::{DeleteOptions, RegistryOptions, WriteOptions};
 use quorate_store::MemoryStore;
@@ -405,4 +406,34 @@ async fn a_pod_gets_its_node_with_its_creation_and_gives_its_room_back_when_that
     assert_eq!(told.decision.node(), Some("n1"));
     cancel.cancel();
     task.await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn attempts_are_counted_and_pending_pods_end_with_the_term() {
+    let cancel = CancellationToken::new();
+    let _stop = cancel.clone().drop_guard();
+    let registry = registry(&MemoryStore::new(), &cancel).await;
+    create_node(&registry, "n1", "1").await;
+    let (options, term) = (SchedulerOptions::default(), cancel.child_token());
+    let metrics = options.metrics.clone();
+    let has = |sample: &str| {
+        let mut scrape = Scrape::default();
+        metrics.write_metrics(&mut scrape);
+        scrape.finish().lines().any(|line| line == sample)
+    };
+    let attempts = |result: &str, count: u32| {
+        let labels = format!(r#"profile="default-scheduler",result="{result}""#);
+        has(&format!("scheduler_schedule_attempts_total{{{labels}}} {count}"))
+    };
+    let task = tokio::spawn(run(Standby::new(registry.clone(), options), 1, term.clone()));
+    create_pod(&registry, "fits", "1").await;
+    until(&registry, "one attempt succeeded", || attempts("scheduled", 1)).await;
+    create_pod(&registry, "too-large", "2").await;
+    let pending = || has(r#"scheduler_pending_pods{queue="unschedulable"} 1"#);
+    until(&registry, "one pod is pending", pending).await;
+    assert!(!attempts("unschedulable", 0));
+    term.cancel();
+    task.await.unwrap();
+    assert!(has(r#"scheduler_pending_pods{queue="unschedulable"} 0"#));
+    assert!(attempts("scheduled", 1));
 }

@@ -12,7 +12,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_objects::fnv;
 use tokio::sync::watch;
@@ -23,6 +23,7 @@ use self::ruleset::Ruleset;
 use self::table::{Exposure, Frontend, Key, Protocol, Table};
 use super::command::{run, run_with};
 use super::proxy;
+use crate::metrics::AgentMetrics;
 
 /// Interval at which a failed update is retried, and a flushed table is restored.
 pub(super) const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
@@ -68,6 +69,7 @@ pub struct Services {
     pub proxy_problems: watch::Receiver<Vec<String>>,
     /// Addresses that are not served, or only in part.
     pub problems: watch::Sender<Vec<String>>,
+    pub metrics: Arc<AgentMetrics>,
 }
 
 /// What the kernel has.
@@ -129,7 +131,10 @@ impl Services {
                 shared_host: self.node_address.is_loopback(),
             };
             let kernel = Arc::new(kernel);
-            if let Err(error) = apply(applied, ruleset, &kernel).await {
+            let started = Instant::now();
+            let result = apply(applied, ruleset, &kernel).await;
+            self.metrics.services.synced(started.elapsed(), result.is_ok());
+            if let Err(error) = result {
                 let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
                 problems.push(format!(
                     "failed to program nftables, so Services use the userspace proxy, which has no UDP \

@@ -235,6 +235,7 @@ async fn launch(
             }
             events.warning(part, "Failed", format!("Error: {message}"));
             if traced {
+                context.metrics.pods.container_failed(spec.role, "RunContainerError");
                 return Ok(());
             }
             return Err(StepError::Failed { reason: "CreateContainerError", message });

@@ -75,6 +75,8 @@ pub struct Worker {
     /// The pod has ended, and its cgroup and volumes are freed.
     released: bool,
     gone: bool,
+    /// When the agent first saw the pod.
+    first_seen: Instant,
 }
 
 impl Worker {
@@ -104,6 +106,7 @@ impl Worker {
             ending: None,
             released: false,
             gone: false,
+            first_seen: Instant::now(),
         }
     }
 
@@ -200,8 +203,33 @@ impl Worker {
             Desired::Assigned(pod) => is_deleting(pod),
         };
         match self.supervise(step, work, terminating).await {
-            Some(result) => self.note(step, result),
+            Some(result) => {
+                self.count_start(step, result.as_ref().err());
+                self.note(step, result)
+            }
             None => Ok(None),
+        }
+    }
+
+    /// Counts a step that starts a sandbox or a container, unless it only waits for a dependency.
+    fn count_start(&self, step: &Step, error: Option<&StepError>) {
+        let reason = error.map(|error| match error {
+            StepError::Runtime(_) => "RuntimeError",
+            StepError::Failed { reason, .. } => *reason,
+        });
+        if matches!(reason, Some(NETWORK_NOT_READY | CONTAINER_CREATING)) {
+            return;
+        }
+        let metrics = &self.context.metrics.pods;
+        match step {
+            Step::StartSandbox { .. } => metrics.sandbox_started(reason.is_some()),
+            Step::Start { role, .. } => {
+                metrics.container_started(*role);
+                if let Some(reason) = reason {
+                    metrics.container_failed(*role, reason);
+                }
+            }
+            _ => {}
         }
     }
 

@@ -115,6 +115,13 @@ impl Worker {
         });
         self.resize.report(pod, &mut computed, self.context.runtime.runs_processes(), now);
         self.record_backoff_events(pod, previous, &computed);
+        // Only a start that this worker saw: it may have adopted a running pod.
+        let was = self.status.as_ref().and_then(|status| status.phase.as_deref());
+        if was == Some("Pending")
+            && matches!(computed.phase.as_deref(), Some("Running" | "Succeeded"))
+        {
+            self.context.metrics.pods.start_duration.observe(self.first_seen.elapsed());
+        }
         self.context.outbox.put(&self.pod, &computed, false);
         self.status = Some(computed);
     }

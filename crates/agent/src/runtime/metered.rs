@@ -1,0 +1,141 @@
+//! A [`Runtime`] that counts and times the calls to another one. Operations have the kubelet's
+//! names where it has them.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use bytes::Bytes;
+use futures::stream::BoxStream;
+
+use super::{
+    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
+    LogQuery, Process, Resources, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec,
+    StoredImage, VolumeSpec,
+};
+use crate::metrics::AgentMetrics;
+
+/// Passes every call on to `inner`.
+pub(crate) struct Metered {
+    pub inner: Arc<dyn Runtime>,
+    pub metrics: Arc<AgentMetrics>,
+}
+
+#[async_trait]
+impl Runtime for Metered {
+    fn runs_processes(&self) -> bool {
+        self.inner.runs_processes()
+    }
+
+    async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
+        self.metrics.runtime.measure("status", self.inner.info()).await
+    }
+
+    async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("ensure_network", self.inner.ensure_network(cidr)).await
+    }
+
+    async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
+        self.metrics.runtime.measure("list_containers", self.inner.list(pod_uid)).await
+    }
+
+    async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("run_podsandbox", self.inner.start_sandbox(spec)).await
+    }
+
+    async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {
+        self.metrics.runtime.measure("image_status", self.inner.image(image)).await
+    }
+
+    async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError> {
+        self.metrics.runtime.measure("pull_image", self.inner.pull_image(image, credentials)).await
+    }
+
+    async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("start_container", self.inner.start_container(spec)).await
+    }
+
+    async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("update_container", self.inner.update(id, resources)).await
+    }
+
+    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
+        self.metrics.runtime.measure("container_stats", self.inner.writable_layer_bytes(id)).await
+    }
+
+    async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
+        self.metrics.runtime.measure("list_images", self.inner.images()).await
+    }
+
+    async fn remove_image(&self, name: &str) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("remove_image", self.inner.remove_image(name)).await
+    }
+
+    async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
+        self.metrics.runtime.measure("create_volume", self.inner.ensure_volume(spec)).await
+    }
+
+    async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("remove_volume", self.inner.remove_pod_volumes(pod_uid)).await
+    }
+
+    async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("remove_volume", self.inner.remove_volume(name)).await
+    }
+
+    async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("stop_container", self.inner.stop(id, grace)).await
+    }
+
+    async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("remove_container", self.inner.remove(id)).await
+    }
+
+    async fn logs(
+        &self,
+        id: &str,
+        query: &LogQuery,
+    ) -> Result<BoxStream<'static, Result<Bytes, RuntimeError>>, RuntimeError> {
+        self.metrics.runtime.measure("container_logs", self.inner.logs(id, query)).await
+    }
+
+    async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Attached, RuntimeError> {
+        self.metrics.runtime.measure("exec", self.inner.exec(id, spec)).await
+    }
+
+    async fn exec_result(&self, exec: &str) -> Result<Option<i32>, RuntimeError> {
+        self.metrics.runtime.measure("exec_status", self.inner.exec_result(exec)).await
+    }
+
+    async fn exec_kill(&self, exec: &str) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("exec_kill", self.inner.exec_kill(exec)).await
+    }
+
+    async fn attach(&self, id: &str, stdin: bool) -> Result<Attached, RuntimeError> {
+        self.metrics.runtime.measure("attach", self.inner.attach(id, stdin)).await
+    }
+
+    async fn resize(&self, process: &Process, columns: u16, rows: u16) -> Result<(), RuntimeError> {
+        self.metrics
+            .runtime
+            .measure("resize_terminal", self.inner.resize(process, columns, rows))
+            .await
+    }
+
+    async fn connect(&self, sandbox: &str, port: u16) -> Result<Box<dyn Io>, RuntimeError> {
+        self.metrics.runtime.measure("port_forward", self.inner.connect(sandbox, port)).await
+    }
+
+    async fn samples(&self, ids: &[String]) -> Result<Vec<Sample>, RuntimeError> {
+        self.metrics.runtime.measure("list_container_stats", self.inner.samples(ids)).await
+    }
+
+    async fn events(&self) -> Result<BoxStream<'static, String>, RuntimeError> {
+        self.metrics.runtime.measure("get_container_events", self.inner.events()).await
+    }
+}
+
+#[cfg(test)]
+#[path = "metered_test.rs"]
+mod tests;

@@ -1,0 +1,185 @@
+//! REST request metrics, with kube-apiserver's names and labels.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Method, Request, StatusCode};
+use parking_lot::RwLock;
+use quorate_metrics::{Collect, Counter, Histogram, Labels, Scrape};
+
+use super::LATENCY_BOUNDS;
+use crate::rest::{resource_request, served_as};
+
+/// The code of a request whose client left before the response, as in nginx.
+pub(super) const CLIENT_CLOSED: u16 = 499;
+/// Routes with series of their own; requests for further ones count as [`Route::OTHER`]. Failed
+/// requests may add only half as many, so a user without permissions cannot use them all up.
+pub(super) const MAX_ROUTES: usize = 1000;
+
+const OTHER: &str = "other";
+const SUBRESOURCES: &[&str] = &[
+    "",
+    "attach",
+    "binding",
+    "ephemeralcontainers",
+    "eviction",
+    "exec",
+    "finalize",
+    "log",
+    "portforward",
+    "proxy",
+    "resize",
+    "scale",
+    "status",
+    "token",
+];
+/// First segments of paths that are no resources. Kubernetes reports them as the subresource.
+const PATHS: &[&str] = &[
+    "/api", "/apis", "/health", "/healthz", "/livez", "/metrics", "/openapi", "/readyz", "/ui",
+    "/version",
+];
+
+/// The labels of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
+pub(super) struct Route {
+    group: &'static str,
+    resource: &'static str,
+    scope: &'static str,
+    subresource: &'static str,
+    verb: &'static str,
+    version: &'static str,
+}
+
+impl Route {
+    /// What no series is kept for.
+    const OTHER: Self =
+        Self { group: "", resource: OTHER, scope: "", subresource: "", verb: OTHER, version: "" };
+
+    pub(super) fn of<B>(request: &Request<B>) -> Self {
+        let verb = http_verb(request);
+        let Some(target) = resource_request(request.method(), request.uri()) else {
+            let first = request.uri().path().split('/').nth(1);
+            let path = PATHS.iter().copied().find(|path| path.strip_prefix('/') == first);
+            return Self { resource: "", subresource: path.unwrap_or(OTHER), verb, ..Self::OTHER };
+        };
+        let verb = match target.verb {
+            _ if target.connects() || target.subresource == "proxy" => "CONNECT",
+            "list" => "LIST",
+            "watch" => "WATCH",
+            "deletecollection" => "DELETECOLLECTION",
+            _ => verb,
+        };
+        let Some((group, version, resource)) = served_as(&target) else {
+            return Self { verb, ..Self::OTHER };
+        };
+        let scope = if !target.name.is_empty() || target.verb == "create" {
+            "resource"
+        } else if target.namespace.is_empty() {
+            "cluster"
+        } else {
+            "namespace"
+        };
+        let subresource = SUBRESOURCES.iter().copied().find(|known| *known == target.subresource);
+        Self { group, resource, scope, subresource: subresource.unwrap_or(OTHER), verb, version }
+    }
+
+    fn labels(&self) -> Labels<6> {
+        [
+            ("group", self.group),
+            ("resource", self.resource),
+            ("scope", self.scope),
+            ("subresource", self.subresource),
+            ("verb", self.verb),
+            ("version", self.version),
+        ]
+    }
+}
+
+fn http_verb<B>(request: &Request<B>) -> &'static str {
+    let applies = || {
+        let kind = request.headers().get(CONTENT_TYPE);
+        kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/apply-patch"))
+    };
+    match *request.method() {
+        Method::GET | Method::HEAD => "GET",
+        Method::POST => "POST",
+        Method::PUT => "PUT",
+        Method::PATCH if applies() => "APPLY",
+        Method::PATCH => "PATCH",
+        Method::DELETE => "DELETE",
+        _ => OTHER,
+    }
+}
+
+/// A proxied server may answer with any code; an unregistered one counts as the first of its class.
+fn registered(code: u16) -> u16 {
+    let known = StatusCode::from_u16(code).is_ok_and(|code| code.canonical_reason().is_some());
+    if known || code == CLIENT_CLOSED { code } else { code / 100 * 100 }
+}
+
+#[derive(Clone, Debug, Default)]
+struct RouteMetrics {
+    codes: BTreeMap<u16, Counter>,
+    /// `None` while all its requests were streams.
+    latency: Option<Histogram>,
+}
+
+impl RouteMetrics {
+    /// Records a request, unless one of its series does not exist yet.
+    fn try_record(&self, code: u16, took: Option<Duration>) -> Option<()> {
+        let count = self.codes.get(&code)?;
+        if let Some(took) = took {
+            self.latency.as_ref()?.observe(took);
+        }
+        count.inc();
+        Some(())
+    }
+}
+
+/// The series of all routes. Only a request that creates a series, or is past the limit, takes the
+/// write lock.
+#[derive(Debug, Default)]
+pub(super) struct RestMetrics(RwLock<HashMap<Route, RouteMetrics>>);
+
+impl RestMetrics {
+    /// Counts a request; streams have no latency.
+    pub(super) fn record(&self, route: Route, code: u16, took: Option<Duration>) {
+        let code = registered(code);
+        // Anonymous clients create no series.
+        let route = if code == StatusCode::UNAUTHORIZED.as_u16() { Route::OTHER } else { route };
+        if self.0.read().get(&route).and_then(|known| known.try_record(code, took)).is_some() {
+            return;
+        }
+        let mut routes = self.0.write();
+        let limit =
+            if code < StatusCode::BAD_REQUEST.as_u16() { MAX_ROUTES } else { MAX_ROUTES / 2 };
+        let fits = routes.len() < limit || routes.contains_key(&route);
+        let metrics = routes.entry(if fits { route } else { Route::OTHER }).or_default();
+        metrics.codes.entry(code).or_default().inc();
+        if let Some(took) = took {
+            metrics.latency.get_or_insert_with(|| Histogram::new(LATENCY_BOUNDS)).observe(took);
+        }
+    }
+}
+
+impl Collect for RestMetrics {
+    fn write_metrics(&self, scrape: &mut Scrape) {
+        // A copy, so that no request waits for the encoder.
+        let routes: BTreeMap<Route, RouteMetrics> =
+            self.0.read().iter().map(|(route, metrics)| (*route, metrics.clone())).collect();
+        let counts = routes.iter().flat_map(|(route, metrics)| {
+            let codes = metrics.codes.iter();
+            codes.map(|(code, count)| (([("code", *code)], route.labels()), count.clone()))
+        });
+        let help = "REST requests, by code, group, resource, scope, subresource, verb and version.";
+        scrape.series("apiserver_request_total", help, counts);
+        scrape.series(
+            "apiserver_request_duration_seconds",
+            "Latency of REST requests other than streams, until the response starts.",
+            routes
+                .iter()
+                .filter_map(|(route, metrics)| Some((route.labels(), metrics.latency.clone()?))),
+        );
+    }
+}
