@@ -13,6 +13,7 @@
 //! its first sync after startup, a master returns 503 to callers that depend on roles. Without TLS
 //! (loopback only) every caller is an administrator.
 
+mod bearer;
 mod escalation;
 mod grpc;
 mod impersonate;
@@ -28,11 +29,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::http::{HeaderMap, header};
+use axum::http::HeaderMap;
 use quorate_objects::{Kind, kinds};
 use quorate_pki::Subject;
 use quorate_registry::{Admission, Consistency, Registry, RegistryError};
 
+pub(crate) use bearer::TOKEN_PROTOCOL_PREFIX;
 pub(crate) use grpc::GROUP;
 pub(crate) use peer::Peer;
 pub(crate) use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
@@ -194,7 +196,7 @@ impl Auth {
         if let Some(user) = &peer.user {
             return Some(Arc::clone(user));
         }
-        self.tokens.authenticate(bearer(headers)?).ok().map(Arc::new)
+        self.tokens.authenticate(&bearer::token(headers)?).ok().map(Arc::new)
     }
 
     /// As whom they send it, when they may: `Impersonate-User`, `Impersonate-Group`,
@@ -302,12 +304,6 @@ impl Auth {
             }
         })))
     }
-}
-
-fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let value = headers.get(header::AUTHORIZATION)?.to_str().ok()?;
-    let (scheme, token) = value.split_once(' ')?;
-    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim()).filter(|token| !token.is_empty())
 }
 
 /// A refusal in Kubernetes' words.

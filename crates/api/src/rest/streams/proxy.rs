@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_SECURITY_POLICY, COOKIE, HOST, LOCATION,
+    SEC_WEBSOCKET_PROTOCOL,
 };
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
@@ -177,7 +178,9 @@ fn name_and_port(text: &str) -> Result<(&str, &str)> {
 fn for_pod(mut headers: HeaderMap, uri: &Uri) -> HeaderMap {
     end_to_end(&mut headers);
     remove(&mut headers, |name| {
-        *name == AUTHORIZATION || name.as_str().starts_with("impersonate-")
+        // The subprotocols of a WebSocket may include a token.
+        [AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL].contains(name)
+            || name.as_str().starts_with("impersonate-")
     });
     // HTTP/2 may send them one by one, HTTP/1.1 must not (RFC 9113, 8.2.3).
     let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();

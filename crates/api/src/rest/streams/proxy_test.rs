@@ -24,6 +24,7 @@ fn headers_of_one_connection_stay_there() {
         ("x-hop", "1"),
         ("transfer-encoding", "chunked"),
         ("authorization", "Bearer secret"),
+        ("sec-websocket-protocol", "base64url.bearer.authorization.k8s.io.c2VjcmV0"),
         ("impersonate-user", "jane"),
         ("x-own", "2"),
     ] {

@@ -16,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use tokio_util::codec::{BytesCodec, Framed};
 
 use super::session::Session;
+use crate::auth::TOKEN_PROTOCOL_PREFIX;
 use crate::rest::status::{Result, StatusError};
 
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
@@ -53,6 +54,8 @@ impl Upgrade {
             let asked: Vec<String> = upgrade
                 .requested_protocols()
                 .filter_map(|value| Some(value.to_str().ok()?.trim().to_owned()))
+                // A token is not a protocol, and must not be quoted in the error.
+                .filter(|protocol| !protocol.starts_with(TOKEN_PROTOCOL_PREFIX))
                 .collect();
             let chosen = websocket.iter().find(|ours| asked.iter().any(|one| one == **ours));
             let chosen = chosen.ok_or_else(|| refuse(websocket, &asked.join(", ")))?;

@@ -1,0 +1,35 @@
+#![allow(clippy::unwrap_used)]
+
+use super::*;
+
+/// The headers of a WebSocket handshake that offers these encoded tokens.
+fn handshake(tokens: &[&str]) -> HeaderMap {
+    let mut protocols = vec!["v5.channel.k8s.io".to_owned()];
+    protocols.extend(tokens.iter().map(|token| format!("{TOKEN_PROTOCOL_PREFIX}{token}")));
+    HeaderMap::from_iter([
+        (UPGRADE, "WebSocket".parse().unwrap()),
+        (SEC_WEBSOCKET_PROTOCOL, protocols.join(", ").parse().unwrap()),
+    ])
+}
+
+#[test]
+fn a_websocket_may_offer_its_token_as_a_subprotocol() {
+    assert_eq!(token(&handshake(&["YS5iPz4"])).as_deref(), Some("a.b?>"));
+}
+
+#[test]
+fn the_authorization_header_takes_precedence() {
+    let mut headers = handshake(&["YQ"]);
+    headers.insert(AUTHORIZATION, "bearer header".parse().unwrap());
+    assert_eq!(token(&headers).as_deref(), Some("header"));
+}
+
+#[test]
+fn only_one_well_formed_token_of_a_websocket_counts() {
+    for tokens in [&[][..], &["YQ", "Yg"], &["YQ=="], &["_w"]] {
+        assert_eq!(token(&handshake(tokens)), None, "{tokens:?}");
+    }
+    let mut plain = handshake(&["YQ"]);
+    plain.remove(UPGRADE);
+    assert_eq!(token(&plain), None);
+}
