@@ -1,0 +1,156 @@
+// The overview: control plane, nodes, failing workloads, backups and certificates.
+
+import { electionTimeline, meter } from "../components/charts.js";
+import { ago, badge, card, empty, link, loaded, muted, notice, table } from "../components/widgets.js";
+import { controlPlane, role, tolerance } from "../lib/control-plane.js";
+import { h } from "../lib/dom.js";
+import { bytes, duration, elapsed, plural, quantity } from "../lib/format.js";
+import { health } from "../lib/health.js";
+import { hasCode } from "../lib/http.js";
+import { draw, pollList } from "../lib/live.js";
+import { allNodesUsage } from "../lib/usage.js";
+import { problemsCard, workloadSources, workloadTile } from "./problems.js";
+import { namespaceHint } from "./shell.js";
+
+/** @typedef {import("../lib/control-plane.js").Status} Status */
+/** @typedef {import("../lib/health.js").Health} Health */
+/** @typedef {import("../lib/kinds.js").KubeObject} KubeObject */
+
+const MAX_NODES = 10;
+const LISTED_ELECTIONS = 5;
+/** A certificate is renewed at half of its lifetime, so one that expires this soon needs a look. */
+const EXPIRY_WARNING_MS = 7 * 86_400_000;
+
+/**
+ * @param {string} label
+ * @param {Health | undefined} state
+ */
+const tile = (label, state) =>
+  h("section", { class: `tile ${state?.tone ?? "neutral"}`, "aria-label": `${label} summary` },
+    h("h2", {}, label), h("strong", {}, state?.text ?? "…"), muted(state?.detail));
+
+/** @param {Status} status */
+const reports = (status) => status.members.flatMap(({ details }) => details ?? []);
+
+/**
+ * @param {Status} status
+ * @returns {Health}
+ */
+function controlPlaneTile(status) {
+  const up = status.members.filter((master) => master.answers).length;
+  return { detail: `${up} of ${status.members.length} up, term ${status.term}`, ...tolerance(status) };
+}
+
+/**
+ * @param {Status} status
+ * @returns {Health}
+ */
+function nodesTile({ nodesReady, nodesTotal }) {
+  const down = nodesTotal - nodesReady;
+  if (!nodesTotal) return { text: "None", tone: "warn", detail: "Pods cannot run" };
+  return { text: `${nodesReady} of ${nodesTotal} ready`, tone: down ? "bad" : "good", detail: down ? `${down} not ready` : "All are reporting" };
+}
+
+/**
+ * @param {Status} status
+ * @returns {Health}
+ */
+function backupTile(status) {
+  if (!reports(status).length) return { text: "Unknown", tone: "neutral" };
+  const newest = Math.max(...reports(status).map(({ lastBackup }) => lastBackup)) * 1000;
+  const interval = Math.max(...reports(status).map(({ backupIntervalSeconds }) => backupIntervalSeconds)) * 1000;
+  const detail = interval ? `Scheduled every ${duration(interval)}` : "Not scheduled";
+  if (!newest) return { text: "None yet", tone: "warn", detail };
+  return { text: `${duration(elapsed(newest))} ago`, tone: elapsed(newest) > 2 * interval ? "warn" : "good", detail };
+}
+
+/**
+ * @param {Status} status
+ * @returns {Health}
+ */
+function certificateTile(status) {
+  if (!reports(status).length) return { text: "Unknown", tone: "neutral" };
+  const expiries = reports(status).map(({ certificateExpires }) => certificateExpires * 1000).filter(Boolean);
+  if (!expiries.length) return { text: "None", tone: "neutral", detail: "The cluster runs without TLS" };
+  const left = -elapsed(Math.min(...expiries));
+  const detail = "First master to expire";
+  if (left <= 0) return { text: "Expired", tone: "bad", detail };
+  return { text: `${duration(left)} left`, tone: left < EXPIRY_WARNING_MS ? "warn" : "good", detail };
+}
+
+/** @param {Status} status */
+function masters(status) {
+  const rows = status.members.map((master) => {
+    const { name, lag, details } = master;
+    const cells = [
+      h("strong", {}, name),
+      badge(role(status, master)),
+      typeof lag === "number" && h("span", { title: "Raft log entries behind the leader" }, lag),
+      details && (ago(details.lastBackup * 1000 || undefined) || "none"),
+      details?.certificateExpires ? `${duration(-elapsed(details.certificateExpires * 1000))} left` : "",
+      details && bytes(details.diskBytes),
+      details?.version,
+    ];
+    return { key: name, cells: cells.map((cell) => cell || muted("–")) };
+  });
+  return table(["Name", "Role", "Lag", "Backup", "Certificate", "Disk", "Version"], rows);
+}
+
+/** @param {Status} status */
+function elections({ members, elections: seen, receivedAt }) {
+  if (!seen?.length) return empty("No election is on record.");
+  const entries = seen.slice(0, LISTED_ELECTIONS).map(({ term, leader, ageMs, exact }) =>
+    h("li", {}, h("span", {}, muted(`Term ${term} `), h("strong", {}, leader), exact ? " was elected" : " first seen as leader"),
+      muted(ago(receivedAt - ageMs))));
+  return [electionTimeline(members.map(({ name }) => name), seen), h("ol", { class: "entries" }, entries)];
+}
+
+/**
+ * The nodes that need attention first.
+ * @param {KubeObject[]} nodes
+ * @param {ReturnType<typeof allNodesUsage>} usage
+ */
+function nodeTable(nodes, usage) {
+  if (!nodes.length) return empty("No node has joined yet.");
+  const rated = nodes.map((node) => ({ node, state: health("nodes", node) }));
+  rated.sort((a, b) => Number(a.state?.tone === "good") - Number(b.state?.tone === "good"));
+  const rows = rated.slice(0, MAX_NODES).map(({ node, state }) => {
+    const { name } = node.metadata;
+    const sample = usage.value?.get(name);
+    const meters = /** @type {const} */ (["cpu", "memory"]).map((resource) => sample
+      ? meter(resource, sample[resource], quantity(node.status?.capacity?.[resource]))
+      : muted(hasCode(usage.error, 403) ? "no permission" : "–"));
+    return { key: name, cells: [link("nodes", "", name), badge(state), ...meters] };
+  });
+  return [
+    table(["Name", "Status", "CPU", "Memory"], rows),
+    nodes.length > MAX_NODES && empty(h("a", { href: "#api/v1/nodes" }, `All ${plural(nodes.length, "node")}`)),
+  ];
+}
+
+/** @type {import("../app.js").View} */
+export function overview(root, { namespace }, signal) {
+  const nodes = pollList(signal, 3000, "api/v1/nodes");
+  const usage = allNodesUsage(signal);
+  const workloads = workloadSources(signal, namespace);
+  draw(signal, root, () => {
+    const status = controlPlane.value;
+    const warnings = new Set(status && reports(status).flatMap((details) => details.warnings));
+    return [
+      h("h1", {}, "Overview"),
+      !namespace && hasCode(workloads.pods.error, 403) && namespaceHint(),
+      [...warnings].map((text) => notice("warn", text)),
+      h("div", { class: "tiles", "data-key": "tiles" },
+        tile("Control plane", status && controlPlaneTile(status)),
+        tile("Nodes", status && nodesTile(status)),
+        tile("Workloads", workloadTile(workloads)),
+        tile("Last backup", status && backupTile(status)),
+        tile("Certificates", status && certificateTile(status))),
+      h("div", { class: "grid uneven", "data-key": "cards" },
+        card("Masters", loaded(controlPlane, masters), { half: true, aside: status?.name && muted(`as seen by ${status.name}`) }),
+        card("Elections", loaded(controlPlane, elections), { half: true }),
+        problemsCard(workloads, namespace),
+        card("Nodes", loaded(nodes, (items) => nodeTable(items, usage)))),
+    ];
+  });
+}
