@@ -2,7 +2,6 @@
 //! reports the writes as durable.
 
 use std::io;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use openraft::storage::IOFlushed;
@@ -114,7 +113,7 @@ fn failpoints(group: &[Job]) -> (&'static str, &'static str) {
 
 fn write(shared: &Shared, batch: WriteBatch, options: &WriteOptions) -> io::Result<()> {
     #[cfg(test)]
-    if shared.broken.load(Relaxed) {
+    if shared.broken.load(std::sync::atomic::Ordering::Relaxed) {
         return Err(io::Error::other("a broken disk"));
     }
     shared.db.write_opt(batch, options).map_err(io::Error::other)
