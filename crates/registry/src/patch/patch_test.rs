@@ -164,7 +164,12 @@ fn any_patch_has_an_answer() {
                         let Ok(applied) = serde_json::from_slice::<Value>(&body) else {
                             return Ok(());
                         };
-                        let options = ApplyOptions { manager: "a".into(), force: true, write };
+                        let options = ApplyOptions {
+                            manager: "a".into(),
+                            force: true,
+                            deny_create: None,
+                            write,
+                        };
                         let done =
                             registry.apply(kind, "default", "web", &applied, part, &options).await;
                         done.map(|applied| applied.object)

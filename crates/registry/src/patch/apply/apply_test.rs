@@ -478,6 +478,50 @@ mod on_a_registry {
         }
     }
 
+    #[tokio::test]
+    async fn a_dropped_probe_takes_its_defaults_with_it() {
+        let f = fixture().await;
+        let apply = async |probe: Option<Value>| {
+            let mut container = json!({"name": "web", "image": "web:1"});
+            if let Some(probe) = probe {
+                container["readinessProbe"] = probe;
+            }
+            let labels = json!({"app": "web"});
+            let template =
+                json!({"metadata": {"labels": labels}, "spec": {"containers": [container]}});
+            let value = json!({"apiVersion": "apps/v1", "kind": "Deployment",
+                "spec": {"selector": {"matchLabels": labels}, "template": template}});
+            let (kind, part, options) = (&kinds::DEPLOYMENT, Subresource::Main, by("one", false));
+            let done = f.registry.apply(kind, "default", "web", &value, part, &options).await;
+            let object = done.unwrap().object.value();
+            object["spec"]["template"]["spec"]["containers"][0]["readinessProbe"].clone()
+        };
+        let http = apply(Some(json!({"httpGet": {"port": 80}}))).await;
+        assert_eq!(
+            (&http["periodSeconds"], &http["httpGet"]["scheme"]),
+            (&json!(10), &json!("HTTP"))
+        );
+        let tcp = apply(Some(json!({"tcpSocket": {"port": 80}}))).await;
+        assert_eq!((&tcp["httpGet"], &tcp["tcpSocket"]), (&Value::Null, &json!({"port": 80})));
+        assert_eq!(apply(None).await, Value::Null);
+    }
+
+    /// Controllers and gRPC clients write without a field manager.
+    #[tokio::test]
+    async fn dropping_a_map_keeps_entries_that_nobody_owns() {
+        let f = fixture().await;
+        let apply = async |value: Value| {
+            let (kind, part, options) = (&kinds::CONFIG_MAP, Subresource::Main, by("one", false));
+            let done = f.registry.apply(kind, "default", "m", &value, part, &options).await;
+            done.unwrap().object.value()
+        };
+        let mut value = apply(map(json!({"a": "1"}))).await;
+        value["data"]["unowned"] = json!("2");
+        f.registry.update(value, &WriteOptions::default()).await.unwrap();
+        let after = apply(json!({"apiVersion": "v1", "kind": "ConfigMap"})).await;
+        assert_eq!(after["data"], json!({"unowned": "2"}));
+    }
+
     /// Partial configurations are typed and checked, and what the server fills in is nobody's.
     #[tokio::test]
     async fn partial_objects_are_merged_before_they_are_judged() {

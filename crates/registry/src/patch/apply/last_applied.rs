@@ -4,6 +4,7 @@
 //! fields listed there without conflicts. Follows `lastappliedmanager.go` and
 //! `lastappliedupdater.go` of Kubernetes.
 
+use quorate_objects::last_applied::ANNOTATION as LAST_APPLIED;
 use serde_json::Value;
 
 use super::managed::Writer;
@@ -12,7 +13,6 @@ use super::set::FieldSet;
 
 /// As whom kubectl applies unless it is told another name, which opts out of all this.
 const KUBECTL: &str = "kubectl";
-const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// What validation allows all annotations of an object together, in bytes.
 const ANNOTATIONS_MAX: usize = 256 * 1024;
 

@@ -3,10 +3,10 @@
 
 use serde_json::{Map, Value, json};
 
-use super::last_applied;
 use super::merge::{MergeError, compare, fields_of, merge, prune};
 use super::set::{Element, FieldSet};
 use super::shape::SchemaCursor;
+use super::{defaults, last_applied};
 use crate::error::ConflictCause;
 use crate::options::Subresource;
 
@@ -295,7 +295,8 @@ pub(crate) fn begin(
     let managers = decode(live);
     let mut merged = merge(live, &applied, writer.place);
     if let Some(mine) = managers.iter().find(|manager| manager.is(writer)) {
-        let gone = mine.fields.difference(&fields);
+        let mut gone = mine.fields.difference(&fields);
+        defaults::include(&mut gone, live, &mine.fields, writer.place);
         let mut kept = fields.clone();
         for other in managers.iter().filter(|manager| !manager.is(writer)) {
             kept.add(&other.fields);

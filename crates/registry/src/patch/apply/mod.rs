@@ -7,9 +7,11 @@
 //!  managedFields ─┘
 //! ```
 //!
-//! `set.rs`, `shape.rs` and `merge.rs` are pure algorithms, `managed.rs` maintains managedFields,
-//! and `last_applied.rs` handles migration from client-side apply. This file performs the write.
+//! `set.rs`, `shape.rs`, `merge.rs` and `defaults.rs` are pure algorithms, `managed.rs` maintains
+//! managedFields, and `last_applied.rs` handles migration from client-side apply. This file
+//! performs the write.
 
+mod defaults;
 mod last_applied;
 mod managed;
 mod merge;
@@ -40,6 +42,8 @@ pub struct ApplyOptions {
     pub manager: String,
     /// Take over fields of other managers instead of failing.
     pub force: bool,
+    /// If set, a missing object is not created, and the apply fails with this error.
+    pub deny_create: Option<RegistryError>,
     /// As for every write; its `field_manager` is not looked at.
     pub write: WriteOptions,
 }
@@ -133,6 +137,9 @@ impl Registry {
             match self.edit(&key, subresource, &write, &mut change).await {
                 Err(error) if error.is_not_found() && subresource == Subresource::Main => {}
                 other => return Ok(Applied { object: other?, created: false }),
+            }
+            if let Some(denied) = &options.deny_create {
+                return Err(denied.clone());
             }
             if write.revision.is_some() {
                 let text = "cannot apply to a given resourceVersion: the object does not exist";
