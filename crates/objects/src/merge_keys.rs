@@ -68,23 +68,22 @@ pub fn key_default(key: &str) -> Option<&'static str> {
 }
 
 impl ListRule {
-    /// Are these two versions of the same item? By all keys that are known: port 53 over UDP is
-    /// not port 53 over TCP, though strategic merge patches take them for one.
+    /// A text that is equal for two versions of the same item. It includes all known keys: port 53
+    /// over UDP is not port 53 over TCP, though strategic merge patches treat them as one.
     #[must_use]
-    pub fn same_item(&self, one: &Value, other: &Value) -> bool {
+    pub fn key(&self, item: &Value) -> String {
         if self.strategic.is_empty() {
-            return one == other;
+            return item.to_string();
         }
         let keys = match self.apply {
             [] => std::slice::from_ref(&self.strategic),
             keys => keys,
         };
-        keys.iter().all(|key| match (&one[*key], &other[*key]) {
-            (Value::Null, id) | (id, Value::Null) if !id.is_null() => {
-                key_default(key).is_some_and(|default| id == default)
-            }
-            (one, other) => one == other,
-        })
+        let value = |key: &&str| match &item[*key] {
+            Value::Null => Value::from(key_default(key)),
+            value => value.clone(),
+        };
+        keys.iter().map(value).collect::<Value>().to_string()
     }
 }
 

@@ -17,12 +17,15 @@ fn lists_are_known_by_what_contains_them() {
 fn items_are_known_by_their_keys() {
     let ports = rule("spec", "ports").unwrap();
     let dns = json!({"name": "dns", "port": 53});
-    assert!(ports.same_item(&dns, &json!({"port": 53, "protocol": "TCP", "targetPort": 53})));
-    assert!(!ports.same_item(&dns, &json!({"name": "dns", "port": 53, "protocol": "UDP"})));
-    assert!(!ports.same_item(&dns, &json!({"name": "dns", "port": 54})));
+    assert_eq!(
+        ports.key(&dns),
+        ports.key(&json!({"port": 53, "protocol": "TCP", "targetPort": 53}))
+    );
+    assert_ne!(ports.key(&dns), ports.key(&json!({"name": "dns", "port": 53, "protocol": "UDP"})));
+    assert_ne!(ports.key(&dns), ports.key(&json!({"name": "dns", "port": 54})));
     let addresses = rule("status", "hostIPs").unwrap();
-    assert!(addresses.same_item(&json!({"ip": "a"}), &json!({"ip": "a", "of": "b"})));
+    assert_eq!(addresses.key(&json!({"ip": "a"})), addresses.key(&json!({"ip": "a", "of": "b"})));
     let finalizers = rule("metadata", "finalizers").unwrap();
-    assert!(finalizers.same_item(&json!("a"), &json!("a")));
-    assert!(!finalizers.same_item(&json!("a"), &json!("b")));
+    assert_eq!(finalizers.key(&json!("a")), finalizers.key(&json!("a")));
+    assert_ne!(finalizers.key(&json!("a")), finalizers.key(&json!("b")));
 }
