@@ -18,19 +18,17 @@ import { startShell } from "./views/shell.js";
 const main = byId("main");
 /** Ends the current view. */
 let mounted = new AbortController();
-/** @type {Route | undefined} */
-let previous;
 
 /**
  * Shown until discovery knows the URL's kind, which it may never do.
  * @type {View}
  */
 function notFound(root, _, signal) {
-  refresh();
+  if (catalog.value) refresh();
   draw(signal, root, () =>
     loaded(catalog, () => [h("h1", {}, "Page not found"), empty("The cluster serves nothing at this address.")]),
   );
-  onRedraw(signal, () => currentRoute().kind && navigate());
+  onRedraw(signal, () => currentRoute().kind && show());
 }
 
 /**
@@ -46,7 +44,8 @@ function choose({ page, kind, name }) {
   return page === "create" ? ["Create", createView] : ["Dashboard", notFound];
 }
 
-function navigate() {
+/** Shows the view of the current URL. */
+function show() {
   mounted.abort();
   mounted = new AbortController();
   const route = currentRoute();
@@ -54,19 +53,19 @@ function navigate() {
   const [heading, view] = choose(route);
   document.title = `${heading} · Quorate`;
   const root = h("div", { class: "view" });
-  const inScope = byId("scope").contains(document.activeElement);
   main.replaceChildren(root);
-  const first = !previous;
-  const samePage = previous?.page === route.page;
-  previous = route;
   view(root, route, mounted.signal);
-  // Keyboard and screen reader users continue in the new content, or on the tab that they chose.
-  const tab = samePage ? root.querySelector(".tabs [aria-current]") : null;
-  if (!first && !inScope) (tab instanceof HTMLElement ? tab : main).focus({ preventScroll: true });
-  if (!samePage) window.scrollTo(0, 0);
   redraw();
 }
 
-window.addEventListener("hashchange", navigate);
+window.addEventListener("hashchange", ({ oldURL, newURL }) => {
+  const samePage = oldURL.split("?")[0] === newURL.split("?")[0];
+  show();
+  if (!samePage) window.scrollTo(0, 0);
+  // Keyboard and screen reader users continue in the new content, or on the tab that they chose.
+  const tab = samePage && main.querySelector(".tabs [aria-current]");
+  const picking = document.activeElement?.matches("#scope :is(select, input)");
+  if (!picking) (tab instanceof HTMLElement ? tab : main).focus({ preventScroll: true });
+});
 startShell();
-navigate();
+show();

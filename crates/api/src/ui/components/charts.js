@@ -29,7 +29,7 @@ export function meter(resource, used, capacity) {
   const tone = fraction > 0.9 ? "bad" : fraction > 0.75 ? "warn" : "accent";
   return h("div", { class: `meter ${tone}` },
     svg("svg", { "aria-hidden": "true" }, svg("rect", { width: percent(fraction), height: "100%" })),
-    h("span", {}, format(used), muted(` of ${format(capacity)}`)));
+    h("span", { title: format(used) }, `${Math.round(100 * fraction)}%`, muted(` of ${format(capacity)}`)));
 }
 
 /**
@@ -61,12 +61,15 @@ function lineChart(resource, samples) {
     h("div", { class: "axis-y", "aria-hidden": "true" }, [top, top / 2, 0].map((value) => h("span", {}, format(value)))),
     svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": label },
       svg("path", { class: "rules", d: "M0,0 H100 M0,50 H100 M0,100 H100" }), paths),
-    timeAxis(span));
+    timeAxis(span, span === MIN_SPAN_MS && "recording in this tab"));
 }
 
-/** @param {number} span */
-const timeAxis = (span) =>
-  h("div", { class: "axis-x", "aria-hidden": "true" }, h("span", {}, `${duration(span)} ago`), h("span", {}, "now"));
+/**
+ * @param {number} span
+ * @param {string | false} [note]
+ */
+const timeAxis = (span, note) =>
+  h("div", { class: "axis-x", "aria-hidden": "true" }, [`${duration(span)} ago`, note, "now"].map((text) => h("span", {}, text)));
 
 /**
  * A CPU card and a memory card.

@@ -2,7 +2,7 @@
 
 /** @typedef {Node | string | number | false | null | undefined} Leaf */
 /** @typedef {Leaf | readonly unknown[]} Child A node, text, nothing, or nested arrays of those. */
-/** @typedef {Record<string, string | number | boolean | null | undefined | ((event: any) => unknown)>} Attributes */
+/** @typedef {Record<string, string | number | boolean | null | undefined | ((event: any) => void)>} Attributes */
 
 /** The event handler properties that were set on each element. @type {WeakMap<Element, Record<string, unknown>>} */
 const handlers = new WeakMap();

@@ -4,7 +4,7 @@
  * The documents of a YAML stream, without the empty ones.
  * @param {string} text
  */
-export const documents = (text) => text.split(/^---(?:[ \t].*)?$/m).filter((part) => /^\s*[^\s#]/m.test(part));
+export const documents = (text) => text.replaceAll("\r\n", "\n").split(/^---(?:[ \t].*)?$/m).filter((part) => /^\s*[^\s#]/m.test(part));
 
 /**
  * The scalar value of `key` on a line with exactly this indentation.

@@ -89,10 +89,10 @@ export function problemsCard(sources, namespace) {
   const [found, missing] = [problems(sources), unread(sources)];
   const rows = found.slice(0, MAX_ROWS).map(({ id, metadata, state }) => ({
     key: metadata.uid,
-    cells: [link(id, metadata.namespace, metadata.name), kindById(id)?.kind, metadata.namespace, badge(state), h("span", { class: "prose" }, state.detail)],
+    cells: [link(id, metadata.namespace, metadata.name), badge(state), kindById(id)?.kind, metadata.namespace, h("span", { class: "prose" }, state.detail)],
   }));
   const content = missing.length > sources.controllers.length ? loaded(sources.pods, () => null) : [
-    rows.length ? table(["Name", "Kind", "Namespace", "Status", "Detail"], rows) : !missing.length && empty("Nothing is failing."),
+    rows.length ? table(["Name", "Status", "Kind", "Namespace", "Detail"], rows) : !missing.length && empty("Nothing is failing."),
     found.length > MAX_ROWS && empty(`And ${found.length - MAX_ROWS} more.`),
     missing.length > 0 && empty("Not checked: ", missing.map(({ id, source }) => `${id}${hasCode(source.error, 403) ? " (no permission)" : ""}`).join(", ")),
   ];

@@ -72,7 +72,7 @@ export function podSummary({ metadata }, signal) {
     ],
     cards: [
       containersCard(pod),
-      pod.spec.nodeName && usageCards(usage, { request: total(pod.spec, "requests"), limit: total(pod.spec, "limits") }),
+      pod.status?.phase === "Running" && usageCards(usage, { request: total(pod.spec, "requests"), limit: total(pod.spec, "limits") }),
     ],
   });
 }
