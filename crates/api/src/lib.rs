@@ -18,6 +18,7 @@ mod prometheus;
 pub mod protobuf;
 mod response_body;
 mod rest;
+mod served_kind;
 mod server;
 #[cfg(test)]
 mod testing;

@@ -38,6 +38,7 @@ use crate::grpc::backups::BackupsService;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::credentials::CredentialsService;
 use crate::grpc::encryption::EncryptionService;
+use crate::grpc::leader::Leader;
 use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
 use crate::grpc::restore::RestoreService;
@@ -54,8 +55,17 @@ use crate::ui::Dashboard;
 const BACKLOG: i32 = 4096;
 const SYNC_POLL: Duration = Duration::from_secs(1);
 /// What health can be asked about, beside "" for the whole server.
-const SERVICES: &[&str] =
-    &["", "quorate.v1.Objects", "quorate.v1.Nodes", "quorate.v1.Cluster", "quorate.v1.Scheduler"];
+const SERVICES: &[&str] = &[
+    "",
+    "quorate.v1.Backups",
+    "quorate.v1.Cluster",
+    "quorate.v1.Credentials",
+    "quorate.v1.Encryption",
+    "quorate.v1.Nodes",
+    "quorate.v1.Objects",
+    "quorate.v1.Restore",
+    "quorate.v1.Scheduler",
+];
 
 /// Settings of a [`Server`].
 pub struct ApiOptions {
@@ -212,8 +222,12 @@ impl Server {
         }
     }
 
+    fn leader(&self) -> Leader {
+        Leader { store: Arc::clone(&self.store), tls: self.options.tls.clone() }
+    }
+
     fn scheduler(&self) -> SchedulerService {
-        SchedulerService { store: Arc::clone(&self.store), explain: self.options.explain.clone() }
+        SchedulerService { leader: self.leader(), explain: self.options.explain.clone() }
     }
 
     fn dashboard(&self) -> Dashboard {
@@ -239,6 +253,8 @@ impl Server {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
                 .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+                // No method refers to the error details, but clients need them to decode errors.
+                .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
         };
         let objects = ObjectsService {
             registry: self.registry.clone(),
@@ -246,6 +262,7 @@ impl Server {
             cancel: cancel.clone(),
         };
         let cluster = ClusterService {
+            leader: self.leader(),
             registry: self.registry.clone(),
             store: Arc::clone(&self.store),
             auth: Arc::clone(auth),
@@ -263,7 +280,7 @@ impl Server {
             .add_service(BackupsServer::new(BackupsService { backups }))
             .add_service(CredentialsServer::new(credentials))
             .add_service(EncryptionServer::new(EncryptionService { encryption }))
-            .add_service(RestoreServer::new(RestoreService { restorer }))
+            .add_service(RestoreServer::new(RestoreService { restorer, leader: self.leader() }))
             .add_service(ObjectsServer::new(objects).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(NodesServer::new(nodes).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(ClusterServer::new(cluster).max_decoding_message_size(MAX_REQUEST_BYTES))

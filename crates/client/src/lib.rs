@@ -2,6 +2,7 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+mod apply;
 mod backups;
 mod call;
 mod certificates;
@@ -9,6 +10,7 @@ mod cluster;
 mod cluster_file;
 mod cluster_refresh;
 mod credentials;
+mod discovery;
 mod encryption;
 mod error;
 mod http;
@@ -31,6 +33,7 @@ use std::time::Duration;
 
 use quorate_pki::{LiveTls, Tls};
 
+pub use apply::{Applied, Change};
 pub use cluster_file::{ClusterFile, ClusterFileError, EndpointEntry, MasterEntry, NodeEntry};
 pub use error::{Attempt, ClientError, Field};
 pub use join_token::JoinToken;

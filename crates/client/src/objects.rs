@@ -76,15 +76,15 @@ pub struct DeleteOptions {
     pub evict: bool,
 }
 
-fn objects(channel: Channel) -> ObjectsClient<Channel> {
+pub(crate) fn objects(channel: Channel) -> ObjectsClient<Channel> {
     ObjectsClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
-fn json(value: &Value) -> Bytes {
+pub(crate) fn json(value: &Value) -> Bytes {
     value.to_string().into()
 }
 
-fn validation(options: &WriteOptions) -> i32 {
+pub(crate) fn validation(options: &WriteOptions) -> i32 {
     if options.ignore_unknown_fields {
         v1::FieldValidation::Ignore.into()
     } else {
@@ -117,8 +117,17 @@ impl Client {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             stale,
+            structured: false,
         };
-        let what = format!("get {} {name:?}", kind.resource());
+        self.send_get(kind, request).await
+    }
+
+    pub(crate) async fn send_get(
+        &self,
+        kind: &Kind,
+        request: v1::GetRequest,
+    ) -> Result<Object, ClientError> {
+        let what = format!("get {} {:?}", kind.resource(), request.name);
         let object =
             call(&self.pool, &self.options, &what, RetryPolicy::Safe, request, |c, r| async {
                 objects(c).get(r).await
@@ -147,6 +156,7 @@ impl Client {
             stale: options.stale,
             limit: options.limit,
             continue_token: options.continue_token.clone(),
+            structured: false,
         };
         let what = format!("list {}", kind.resource());
         let list =
@@ -182,6 +192,7 @@ impl Client {
             json: json(value),
             dry_run: options.dry_run,
             field_validation: validation(options),
+            content: None,
         };
         let what = format!("create {}", describe(value));
         let object =
@@ -226,6 +237,7 @@ impl Client {
             subresource: subresource.to_owned(),
             dry_run: options.dry_run,
             field_validation: validation(options),
+            content: None,
         };
         let what = format!("update {}", describe(value));
         // With a precondition a repetition would meet its own first success as a conflict; without
@@ -264,6 +276,7 @@ impl Client {
             subresource: options.subresource.clone(),
             dry_run: options.dry_run,
             revision: options.revision,
+            content: None,
         };
         let what = format!("patch {} {name:?}", kind.resource());
         // The same merge twice is the same as once; a JSON patch may append to a list.
@@ -296,6 +309,7 @@ impl Client {
             propagation: options.propagation.clone(),
             dry_run: options.dry_run,
             evict: options.evict,
+            structured: false,
         };
         let what = format!("delete {} {name:?}", kind.resource());
         let response =
@@ -309,7 +323,7 @@ impl Client {
 }
 
 /// `Deployment "web"`, for messages.
-fn describe(value: &Value) -> String {
+pub(crate) fn describe(value: &Value) -> String {
     let text = |pointer| value.pointer(pointer).and_then(Value::as_str).unwrap_or("?");
     format!("{} {:?}", text("/kind"), text("/metadata/name"))
 }

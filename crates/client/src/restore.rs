@@ -17,12 +17,11 @@ const CHUNK_BYTES: usize = 256 << 10;
 
 impl Client {
     /// Rolls the cluster back to the snapshot in `file`, or with `dry_run` reports what that would
-    /// change. The client must have only the leader as its endpoint, and a timeout that covers the
-    /// upload and a backup.
+    /// change. The client's timeout must cover the upload and a backup.
     ///
     /// # Errors
-    /// When the master is not the leader, or refuses the file. A file that cannot be read to its end
-    /// is refused as incomplete.
+    /// When the leader refuses the file. A file that cannot be read to its end is refused as
+    /// incomplete.
     pub async fn restore(
         &self,
         file: &Path,

@@ -108,6 +108,7 @@ impl Client {
             label_selector: options.labels,
             field_selector: options.fields,
             revision: options.revision,
+            structured: false,
         };
         let cursor = Cursor {
             complete: options.revision,

@@ -10,6 +10,7 @@ mod error;
 pub mod jsonpath;
 mod kind;
 pub mod kinds;
+pub mod last_applied;
 pub mod manifest;
 pub mod merge_keys;
 mod selector;

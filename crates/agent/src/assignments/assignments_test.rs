@@ -16,6 +16,7 @@ fn object(kind: &str, name: &str, uid: &str) -> v1::Object {
         uid: uid.into(),
         revision: 1,
         json: serde_json::to_vec(&json).unwrap().into(),
+        content: None,
     }
 }
 

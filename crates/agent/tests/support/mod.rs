@@ -347,6 +347,7 @@ impl Cluster {
             uid: value["metadata"]["uid"].as_str().unwrap_or_default().into(),
             revision: 1,
             json: serde_json::to_vec(value).unwrap().into(),
+            content: None,
         });
         let message = v1::Assignments {
             term: self.term,

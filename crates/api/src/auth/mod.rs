@@ -253,6 +253,20 @@ impl Auth {
         if self.authorize(user, wanted).allowed { Ok(()) } else { Err(refusal(user, wanted)) }
     }
 
+    /// Authorizes the creation of the object that an update or an apply is about. Such a request
+    /// needs `create` in addition to its own verb.
+    ///
+    /// # Errors
+    /// [`RegistryError::Forbidden`]
+    pub(crate) fn require_create(
+        &self,
+        user: &User,
+        request: Attributes,
+    ) -> Result<(), RegistryError> {
+        let wanted = Attributes { verb: "create".into(), ..request };
+        self.require(user, &wanted).map_err(RegistryError::Forbidden)
+    }
+
     /// Makes a token of a service account for this caller, who may do so. Agents get those only
     /// that end with a pod of their node.
     ///

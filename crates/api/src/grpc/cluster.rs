@@ -9,8 +9,9 @@ use k8s_openapi::api::core::v1::Node;
 use quorate_objects::{kinds, node};
 use quorate_operations::Operations;
 use quorate_proto::v1;
+use quorate_proto::v1::cluster_client::ClusterClient;
 use quorate_proto::v1::cluster_server::Cluster;
-use quorate_registry::{Object, Registry, RegistryError};
+use quorate_registry::{Object, Registry};
 use quorate_store::{
     Alarm, AlarmKind, Member, MemberId, MemberStatus, NEWEST_VERSION, NewMember, Role, SharedStore,
     StoreError, StoreStatus,
@@ -23,6 +24,7 @@ use crate::auth::Auth;
 use crate::error::{bad_request, registry_status, status, unavailable};
 use crate::etcd::alarm_name;
 use crate::grpc::caller;
+use crate::grpc::leader::Leader;
 use crate::limits::{Effect, within};
 
 /// The leader counts as having a quorum if a majority acknowledged it within this time.
@@ -37,6 +39,7 @@ const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
 pub(crate) struct ClusterService {
     pub registry: Registry,
     pub store: SharedStore,
+    pub leader: Leader,
     pub auth: Arc<Auth>,
     pub cluster_id: String,
     pub version: String,
@@ -201,7 +204,16 @@ impl Cluster for ClusterService {
         request: Request<v1::TransferLeaderRequest>,
     ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
         let (metadata, _, r) = request.into_parts();
-        within(&metadata, Effect::Write, self.transfer_leadership(r.to)).await.map(Response::new)
+        let transfer = async {
+            if self.leader.is_local() {
+                return self.transfer_leadership(r.to).await;
+            }
+            let send = |channel, request| async {
+                ClusterClient::new(channel).transfer_leader(request).await
+            };
+            self.leader.forward(&metadata, Effect::Write, r, send).await
+        };
+        within(&metadata, Effect::Write, transfer).await.map(Response::new)
     }
 }
 
@@ -321,13 +333,6 @@ impl ClusterService {
 
     async fn transfer_leadership(&self, to: String) -> Result<v1::TransferLeaderResponse, Status> {
         let mut leadership = self.store.leadership();
-        let now = leadership.borrow().clone();
-        if now.ready.is_none() {
-            return Err(registry_status(RegistryError::Unavailable {
-                reason: "this master is not the leader; send the request to the leader".into(),
-                leader: now.leader.map(|m| m.client_url),
-            }));
-        }
         let wanted = Some(to).filter(|to| !to.is_empty());
         let to = wanted.as_deref().map(|name| self.member_id(name)).transpose()?;
         let before = leadership.borrow().leader.as_ref().map(|m| m.name.clone());

@@ -1,23 +1,93 @@
 //! Conversions between `quorate.v1` protobuf messages and registry types.
 
+use bytes::Bytes;
+use prost_types::Struct;
 use quorate_objects::{FieldSelector, FieldValidation, Kind, Selector};
 use quorate_proto::v1;
 use quorate_registry::metrics::{NodeUsage, PodUsage, Usage};
-use quorate_registry::{Consistency, Object, RegistryError};
+use quorate_registry::{Consistency, Object, PatchKind, Propagation, RegistryError, Subresource};
 use serde_json::Value;
 use tonic::Status;
 
+use super::structured;
 use crate::error::{bad_request, registry_status};
+use crate::served_kind::ServedKind;
 
-/// The kind that a request names.
-pub(crate) fn kind(wanted: Option<&v1::KindRef>) -> Result<&'static Kind, Status> {
-    let wanted = wanted.ok_or_else(|| bad_request("the request does not specify a kind"))?;
-    Kind::by_gvk(&wanted.api_version, &wanted.kind).ok_or_else(|| {
-        bad_request(format!(
-            "no matches for kind {:?} in version {:?}",
-            wanted.kind, wanted.api_version
-        ))
-    })
+/// The object or patch of a request.
+pub(super) struct Body {
+    pub json: Bytes,
+    /// Whether it came as a Struct.
+    structured: bool,
+}
+
+impl Body {
+    /// `field` is the name of the request's field for JSON text.
+    pub fn new(
+        field: &str,
+        json: Bytes,
+        content: Option<prost_types::Value>,
+    ) -> Result<Self, Status> {
+        match (content, json.is_empty()) {
+            (None, false) => Ok(Self { json, structured: false }),
+            (Some(content), true) => {
+                let value = structured::to_json(content).map_err(|e| bad_request(e.to_string()))?;
+                Ok(Self { json: value.to_string().into(), structured: true })
+            }
+            _ => Err(bad_request(format!("exactly one of {field} and content must be set"))),
+        }
+    }
+
+    pub fn of_object(json: Bytes, content: Option<Struct>) -> Result<Self, Status> {
+        let kind = content.map(prost_types::value::Kind::StructValue);
+        Self::new("json", json, kind.map(|kind| prost_types::Value { kind: Some(kind) }))
+    }
+
+    pub fn parse(&self) -> Result<Value, Status> {
+        json(&self.json, "the object")
+    }
+
+    /// The response has the encoding of the request.
+    pub fn encoder(&self, kind: ServedKind) -> Encoder {
+        Encoder { kind, structured: self.structured }
+    }
+}
+
+/// Encodes objects in the version and the form that a client has asked for.
+#[derive(Clone, Copy)]
+pub(super) struct Encoder {
+    pub kind: ServedKind,
+    pub structured: bool,
+}
+
+impl Encoder {
+    /// Whether objects are sent as they are cached, without being parsed.
+    pub fn is_verbatim(&self) -> bool {
+        !self.structured && self.kind.version.is_none()
+    }
+
+    pub fn object(&self, stored: &Object) -> v1::Object {
+        let mut message = object(stored);
+        if self.is_verbatim() {
+            return message;
+        }
+        let value = self.kind.value(stored);
+        if self.kind.version.is_some() {
+            message.kind = Some(kind_of(&value));
+            message.json = value.to_string().into();
+        }
+        if self.structured
+            && let Some(content) = structured::from_json(value)
+        {
+            (message.content, message.json) = (Some(content), Bytes::new());
+        }
+        message
+    }
+}
+
+/// The kind that an object's `apiVersion` and `kind` name.
+pub(super) fn kind_of(value: &Value) -> v1::KindRef {
+    let text = |field: &str| value[field].as_str().unwrap_or_default().to_owned();
+    v1::KindRef { api_version: text("apiVersion"), kind: text("kind") }
 }
 
 pub(crate) fn kind_ref(kind: &Kind) -> v1::KindRef {
@@ -32,6 +102,7 @@ pub(crate) fn object(object: &Object) -> v1::Object {
         uid: object.uid().to_owned(),
         revision: object.revision,
         json: object.json.clone(),
+        content: None,
     }
 }
 
@@ -89,8 +160,40 @@ pub(crate) fn labels(text: &str) -> Result<Selector, Status> {
     Selector::parse(text).map_err(|e| registry_status(RegistryError::from(e)))
 }
 
-pub(crate) fn fields(text: &str) -> Result<FieldSelector, Status> {
-    FieldSelector::parse(text).map_err(|e| registry_status(RegistryError::from(e)))
+/// A field selector, translated to the storage version.
+pub(super) fn fields(kind: ServedKind, text: &str) -> Result<FieldSelector, Status> {
+    kind.check_field_selector(text).map_err(registry_status)?;
+    let stored = kind.version.map(|version| version.field_selector(text));
+    FieldSelector::parse(stored.as_deref().unwrap_or(text))
+        .map_err(|e| registry_status(RegistryError::from(e)))
+}
+
+pub(super) fn subresource(name: &str) -> Result<Subresource, Status> {
+    match name {
+        "" => Ok(Subresource::Main),
+        "status" => Ok(Subresource::Status),
+        other => Err(bad_request(format!("unknown subresource {other:?}; supported: \"status\""))),
+    }
+}
+
+pub(super) fn patch_kind(wanted: v1::patch_request::Type) -> Result<PatchKind, Status> {
+    match wanted {
+        v1::patch_request::Type::Json => Ok(PatchKind::Json),
+        v1::patch_request::Type::Merge => Ok(PatchKind::Merge),
+        v1::patch_request::Type::Strategic => Ok(PatchKind::Strategic),
+        v1::patch_request::Type::Unspecified => Err(bad_request("patch type is required")),
+    }
+}
+
+pub(super) fn propagation(text: &str) -> Result<Propagation, Status> {
+    match text {
+        "" | "Background" => Ok(Propagation::Background),
+        "Foreground" => Ok(Propagation::Foreground),
+        "Orphan" => Ok(Propagation::Orphan),
+        other => Err(bad_request(format!(
+            "invalid propagation {other:?}: must be Background, Foreground or Orphan"
+        ))),
+    }
 }
 
 pub(crate) fn field_validation(wanted: v1::FieldValidation) -> FieldValidation {

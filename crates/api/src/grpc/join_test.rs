@@ -33,6 +33,7 @@ async fn without_roles() -> (ClusterService, Guard) {
     registry.ensure_system_objects(None).await.unwrap();
     let credentials = Credentials::for_tests(store.clone(), registry.clone(), dir.path()).unwrap();
     let service = ClusterService {
+        leader: crate::grpc::leader::Leader { store: store.clone(), tls: None },
         auth: Arc::new(Auth::new(registry.clone())),
         registry,
         store,

@@ -1,17 +1,22 @@
 //! Quorate's own gRPC services (`quorate.v1`), and the authorization helpers they share. The
 //! `Nodes` service is in [`crate::nodes`], because the REST API uses its sessions too.
 
+mod apply;
 pub(crate) mod backups;
 pub(crate) mod cluster;
 pub(crate) mod convert;
 pub(crate) mod credentials;
+mod discovery;
 pub(crate) mod encryption;
 mod join;
+pub(crate) mod leader;
 mod leave;
 pub(crate) mod objects;
 pub(crate) mod objects_list;
+mod objects_watch;
 pub(crate) mod restore;
 pub(crate) mod scheduler;
+mod structured;
 
 use std::sync::Arc;
 
@@ -25,13 +30,17 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Option<Arc<User>> {
     request.extensions().get::<Arc<User>>().cloned()
 }
 
-/// May the caller do this? Without a caller nothing is allowed.
+/// The authenticated caller. Without one nothing is allowed.
+fn authenticated(caller: Option<&User>) -> Result<&User, Status> {
+    caller.ok_or_else(|| status(Code::Unauthenticated, "Unauthorized", "Unauthorized"))
+}
+
+/// Fails unless the caller may do this.
 pub(crate) fn require(
     auth: &Auth,
     caller: Option<&User>,
     wanted: &Attributes,
 ) -> Result<(), Status> {
-    let caller =
-        caller.ok_or_else(|| status(Code::Unauthenticated, "Unauthorized", "Unauthorized"))?;
-    auth.require(caller, wanted).map_err(|text| status(Code::PermissionDenied, "Forbidden", text))
+    auth.require(authenticated(caller)?, wanted)
+        .map_err(|text| status(Code::PermissionDenied, "Forbidden", text))
 }

@@ -5,27 +5,29 @@ use std::sync::Arc;
 
 use futures::TryFutureExt as _;
 use futures::stream::BoxStream;
-use quorate_objects::{Kind, kinds};
+use quorate_objects::{Kind, custom, kinds};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_server::Objects;
 use quorate_registry::{
-    Admission, DeleteOptions, EventKind, ListOptions, Object, ObjectEvent, ObjectWatcher,
-    PatchKind, Propagation, Registry, RegistryError, Subresource, Warnings, WatchOptions,
-    WriteOptions,
+    Consistency, DeleteOptions, ListOptions, Object, ObjectKey, Registry, RegistryError, Warnings,
+    WatchOptions, WriteOptions,
 };
+use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Response, Status};
 
-use super::{caller, require};
-use crate::auth::{Attributes, Auth, User, authorization_namespace};
-use crate::error::{bad_request, registry_status, status, unavailable};
-use crate::grpc::convert::{
-    consistency, field_validation, fields, json, kind, labels, object, some, some_revision,
+use super::apply::Apply;
+use super::convert::{
+    Body, Encoder, consistency, field_validation, fields, kind_of, labels, patch_kind, propagation,
+    some, some_revision, subresource,
 };
-use crate::grpc::objects_list;
-use crate::limits::{Effect, admission_timeout, within, within_limit};
+use super::{authenticated, caller, discovery, objects_list, objects_watch, require};
+use crate::auth::{Attributes, Auth, User, authorization_namespace};
+use crate::error::{bad_request, registry_status, status};
+use crate::limits::{Effect, admission_timeout, deadline, within, within_limit};
 use crate::offload::Cost;
+use crate::served_kind::ServedKind;
 
 pub(crate) struct ObjectsService {
     pub registry: Registry,
@@ -39,11 +41,14 @@ impl Objects for ObjectsService {
     async fn get(&self, request: Request<v1::GetRequest>) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        let kind = kind(r.kind.as_ref())?;
+        let kind = self.kind(&metadata, r.kind.as_ref(), r.stale).await?;
         self.require(caller.as_deref(), kind, ["get", &r.namespace, &r.name, ""])?;
-        let read = self.registry.get(kind, &r.namespace, &r.name, consistency(r.stale));
-        let found = within(&metadata, Effect::Read, async { read.await.map_err(registry_status) });
-        Ok(Response::new(object(&*found.await?)))
+        let read = async {
+            let found = self.registry.get(kind.stored, &r.namespace, &r.name, consistency(r.stale));
+            self.registry.convert(found.await?, kind.requested()).await
+        };
+        let found = within(&metadata, Effect::Read, read.map_err(registry_status)).await?;
+        Ok(Response::new(Encoder { kind, structured: r.structured }.object(&found)))
     }
 
     async fn list(
@@ -52,19 +57,25 @@ impl Objects for ObjectsService {
     ) -> Result<Response<v1::ListResponse>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        let kind = kind(r.kind.as_ref())?;
+        let kind = self.kind(&metadata, r.kind.as_ref(), r.stale).await?;
         self.require(caller.as_deref(), kind, ["list", &r.namespace, "", ""])?;
         let options = ListOptions {
             labels: labels(&r.label_selector)?,
-            fields: fields(&r.field_selector)?,
+            fields: fields(kind, &r.field_selector)?,
             limit: r.limit as usize,
             continue_token: some(r.continue_token),
             ..ListOptions::default()
         };
-        let read = self.registry.list(kind, Some(&r.namespace), &options, consistency(r.stale));
-        let read = async { read.await.map_err(registry_status) };
-        let list = within(&metadata, Effect::Read, read).await?;
-        objects_list::response(list)
+        let read = async {
+            let registry = &self.registry;
+            let list =
+                registry.list(kind.stored, Some(&r.namespace), &options, consistency(r.stale));
+            let mut list = list.await.map_err(registry_status)?;
+            let items = registry.convert_all(list.items, kind.requested());
+            list.items = items.await.map_err(registry_status)?;
+            objects_list::response(list, Encoder { kind, structured: r.structured }).await
+        };
+        within(&metadata, Effect::Read, read).await
     }
 
     type WatchStream = BoxStream<'static, Result<v1::WatchEvent, Status>>;
@@ -74,18 +85,23 @@ impl Objects for ObjectsService {
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let caller = caller(&request);
-        let r = request.into_inner();
-        let kind = kind(r.kind.as_ref())?;
+        let (metadata, _, r) = request.into_parts();
+        let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         self.require(caller.as_deref(), kind, ["watch", &r.namespace, "", ""])?;
         let options = WatchOptions {
-            kind: Some(kind),
+            kind: Some(kind.stored),
             namespace: some(r.namespace),
             labels: labels(&r.label_selector)?,
-            fields: fields(&r.field_selector)?,
+            fields: fields(kind, &r.field_selector)?,
             from_revision: r.revision,
         };
-        let watcher = self.registry.watch_with(options).map_err(registry_status)?;
-        Ok(Response::new(events(watcher, self.cancel.clone())))
+        let events = objects_watch::Events {
+            watcher: self.registry.watch_with(options).map_err(registry_status)?,
+            registry: self.registry.clone(),
+            encoder: Encoder { kind, structured: r.structured },
+            cancel: self.cancel.clone(),
+        };
+        Ok(Response::new(events.into_stream()))
     }
 
     async fn create(
@@ -94,18 +110,22 @@ impl Objects for ObjectsService {
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
+        let validation = r.field_validation();
+        let body = Body::of_object(r.json, r.content)?;
         let write = async {
-            let value = json(&r.json, "the object")?;
-            let kind = self.require_write(caller.as_deref(), "create", &value, "")?;
-            let options = WriteOptions {
-                admission: self.admission(caller.as_ref(), kind).await?,
-                user: caller.as_deref().map(User::admission_info),
-                ..write_options(r.dry_run, r.field_validation(), 0)
+            let mut value = body.parse()?;
+            let kind = self.kind(&metadata, Some(&kind_of(&value)), false).await?;
+            let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default();
+            self.require(caller.as_deref(), kind, ["create", namespace, "", ""])?;
+            let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
+            kind.store(&mut value);
+            let created = async {
+                let value = kind.for_storage(&self.registry, value, None, options.field_validation);
+                self.registry.create(value.await?, &options).await
             };
-            written(self.registry.create(value, &options).await, &options.warnings)
+            self.written(created.await, body.encoder(kind), &options.warnings).await
         };
-        let write = limited(self.cost_of_object(&r.json), write);
-        within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write).await
+        self.limited(&metadata, self.cost_of_object(&body.json), write).await
     }
 
     async fn update(
@@ -114,24 +134,24 @@ impl Objects for ObjectsService {
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
+        let validation = r.field_validation();
+        let body = Body::of_object(r.json, r.content)?;
         let write = async {
-            let value = json(&r.json, "the object")?;
-            let kind = self.require_write(caller.as_deref(), "update", &value, &r.subresource)?;
+            let mut value = body.parse()?;
+            let kind = self.kind(&metadata, Some(&kind_of(&value)), false).await?;
+            let ObjectKey { namespace, name, .. } = kind.key_of(&value);
+            self.require(caller.as_deref(), kind, ["update", &namespace, &name, &r.subresource])?;
             let part = subresource(&r.subresource)?;
-            let options = WriteOptions {
-                admission: self.admission(caller.as_ref(), kind).await?,
-                user: caller.as_deref().map(User::admission_info),
-                ..write_options(r.dry_run, r.field_validation(), 0)
+            let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
+            kind.store(&mut value);
+            let updated = async {
+                let validation = options.field_validation;
+                let value = kind.for_storage(&self.registry, value, Some(part), validation);
+                self.registry.replace(value.await?, part, &options).await
             };
-            let updated = if part == Subresource::Status {
-                self.registry.update_status(value, &options).await
-            } else {
-                self.registry.update(value, &options).await
-            };
-            written(updated, &options.warnings)
+            self.written(updated.await, body.encoder(kind), &options.warnings).await
         };
-        let write = limited(self.cost_of_object(&r.json), write);
-        within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write).await
+        self.limited(&metadata, self.cost_of_object(&body.json), write).await
     }
 
     async fn patch(
@@ -140,24 +160,52 @@ impl Objects for ObjectsService {
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        let kind = kind(r.kind.as_ref())?;
-        let target = ["patch", &r.namespace, &r.name, &r.subresource];
-        self.require(caller.as_deref(), kind, target)?;
+        let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
+        self.require(caller.as_deref(), kind, ["patch", &r.namespace, &r.name, &r.subresource])?;
         let how = patch_kind(r.r#type())?;
         let part = subresource(&r.subresource)?;
-        let registry = &self.registry;
+        let body = Body::new("patch", r.patch, r.content)?;
+        let key = ObjectKey::new(kind.stored, &r.namespace, &r.name);
         let write = async {
-            let options = WriteOptions {
-                admission: self.admission(caller.as_ref(), kind).await?,
-                user: caller.as_deref().map(User::admission_info),
-                ..write_options(r.dry_run, v1::FieldValidation::Strict, r.revision)
-            };
-            let write = registry.patch(kind, &r.namespace, &r.name, how, &r.patch, part, &options);
-            written(write.await, &options.warnings)
+            let strict = v1::FieldValidation::Strict;
+            let mut options = self.write_options(caller.as_ref(), kind, r.dry_run, strict).await?;
+            options.revision = some_revision(r.revision);
+            let patched = kind.patch(&self.registry, &key, (how, &body.json), part, &options).await;
+            self.written(patched, body.encoder(kind), &options.warnings).await
         };
-        let cost = Cost::of_write(registry, kind, &r.namespace, &r.name, r.patch.len());
-        let write = limited(cost, write);
-        within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write).await
+        let cost =
+            Cost::of_write(&self.registry, key.kind, &key.namespace, &key.name, body.json.len());
+        self.limited(&metadata, cost, write).await
+    }
+
+    async fn apply(
+        &self,
+        request: Request<v1::ApplyRequest>,
+    ) -> Result<Response<v1::ApplyResponse>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        let validation = r.field_validation();
+        let body = Body::of_object(r.json, r.content)?;
+        let write = async {
+            let manifest = body.parse()?;
+            let kind = self.kind(&metadata, Some(&kind_of(&manifest)), false).await?;
+            let key = named_key(kind, &manifest)?;
+            let wanted = attributes(kind, ["patch", &key.namespace, &key.name, ""]);
+            require(&self.auth, caller.as_deref(), &wanted)?;
+            let user = authenticated(caller.as_deref())?;
+            let deny_create = self.auth.require_create(user, wanted).err();
+            let options = &self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
+            let apply =
+                Apply { registry: &self.registry, kind, key, manifest, options, deny_create };
+            let (object, change) =
+                apply.run().await.map_err(|error| refusal(error, &options.warnings))?;
+            let object = Some(body.encoder(kind).object(&object));
+            Ok(with_warnings(
+                v1::ApplyResponse { object, change: change.into() },
+                &options.warnings,
+            ))
+        };
+        self.limited(&metadata, self.cost_of_object(&body.json), write).await
     }
 
     async fn delete(
@@ -166,7 +214,7 @@ impl Objects for ObjectsService {
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
-        let kind = kind(r.kind.as_ref())?;
+        let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         let (verb, part) = if r.evict { ("create", "eviction") } else { ("delete", "") };
         self.require(caller.as_deref(), kind, [verb, &r.namespace, &r.name, part])?;
         let options = DeleteOptions {
@@ -176,40 +224,85 @@ impl Objects for ObjectsService {
             propagation: propagation(&r.propagation)?,
             dry_run: r.dry_run,
             user: caller.as_deref().map(User::admission_info),
-            warnings: Warnings::collecting(),
+            warnings: warnings(kind),
+            request_version: kind.version.map(|version| (version.group, version.version)),
             ..DeleteOptions::default()
         };
-        if r.evict && *kind != kinds::POD {
-            return Err(bad_request(format!("only pods can be evicted, not {}", kind.plural)));
+        if r.evict && *kind.stored != kinds::POD {
+            let plural = kind.stored.plural;
+            return Err(bad_request(format!("only pods can be evicted, not {plural}")));
         }
         let write = async {
             let deleted = if r.evict {
                 self.registry.evict(&r.namespace, &r.name, &options).await
             } else {
-                self.registry.delete(kind, &r.namespace, &r.name, &options).await
+                self.registry.delete(kind.stored, &r.namespace, &r.name, &options).await
             };
-            deleted.map_err(|error| refusal(error, &options.warnings))
+            let deleted = deleted.map_err(|error| refusal(error, &options.warnings))?;
+            let encoder = Encoder { kind, structured: r.structured };
+            let response = self.written(Ok(deleted.object), encoder, &options.warnings).await?;
+            Ok(response
+                .map(|object| v1::DeleteResponse { object: Some(object), gone: deleted.gone }))
         };
-        let write = limited(Cost::of_write(&self.registry, kind, &r.namespace, &r.name, 0), write);
-        let deleted =
-            within_limit(&metadata, admission_timeout(&self.registry), Effect::Write, write)
-                .await?;
-        let object = Some(object(&deleted.object));
-        Ok(with_warnings(v1::DeleteResponse { object, gone: deleted.gone }, &options.warnings))
+        let cost = Cost::of_write(&self.registry, kind.stored, &r.namespace, &r.name, 0);
+        self.limited(&metadata, cost, write).await
+    }
+
+    async fn discover(
+        &self,
+        request: Request<v1::DiscoverRequest>,
+    ) -> Result<Response<v1::DiscoverResponse>, Status> {
+        require(&self.auth, caller(&request).as_deref(), &Attributes::path("get", "/apis"))?;
+        // Without a quorum, the kinds that this master knows still serve for stale reads.
+        let synced = tokio::time::timeout(discovery::SYNC_TIMEOUT, self.catch_up()).await;
+        if !matches!(synced, Ok(Ok(()))) {
+            tracing::debug!("failed to sync the cache; discovery may be out of date");
+        }
+        Ok(Response::new(v1::DiscoverResponse { kinds: discovery::served_kinds(&self.registry) }))
     }
 }
 
-fn limited<T>(
-    cost: Cost,
-    write: impl Future<Output = Result<T, Status>>,
-) -> impl Future<Output = Result<T, Status>> {
-    cost.run(write).unwrap_or_else(|error| {
-        Err(status(Code::ResourceExhausted, "Overloaded", error.to_string()))
-    })
-}
-
 impl ObjectsService {
-    /// The cost of writing this JSON. Only a small one is looked into before it has its permits.
+    /// The kind that a request names.
+    async fn kind(
+        &self,
+        metadata: &MetadataMap,
+        wanted: Option<&v1::KindRef>,
+        stale: bool,
+    ) -> Result<ServedKind, Status> {
+        let wanted = wanted.ok_or_else(|| bad_request("the request does not specify a kind"))?;
+        let v1::KindRef { api_version, kind } = wanted;
+        let mut found = ServedKind::find(api_version, kind);
+        // Its CRD, whose group must contain a dot, may have reached another master first.
+        if found.is_none() && !stale && api_version.contains('.') {
+            let synced = Box::pin(deadline(metadata, self.catch_up())).await;
+            let late = |_| Err(RegistryError::Timeout(format!("looking up the kind {kind:?}")));
+            synced.unwrap_or_else(late).map_err(registry_status)?;
+            found = ServedKind::find(api_version, kind);
+        }
+        found.ok_or_else(|| {
+            bad_request(format!("no matches for kind {kind:?} in version {api_version:?}"))
+        })
+    }
+
+    async fn catch_up(&self) -> Result<(), RegistryError> {
+        self.registry.sync_cache(Consistency::Linearizable).await
+    }
+
+    /// Runs a write within its deadline, once it has the permits for its cost.
+    fn limited<T>(
+        &self,
+        metadata: &MetadataMap,
+        cost: Cost,
+        write: impl Future<Output = Result<T, Status>>,
+    ) -> impl Future<Output = Result<T, Status>> {
+        let write = cost.run(write).unwrap_or_else(|error| {
+            Err(status(Code::ResourceExhausted, "Overloaded", error.to_string()))
+        });
+        within_limit(metadata, admission_timeout(&self.registry), Effect::Write, write)
+    }
+
+    /// The cost of writing this JSON. Only a small one is parsed before it has its permits.
     fn cost_of_object(&self, json: &[u8]) -> Cost {
         #[derive(Default, serde::Deserialize)]
         #[serde(default, rename_all = "camelCase")]
@@ -231,74 +324,94 @@ impl ObjectsService {
         let Ok(head) = serde_json::from_slice::<ObjectHeader>(json) else {
             return Cost::MIN_EXPENSIVE;
         };
-        let Some(kind) = Kind::by_gvk(&head.api_version, &head.kind) else { return by_size };
+        let Some(kind) = ServedKind::find(&head.api_version, &head.kind) else { return by_size };
         let [namespace, name] =
             [head.metadata.namespace, head.metadata.name].map(Option::unwrap_or_default);
-        Cost::of_write(&self.registry, kind, &namespace, &name, json.len())
+        Cost::of_write(&self.registry, kind.stored, &namespace, &name, json.len())
     }
 
-    /// May the caller do this? `target`: verb, namespace, name, subresource.
-    fn require(&self, caller: Option<&User>, kind: &Kind, target: [&str; 4]) -> Result<(), Status> {
-        let [verb, namespace, name, subresource] = target;
-        let namespace = if kind.namespaced { namespace } else { "" };
-        let wanted = Attributes {
-            verb: verb.to_owned(),
-            group: kind.group.to_owned(),
-            resource: kind.plural.to_owned(),
-            subresource: subresource.to_owned(),
-            namespace: authorization_namespace(kind.group, kind.plural, namespace, name).to_owned(),
-            name: name.to_owned(),
-            path: String::new(),
-        };
-        require(&self.auth, caller, &wanted)
-    }
-
-    /// The same for a write of this object, whose kind is returned.
-    fn require_write(
+    /// Authorizes a request. `target`: verb, namespace, name, subresource.
+    fn require(
         &self,
         caller: Option<&User>,
-        verb: &str,
-        value: &serde_json::Value,
-        subresource: &str,
-    ) -> Result<&'static Kind, Status> {
-        let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
-        let wanted =
-            v1::KindRef { api_version: text(&value["apiVersion"]), kind: text(&value["kind"]) };
-        let kind = kind(Some(&wanted))?;
-        let metadata = &value["metadata"];
-        let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
-        let name = if verb == "create" { "" } else { name.as_str() };
-        self.require(caller, kind, [verb, &namespace, name, subresource])?;
-        Ok(kind)
+        kind: ServedKind,
+        target: [&str; 4],
+    ) -> Result<(), Status> {
+        require(&self.auth, caller, &attributes(kind, target))
     }
 
-    async fn admission(
+    /// The options of a caller's write, including the check against privilege escalation.
+    async fn write_options(
         &self,
         caller: Option<&Arc<User>>,
-        kind: &Kind,
-    ) -> Result<Option<Admission>, Status> {
-        let Some(caller) = caller else { return Ok(None) };
-        self.auth.admission(caller, kind).await.map_err(registry_status)
+        kind: ServedKind,
+        dry_run: bool,
+        validation: v1::FieldValidation,
+    ) -> Result<WriteOptions, Status> {
+        let admission = match caller {
+            Some(user) => self.auth.admission(user, kind.stored).await.map_err(registry_status)?,
+            None => None,
+        };
+        Ok(WriteOptions {
+            dry_run,
+            field_validation: field_validation(validation),
+            admission,
+            user: caller.map(|user| user.admission_info()),
+            warnings: warnings(kind),
+            request_version: kind.version.map(|version| (version.group, version.version)),
+            ..WriteOptions::default()
+        })
+    }
+
+    /// The response to a write.
+    async fn written(
+        &self,
+        result: Result<Arc<Object>, RegistryError>,
+        encoder: Encoder,
+        warnings: &Warnings,
+    ) -> Result<Response<v1::Object>, Status> {
+        let served = async { self.registry.convert(result?, encoder.kind.requested()).await };
+        let served = served.await.map_err(|error| refusal(error, warnings))?;
+        Ok(with_warnings(encoder.object(&served), warnings))
     }
 }
 
-fn write_options(dry_run: bool, validation: v1::FieldValidation, revision: u64) -> WriteOptions {
-    WriteOptions {
-        dry_run,
-        field_validation: field_validation(validation),
-        revision: some_revision(revision),
-        warnings: Warnings::collecting(),
-        ..WriteOptions::default()
+/// What RBAC decides on. `target`: verb, namespace, name, subresource.
+fn attributes(kind: ServedKind, target: [&str; 4]) -> Attributes {
+    let [verb, namespace, name, subresource] = target;
+    let Kind { plural, namespaced, .. } = kind.stored;
+    let group = kind.version.map_or(kind.stored.group, |version| version.group);
+    let namespace = if *namespaced { namespace } else { "" };
+    Attributes {
+        verb: verb.to_owned(),
+        group: group.to_owned(),
+        resource: (*plural).to_owned(),
+        subresource: subresource.to_owned(),
+        namespace: authorization_namespace(group, plural, namespace, name).to_owned(),
+        name: name.to_owned(),
+        path: String::new(),
     }
 }
 
-/// The response to a write.
-fn written(
-    result: Result<Arc<Object>, RegistryError>,
-    warnings: &Warnings,
-) -> Result<Response<v1::Object>, Status> {
-    let stored = result.map_err(|error| refusal(error, warnings))?;
-    Ok(with_warnings(object(&stored), warnings))
+/// The key of a manifest, which must be complete.
+fn named_key(kind: ServedKind, manifest: &Value) -> Result<ObjectKey, Status> {
+    let key = kind.key_of(manifest);
+    if key.name.is_empty() {
+        return Err(bad_request("metadata.name: Required value: apply needs a name"));
+    }
+    if key.kind.namespaced && key.namespace.is_empty() {
+        return Err(bad_request("metadata.namespace: Required value: apply needs a namespace"));
+    }
+    Ok(key)
+}
+
+/// A collector for the warnings of a write, starting with that of a deprecated version.
+fn warnings(kind: ServedKind) -> Warnings {
+    let warnings = Warnings::collecting();
+    if let Some(text) = custom::deprecation_warning(kind.requested()) {
+        warnings.add(text);
+    }
+    warnings
 }
 
 /// The status of a failed write, with its warnings.
@@ -320,68 +433,5 @@ fn add_warnings(metadata: &mut MetadataMap, warnings: &Warnings) {
         if let Ok(value) = warning.parse::<AsciiMetadataValue>() {
             metadata.append("warning", value);
         }
-    }
-}
-
-fn subresource(name: &str) -> Result<Subresource, Status> {
-    match name {
-        "" => Ok(Subresource::Main),
-        "status" => Ok(Subresource::Status),
-        other => Err(bad_request(format!("unknown subresource {other:?}; supported: \"status\""))),
-    }
-}
-
-fn patch_kind(wanted: v1::patch_request::Type) -> Result<PatchKind, Status> {
-    match wanted {
-        v1::patch_request::Type::Json => Ok(PatchKind::Json),
-        v1::patch_request::Type::Merge => Ok(PatchKind::Merge),
-        v1::patch_request::Type::Strategic => Ok(PatchKind::Strategic),
-        v1::patch_request::Type::Unspecified => Err(bad_request("patch type is required")),
-    }
-}
-
-fn propagation(text: &str) -> Result<Propagation, Status> {
-    match text {
-        "" | "Background" => Ok(Propagation::Background),
-        "Foreground" => Ok(Propagation::Foreground),
-        "Orphan" => Ok(Propagation::Orphan),
-        other => Err(bad_request(format!(
-            "invalid propagation {other:?}: must be Background, Foreground or Orphan"
-        ))),
-    }
-}
-
-/// The watcher as a stream that ends with its first error, or with the master.
-fn events(
-    watcher: ObjectWatcher,
-    cancel: CancellationToken,
-) -> BoxStream<'static, Result<v1::WatchEvent, Status>> {
-    let next = |state: Option<(ObjectWatcher, CancellationToken)>| async move {
-        let (mut watcher, cancel) = state?;
-        let event = tokio::select! {
-            biased;
-            () = cancel.cancelled() => Err(unavailable("this master is shutting down")),
-            event = watcher.next() => event.map_err(registry_status),
-        };
-        match event {
-            Ok(event) => Some((Ok(encode(&event)), Some((watcher, cancel)))),
-            Err(status) => Some((Err(status), None)),
-        }
-    };
-    Box::pin(futures::stream::unfold(Some((watcher, cancel)), next))
-}
-
-fn encode(event: &ObjectEvent) -> v1::WatchEvent {
-    use v1::watch_event::Type;
-    let kind = match event.kind {
-        EventKind::Added => Type::Added,
-        EventKind::Modified => Type::Modified,
-        EventKind::Deleted => Type::Deleted,
-        EventKind::Bookmark => Type::Bookmark,
-    };
-    v1::WatchEvent {
-        r#type: kind.into(),
-        object: event.object.as_deref().map(object),
-        revision: event.revision,
     }
 }

@@ -16,8 +16,8 @@ use quorate_proto::v1::ListResponse;
 use quorate_registry::{List, Object};
 use tonic::{Code, Status};
 
+use super::convert::Encoder;
 use crate::error::status;
-use crate::grpc::convert::object;
 use crate::response_body::{CHUNK_BYTES, Chunked};
 
 /// Response extension: the real message, which [`encode`] substitutes for the empty one.
@@ -26,40 +26,54 @@ struct DeferredList {
     /// gRPC's frame header, and the fields other than the items.
     head: Vec<u8>,
     items: Vec<Arc<Object>>,
+    encoder: Encoder,
 }
 
-fn items(objects: &[Arc<Object>]) -> ListResponse {
-    ListResponse { items: objects.iter().map(|item| object(item)).collect(), ..Default::default() }
+fn items(objects: &[Arc<Object>], encoder: &Encoder) -> ListResponse {
+    let items = objects.iter().map(|item| encoder.object(item)).collect();
+    ListResponse { items, ..Default::default() }
 }
 
 /// What the service returns for a list.
 ///
 /// # Errors
 /// When the list is too long for a gRPC message.
-pub(crate) fn response(list: List) -> Result<tonic::Response<ListResponse>, Status> {
+pub(super) async fn response(
+    list: List,
+    encoder: Encoder,
+) -> Result<tonic::Response<ListResponse>, Status> {
     let mut message = ListResponse {
         revision: list.revision,
         continue_token: list.continue_token.unwrap_or_default(),
         items: Vec::new(),
     };
     if list.items.iter().map(|item| item.json.len()).sum::<usize>() <= CHUNK_BYTES {
-        message.items = items(&list.items).items;
+        message.items = items(&list.items, &encoder).items;
         return Ok(tonic::Response::new(message));
     }
-    let length: usize = list.items.chunks(1).map(|item| items(item).encoded_len()).sum();
+    let (mut length, mut yielded_at) = (0, 0);
+    for item in list.items.chunks(1) {
+        length += items(item, &encoder).encoded_len();
+        // Parsing a long list must not hold up the thread's other tasks.
+        if !encoder.is_verbatim() && length - yielded_at >= CHUNK_BYTES {
+            tokio::task::yield_now().await;
+            yielded_at = length;
+        }
+    }
     let length = u32::try_from(length + message.encoded_len()).map_err(|_| {
         status(Code::InvalidArgument, "BadRequest", "the list exceeds 4 GiB; set a limit")
     })?;
     let uncompressed = [0];
     let head = [&uncompressed[..], &length.to_be_bytes(), &message.encode_to_vec()].concat();
     let mut response = tonic::Response::new(ListResponse::default());
-    response.extensions_mut().insert(DeferredList { head, items: list.items });
+    response.extensions_mut().insert(DeferredList { head, items: list.items, encoder });
     Ok(response)
 }
 
 /// Gives a response of [`response`] its real body; others pass unchanged.
 pub(crate) fn encode(mut response: Response<Body>) -> Response<Body> {
-    let Some(DeferredList { head, items: objects }) = response.extensions_mut().remove() else {
+    let Some(DeferredList { head, items: objects, encoder }) = response.extensions_mut().remove()
+    else {
         return response;
     };
     let mut objects = objects.into_iter();
@@ -68,7 +82,7 @@ pub(crate) fn encode(mut response: Response<Body>) -> Response<Body> {
         while chunk.len() < CHUNK_BYTES
             && let Some(object) = objects.next()
         {
-            chunk.extend(items(&[object]).encode_to_vec());
+            chunk.extend(items(&[object], &encoder).encode_to_vec());
         }
         (!chunk.is_empty()).then_some(chunk)
     });

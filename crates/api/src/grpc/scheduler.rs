@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use quorate_proto::v1;
+use quorate_proto::v1::scheduler_client::SchedulerClient;
 use quorate_proto::v1::scheduler_server::Scheduler;
 use quorate_registry::RegistryError;
-use quorate_store::SharedStore;
 use tonic::{Request, Response, Status};
 
-use crate::error::{bad_request, registry_status};
+use super::leader::Leader;
+use crate::error::{bad_request, registry_status, unavailable};
 use crate::limits::{Effect, within};
 
-/// Says why the pod of this namespace and name is where it is.
+/// Asks the local scheduler to explain its decision for the pod with this namespace and name.
 pub type Explain = Arc<
     dyn Fn(String, String) -> BoxFuture<'static, Result<v1::ExplainResponse, RegistryError>>
         + Send
@@ -20,7 +21,7 @@ pub type Explain = Arc<
 >;
 
 pub(crate) struct SchedulerService {
-    pub store: SharedStore,
+    pub leader: Leader,
     pub explain: Option<Explain>,
 }
 
@@ -34,14 +35,17 @@ impl Scheduler for SchedulerService {
         if r.namespace.is_empty() || r.name.is_empty() {
             return Err(bad_request("pod namespace and name are required"));
         }
-        let leadership = self.store.leadership().borrow().clone();
-        let Some(explain) = self.explain.as_ref().filter(|_| leadership.ready.is_some()) else {
-            return Err(registry_status(RegistryError::Unavailable {
-                reason: "this master is not the leader; send the request to the leader".into(),
-                leader: leadership.leader.map(|m| m.client_url),
-            }));
+        let answer = async {
+            if !self.leader.is_local() {
+                let send = |channel, request| async {
+                    SchedulerClient::new(channel).explain(request).await
+                };
+                return self.leader.forward(&metadata, Effect::Read, r, send).await;
+            }
+            let missing = || unavailable("this master runs no scheduler");
+            let explain = self.explain.as_ref().ok_or_else(missing)?;
+            explain(r.namespace, r.name).await.map_err(registry_status)
         };
-        let answer = async { explain(r.namespace, r.name).await.map_err(registry_status) };
         within(&metadata, Effect::Read, answer).await.map(Response::new)
     }
 }

@@ -12,6 +12,7 @@ const UNAUDITED_PREFIXES: &[&str] = &[
     "/quorate.v1.Objects/Get",
     "/quorate.v1.Objects/List",
     "/quorate.v1.Objects/Watch",
+    "/quorate.v1.Objects/Discover",
     "/etcdserverpb.Lease/",
     "/etcdserverpb.Watch/",
     "/quorate.v1.Nodes/Session",

@@ -1,5 +1,4 @@
-//! Requests for custom resources in any served version: validation against that version's schema,
-//! conversion to and from the storage version, and deprecation warnings.
+//! Applies [`ServedKind`] to a REST request, and adds the rules that only REST has.
 
 use std::sync::Arc;
 
@@ -11,16 +10,16 @@ use serde_json::Value;
 use super::Call;
 use super::status::{Result, StatusError};
 use super::write::may_create_on_update;
+use crate::served_kind::ServedKind;
 
 impl Call {
-    /// The version of the request, if it is a custom resource version other than the storage version.
-    fn custom_version(&self) -> Option<&'static Kind> {
-        self.version.map(|version| version.shown).filter(|kind| kind.is_custom())
+    pub(super) fn served_kind(&self) -> ServedKind {
+        ServedKind { stored: self.kind, version: self.version }
     }
 
     /// The kind; a custom one in the version of the request.
     pub(super) fn requested_kind(&self) -> &'static Kind {
-        self.custom_version().unwrap_or(self.kind)
+        self.served_kind().requested()
     }
 
     /// An object for the response, converted if its CRD has a webhook.
@@ -33,27 +32,20 @@ impl Call {
         Ok(self.rest.registry.convert_all(objects, self.requested_kind()).await?)
     }
 
-    /// Validates a custom resource in the version of the request and converts it to the storage
-    /// version. `part`: what an update replaces; `None` for a creation.
+    /// See [`ServedKind::for_storage`].
     pub(super) async fn for_storage(
         &self,
         value: Value,
         part: Option<Subresource>,
     ) -> Result<Value> {
-        let Some(version) = self.custom_version() else { return Ok(value) };
-        let mut value = self.decoded(value, version)?;
-        version.default(&mut value).map_err(RegistryError::from)?;
-        // The registry validates against the storage version's schema.
-        if version.structure() != self.kind.structure() {
-            Box::pin(self.validate_version(version, &value, part)).await?;
-        }
-        Ok(Box::pin(self.rest.registry.convert_value(value, self.kind)).await?)
+        let validation = self.query.validation()?.of_registry();
+        Ok(self.served_kind().for_storage(&self.rest.registry, value, part, validation).await?)
     }
 
     /// [`Self::for_storage`] for an apply configuration. That is only part of an object, which a
     /// webhook cannot be expected to convert.
     pub(super) async fn applied_for_storage(&self, applied: Value) -> Result<Value> {
-        let Some(version) = self.custom_version() else { return Ok(applied) };
+        let Some(version) = self.served_kind().custom_version() else { return Ok(applied) };
         if custom::converts_by_webhook(self.kind) {
             return Err(StatusError::bad_request(format!(
                 "server-side apply of {} is supported only in the storage version, because the CRD \
@@ -62,42 +54,11 @@ impl Call {
                 self.kind.api_version()
             )));
         }
-        self.decoded(applied.clone(), version)?;
+        let validation = self.query.validation()?.of_registry();
+        decode_with(applied.clone(), version, validation).map_err(RegistryError::from)?;
         let mut applied = applied;
         custom::prune(version, &mut applied);
         Ok(Box::pin(self.rest.registry.convert_value(applied, self.kind)).await?)
-    }
-
-    fn decoded(&self, value: Value, version: &Kind) -> Result<Value> {
-        let validation = self.query.validation()?.of_registry();
-        Ok(decode_with(value, version, validation).map_err(RegistryError::from)?)
-    }
-
-    /// Validates the object that the write would leave.
-    async fn validate_version(
-        &self,
-        version: &'static Kind,
-        value: &Value,
-        part: Option<Subresource>,
-    ) -> Result<()> {
-        let mut old = None;
-        if part.is_some() {
-            let mut stored = self.served(self.load_stored().await?).await?.value();
-            custom::prune(version, &mut stored);
-            old = Some(stored);
-        }
-        let (mut new, status) = match &old {
-            Some(old) if part == Some(Subresource::Status) => (old.clone(), value.get("status")),
-            _ if self.kind.has_status => {
-                (value.clone(), old.as_ref().and_then(|o| o.get("status")))
-            }
-            _ => (value.clone(), value.get("status")),
-        };
-        if let Some(fields) = new.as_object_mut() {
-            fields.remove("status");
-            fields.extend(status.map(|status| ("status".to_owned(), status.clone())));
-        }
-        Ok(custom::validate_content(version, &new, old.as_ref()).map_err(RegistryError::from)?)
     }
 
     /// Custom resources and the kinds of some groups have no unconditional update.
@@ -119,21 +80,9 @@ impl Call {
         Err(StatusError::invalid(&self.kind.resource(), &self.request.name, error))
     }
 
-    /// Selectors see stored objects, whose fields a webhook may move or change.
     pub(super) fn check_field_selector(&self) -> Result<()> {
-        if self.custom_version().is_none() || !custom::converts_by_webhook(self.kind) {
-            return Ok(());
-        }
-        let mut terms = self.query.get("fieldSelector").unwrap_or_default().split(',');
-        if terms.all(|term| term.is_empty() || term.starts_with("metadata.")) {
-            return Ok(());
-        }
-        Err(StatusError::bad_request(format!(
-            "field selectors on {} are limited to metadata.name and metadata.namespace in this \
-             version, because the CRD has a conversion webhook; use {}",
-            self.kind.resource(),
-            self.kind.api_version()
-        )))
+        let selector = self.query.get("fieldSelector").unwrap_or_default();
+        Ok(self.served_kind().check_field_selector(selector)?)
     }
 
     /// Adds the warning of a deprecated version.

@@ -199,7 +199,7 @@ fn of_pods() -> Vec<ApiResource> {
 }
 
 /// `v2` comes before `v1`, and that before `v1beta1`.
-pub(super) fn rank(version: &str) -> (u8, u32, u32) {
+pub(crate) fn rank(version: &str) -> (u8, u32, u32) {
     let number = |text: &str| text.parse().unwrap_or(0);
     let rest = version.trim_start_matches('v');
     for (stability, word) in [(1, "beta"), (0, "alpha")] {

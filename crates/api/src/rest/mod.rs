@@ -51,12 +51,13 @@ use path::{ResourceRequest, Target};
 use query::Query;
 use render::{IncludeObject, Renderer, respond};
 use status::Result;
-use versions::Version;
 
 pub(crate) use aggregation::Backends;
+pub(crate) use discovery::rank;
 pub(crate) use outage::Outage;
 pub(crate) use path::{connects, is_public, is_stream, resource_request};
 pub(crate) use status::StatusError;
+pub(crate) use versions::Version;
 
 use crate::auth::{Attributes, Auth, Review, User};
 use crate::etcd::ETCD_VERSION;

@@ -1,5 +1,6 @@
 //! API version conversion. Each kind is stored in one version; requests and responses in other
-//! served versions are converted. Custom resources need more steps, which are in `conversion.rs`.
+//! served versions are converted. Custom resources need more steps, which are in
+//! [`crate::served_kind`].
 
 use k8s_openapi::api::autoscaling::v1;
 use k8s_openapi::api::events::v1::Event;
@@ -9,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 /// A version of a kind beside the stored one.
 #[derive(Clone, Copy)]
-pub(super) struct Version {
+pub(crate) struct Version {
     pub group: &'static str,
     pub version: &'static str,
     /// The kind as it is stored.

@@ -8,7 +8,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use quorate_objects::{FieldErrorKind, FieldValidation, Kind, decode_with, manifest, rbac};
 use quorate_registry::{
-    ApplyOptions, Object, PatchKind, RegistryError, Subresource, WriteOptions, apply_patch,
+    ApplyOptions, Object, ObjectKey, PatchKind, RegistryError, Subresource, WriteOptions,
     check_manager,
 };
 use serde_json::Value;
@@ -17,12 +17,9 @@ use super::Call;
 use super::body::{decode, media_type};
 use super::query::Validation;
 use super::status::{Result, StatusError};
-use super::versions::Version;
 
 /// The media type of configurations that are applied.
 const APPLY: &str = "application/apply-patch+yaml";
-/// Attempts of one patch against concurrent writers.
-const MAX_PATCH_ATTEMPTS: usize = 32;
 
 impl Call {
     pub(super) async fn create(&self, body: &[u8]) -> Result<Response> {
@@ -63,12 +60,14 @@ impl Call {
 
     /// Creates the object of a PUT, which needs the `create` permission as well.
     async fn create_on_update(&self, value: Value, options: &WriteOptions) -> Result<Arc<Object>> {
-        let mut wanted = self.request.attributes(&self.query);
-        wanted.verb = "create".to_owned();
-        self.rest.auth.require(&self.user, &wanted).map_err(|text| {
-            StatusError::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
+        self.require_create().map_err(|denied| {
+            StatusError::from(denied).about(&self.kind.resource(), &self.request.name)
         })?;
         Ok(self.rest.registry.create(value, options).await?)
+    }
+
+    fn require_create(&self) -> std::result::Result<(), RegistryError> {
+        self.rest.auth.require_create(&self.user, self.request.attributes(&self.query))
     }
 
     pub(super) async fn patch(&self, body: &Bytes, part: Subresource) -> Result<Response> {
@@ -77,52 +76,10 @@ impl Call {
         }
         let how = self.patch_kind(body)?;
         let options = self.write_options("PatchOptions.meta.k8s.io").await?;
-        if let Some(version) = &self.version {
-            let patched = self.patch_version(version, body, how, part, &options).await?;
-            let patched = self.served(patched).await?;
-            return self.written(StatusCode::OK, &patched, &[]);
-        }
-        let (namespace, name) = (&self.request.namespace, &self.request.name);
-        let patch = self.rest.registry.patch(self.kind, namespace, name, how, body, part, &options);
-        self.written(StatusCode::OK, &*patch.await?, &[])
-    }
-
-    /// A patch of what the client sees: an object in another version than the stored one. Again on
-    /// a conflict with another writer, unless the patch names the revision that it is of.
-    async fn patch_version(
-        &self,
-        version: &Version,
-        body: &[u8],
-        how: PatchKind,
-        part: Subresource,
-        options: &WriteOptions,
-    ) -> Result<Arc<Object>> {
-        let patch: Value = serde_json::from_slice(body).map_err(|error| {
-            StatusError::bad_request(format!("the patch is not valid JSON: {error}"))
-        })?;
-        let registry = &self.rest.registry;
-        let mut old = self.load_stored().await?;
-        let mut left = MAX_PATCH_ATTEMPTS;
-        loop {
-            left -= 1;
-            let current = self.served(Arc::clone(&old)).await?;
-            let mut value = patched(version, &current, how, &patch)?;
-            // The patch must not redirect the write to another object.
-            self.set_namespace(&mut value)?;
-            self.check_name(&mut value)?;
-            let value = self.for_storage(value, Some(part)).await?;
-            match registry.replace(value, part, options).await {
-                Err(error) if error.is_conflict() && left > 0 => {
-                    let newer = self.load_stored().await?;
-                    if newer.revision == old.revision {
-                        // No other writer: it is the patch that does not fit.
-                        return Err(error.into());
-                    }
-                    old = newer;
-                }
-                done => return Ok(done?),
-            }
-        }
+        let key = ObjectKey::new(self.kind, &self.request.namespace, &self.request.name);
+        let kind = self.served_kind();
+        let patched = kind.patch(&self.rest.registry, &key, (how, body), part, &options).await?;
+        self.written(StatusCode::OK, &*self.served(patched).await?, &[])
     }
 
     /// Server-side apply.
@@ -138,6 +95,7 @@ impl Call {
         let options = ApplyOptions {
             manager: self.query.get("fieldManager").unwrap_or_default().to_owned(),
             force: self.query.flag("force")?,
+            deny_create: self.require_create().err(),
             write: self.write_options("PatchOptions.meta.k8s.io").await?,
         };
         let (namespace, name) = (&self.request.namespace, &self.request.name);
@@ -180,12 +138,9 @@ impl Call {
 
     /// What a client sends, with apiVersion and kind; a built-in kind in the stored version.
     fn stored(&self, mut value: Value) -> Result<Value> {
-        let api_version =
-            self.version.as_ref().map_or_else(|| self.kind.api_version(), Version::api_version);
-        complete(self.kind.kind, &api_version, &mut value)?;
-        if let Some(version) = self.version {
-            version.store(&mut value);
-        }
+        let kind = self.served_kind();
+        complete(self.kind.kind, &kind.api_version(), &mut value)?;
+        kind.store(&mut value);
         Ok(value)
     }
 
@@ -296,20 +251,6 @@ pub(super) fn may_create_on_update(kind: &Kind, value: &Value) -> bool {
         && (kind.group == rbac::GROUP || KINDS.contains(&kind.kind))
         && unset("uid")
         && unset("resourceVersion")
-}
-
-/// A patch of an object as clients of this version see it, applied. What it makes is of the
-/// revision that was patched, or of the one that the patch names.
-fn patched(version: &Version, old: &Object, how: PatchKind, patch: &Value) -> Result<Value> {
-    let mut value = old.value();
-    version.serve(&mut value);
-    let mut value = apply_patch(&old.key(), how, patch, value)?;
-    version.store(&mut value);
-    let revision = &mut value["metadata"]["resourceVersion"];
-    if revision.is_null() || revision.as_str() == Some("") {
-        *revision = old.revision.to_string().into();
-    }
-    Ok(value)
 }
 
 /// Fills in apiVersion and kind; what is given must be right.

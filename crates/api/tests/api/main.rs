@@ -11,6 +11,7 @@ mod extension_server;
 mod faults;
 mod limits;
 mod master;
+mod native;
 mod network_policy;
 mod nodes;
 mod noise;

@@ -9,7 +9,7 @@ use crate::rest::Http;
 const RBAC: &str = "rbac.authorization.k8s.io/v1";
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
 
-fn role(name: &str, group: &str, resource: &str, verb: &str) -> Value {
+pub fn role(name: &str, group: &str, resource: &str, verb: &str) -> Value {
     json!({
         "apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": name},
         "rules": [{"apiGroups": [group], "resources": [resource], "verbs": [verb]}],
@@ -26,7 +26,7 @@ async fn bind(master: &Master, role: &str) {
     master.add(binding).await;
 }
 
-async fn grant(master: &Master, group: &str, resource: &str, verb: &str) {
+pub async fn grant(master: &Master, group: &str, resource: &str, verb: &str) {
     let name = format!("{verb}-{resource}");
     master.add(role(&name, group, resource, verb)).await;
     bind(master, &name).await;

@@ -1,0 +1,60 @@
+//! The response stream of `Objects.Watch`.
+
+use futures::stream::BoxStream;
+use quorate_proto::v1;
+use quorate_proto::v1::watch_event::Type;
+use quorate_registry::{EventKind, ObjectWatcher, Registry, RegistryError};
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+
+use super::convert::Encoder;
+use crate::error::{registry_status, unavailable};
+
+/// The state of one watch.
+pub(super) struct Events {
+    pub watcher: ObjectWatcher,
+    pub registry: Registry,
+    pub encoder: Encoder,
+    /// Cancelled when the master shuts down.
+    pub cancel: CancellationToken,
+}
+
+impl Events {
+    /// A stream that ends with its first error.
+    pub fn into_stream(self) -> BoxStream<'static, Result<v1::WatchEvent, Status>> {
+        Box::pin(futures::stream::unfold(Some(self), |state| async move {
+            let mut events: Self = state?;
+            let event = events.next().await;
+            let state = event.is_ok().then_some(events);
+            Some((event, state))
+        }))
+    }
+
+    async fn next(&mut self) -> Result<v1::WatchEvent, Status> {
+        let Self { watcher, registry, encoder, cancel } = self;
+        let next = async {
+            let event = watcher.next().await?;
+            let kind = match event.kind {
+                EventKind::Added => Type::Added,
+                EventKind::Modified => Type::Modified,
+                EventKind::Deleted => Type::Deleted,
+                EventKind::Bookmark => Type::Bookmark,
+            };
+            let object = match event.object {
+                Some(object) => Some(registry.convert(object, encoder.kind.requested()).await?),
+                None => None,
+            };
+            let object = object.map(|object| encoder.object(&object));
+            Ok::<_, RegistryError>(v1::WatchEvent {
+                r#type: kind.into(),
+                object,
+                revision: event.revision,
+            })
+        };
+        tokio::select! {
+            biased;
+            () = cancel.cancelled() => Err(unavailable("this master is shutting down")),
+            event = next => event.map_err(registry_status),
+        }
+    }
+}
