@@ -89,10 +89,7 @@ impl Chunks {
             let item = self.renderer.list_item(&object)?;
             if yaml {
                 let item: Value = serde_json::from_slice(&item).map_err(StatusError::internal)?;
-                let text = to_yaml(&Value::Array(vec![item]))?;
-                // After a string with trailing blank lines the emitter ends the document.
-                let end = if text.ends_with("\n...\n") { "...\n".len() } else { 0 };
-                chunk.extend_from_slice(&text.as_bytes()[..text.len() - end]);
+                chunk.extend_from_slice(to_yaml(&Value::Array(vec![item]))?.as_bytes());
                 continue;
             }
             if std::mem::replace(&mut self.begun, true) {

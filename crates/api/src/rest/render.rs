@@ -222,7 +222,7 @@ pub(crate) fn respond(accept: Accept, code: StatusCode, json: Vec<u8>) -> Result
 }
 
 pub(super) fn to_yaml(value: &Value) -> Result<String> {
-    serde_yaml_ng::to_string(value).map_err(StatusError::internal)
+    quorate_yaml::to_string(value).map_err(StatusError::internal)
 }
 
 /// The object's metadata as an object of its own.

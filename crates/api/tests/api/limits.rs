@@ -56,7 +56,7 @@ async fn hostile_yaml_is_refused_on_every_path() {
     let http = Http::new(&master);
     let keys = (0..60).fold("a".to_owned(), |key, _| format!("{{{key}: 1}}"));
     let apply = format!("{MAPS}/a?fieldManager=test");
-    for (body, expected) in [(keys, "must be a scalar"), ("[".repeat(1 << 20), "too many '['")] {
+    for (body, expected) in [(keys, "must be a scalar"), ("[".repeat(1 << 20), "127 levels")] {
         for (method, path, media_type) in [
             (Method::POST, MAPS, "application/yaml"),
             (Method::PATCH, &apply, "application/apply-patch+yaml"),

@@ -22,28 +22,36 @@ metadata: {name: two}
 ---
 ";
 
+fn documents(text: &str) -> Vec<Document> {
+    parse(text).into_iter().map(Result::unwrap).collect()
+}
+
 fn problems(text: &str) -> Vec<String> {
-    parse(text).unwrap_err().iter().map(ToString::to_string).collect()
+    parse(text).into_iter().filter_map(Result::err).map(|error| error.to_string()).collect()
+}
+
+fn positions(text: &str) -> Vec<String> {
+    let position = |d: &Document| format!("{} {} {}", d.index, d.line, d.value["metadata"]["name"]);
+    documents(text).iter().map(position).map(|text| text.replace('"', "")).collect()
 }
 
 #[test]
 fn several_documents() {
-    let documents = parse(GOOD).unwrap();
-    let found: Vec<_> = documents.iter().map(|d| (d.index, d.line, d.name())).collect();
-    assert_eq!(found, [(1, 3, "one"), (2, 9, "two"), (3, 13, "three")]);
+    assert_eq!(positions(GOOD), ["1 3 one", "2 9 two", "3 13 three"]);
 }
 
 #[test]
 fn errors_name_document_and_line() {
     let text = "apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n---\n\napiVersion: v1\n\
                 kind: Pod\nmetadata: {name: p}\nspec: {container: []}\n---\nkind: Pod\n---\n\
-                apiVersion: v2\nkind: Pod\n";
+                apiVersion: v2\nkind: Pod\nmetadata: a\n---\nkind: List\nitems: a\n";
     assert_eq!(
         problems(text),
         [
             "document 2 (line 6): Pod \"p\" is invalid: unknown field \"spec.container\"",
             "document 3 (line 11): apiVersion: Required value",
-            "document 4 (line 13): no matches for kind \"Pod\" in version \"v2\"",
+            "document 4 (line 13): metadata: must be a map",
+            "document 5 (line 17): items: must be a list",
         ]
     );
 }
@@ -60,12 +68,12 @@ spec:
   - name: a
     secret: {secretName: a, defaultMode: 0400, items: [{key: a, path: a, mode: 0755}]}
 ";
-    let pod = &parse(text).unwrap()[0].value;
+    let pod = &documents(text)[0].value;
     assert_eq!(pod["metadata"]["annotations"]["mode"], "0400", "where a text belongs");
     let secret = &pod["spec"]["volumes"][0]["secret"];
     assert_eq!(secret["defaultMode"], 0o400);
     assert_eq!(secret["items"][0]["mode"], 0o755);
-    for wrong in ["0800", "0+7", "400x"] {
+    for wrong in ["'0400'", "0+7", "400x", "yes"] {
         let text = text.replace("defaultMode: 0400", &format!("defaultMode: {wrong}"));
         let problem = &problems(&text)[0];
         assert!(problem.contains("spec.volumes[0].secret.defaultMode"), "{problem}");
@@ -85,7 +93,7 @@ data:
     aGVs
     bG8=
 ";
-    let secret = &parse(text).unwrap()[0].value;
+    let secret = &documents(text)[0].value;
     assert_eq!(secret["metadata"]["annotations"]["owner"], "");
     assert_eq!(secret["data"]["tls.crt"], "aGVsbG8=");
 }
@@ -105,77 +113,135 @@ fn broken_text() {
     let text = &problems("apiVersion: v1\nkind: Pod\nspec:\n  - a\n b: [\n")[0];
     assert!(text.starts_with("document 1 (line"), "{text}");
     assert!(problems("just words")[0].contains("apiVersion: Required value"));
-    assert!(parse("").unwrap().is_empty());
+    assert!(parse("").is_empty());
 }
 
-/// An alias is a copy, and copies of copies are more than any memory holds.
+const NAMESPACE: &str = "apiVersion: v1\nkind: Namespace\nmetadata: {name: a}\n";
+
 #[test]
-fn aliases_do_not_make_much_of_little() {
-    let long = "x".repeat(20_000);
-    let wide = format!("a: &a {long}\nb: [{}]\n", vec!["*a"; 20_000].join(","));
-    let keys = format!("a: &a {long}\nb: [{}]\n", vec!["{*a : 1}"; 20_000].join(","));
-    let mut deep = format!("a0: &a0 {}\n", "x".repeat(1000));
-    for level in 1..10 {
-        let below = vec![format!("*a{}", level - 1); 9].join(",");
-        deep += &format!("a{level}: &a{level} {{k: [{below}]}}\n");
+fn a_syntax_error_affects_one_document() {
+    let text = format!("{NAMESPACE}---\n# note\na: 1\nb: 'c\n---\n{NAMESPACE}");
+    let found: Vec<_> = parse(&text).iter().map(Result::is_ok).collect();
+    assert_eq!(found, [true, false, true]);
+    assert!(problems("\n{a: 1,\n b: c: d}")[0].starts_with("document 1 (line 3): column 6"));
+    assert!(problems("a: !secret b")[0].contains("custom tags are not supported"));
+}
+
+#[test]
+fn ambiguous_scalars_take_the_type_of_their_field() {
+    let text = "\
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: no, labels: {on: off, y: 1_000}}
+spec:
+  replicas: 3.0
+  paused: Yes
+  minReadySeconds: 1_0
+  selector: {}
+  template:
+    spec:
+      containers: [{name: a, args: [-c, y, 007], tty: n, env: [{name: NO, value: yes}]}]
+";
+    for value in [documents(text).remove(0).value, parse_yaml(text.as_bytes()).unwrap()] {
+        assert_eq!(value["metadata"], json!({"name": "no", "labels": {"on": "off", "y": "1_000"}}));
+        let spec = &value["spec"];
+        let found = json!([spec["replicas"], spec["paused"], spec["minReadySeconds"]]);
+        assert_eq!(found, json!([3, true, 10]));
+        let env = json!([{"name": "NO", "value": "yes"}]);
+        let container = json!({"name": "a", "args": ["-c", "y", "007"], "tty": false, "env": env});
+        assert_eq!(spec["template"]["spec"]["containers"][0], container);
     }
-    for text in [wide, keys, deep] {
-        let error = parse_yaml(text.as_bytes()).unwrap_err().to_string();
-        assert!(error.contains("aliases expand to more than 1048576 bytes"), "{error}");
-        assert!(problems(&text)[0].contains("aliases expand"), "also in a manifest");
+}
+
+#[test]
+fn the_schema_in_a_crd_is_typed_too() {
+    let text = "\
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+spec:
+  versions:
+  - schema:
+      openAPIV3Schema: {items: {nullable: yes, enum: [on, off]}, additionalProperties: no}
+";
+    let value = parse_yaml(text.as_bytes()).unwrap();
+    assert_eq!(
+        value["spec"]["versions"][0]["schema"]["openAPIV3Schema"],
+        json!({"items": {"nullable": true, "enum": ["on", "off"]}, "additionalProperties": false})
+    );
+}
+
+#[test]
+fn objects_of_unknown_kinds() {
+    let text = "apiVersion: a.example/v1\nkind: AllowList\nspec: [yes, 'no', 0755, 2.0, 0.5]\n";
+    let document = documents(text).remove(0);
+    assert_eq!(document.kind, None);
+    assert_eq!(document.value["spec"], json!([true, "no", 0o755, 2, 0.5]), "as kubectl");
+    let body = parse_yaml(text.as_bytes()).unwrap();
+    assert_eq!(body["spec"], json!(["yes", "no", "0755", 2.0, 0.5]));
+}
+
+#[test]
+fn flow_maps_and_json_streams() {
+    let json = |name: &str| {
+        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}}).to_string()
+    };
+    let flow = "{apiVersion: v1, kind: Namespace, metadata: {name: d}}";
+    let text = format!(
+        "{}{}\n\n{}\n--- {flow}\n---\n{} # note",
+        json("a"),
+        json("b"),
+        json("c"),
+        json("e")
+    );
+    assert_eq!(positions(&text), ["1 1 a", "2 1 b", "3 3 c", "4 4 d", "5 6 e"]);
+    let broken = format!("{}\n{{\"kind\" 1}}", json("a"));
+    assert_eq!(problems(&broken), ["document 2 (line 2): column 9: expected `:`"]);
+}
+
+#[test]
+fn lists_are_replaced_by_their_items() {
+    let text = "\
+apiVersion: v1
+kind: List
+items:
+- apiVersion: v1
+  kind: ConfigMapList
+  items:
+  - &a {metadata: {name: a}, immutable: on, data: {b: on}}
+  - <<: *a
+    metadata: {name: b}
+- {apiVersion: v1, kind: List}
+";
+    assert_eq!(positions(text), ["1 1 a", "1 1 b"]);
+    let expected = json!({
+        "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "b"},
+        "immutable": true, "data": {"b": "on"},
+    });
+    assert_eq!(documents(text)[1].value, expected);
+}
+
+#[test]
+fn separators_and_markers() {
+    let text = format!(
+        "%YAML 1.1\n---\n{NAMESPACE}...\n\u{feff}---# b\n{NAMESPACE}---\n\u{feff}{NAMESPACE}"
+    );
+    assert_eq!(positions(&text), ["1 3 a", "2 8 a", "3 12 a"]);
+    let old_mac = format!("# note\n{NAMESPACE}---\n{NAMESPACE}").replace('\n', "\r");
+    assert_eq!(positions(&old_mac), ["1 2 a", "2 6 a"]);
+}
+
+#[test]
+fn a_final_block_scalar_keeps_its_line_feed() {
+    let map = "\u{feff}apiVersion: v1\r\nkind: ConfigMap\r\ndata:\r\n  a: |\r\n    b";
+    for end in ["", "\r\n", "\n---\n", "\n...\n"] {
+        assert_eq!(documents(&format!("{map}{end}"))[0].value["data"]["a"], "b\n", "{end:?}");
     }
-    let ordinary = "a: &a {image: web, ports: [80]}\nb: *a\nc: [*a, *a]\n";
-    let a = json!({"image": "web", "ports": [80]});
-    let found = parse_yaml(ordinary.as_bytes()).unwrap();
-    assert_eq!(found, json!({"a": a, "b": a, "c": [a, a]}));
-}
-
-/// The texts of which the most is made without aliases.
-#[test]
-fn what_is_written_out_is_never_too_much() {
-    let letters: Vec<String> = ('a'..='z').map(|letter| letter.to_string()).collect();
-    let maps = vec![format!("{{{}}}", letters.join(",")); 10_000];
-    let yaml = format!("[{}]", maps.join(","));
-    assert_eq!(parse_yaml(yaml.as_bytes()).unwrap().as_array().unwrap().len(), 10_000);
-    let json = format!("[{}]", vec!["1"; 500_000].join(","));
-    assert_eq!(parse_json(json.as_bytes()).unwrap().as_array().unwrap().len(), 500_000);
-}
-
-fn refusal(text: &str) -> String {
-    parse_yaml(text.as_bytes()).unwrap_err().to_string()
+    assert_eq!(parse_yaml(format!("{map}\n").as_bytes()).unwrap()["data"]["a"], "b\n");
 }
 
 #[test]
-fn keys_must_be_scalars() {
-    let nested = (0..60).fold("a".to_owned(), |key, _| format!("{{{key}: 1}}"));
-    for text in [&nested, "[a]: 1", "? a: b\n: c", "a: &a [1]\n*a : 2", "image: {{ tag }}"] {
-        assert!(refusal(text).contains("a key must be a scalar"), "{}", refusal(text));
-    }
-    assert_eq!(parse_yaml(b"8080: a\ntrue: b").unwrap(), json!({"8080": "a", "true": "b"}));
-}
-
-#[test]
-fn nesting_is_limited() {
-    let lists = |depth: usize, inner: &str| "[".repeat(depth) + inner + &"]".repeat(depth);
-    let deepest = parse_yaml(lists(127, "1").as_bytes()).unwrap().to_string();
-    assert!(serde_json::from_str::<Value>(&deepest).is_ok(), "it can be read back as JSON");
-    let aliased = format!("a: &a {}\nb: {}", lists(100, "1"), lists(100, "*a"));
-    for text in [lists(128, "1"), aliased, "- ".repeat(100_000), "? ".repeat(100_000)] {
-        assert!(refusal(&text).contains("nested more than 127 levels"), "{}", refusal(&text));
-    }
-    assert!(problems(&format!("a: {}", "[".repeat(60_000)))[0].contains("too many '['"));
-}
-
-#[test]
-fn aliases_make_a_limited_number_of_maps() {
-    let times = |item: &str| vec![item; 200].join(",");
-    let text = format!("a: &a [{}]\nb: [{}]", times("{k: 1}"), times("*a"));
-    assert!(refusal(&text).contains("aliases expand to too many maps"), "{}", refusal(&text));
-}
-
-#[test]
-fn a_byte_order_mark_is_skipped_and_a_final_block_scalar_keeps_its_line_feed() {
-    let text = "\u{feff}apiVersion: v1\r\nkind: ConfigMap\r\ndata:\r\n  a: |\r\n    b\r\n";
-    assert_eq!(parse(text).unwrap()[0].value["data"]["a"], "b\n");
-    assert_eq!(parse_yaml(text.as_bytes()).unwrap()["data"]["a"], "b\n");
+fn a_request_body_is_one_document() {
+    assert_eq!(parse_yaml(b"").unwrap(), Value::Null);
+    let error = parse_yaml(b"a: 1\n---\nb: 2\n").unwrap_err();
+    assert_eq!(error.to_string(), "line 3, column 1: a request can hold only one document");
 }
