@@ -1,0 +1,171 @@
+//! Bind mounts. Small read-only ones are copied into the cluster; the rest use the node's path.
+
+use std::io;
+use std::path::Path;
+
+use serde_json::json;
+
+use super::file_objects::{Content, File, MAX_BYTES, ObjectKind};
+use super::service::{Builder, VolumeMount};
+use crate::model::Mount;
+use crate::{FileKind, Files, Location};
+
+/// Limits the size of the pod's spec, which lists every file, and ends cycles of symlinks.
+const MAX_ENTRIES: usize = 256;
+/// Where a machine keeps its own state. Outside the project, such a mount means the node's copy.
+const SYSTEM_DIRECTORIES: [&str; 11] =
+    ["/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sys", "/usr", "/var"];
+/// The copy's path in its volume. Mounting that hides the volume's own symlinks.
+const COPY: &str = "content";
+
+fn is_system_path(path: &Path, project: &Path) -> bool {
+    let in_project = project.parent().is_some() && path.starts_with(project);
+    path.parent().is_none()
+        || (!in_project && SYSTEM_DIRECTORIES.iter().any(|system| path.starts_with(system)))
+}
+
+/// The files at a path, and whether empty directories among them are lost.
+///
+/// # Errors
+/// Why they cannot be copied, as a clause.
+fn read_tree(files: &dyn Files, root: &Path) -> Result<(Vec<File>, bool), String> {
+    let too_large = || format!("it is larger than {} kB", MAX_BYTES / 1000);
+    let (mut found, mut has_empty) = (Vec::new(), false);
+    let (mut entries, mut room) = (0, MAX_BYTES);
+    let mut pending = vec![(root.to_owned(), COPY.to_owned())];
+    while let Some((path, inside)) = pending.pop() {
+        let failed = |error: io::Error| match error.kind() {
+            io::ErrorKind::FileTooLarge => too_large(),
+            io::ErrorKind::NotFound if path == root => "it does not exist here".to_owned(),
+            _ => format!("{} cannot be read ({error})", path.display()),
+        };
+        let metadata = files.metadata(&path).map_err(failed)?;
+        match metadata.kind {
+            FileKind::Other => return Err(format!("{} is not a regular file", path.display())),
+            FileKind::File => {
+                let bytes = files.read(&path, room).map_err(failed)?;
+                room = room.checked_sub(bytes.len() as u64).ok_or_else(too_large)?;
+                found.push(File { path: inside, bytes, mode: metadata.mode & 0o777 });
+            }
+            FileKind::Directory => {
+                let children = files.read_dir(&path).map_err(failed)?;
+                has_empty |= children.is_empty() && path != root;
+                entries += children.len();
+                if entries > MAX_ENTRIES {
+                    return Err(format!("it has more than {MAX_ENTRIES} files and directories"));
+                }
+                for child in children {
+                    let name = child.file_name().and_then(|name| name.to_str());
+                    let name = name.ok_or("it has a file whose name is not UTF-8")?;
+                    let inside = format!("{inside}/{name}");
+                    pending.push((child, inside));
+                }
+            }
+        }
+    }
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok((found, has_empty))
+}
+
+impl Builder<'_, '_> {
+    pub fn bind(&mut self, mount: &Mount, path: &Path, create: bool, propagation: Option<&str>) {
+        let at = &mount.location;
+        let propagation = self.propagation(propagation, at);
+        let plain = VolumeMount {
+            target: &mount.target,
+            read_only: mount.read_only,
+            propagation,
+            ..VolumeMount::default()
+        };
+        let files = self.context.files;
+        let is_nodes =
+            propagation.is_some() || is_system_path(path, &self.context.project.directory);
+        let reason = if is_nodes {
+            String::new()
+        } else if mount.read_only {
+            match read_tree(files, path) {
+                Ok((found, has_empty)) => return self.copy(path, found, has_empty, plain, at),
+                Err(reason) => reason,
+            }
+        } else {
+            "it is writable".to_owned()
+        };
+        // Without a type, the agent takes whatever is there and creates a directory if nothing is.
+        let kind = match files.metadata(path).map(|found| found.kind) {
+            _ if create => None,
+            Ok(FileKind::File) => Some("File"),
+            Ok(FileKind::Other) => None,
+            Ok(FileKind::Directory) | Err(_) => Some("Directory"),
+        };
+        let volume = self.host_path(path, kind, &reason, at);
+        self.mount(VolumeMount { volume: &volume, ..plain }, at);
+    }
+
+    /// Adds a path on the node to the pod. `reason` says why it was not copied, if it could have been.
+    pub fn host_path(
+        &mut self,
+        path: &Path,
+        kind: Option<&str>,
+        reason: &str,
+        at: &Location,
+    ) -> String {
+        let shown = path.display().to_string();
+        let message = format!("{shown} is mounted from the node that runs the pod");
+        if reason.is_empty() {
+            self.warn(at, message, "make sure that the nodes have it, or set deploy.placement");
+        } else {
+            self.warn(
+                at,
+                format!("{message}, and not copied, because {reason}"),
+                "unless the cluster is on this machine, mount small files with :ro, put the files \
+                 in the image, or use a named volume",
+            );
+        }
+        let mut source = json!({"path": shown});
+        if let Some(kind) = kind {
+            source["type"] = json!(kind);
+        }
+        self.add_volume("hostPath", source)
+    }
+
+    fn copy(
+        &mut self,
+        path: &Path,
+        files: Vec<File>,
+        has_empty: bool,
+        mount: VolumeMount<'_>,
+        at: &Location,
+    ) {
+        if has_empty {
+            let message = format!("empty directories in {} are not copied", path.display());
+            self.warn(at, message, "put a file in each that the service needs");
+        }
+        if files.is_empty() {
+            let volume = self.add_volume("emptyDir", json!({}));
+            return self.mount(VolumeMount { volume: &volume, ..mount }, at);
+        }
+        // What others may not read here, such as a private key, is not for every viewer there.
+        let is_private = files.iter().any(|file| file.mode & 0o004 == 0);
+        let kind = if is_private { ObjectKind::Secret } else { ObjectKind::ConfigMap };
+        let hint = path.file_name().unwrap_or_default().to_string_lossy();
+        let volume = self.file_volume(Content { kind, hint: &hint, files, metadata: json!({}) });
+        self.mount(VolumeMount { volume: &volume, sub_path: Some(COPY), ..mount }, at);
+    }
+
+    fn propagation(&mut self, mode: Option<&str>, at: &Location) -> Option<&'static str> {
+        match mode? {
+            "private" | "rprivate" => None,
+            "slave" | "rslave" => Some("HostToContainer"),
+            "shared" | "rshared" if self.service.privileged => Some("Bidirectional"),
+            other => {
+                let message = format!("the propagation {other} needs a privileged container");
+                self.refuse(at, message, "set privileged, or use rslave");
+                None
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "bind_test.rs"]
+mod tests;

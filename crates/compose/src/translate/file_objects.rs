@@ -1,0 +1,196 @@
+//! Files that travel in ConfigMaps and Secrets: configs, secrets and copied bind mounts.
+//!
+//! Each object is immutable and named after its content. A change therefore replaces the pods, and
+//! the old ones keep their files until they are gone.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+
+use super::context::push;
+use super::service::{Builder, VolumeMount};
+use super::{SERVICE_LABEL, names};
+use crate::model::{FileMount, FileObject, FileSource};
+
+/// The most content of one object. The API's limit is 1 MiB, including the keys.
+pub(super) const MAX_BYTES: u64 = 950_000;
+/// The specification's default for configs and secrets.
+const DEFAULT_MODE: u32 = 0o444;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ObjectKind {
+    ConfigMap,
+    Secret,
+}
+
+impl ObjectKind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::ConfigMap => "ConfigMap",
+            Self::Secret => "Secret",
+        }
+    }
+}
+
+pub(super) struct File {
+    /// Its path in the volume.
+    pub path: String,
+    pub bytes: Vec<u8>,
+    pub mode: u32,
+}
+
+/// What goes into one object.
+pub(super) struct Content<'h> {
+    pub kind: ObjectKind,
+    /// Part of the object's name.
+    pub hint: &'h str,
+    pub files: Vec<File>,
+    /// The user's labels and annotations.
+    pub metadata: Value,
+}
+
+/// The bytes as text, unless base64 is shorter in JSON and the difference may matter.
+fn as_text(bytes: &[u8]) -> Option<&str> {
+    let text = std::str::from_utf8(bytes).ok()?;
+    let escaping = |c: char| match c {
+        '"' | '\\' | '\n' | '\r' | '\t' => 1,
+        c if c.is_control() => 5,
+        _ => 0,
+    };
+    (text.chars().map(escaping).sum::<usize>() <= text.len() / 3 + 16).then_some(text)
+}
+
+impl Builder<'_, '_> {
+    pub fn configs_and_secrets(&mut self, configs: &[FileMount], secrets: &[FileMount]) {
+        let project = self.context.project;
+        for config in configs {
+            self.file_mount(ObjectKind::ConfigMap, config, &project.configs);
+        }
+        for secret in secrets {
+            self.file_mount(ObjectKind::Secret, secret, &project.secrets);
+        }
+    }
+
+    fn file_mount(
+        &mut self,
+        kind: ObjectKind,
+        mount: &FileMount,
+        all: &BTreeMap<String, FileObject>,
+    ) {
+        let FileMount { source: key, target, uid, gid, mode, location } = mount;
+        let Some(FileObject { name, source, labels, origin }) = all.get(key) else { return };
+        if uid.is_some_and(|id| id != 0) || gid.is_some_and(|id| id != 0) {
+            let message = "uid and gid have no effect, and the file belongs to root";
+            self.warn(location, message, "use a mode that lets the container's user read it");
+        }
+        // The specification says to ignore the write bits.
+        let mode = mode.unwrap_or(DEFAULT_MODE) & 0o555;
+        let name = name.as_ref().unwrap_or(key);
+        let path = names::data_key(name);
+        let read = match source {
+            FileSource::External => None,
+            FileSource::Content(text) if text.len() as u64 > MAX_BYTES => {
+                Some(Err(io::ErrorKind::FileTooLarge.into()))
+            }
+            FileSource::Content(text) => Some(Ok(text.clone().into_bytes())),
+            FileSource::File(file) => Some(self.context.files.read(file, MAX_BYTES)),
+        };
+        let volume = match read {
+            None => {
+                let object = names::object(name);
+                self.context.require(kind.name(), &object, Some(&path));
+                self.object_volume(
+                    kind,
+                    &object,
+                    json!([{"key": path, "path": path, "mode": mode}]),
+                )
+            }
+            Some(Ok(bytes)) => {
+                let mut metadata = json!({});
+                self.context.add_labels(&mut metadata, labels, origin, "labels");
+                let files = vec![File { path: path.clone(), bytes, mode }];
+                self.file_volume(Content { kind, hint: name, files, metadata })
+            }
+            Some(Err(error)) => {
+                let (message, remedy) = unreadable(source, &error);
+                return self.refuse(origin.at("file"), message, remedy);
+            }
+        };
+        let sub_path = Some(path.as_str());
+        let mount =
+            VolumeMount { volume: &volume, target, read_only: true, sub_path, propagation: None };
+        self.mount(mount, location);
+    }
+
+    /// Adds an object with the files and a volume of it. Returns the volume's name.
+    pub fn file_volume(&mut self, content: Content<'_>) -> String {
+        let Content { kind, hint, files, metadata } = content;
+        let (mut data, mut items) = (json!({}), Value::Null);
+        for (index, File { path, bytes, mode }) in files.iter().enumerate() {
+            // Keys cannot have slashes, so the volume's items give the files their paths.
+            let base = names::data_key(path.rsplit('/').next().unwrap_or_default());
+            let key = match files.len() {
+                1 => base,
+                _ => format!("{index}-{}", names::label_value(&base)),
+            };
+            match (kind, as_text(bytes)) {
+                (ObjectKind::ConfigMap, Some(text)) => data["data"][&key] = json!(text),
+                (ObjectKind::ConfigMap, None) => {
+                    data["binaryData"][&key] = json!(STANDARD.encode(bytes))
+                }
+                (ObjectKind::Secret, _) => data["data"][&key] = json!(STANDARD.encode(bytes)),
+            }
+            push(&mut items, json!({"key": key, "path": path, "mode": mode}));
+        }
+        let hash = names::hash(&format!("{} {} {data}", self.selector(), metadata));
+        let name = format!("{}-{hash}", names::dns_label(&format!("{}-{hint}", self.name)));
+        let mut object = self.context.unchecked_object(kind.name(), &name);
+        object["metadata"]["labels"][SERVICE_LABEL] = json!(self.name);
+        for section in ["labels", "annotations"] {
+            for (key, value) in metadata[section].as_object().into_iter().flatten() {
+                object["metadata"][section][key] = value.clone();
+            }
+        }
+        object["immutable"] = json!(true);
+        for (field, value) in data.as_object_mut().into_iter().flatten() {
+            object[field] = value.take();
+        }
+        if !self.supporting.contains(&object) {
+            self.supporting.push(object);
+        }
+        self.object_volume(kind, &name, items)
+    }
+
+    fn object_volume(&mut self, kind: ObjectKind, name: &str, items: Value) -> String {
+        match kind {
+            ObjectKind::ConfigMap => {
+                self.add_volume("configMap", json!({"name": name, "items": items}))
+            }
+            ObjectKind::Secret => {
+                self.add_volume("secret", json!({"secretName": name, "items": items}))
+            }
+        }
+    }
+}
+
+/// The message and the remedy for a config or secret whose content is not available.
+fn unreadable(source: &FileSource, error: &io::Error) -> (String, &'static str) {
+    let what = match source {
+        FileSource::File(path) => path.display().to_string(),
+        FileSource::Content(_) | FileSource::External => "the content".to_owned(),
+    };
+    match error.kind() {
+        io::ErrorKind::FileTooLarge => (
+            format!("{what} is larger than {} kB", MAX_BYTES / 1000),
+            "put it in the image or in a volume",
+        ),
+        _ => (format!("cannot read {what}: {error}"), "name a readable file"),
+    }
+}
+
+#[cfg(test)]
+#[path = "file_objects_test.rs"]
+mod tests;

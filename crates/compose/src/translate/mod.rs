@@ -1,0 +1,88 @@
+//! Turns a loaded project into Kubernetes objects.
+//!
+//! `service.rs` takes each service apart and hands every key to the module for its subject. The
+//! model's structs are destructured without `..`, so a new field does not compile until it is
+//! honoured or reported.
+
+mod application;
+mod bind;
+mod context;
+mod discovery;
+mod file_objects;
+mod health;
+mod image;
+mod names;
+mod networks;
+mod placement;
+mod ports;
+mod process;
+mod security;
+mod service;
+mod volumes;
+mod workload;
+
+use std::collections::BTreeSet;
+
+pub use self::application::*;
+use self::context::Context;
+pub use self::names::{namespace_name, project_label, service_label};
+use crate::model::{Project, Service};
+use crate::{Diagnostics, Files, Location};
+
+/// Translates all enabled services of a project. Equal inputs give equal objects.
+///
+/// # Errors
+/// Every setting that the application could not run without, together with the warnings.
+pub fn translate(
+    project: &Project,
+    options: &TranslateOptions,
+    files: &dyn Files,
+) -> Result<Application, Diagnostics> {
+    let mut context = Context::new(project, options, files);
+    if !names::is_dns_label(&context.namespace) {
+        let message = format!("\"{}\" is not a valid namespace", context.namespace);
+        let remedy = "use at most 63 lowercase letters, digits and hyphens";
+        context.diagnostics.error(&Location::flag("--namespace"), message, remedy);
+    }
+    let mut shared = volumes::claims(&mut context);
+    shared.extend(networks::policies(&mut context));
+    let workloads = in_dependency_order(project)
+        .into_iter()
+        .map(|service| service::translate(&mut context, service))
+        .collect();
+    let Context { diagnostics, namespace, external, .. } = context;
+    if diagnostics.has_errors() {
+        return Err(diagnostics);
+    }
+    Ok(Application {
+        project: project_label(&project.name),
+        namespace,
+        shared,
+        workloads,
+        external,
+        warnings: diagnostics.into_iter().collect(),
+    })
+}
+
+/// The enabled services, each after its dependencies. The loader has refused cycles.
+fn in_dependency_order(project: &Project) -> Vec<&Service> {
+    let (mut order, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut stack: Vec<_> = project.services.values().rev().map(|one| (one, false)).collect();
+    while let Some((service, expanded)) = stack.pop() {
+        if expanded {
+            order.push(service);
+        } else if seen.insert(&service.name) {
+            stack.push((service, true));
+            let dependencies = service.depends_on.keys().filter_map(|n| project.services.get(n));
+            stack.extend(dependencies.rev().map(|one| (one, false)));
+        }
+    }
+    order
+}
+
+#[cfg(test)]
+mod testing;
+
+#[cfg(test)]
+#[path = "translate_test.rs"]
+mod tests;

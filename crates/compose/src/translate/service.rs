@@ -1,0 +1,221 @@
+//! One service: hands each of its keys to the code that honours or reports it.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::context::{Context, push};
+use super::workload::{self, Lifetime};
+use super::{
+    Dependency, PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, WaitFor, Workload, names,
+};
+use crate::Location;
+use crate::model::{self, Condition, HealthTest, Service};
+
+/// Annotation of a pod template: hashes of the dependencies whose update restarts it.
+const DEPENDENCIES_ANNOTATION: &str = "compose.quorate.dev/restart-with";
+
+/// The objects of a service while they are assembled. Its methods are in the sibling modules.
+pub(super) struct Builder<'a, 'c> {
+    pub context: &'c mut Context<'a>,
+    pub service: &'a Service,
+    /// See [`Workload::name`].
+    pub name: String,
+    /// The pod's metadata.
+    pub metadata: Value,
+    /// The pod's spec, without the container.
+    pub pod: Value,
+    pub container: Value,
+    /// See [`Workload::supporting`].
+    pub supporting: Vec<Value>,
+}
+
+pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> Workload {
+    #[rustfmt::skip]
+    let Service {
+        name, origin, profiles: _applied_by_the_loader,
+        image, build, pull_policy, platform,
+        entrypoint, command, environment, working_dir, user, group_add, stdin_open, tty, init,
+        labels, annotations,
+        depends_on, healthcheck, restart, stop_signal, stop_grace_period, post_start, pre_stop,
+        deploy,
+        container_name, hostname, domainname, networks, network_mode, links, ports, expose,
+        extra_hosts, dns, dns_search, dns_opt,
+        volumes, volumes_from: _copied_into_volumes, configs, secrets, read_only, shm_size,
+        privileged, cap_add, cap_drop, security_opt, sysctls, pid, ipc,
+    } = service;
+    let mut b = Builder::new(context, service);
+    b.context.add_labels(&mut b.metadata, labels, origin, "labels");
+    b.annotations(annotations);
+    let build = b.image(image.as_deref(), build.as_ref(), *pull_policy);
+    b.platform(platform.as_deref());
+
+    b.command(entrypoint.as_deref(), command.as_deref());
+    b.environment(environment);
+    b.session(working_dir.as_deref(), *stdin_open, *tty);
+    b.lifecycle(post_start, pre_stop, stop_signal.as_deref(), *stop_grace_period);
+    let unhealthy_after = b.healthcheck(healthcheck.as_ref());
+    let dependencies = b.dependencies(depends_on);
+
+    let reach = b.networks(networks, network_mode.as_ref());
+    let ports = b.ports(ports, expose, reach);
+    b.hostname(hostname.as_deref(), domainname.as_deref());
+    b.headless_service(container_name.as_deref(), links);
+    b.extra_hosts(extra_hosts);
+    b.resolver(dns, dns_search, dns_opt);
+
+    b.volumes(volumes);
+    b.shared_memory(*shm_size);
+    b.configs_and_secrets(configs, secrets);
+
+    b.user(user.as_deref(), group_add);
+    b.privileges(*privileged, *read_only, cap_add, cap_drop);
+    b.security_options(security_opt);
+    b.namespaces(pid.as_ref(), ipc.as_ref(), *init);
+    b.sysctls(sysctls);
+
+    let Lifetime { kind, must_complete, object } = workload::finish(&mut b, deploy, *restart);
+    Workload {
+        service: name.clone(),
+        name: b.name,
+        kind,
+        must_complete,
+        object,
+        supporting: b.supporting,
+        has_healthcheck: unhealthy_after.is_some(),
+        unhealthy_after,
+        dependencies,
+        ports,
+        build,
+    }
+}
+
+impl<'a, 'c> Builder<'a, 'c> {
+    fn new(context: &'c mut Context<'a>, service: &'a Service) -> Self {
+        let name = names::service_label(&service.name);
+        let mut builder = Self {
+            context,
+            service,
+            metadata: json!({"annotations": {SERVICE_NAME_ANNOTATION: service.name}}),
+            // Neither exists in Docker, and a variable such as REDIS_PORT would confuse programs.
+            pod: json!({"automountServiceAccountToken": false, "enableServiceLinks": false}),
+            container: json!({"name": name}),
+            supporting: Vec::new(),
+            name,
+        };
+        builder.metadata["labels"] = builder.selector();
+        builder
+    }
+
+    /// The labels that select the service's pods.
+    pub fn selector(&self) -> Value {
+        let project = names::project_label(&self.context.project.name);
+        json!({PROJECT_LABEL: project, SERVICE_LABEL: self.name})
+    }
+
+    /// A new object of the service, whose name is the service's with a suffix.
+    pub fn object(&mut self, kind: &'static str, suffix: &str) -> Value {
+        let name = format!("{}{suffix}", self.name);
+        let mut object = self.context.object(kind, &name, &self.service.origin.location);
+        object["metadata"]["labels"] = self.selector();
+        object
+    }
+
+    /// The location of one of the service's keys.
+    pub fn at(&self, key: &str) -> &'a Location {
+        self.service.at(key)
+    }
+
+    pub fn warn(&mut self, at: &Location, message: impl Into<String>, remedy: impl Into<String>) {
+        self.context.diagnostics.warning(at, message, remedy);
+    }
+
+    pub fn refuse(&mut self, at: &Location, message: impl Into<String>, remedy: impl Into<String>) {
+        self.context.diagnostics.error(at, message, remedy);
+    }
+
+    /// Adds a volume to the pod and returns its name. A PVC is added only once.
+    pub fn add_volume(&mut self, kind: &str, source: Value) -> String {
+        let volumes = self.pod["volumes"].as_array().map_or(&[][..], Vec::as_slice);
+        let same =
+            volumes.iter().find(|volume| kind == "persistentVolumeClaim" && volume[kind] == source);
+        if let Some(name) = same.and_then(|volume| volume["name"].as_str()) {
+            return name.to_owned();
+        }
+        let name = format!("volume-{}", volumes.len());
+        push(&mut self.pod["volumes"], json!({"name": name, kind: source}));
+        name
+    }
+
+    /// Adds a mount to the container.
+    pub fn mount(&mut self, mount: VolumeMount<'_>, at: &Location) {
+        let VolumeMount { volume, target, read_only, sub_path, propagation } = mount;
+        if self.is_mounted(target) {
+            self.refuse(at, format!("{target} is mounted twice"), "remove one of the mounts");
+        }
+        let mut mount = json!({"name": volume, "mountPath": target});
+        if read_only {
+            mount["readOnly"] = json!(true);
+        }
+        for (field, value) in [("subPath", sub_path), ("mountPropagation", propagation)] {
+            if let Some(value) = value {
+                mount[field] = json!(value);
+            }
+        }
+        push(&mut self.container["volumeMounts"], mount);
+    }
+
+    pub fn is_mounted(&self, target: &str) -> bool {
+        let mut mounts = self.container["volumeMounts"].as_array().into_iter().flatten();
+        mounts.any(|mount| mount["mountPath"] == target)
+    }
+
+    fn annotations(&mut self, annotations: &BTreeMap<String, String>) {
+        for (key, value) in annotations {
+            let at = self.at(&format!("annotations.{key}"));
+            if self.context.check_key(key, at) {
+                self.metadata["annotations"][key] = json!(value);
+            }
+        }
+    }
+
+    fn dependencies(&mut self, all: &BTreeMap<String, model::Dependency>) -> Vec<Dependency> {
+        let (mut dependencies, mut hashes) = (Vec::new(), Vec::new());
+        for (name, model::Dependency { condition, required, restart, location }) in all {
+            let Some(other) = self.context.project.services.get(name) else { continue };
+            let wait_for = match (condition, other.healthcheck.as_ref().map(|check| &check.test)) {
+                (Condition::Started, _) => WaitFor::Started,
+                (Condition::CompletedSuccessfully, _) => WaitFor::Completed,
+                (Condition::Healthy, Some(HealthTest::Exec(_) | HealthTest::Shell(_))) => {
+                    WaitFor::Healthy
+                }
+                (Condition::Healthy, _) => {
+                    let message = format!(
+                        "{name} has no healthcheck.test and an image's HEALTHCHECK is not run, so \
+                         it counts as healthy once it has started"
+                    );
+                    self.warn(location, message, format!("add healthcheck.test to {name}"));
+                    WaitFor::Started
+                }
+            };
+            if *restart {
+                hashes.extend(self.context.template_hashes.get(name).cloned());
+            }
+            dependencies.push(Dependency { service: name.clone(), wait_for, required: *required });
+        }
+        if !hashes.is_empty() {
+            self.metadata["annotations"][DEPENDENCIES_ANNOTATION] = json!(hashes.join(","));
+        }
+        dependencies
+    }
+}
+
+/// An entry of the container's `volumeMounts`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct VolumeMount<'m> {
+    pub volume: &'m str,
+    pub target: &'m str,
+    pub read_only: bool,
+    pub sub_path: Option<&'m str>,
+    pub propagation: Option<&'m str>,
+}

@@ -1,0 +1,233 @@
+//! The object that runs a service's pods: its kind, restarts and updates.
+
+use serde_json::{Value, json};
+
+use super::context::{count, seconds};
+use super::service::Builder;
+use super::{SPEC_HASH_ANNOTATION, WorkloadKind, names, volumes};
+use crate::Location;
+use crate::model::{
+    Condition, Deploy, Mode, Restart, RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder,
+};
+
+/// See the fields of [`Workload`](super::Workload).
+pub(super) struct Lifetime {
+    pub kind: WorkloadKind,
+    pub must_complete: bool,
+    pub object: Value,
+}
+
+/// The restart policy that the file states, and where.
+type Stated<'a> = Option<(RestartPolicy, &'a Location)>;
+
+/// Completes the pod and wraps it in its workload.
+pub(super) fn finish(
+    b: &mut Builder<'_, '_>,
+    deploy: &Deploy,
+    restart: Option<Restart>,
+) -> Lifetime {
+    #[rustfmt::skip]
+    let Deploy {
+        mode, replicas, labels, limits, reservations, placement, update_config, restart_policy,
+    } = deploy;
+    let replicas = replicas.unwrap_or(1);
+    b.resources(*limits, *reservations);
+    b.placement(placement, replicas);
+    let restart = match (restart_policy, restart) {
+        (Some(policy), _) => Some((*policy, b.at("deploy.restart_policy"))),
+        (None, Some(restart)) => Some((as_policy(restart), b.at("restart"))),
+        (None, None) => None,
+    };
+    let (kind, must_complete) = b.kind(*mode, restart);
+    b.check_replicas(kind, replicas);
+    let (kind_name, mut spec) = match kind {
+        WorkloadKind::Job => ("Job", b.job(replicas, restart, update_config)),
+        WorkloadKind::Deployment => ("Deployment", b.deployment(replicas, update_config)),
+        WorkloadKind::DaemonSet => ("DaemonSet", b.daemon_set(update_config)),
+    };
+    if kind != WorkloadKind::Job {
+        b.warn_of_restarts(restart);
+        spec["selector"] = json!({"matchLabels": b.selector()});
+        if let Some(delay) = update_config.delay.filter(|delay| !delay.is_zero()) {
+            spec["minReadySeconds"] = json!(seconds(delay));
+            if kind == WorkloadKind::Deployment {
+                // The default, which must exceed the delay.
+                spec["progressDeadlineSeconds"] = json!(seconds(delay).saturating_add(600));
+            }
+        }
+    }
+    b.pod["containers"] = json!([b.container.take()]);
+    spec["template"] = json!({"metadata": b.metadata.take(), "spec": b.pod.take()});
+    let hash = names::hash(&spec["template"].to_string());
+    b.context.template_hashes.insert(b.service.name.clone(), hash);
+    let mut object = b.object(kind_name, "");
+    b.context.add_labels(&mut object["metadata"], labels, &b.service.origin, "deploy.labels");
+    if kind == WorkloadKind::Job {
+        object["metadata"]["annotations"][SPEC_HASH_ANNOTATION] =
+            json!(names::hash(&spec.to_string()));
+    }
+    object["spec"] = spec;
+    Lifetime { kind, must_complete, object }
+}
+
+fn as_policy(restart: Restart) -> RestartPolicy {
+    let (condition, max_attempts) = match restart {
+        Restart::No => (RestartCondition::None, None),
+        Restart::OnFailure(attempts) => (RestartCondition::OnFailure, attempts),
+        Restart::Always | Restart::UnlessStopped => (RestartCondition::Any, None),
+    };
+    RestartPolicy { condition, max_attempts }
+}
+
+/// The parameters of a rolling update. Swarm's default is one at a time, the old one first.
+fn rolling_update(config: &UpdateConfig) -> Value {
+    let UpdateConfig { parallelism, order, delay: _as_min_ready_seconds } = config;
+    let step = match parallelism.unwrap_or(1) {
+        0 => json!("100%"),
+        step => json!(count(step)),
+    };
+    let limits = match order {
+        Some(UpdateOrder::StartFirst) => json!({"maxSurge": step, "maxUnavailable": 0}),
+        Some(UpdateOrder::StopFirst) | None => json!({"maxSurge": 0, "maxUnavailable": step}),
+    };
+    json!({"type": "RollingUpdate", "rollingUpdate": limits})
+}
+
+impl Builder<'_, '_> {
+    /// The kind of the workload, and whether it is known to end.
+    fn kind(&mut self, mode: Mode, restart: Stated<'_>) -> (WorkloadKind, bool) {
+        let service = self.service;
+        let others = self.context.project.services.values();
+        let mut conditions = others.filter_map(|other| other.depends_on.get(&service.name));
+        let awaited = conditions.any(|one| one.condition == Condition::CompletedSuccessfully);
+        let never = restart.is_some_and(|(policy, _)| policy.condition == RestartCondition::None);
+        let is_server = !service.ports.is_empty() || self.container.get("readinessProbe").is_some();
+        match mode {
+            Mode::Global if !awaited => (WorkloadKind::DaemonSet, false),
+            Mode::Global | Mode::GlobalJob => {
+                let message = "a service cannot run to completion on every node";
+                self.refuse(self.at("deploy.mode"), message, "use replicated-job");
+                (WorkloadKind::Job, true)
+            }
+            Mode::ReplicatedJob => (WorkloadKind::Job, true),
+            Mode::Replicated if awaited => (WorkloadKind::Job, true),
+            // A Deployment would repeat a migration or an import for ever.
+            Mode::Replicated if never && !is_server => (WorkloadKind::Job, false),
+            Mode::Replicated => (WorkloadKind::Deployment, false),
+        }
+    }
+
+    fn has_host_port(&self) -> bool {
+        let mut ports = self.container["ports"].as_array().into_iter().flatten();
+        ports.any(|port| port.get("hostPort").is_some())
+    }
+
+    /// Reports replicas that may find no node.
+    fn check_replicas(&mut self, kind: WorkloadKind, replicas: u32) {
+        let project = self.context.project;
+        let is_local = |key: &str| {
+            project.volumes.get(key).is_some_and(|v| !v.external && v.driver_opts.is_empty())
+        };
+        let has_volume = volumes::named(self.service).any(is_local);
+        let one_per_node =
+            self.has_host_port() || self.service.deploy.placement.max_replicas_per_node == Some(1);
+        let key = match kind {
+            WorkloadKind::DaemonSet if self.service.deploy.replicas.is_some() => {
+                let message = "a global service has one replica on each node";
+                return self.refuse(self.at("deploy.replicas"), message, "remove replicas");
+            }
+            WorkloadKind::DaemonSet => "deploy.mode",
+            _ if replicas > 1 && one_per_node => "deploy.replicas",
+            _ => return,
+        };
+        if has_volume {
+            self.warn(
+                self.at(key),
+                "a named volume is on one node, so replicas on other nodes do not start",
+                "use an anonymous volume, a bind mount, or an external volume on shared storage",
+            );
+        }
+    }
+
+    fn warn_of_restarts(&mut self, restart: Stated<'_>) {
+        let Some((RestartPolicy { condition, max_attempts }, at)) = restart else { return };
+        let message = match (condition, max_attempts) {
+            (RestartCondition::Any, None | Some(0)) => return,
+            (RestartCondition::Any, Some(_)) => "the service is restarted without a limit",
+            (RestartCondition::OnFailure, None | Some(0)) => {
+                "the service is also restarted when it exits successfully"
+            }
+            (RestartCondition::OnFailure | RestartCondition::None, _) => {
+                "the service is restarted whenever it exits"
+            }
+        };
+        self.warn(at, message, "if it is meant to finish, set deploy.mode to replicated-job");
+    }
+
+    fn job(&mut self, replicas: u32, restart: Stated<'_>, update: &UpdateConfig) -> Value {
+        if *update != UpdateConfig::default() {
+            let message = "a service that runs to completion is replaced all at once";
+            self.warn(self.at("deploy.update_config"), message, "remove update_config");
+        }
+        let retries = match restart {
+            None | Some((RestartPolicy { condition: RestartCondition::None, .. }, _)) => Some(0),
+            Some((RestartPolicy { condition, max_attempts }, at)) => {
+                if condition == RestartCondition::Any {
+                    let message =
+                        "a service that runs to completion is restarted only when it fails";
+                    self.warn(at, message, "use on-failure");
+                }
+                max_attempts.filter(|attempts| *attempts > 0)
+            }
+        };
+        let mut spec = json!({"completions": count(replicas), "parallelism": count(replicas)});
+        spec["backoffLimit"] = json!(retries.map_or(i32::MAX, count));
+        if retries.is_none() {
+            self.pod["restartPolicy"] = json!("OnFailure");
+        } else {
+            // Each attempt has its own pod, so the last one's logs stay.
+            self.pod["restartPolicy"] = json!("Never");
+            let disrupted = json!([{"type": "DisruptionTarget", "status": "True"}]);
+            spec["podFailurePolicy"] =
+                json!({"rules": [{"action": "Ignore", "onPodConditions": disrupted}]});
+        }
+        spec
+    }
+
+    fn deployment(&mut self, replicas: u32, update: &UpdateConfig) -> Value {
+        let update = self.possible_update(update);
+        // A rolling update starts the new pod while the old one is still shutting down.
+        let has_volume = volumes::named(self.service).next().is_some();
+        let all_at_once = match update.parallelism {
+            Some(step) => step == 0 || step >= replicas,
+            None => replicas <= 1 || (has_volume && update == UpdateConfig::default()),
+        };
+        let strategy = if all_at_once && update.order != Some(UpdateOrder::StartFirst) {
+            json!({"type": "Recreate"})
+        } else {
+            rolling_update(&update)
+        };
+        json!({"replicas": count(replicas), "strategy": strategy})
+    }
+
+    fn daemon_set(&mut self, update: &UpdateConfig) -> Value {
+        json!({"updateStrategy": rolling_update(&self.possible_update(update))})
+    }
+
+    /// Falls back to stop-first where a new pod could not start beside the old one.
+    fn possible_update(&mut self, update: &UpdateConfig) -> UpdateConfig {
+        if update.order != Some(UpdateOrder::StartFirst) || !self.has_host_port() {
+            return *update;
+        }
+        self.warn(
+            self.at("deploy.update_config.order"),
+            "the old container stops first, because the new one needs its port on the node",
+            "publish the port without a host address and without mode host",
+        );
+        UpdateConfig { order: Some(UpdateOrder::StopFirst), ..*update }
+    }
+}
+
+#[cfg(test)]
+#[path = "workload_test.rs"]
+mod tests;
