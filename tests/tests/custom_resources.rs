@@ -1,4 +1,4 @@
-//! End-to-end tests of CRDs with kubectl and real operators, across leader failures.
+//! End-to-end tests of CRDs with kubectl, the CLI and real operators, across leader failures.
 
 use std::path::Path;
 use std::process::{ExitCode, Stdio};
@@ -13,16 +13,20 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::controller::Action;
 use kube::runtime::{Controller, watcher};
 use kube::{Api, Client, ResourceExt as _};
-use quorate_testkit::process::has;
+use quorate_testkit::process::{binary, has};
 use quorate_testkit::{Kubectl, Options, TestCluster, wait_for};
 use quorate_tests::{cases, suite};
 use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::time::timeout;
 
 fn main() -> ExitCode {
     let cases = cases![
         kubectl_handles_custom_kinds_like_all_others,
         mistakes_are_refused_with_their_place,
         every_master_serves_them,
+        the_cli_handles_custom_kinds_as_kubectl_does,
+        the_cli_reads_what_kubectl_reads,
         a_controller_of_kube_reconciles_them_while_leaders_die,
         an_operator_of_kopf_reconciles_them_while_leaders_die,
         with_the_definition_go_its_objects,
@@ -181,6 +185,109 @@ async fn every_master_serves_them(cluster: Arc<TestCluster>) -> Result<()> {
         has(&k.ok(&flags).await?, &["* * * * */5"]).with_context(|| master.name.clone())?;
     }
     k.ok(&["delete", "ct", "shared"]).await.map(drop)
+}
+
+/// Moves [`DEFINITION`] or one of its objects to another group, with other names.
+fn renamed(manifest: &str) -> String {
+    manifest
+        .replace("stable.example", "cli.example")
+        .replace("crontab", "service")
+        .replace("CronTab", "Service")
+        .replace("[ct]", "[csvc]")
+        .replace("[all]", "[all, scheduled]")
+}
+
+/// The kind is called `Service`, as a built-in one is.
+async fn the_cli_handles_custom_kinds_as_kubectl_does(cluster: Arc<TestCluster>) -> Result<()> {
+    let k = Kubectl::newest(&cluster).await?;
+    let q = async |args: &[&str]| cluster.quorate(args).await?.ok();
+    let apply = async |text: &str| cluster.quorate_with(&["apply", "-f", "-"], Some(text)).await;
+    let one = renamed(&tab("one", 3));
+    let two = renamed(&tab("two", 1)).replace("/v1", "/v1beta1");
+    let file = format!("{one}---\n{}---\n{two}", renamed(DEFINITION));
+    apply(&one).await?.fails_with(&["no matches for kind"])?;
+    let created = ["service.cli.example.com/one created", "service.cli.example.com/two created"];
+    has(&apply(&file).await?.ok()?, &created)?;
+    let again = apply(&file).await?.ok()?;
+    ensure!(again.matches(" unchanged\n").count() == 3, "{again}");
+    for name in ["csvc", "services.cli.example.com", "scheduled"] {
+        let table = q(&["get", name]).await?;
+        has(&table, &["NAME", "SPEC", "REPLICAS", "AGE", "* * * * */5", "one", "two"])?;
+        ensure!(!table.contains("IMAGE"), "{table}");
+    }
+    has(&q(&["get", "csvc", "-o", "wide"]).await?, &["IMAGE", "my-image"])?;
+    let old = ["get", "services.v1beta1.cli.example.com", "one", "-o", "jsonpath={.apiVersion}"];
+    ensure!(q(&old).await? == "cli.example.com/v1beta1");
+    has(&q(&["describe", "csvc/one"]).await?, &["cronSpec:", "my-image", "Events:"])?;
+    has(&q(&["label", "csvc", "one", "tier=x"]).await?, &["labeled"])?;
+
+    let mut watch = tokio::process::Command::new(binary()?)
+        .args(["get", "csvc", "one", "-w", "-o", "jsonpath={.spec.replicas}", "--cluster"])
+        .arg(cluster.dir())
+        .stdout(Stdio::piped())
+        .kill_on_drop(true)
+        .spawn()?;
+    let mut lines = BufReader::new(watch.stdout.take().context("no output")?).lines();
+    ensure!(timeout(WAIT_TIMEOUT, lines.next_line()).await??.as_deref() == Some("3"));
+    // Each tool removes the field that the other one applied.
+    k.apply(&format!(
+        "{}  suspend: yes\n",
+        renamed(&tab("one", 4)).replace("  image: my-image\n", "")
+    ))
+    .await?;
+    ensure!(timeout(WAIT_TIMEOUT, lines.next_line()).await??.as_deref() == Some("4"));
+    let fields = ["get", "csvc", "one", "-o", "jsonpath={.spec.image}/{.spec.suspend}"];
+    ensure!(k.ok(&fields).await? == "/true");
+    has(&apply(&one).await?.ok()?, &["configured"])?;
+    ensure!(q(&fields).await? == "my-image/false");
+    has(&q(&["wait", "csvc/one", "--for=jsonpath={.metadata.labels.tier}=x"]).await?, &["met"])?;
+    apply(&one.replace("image:", "imge:")).await?.fails_with(&["document 1", "spec.imge"])?;
+
+    let delete = ["delete", "-f", "-"];
+    let deleted = cluster.quorate_with(&delete, Some(&file)).await?.ok()?;
+    ensure!(deleted.matches(" deleted").count() == 3, "{deleted}");
+    let delete_again = ["delete", "-f", "-", "--ignore-not-found"];
+    cluster.quorate_with(&delete_again, Some(&file)).await?.ok().map(drop)
+}
+
+async fn the_cli_reads_what_kubectl_reads(cluster: Arc<TestCluster>) -> Result<()> {
+    let k = Kubectl::newest(&cluster).await?;
+    let head = "apiVersion: v1\nkind: ConfigMap\nmetadata: {name: a}\n";
+    let json = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}});
+    let texts = [
+        format!("\u{feff}---\n{head}immutable: yes\ndata:\n  a: |\n    b\n"),
+        format!("{head}data:\n  a: >\n    no final\n    line feed"),
+        format!("{head}data: {{a: own, <<: [{{a: first, b: first}}, {{a: x, c: x}}], b: own}}\n"),
+        format!("{head}data: {{a: 'yes', 'on': '0777', b: '1_000', c: \"d\\n\\n\"}}\n"),
+        "{apiVersion: v1, kind: ConfigMapList, items: [{metadata: {name: a}}]}\n".to_owned(),
+        format!("{json}\n{json}\n"),
+        "apiVersion: apps/v1\nkind: Deployment\nmetadata: {name: a}\n\
+         spec: {replicas: 010, minReadySeconds: 1_0, revisionHistoryLimit: 2.0, paused: On}\n"
+            .to_owned(),
+        "apiVersion: autoscaling/v1\nkind: HorizontalPodAutoscaler\nmetadata: {name: a}\n\
+         spec: {maxReplicas: 0x10, scaleTargetRef: {kind: Deployment, name: a}}\n"
+            .to_owned(),
+    ];
+    let utf16 = format!("\u{feff}{head}data: {{a: é}}\r\n");
+    let utf16 = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let file = tempfile::NamedTempFile::new()?;
+    let path = file.path().to_str().context("not UTF-8")?;
+    let create = |format| ["create", "--dry-run=client", "-f", path, "-o", format];
+    let fields = create(
+        "jsonpath={.kind} {.data} {.immutable} {.spec.replicas} {.spec.minReadySeconds} \
+         {.spec.revisionHistoryLimit} {.spec.paused} {.spec.maxReplicas};",
+    );
+    for bytes in texts.map(String::into_bytes).into_iter().chain([utf16]) {
+        std::fs::write(path, bytes)?;
+        let (ours, theirs) = (cluster.quorate(&fields).await?.ok()?, k.ok(&fields).await?);
+        ensure!(ours == theirs, "quorate read {ours}, kubectl {theirs}");
+        // The CLI's YAML output, too, means the same to kubectl.
+        let yaml = cluster.quorate(&create("yaml")).await?.ok()?;
+        std::fs::write(path, yaml.replace("apiVersion:", "---\napiVersion:"))?;
+        let printed = k.ok(&fields).await?;
+        ensure!(printed == theirs, "kubectl read {printed} from {yaml}, not {theirs}");
+    }
+    Ok(())
 }
 
 async fn connect(cluster: &TestCluster) -> Result<Client> {

@@ -10,7 +10,6 @@ mod json;
 pub mod local;
 mod machine;
 mod manifests;
-mod merge;
 mod output;
 mod pods;
 mod resource;

@@ -39,6 +39,7 @@ fn lines_that_people_write() {
         "quorate scale deploy/web --replicas=5 --current-replicas=3",
         "quorate logs -f deploy/web -c c --tail=10 --since=5m --timestamps -p",
         "quorate logs web container",
+        "quorate exec web -n x -it -- ls -n",
         "quorate logs -l app=web",
         "quorate events --for pod/a -w",
         "quorate rollout status deploy/web --timeout 30s",
@@ -58,6 +59,37 @@ fn lines_that_people_write() {
     ] {
         if let Err(error) = read::<Cli>(line) {
             panic!("{line}: {error}");
+        }
+    }
+}
+
+#[test]
+fn global_flags_work_in_any_position() {
+    for line in [
+        "get pod a b",
+        "create deployment web --image=i",
+        "create --filename=a.yaml",
+        "rollout undo deploy web",
+        "set image deploy/web a=b c=d",
+        "label pod a x=y",
+        "logs web container",
+        "cp a web:b",
+        "port-forward web 80 81",
+        "top pod a",
+        "members list",
+        "compose --file=a.yaml logs web db",
+    ] {
+        let words: Vec<&str> = line.split(' ').collect();
+        let expected = format!("{:?}", read::<Cli>(&format!("quorate {line}")).unwrap().command);
+        for position in 0..=words.len() {
+            let (before, after) = words.split_at(position);
+            let flags = ["-n", "x", "--cluster", "d", "--request-timeout=3s"];
+            let line = [&["quorate"][..], before, &flags, after].concat().join(" ");
+            let Cli { globals, command } = read(&line).unwrap_or_else(|e| panic!("{line}: {e}"));
+            assert_eq!(format!("{command:?}"), expected, "{line}");
+            assert_eq!(globals.namespace.as_deref(), Some("x"), "{line}");
+            assert_eq!(globals.cluster, Some("d".into()), "{line}");
+            assert_eq!(globals.request_timeout.as_secs(), 3, "{line}");
         }
     }
 }

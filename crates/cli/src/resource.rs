@@ -1,5 +1,6 @@
 //! Resource argument parser: `pods`, `pods,svc`, `deploy/web`, `pod a b`, `all`.
 
+use quorate_client::Client;
 use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
@@ -14,35 +15,70 @@ pub struct Target<'a> {
     pub name: Option<&'a str>,
 }
 
-/// Parses the arguments of verbs that take objects.
+/// Parses the arguments of verbs that work on built-in kinds only.
 ///
 /// # Errors
 /// When a kind is unknown, or types and names are mixed.
 pub fn parse(args: &[String]) -> Result<Vec<Target<'_>>> {
-    let Some(first) = args.first() else {
+    let mut targets = Vec::new();
+    for (word, names) in words(args)? {
+        add(&mut targets, &expand(word, args)?, &names);
+    }
+    Ok(targets)
+}
+
+/// [`parse`] for verbs that also work on custom resources. Only a type that is not built in costs
+/// a request.
+///
+/// # Errors
+/// As [`parse`], and when discovery fails.
+pub async fn resolve<'a>(client: &Client, args: &'a [String]) -> Result<Vec<Target<'a>>> {
+    let mut targets = Vec::new();
+    for (word, names) in words(args)? {
+        let kinds = match expand(word, args) {
+            Ok(kinds) => kinds,
+            Err(_) => match client.find_resource(word).await? {
+                Some(kind) => vec![kind],
+                // Discovery has run, so a category of custom resources is known now.
+                None => expand(word, args)?,
+            },
+        };
+        add(&mut targets, &kinds, &names);
+    }
+    Ok(targets)
+}
+
+/// Each type as it is written, with the names that go with it.
+fn words(args: &[String]) -> Result<Vec<(&str, Vec<&str>)>> {
+    let Some((types, names)) = args.split_first() else {
         return Err(CliError::local(
             "you must specify the type of resource to work on, such as \"pods\" or \"deploy/NAME\"",
         ));
     };
-    if args.iter().any(|arg| arg.contains('/')) {
+    if has_slash(args) {
         return args.iter().map(|arg| slashed(arg)).collect();
     }
-    let mut types = Vec::new();
-    for word in first.split(',').filter(|word| !word.is_empty()) {
-        let found = expand(word)?;
-        types.extend(found.into_iter().filter(|kind| !types.contains(kind)).collect::<Vec<_>>());
-    }
-    if args.len() == 1 {
-        return Ok(types.into_iter().map(|kind| Target { kind, name: None }).collect());
-    }
-    let named = |kind| args[1..].iter().map(move |name| Target { kind, name: Some(name.as_str()) });
-    Ok(types.into_iter().flat_map(named).collect())
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    Ok(types.split(',').filter(|word| !word.is_empty()).map(|word| (word, names.clone())).collect())
 }
 
-fn slashed(arg: &str) -> Result<Target<'_>> {
+fn has_slash(args: &[String]) -> bool {
+    args.iter().any(|arg| arg.contains('/'))
+}
+
+/// Adds the targets that are not there yet.
+fn add<'a>(targets: &mut Vec<Target<'a>>, kinds: &[&'static Kind], names: &[&'a str]) {
+    let names: Vec<_> =
+        if names.is_empty() { vec![None] } else { names.iter().copied().map(Some).collect() };
+    let all = kinds.iter().flat_map(|&kind| names.iter().map(move |&name| Target { kind, name }));
+    let new: Vec<_> = all.filter(|target| !targets.contains(target)).collect();
+    targets.extend(new);
+}
+
+fn slashed(arg: &str) -> Result<(&str, Vec<&str>)> {
     match arg.split_once('/') {
         Some((kind, name)) if !kind.is_empty() && !name.is_empty() && !name.contains('/') => {
-            Ok(Target { kind: by_name(kind)?, name: Some(name) })
+            Ok((kind, vec![name]))
         }
         Some(_) => Err(CliError::local(format!(
             "arguments in resource/name form may not have more than one slash, \
@@ -56,11 +92,15 @@ fn slashed(arg: &str) -> Result<Target<'_>> {
     }
 }
 
-/// A kind, or all kinds of a category such as `all`.
-fn expand(word: &str) -> Result<Vec<&'static Kind>> {
-    let category: Vec<_> =
-        kinds().into_iter().filter(|kind| kind.categories.contains(&word)).collect();
-    if category.is_empty() { Ok(vec![by_name(word)?]) } else { Ok(category) }
+/// A kind or, unless `args` are in TYPE/NAME form, all kinds of a category such as `all`. A CRD
+/// cannot extend a built-in category, so `delete all` deletes no custom resources.
+fn expand(word: &str, args: &[String]) -> Result<Vec<&'static Kind>> {
+    let mut category = kinds();
+    category.retain(|kind| kind.categories.contains(&word));
+    if category.iter().any(|kind| !kind.is_custom()) {
+        category.retain(|kind| !kind.is_custom());
+    }
+    if category.is_empty() || has_slash(args) { Ok(vec![by_name(word)?]) } else { Ok(category) }
 }
 
 /// Finds a kind by any of its names.
@@ -82,14 +122,21 @@ pub fn reference(kind: &Kind, name: &str) -> String {
     }
 }
 
-/// The kind of an object.
+/// The API group and the kind of an object.
+#[must_use]
+pub fn group_and_kind(value: &Value) -> (&str, &str) {
+    let api_version = crate::json::text(value, "/apiVersion");
+    (api_version.rsplit_once('/').map_or("", |(group, _)| group), crate::json::text(value, "/kind"))
+}
+
+/// The kind of an object in any of its versions.
 ///
 /// # Errors
 /// When it is none that is served.
 pub fn kind_of(value: &Value) -> Result<&'static Kind> {
     let api_version = crate::json::text(value, "/apiVersion");
-    let kind = crate::json::text(value, "/kind");
-    Kind::by_gvk(api_version, kind).ok_or_else(|| {
+    let (group, kind) = group_and_kind(value);
+    kinds::find(|known| known.group == group && known.kind == kind).ok_or_else(|| {
         CliError::local(format!("no matches for kind {kind:?} in version {api_version:?}"))
     })
 }

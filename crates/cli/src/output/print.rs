@@ -52,7 +52,7 @@ pub fn to_json(value: &Value) -> Result<String> {
 /// # Errors
 /// Never for values made of JSON.
 pub fn to_yaml(value: &Value) -> Result<String> {
-    serde_yaml_ng::to_string(value).map_err(|e| CliError::local(format!("cannot write YAML: {e}")))
+    quorate_yaml::to_string(value).map_err(|e| CliError::local(format!("cannot write YAML: {e}")))
 }
 
 /// What a template of `-o jsonpath` makes of a value.

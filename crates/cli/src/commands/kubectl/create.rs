@@ -10,13 +10,14 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::json;
+use crate::manifests::{self, Input};
 use crate::output::{Format, print};
 use crate::resource::{self, Target, kind_of, reference};
-use crate::{json, manifests};
 
 /// Arguments of `quorate create`.
 #[derive(Args, Debug)]
-#[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
+#[command(subcommand_negates_reqs = true)]
 pub struct Create {
     #[command(subcommand)]
     what: Option<Resource>,
@@ -121,45 +122,44 @@ enum Resource {
 
 impl Create {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let client = context.client()?;
+        self.check()?;
         if let Some(what) = self.what {
+            let client = context.client()?;
             let (value, write) = what.object(&client, context.namespace()).await?;
             return write.create(&client, value).await.map(|()| ExitCode::SUCCESS);
         }
-        let namespace = context.globals.namespace.as_deref();
-        let found = manifests::read(&self.filename, self.recursive, namespace)?;
-        let mut failed = !found.problems.is_empty();
-        for problem in &found.problems {
-            eprintln!("{problem}");
-        }
-        for item in found.items {
-            if let Err(error) = self.write.create(&client, item.value).await {
-                failed = true;
-                report(&item.origin, error)?;
-            }
-        }
-        Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+        let Input::Manifests(found) = manifests::read(&self.filename, self.recursive)? else {
+            return Err(CliError::local(
+                "create does not read Compose files; use `quorate compose up` or `quorate apply`",
+            ));
+        };
+        let create = async |client: &Client, value: Value| self.write.create(client, value).await;
+        found.write_each(context, self.write.is_dry_run(), create).await
     }
-}
 
-/// Prints why one document failed, so that the others can go on.
-pub fn report(origin: &str, error: CliError) -> Result<()> {
-    match error {
-        CliError::BrokenPipe => return Err(CliError::BrokenPipe),
-        CliError::Server { reason, message } => {
-            eprintln!("Error from server ({reason}): {origin}: {message}");
+    /// clap could check this, but would then reject the global flags before the type too.
+    fn check(&self) -> Result<()> {
+        if self.what.is_none() {
+            Ok(())
+        } else if !self.filename.is_empty() || self.recursive {
+            Err(CliError::local("--filename and --recursive cannot be used with a resource type"))
+        } else if self.write.is_dry_run() || self.write.output.is_some() {
+            Err(CliError::local("--dry-run and --output must follow the resource type"))
+        } else {
+            Ok(())
         }
-        CliError::Local(message) => eprintln!("error: {origin}: {message}"),
-        CliError::Plain(message) => eprintln!("{origin}: {message}"),
-        CliError::Reported => {}
     }
-    Ok(())
 }
 
 impl WriteFlags {
     /// For the client.
     pub fn options(&self) -> WriteOptions {
         WriteOptions { dry_run: self.dry_run == "server", ..WriteOptions::default() }
+    }
+
+    /// Whether nothing is to be stored.
+    pub fn is_dry_run(&self) -> bool {
+        matches!(self.dry_run.as_str(), "client" | "server")
     }
 
     /// Shall nothing be sent?

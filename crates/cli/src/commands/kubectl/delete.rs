@@ -10,10 +10,12 @@ use quorate_client::{Client, DeleteOptions, Event, WatchOptions};
 use quorate_objects::Kind;
 use tokio::time::{Instant, timeout_at};
 
+use crate::commands::compose;
 use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
+use crate::manifests::{self, Input, Item, Items};
 use crate::output::print;
-use crate::{duration, json, manifests, resource};
+use crate::{duration, json, resource};
 
 /// Used in place of a timeout of 0, so that nothing waits forever.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -24,7 +26,7 @@ pub struct Delete {
     /// Objects to delete, for example `pod NAME`, `deploy/web`, or `pods` with --all or a selector
     #[arg(value_name = "TYPE[/NAME] [NAME…]", required_unless_present = "filename")]
     what: Vec<String>,
-    /// Manifest files or directories, or - for standard input
+    /// Manifest files or directories, Compose files, or - for standard input
     #[arg(long, short, value_name = "FILE", conflicts_with_all = ["what", "field_selector"])]
     filename: Vec<PathBuf>,
     /// Process directories recursively
@@ -85,7 +87,13 @@ impl Delete {
         let (victims, mut failed) = if self.filename.is_empty() {
             (self.victims(context, &client).await?, false)
         } else {
-            self.victims_in_files(context.globals.namespace.as_deref())?
+            match manifests::read(&self.filename, self.recursive)? {
+                Input::Manifests(found) => self.victims_in_files(context, &client, &found).await?,
+                Input::Compose(files) => {
+                    self.check_compose_flags(grace)?;
+                    return Box::pin(compose::delete_files(context, files, false)).await;
+                }
+            }
         };
         if victims.is_empty() && !failed {
             eprintln!("No resources found");
@@ -131,26 +139,69 @@ impl Delete {
         self.ignore_not_found || self.all || self.selectors.any()
     }
 
-    /// What the files name and the label selector leaves; and whether a document was wrong.
-    fn victims_in_files(&self, namespace: Option<&str>) -> Result<(Vec<ObjectRef>, bool)> {
-        let found = manifests::read(&self.filename, self.recursive, namespace)?;
-        for problem in &found.problems {
-            eprintln!("{problem}");
+    /// A Compose project is taken down as a whole, and in one way.
+    fn check_compose_flags(&self, grace: Option<u32>) -> Result<()> {
+        let flags = [
+            ("--selector", self.selectors.any()),
+            ("--grace-period, --now and --force", grace.is_some()),
+            ("--wait=false", !self.wait),
+            ("--timeout", !self.timeout.is_zero()),
+            ("--cascade", self.cascade != "background"),
+            ("--output", self.output.is_some()),
+        ];
+        match flags.iter().find(|(_, given)| *given) {
+            Some((flag, _)) => Err(CliError::local(format!(
+                "{flag} cannot be used with a Compose file; see `quorate compose down --help`"
+            ))),
+            None => Ok(()),
         }
+    }
+
+    /// The objects that the label selector leaves, in input order. If the input has custom
+    /// resources and their CRDs, CRDs come last, because deleting one deletes its objects.
+    fn selected<'a>(&self, found: &'a Items) -> Result<Vec<&'a Item>> {
         let selector = self.selectors.labels()?;
-        let selected = |item: &&manifests::Item| selector.matches(&json::labels(&item.value));
-        let victim = |item: &manifests::Item| ObjectRef {
-            kind: item.kind,
-            namespace: json::namespace(&item.value).to_owned(),
-            name: json::name(&item.value).to_owned(),
-        };
-        let victims = found.items.iter().filter(selected).map(victim).collect();
-        Ok((victims, !found.problems.is_empty()))
+        let mut items: Vec<_> = found.items.iter().collect();
+        items.retain(|item| selector.matches(&json::labels(&item.value)));
+        if items.iter().any(|item| item.has_definition()) {
+            items.sort_by_key(|item| item.is_definition());
+        }
+        Ok(items)
+    }
+
+    /// The objects that the manifests name, and whether a document was invalid.
+    async fn victims_in_files(
+        &self,
+        context: &Context,
+        client: &Client,
+        found: &Items,
+    ) -> Result<(Vec<ObjectRef>, bool)> {
+        let (mut victims, mut failed) = (Vec::new(), found.report_problems());
+        for item in self.selected(found)? {
+            let victim = match item.kind(client).await? {
+                Some(kind) => {
+                    item.in_namespace(kind, context.globals.namespace.as_deref()).map(|value| {
+                        let (namespace, name) = (json::namespace(&value), json::name(&value));
+                        ObjectRef { kind, namespace: namespace.to_owned(), name: name.to_owned() }
+                    })
+                }
+                None if item.has_definition() && self.may_be_gone() => continue,
+                None => Err(item.unknown_kind()),
+            };
+            match victim {
+                Ok(victim) => victims.push(victim),
+                Err(error) => {
+                    failed = true;
+                    item.report(error)?;
+                }
+            }
+        }
+        Ok((victims, failed))
     }
 
     async fn victims(&self, context: &Context, client: &Client) -> Result<Vec<ObjectRef>> {
         let mut victims = Vec::new();
-        for target in resource::parse(&self.what)? {
+        for target in resource::resolve(client, &self.what).await? {
             let kind = target.kind;
             let namespace = if self.all_namespaces { "" } else { context.namespace_for(kind) };
             if let Some(name) = target.name {
@@ -257,6 +308,12 @@ async fn gone(client: &Client, dying: &PendingDeletion) -> Result<()> {
             Ok(_) => return Ok(()),
             // History ran away from us: begin again with what is there.
             Err(error) if error.is_gone() => (changes, seen) = watch(),
+            // The master no longer knows the kind, and a CRD outlives all of its objects.
+            Err(error)
+                if kind.is_custom() && (error.is_not_found() || error.reason == "BadRequest") =>
+            {
+                return Ok(());
+            }
             Err(error) => return Err(error.into()),
         }
     }
@@ -292,6 +349,19 @@ mod tests {
     }
 
     #[test]
+    fn flags_that_a_compose_project_cannot_honour_are_refused() {
+        let accepted = |flag: &str| {
+            let delete = Line::try_parse_from(["delete", "-f", "a", flag]).unwrap().delete;
+            delete.check_compose_flags(delete.grace().unwrap()).is_ok()
+        };
+        assert!(accepted("--ignore-not-found"));
+        for flag in ["-la=b", "--now", "--wait=false", "--timeout=1s", "--cascade=orphan", "-oname"]
+        {
+            assert!(!accepted(flag), "{flag}");
+        }
+    }
+
+    #[test]
     fn wait_can_be_switched_off() {
         let wait = |args: &[&str]| {
             let args = ["delete", "pod", "a"].iter().chain(args);
@@ -315,10 +385,12 @@ mod tests {
         let file = file.to_str().unwrap();
         let names = |args: &[&str]| {
             let args = ["delete", "-f", file].into_iter().chain(args.iter().copied());
-            let (victims, failed) =
-                Line::try_parse_from(args).unwrap().delete.victims_in_files(None).unwrap();
-            assert!(!failed);
-            victims.into_iter().map(|victim| victim.name).collect::<Vec<_>>()
+            let delete = Line::try_parse_from(args).unwrap().delete;
+            let Ok(Input::Manifests(found)) = manifests::read(&delete.filename, false) else {
+                panic!("{file} is a manifest");
+            };
+            let selected = delete.selected(&found).unwrap();
+            selected.iter().map(|item| json::name(&item.value).to_owned()).collect::<Vec<_>>()
         };
         assert_eq!(names(&[]), ["web", "db"]);
         assert_eq!(names(&["-l", "app=web"]), ["web"]);

@@ -55,14 +55,14 @@ pub struct Get {
 impl Get {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         self.selectors.check()?;
-        let targets = resource::parse(&self.what)?;
+        let client = context.client()?;
+        let targets = resource::resolve(&client, &self.what).await?;
         let named = targets.iter().any(|target| target.name.is_some());
         if named && (self.selectors.any() || self.all_namespaces) {
             return Err(CliError::local(
                 "a resource cannot be retrieved by name with a selector or across all namespaces",
             ));
         }
-        let client = context.client()?;
         if self.watch || self.watch_only {
             return self.watch(context, &client, &targets).await;
         }

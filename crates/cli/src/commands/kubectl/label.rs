@@ -57,7 +57,7 @@ impl Change {
         self.selectors.check()?;
         let (objects, changes) = split(&self.words)?;
         let client = context.client()?;
-        for target in resource::parse(&objects)? {
+        for target in resource::resolve(&client, &objects).await? {
             let kind = target.kind;
             let namespace = context.namespace_for(kind);
             let found = match target.name {

@@ -114,7 +114,7 @@ impl Wait {
         let client = context.client()?;
         let deadline = Instant::now() + self.timeout;
         let mut waiting = Vec::new();
-        for target in resource::parse(&self.what)? {
+        for target in resource::resolve(&client, &self.what).await? {
             let kind = target.kind;
             let namespace = if self.all_namespaces { "" } else { context.namespace_for(kind) };
             match target.name {

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use quorate_client::{Client, ListOptions, Object};
-use quorate_objects::Kind;
+use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
 use crate::context::{Context, Selectors, list_all};
@@ -37,7 +37,7 @@ impl Describe {
         self.selectors.check()?;
         let client = context.client()?;
         let mut found: Vec<(&'static Kind, Object)> = Vec::new();
-        for target in resource::parse(&self.what)? {
+        for target in resource::resolve(&client, &self.what).await? {
             let kind = target.kind;
             let namespace = if self.all_namespaces { "" } else { context.namespace_for(kind) };
             match target.name {
@@ -94,6 +94,8 @@ async fn describe(client: &Client, kind: &Kind, value: &Value, w: &mut Writer) -
         w.field("Namespace", text(value, "/metadata/namespace"));
     }
     match kind.kind {
+        // Another API group may reuse the name of a built-in kind.
+        _ if kind.is_custom() => generic(value, w),
         "Pod" => pod::describe(value, w),
         "Deployment" => workload::deployment(client, value, w).await?,
         "ReplicaSet" => workload::replica_set(value, w),
@@ -109,7 +111,7 @@ fn metadata(value: &Value, w: &mut Writer) {
     w.map("Labels", value.pointer("/metadata/labels"));
     let mut annotations = value["metadata"]["annotations"].clone();
     if let Some(map) = annotations.as_object_mut() {
-        map.remove(crate::merge::LAST_APPLIED);
+        map.remove(quorate_objects::last_applied::ANNOTATION);
     }
     w.map("Annotations", Some(&annotations));
 }
@@ -126,7 +128,7 @@ fn generic(value: &Value, w: &mut Writer) {
 }
 
 async fn events(client: &Client, kind: &Kind, object: &Object, w: &mut Writer) -> Result<()> {
-    if kind.kind == "Event" {
+    if *kind == kinds::EVENT {
         return Ok(());
     }
     let fields = format!("involvedObject.kind={},involvedObject.name={}", kind.kind, object.name);
@@ -138,7 +140,7 @@ async fn events(client: &Client, kind: &Kind, object: &Object, w: &mut Writer) -
     // node's name as uid in some writers, so nodes are not checked.
     found.retain(|event| {
         let uid = text(event, "/involvedObject/uid");
-        kind.kind == "Node" || uid.is_empty() || uid == object.uid
+        *kind == kinds::NODE || uid.is_empty() || uid == object.uid
     });
     super::events::sort(&mut found);
     if found.is_empty() {

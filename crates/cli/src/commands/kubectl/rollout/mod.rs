@@ -1,6 +1,6 @@
 //! The `rollout` command: status, history, undo, restart, pause and resume of workload rollouts.
 
-mod progress;
+pub(crate) mod progress;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::context::{Context, list_all};
+use crate::duration;
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
 use crate::output::{print, table};
 use crate::resource::{self, reference};
-use crate::{duration, merge};
 use progress::{Progress, progress};
 
 const REVISION: &str = "deployment.kubernetes.io/revision";
 const CAUSE: &str = "kubernetes.io/change-cause";
+const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 const NO_CAUSE: &str = "<none>";
 /// Used in place of a timeout of 0, so that nothing waits forever.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
@@ -276,16 +277,15 @@ impl Workload<'_> {
     async fn restart(&self) -> Result<()> {
         self.not_paused("restart")?;
         let now = quorate_objects::time::format(quorate_objects::time::timestamp());
-        let annotations = json!({"kubectl.kubernetes.io/restartedAt": now});
-        let patch = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
-        let mut after = self.object.value.clone();
-        merge::apply(&mut after, &patch);
-        if after == self.object.value {
+        let template = &self.object.value["spec"]["template"];
+        if template["metadata"]["annotations"][RESTARTED_AT] == now {
             return Err(CliError::local(
                 "if restart has already been triggered within the past \
                                         second, please wait before attempting to trigger another",
             ));
         }
+        let annotations = json!({RESTARTED_AT: now});
+        let patch = json!({"spec": {"template": {"metadata": {"annotations": annotations}}}});
         self.patch(PatchType::Merge, patch, "restarted").await
     }
 
