@@ -35,6 +35,8 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
         ("kubernetes.io/hostname", options.node_name.as_str()),
         ("kubernetes.io/os", "linux"),
         ("kubernetes.io/arch", architecture),
+        // Earlier agents ignore `user.quorate.dev/*`, so a pod that relies on it selects this.
+        ("quorate.dev/named-users", "true"),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();

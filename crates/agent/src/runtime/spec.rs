@@ -116,6 +116,9 @@ pub struct Bind {
     pub propagation: Propagation,
     /// The source belongs to the agent, so an engine with SELinux may relabel it for containers.
     pub relabel: bool,
+    /// If the source is an empty volume of the engine, it first receives the image's files at the
+    /// target, with their owners and modes.
+    pub populate: bool,
 }
 
 impl Bind {
@@ -129,6 +132,7 @@ impl Bind {
             recursive_read_only: false,
             propagation: Propagation::None,
             relabel: true,
+            populate: false,
         }
     }
 }

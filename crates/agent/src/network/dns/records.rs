@@ -8,16 +8,27 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Service;
-use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
+/// Annotation of a Service: further names in its namespace, separated by commas.
+const ALIASES_ANNOTATION: &str = "quorate.dev/dns-aliases";
+/// Annotation of a headless Service that publishes unready addresses: with "true", it does so only
+/// while it has no better ones.
+const PREFER_READY_ANNOTATION: &str = "quorate.dev/dns-prefer-ready";
+/// Limits on the aliases of one Service. Every node holds those of all Services.
+const MAX_ALIASES: usize = 64;
+const MAX_ALIAS_BYTES: usize = 253;
 
 /// Everything that the DNS server knows about the cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Records {
     /// By `name.namespace`. A headless Service without ready endpoints is left out.
     pub services: BTreeMap<String, Entry>,
+    /// For each `alias.namespace`, the keys of the Services that have it.
+    #[serde(default)]
+    pub aliases: BTreeMap<String, Vec<String>>,
     /// Pod CIDRs of all nodes.
     pub pod_cidrs: BTreeSet<String>,
 }
@@ -55,16 +66,70 @@ pub fn build(
             by_service.entry((namespace, name)).or_default().push(slice);
         }
     }
-    let mut records = Records { services: BTreeMap::new(), pod_cidrs };
+    let mut records = Records { pod_cidrs, ..Records::default() };
     for service in services {
         let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
         let name = service.metadata.name.as_deref().unwrap_or_default();
         let slices = by_service.get(&(namespace, name)).map_or(&[][..], Vec::as_slice);
         if let Some(entry) = entry(service, slices) {
-            records.services.insert(format!("{name}.{namespace}"), entry);
+            let key = format!("{name}.{namespace}");
+            for alias in aliases(service) {
+                records
+                    .aliases
+                    .entry(format!("{alias}.{namespace}"))
+                    .or_default()
+                    .push(key.clone());
+            }
+            records.services.insert(key, entry);
+        }
+    }
+    // A Service keeps its name even while it has no endpoints.
+    if !records.aliases.is_empty() {
+        for meta in services.iter().map(|service| &service.metadata) {
+            let (Some(name), Some(namespace)) = (&meta.name, &meta.namespace) else { continue };
+            records.aliases.remove(&format!("{name}.{namespace}"));
         }
     }
     records
+}
+
+fn annotation<'a>(service: &'a Service, key: &str) -> Option<&'a str> {
+    service.metadata.annotations.as_ref()?.get(key).map(String::as_str)
+}
+
+fn aliases(service: &Service) -> impl Iterator<Item = String> {
+    let listed = annotation(service, ALIASES_ANNOTATION).unwrap_or_default().split(',');
+    let usable = |alias: &&str| (1..=MAX_ALIAS_BYTES).contains(&alias.len());
+    listed.map(str::trim).filter(usable).take(MAX_ALIASES).map(str::to_ascii_lowercase)
+}
+
+/// How fit an endpoint is for new connections, from best to worst.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    Serving,
+    Starting,
+    Terminating,
+}
+
+fn fitness(endpoint: &Endpoint) -> Fitness {
+    match &endpoint.conditions {
+        Some(conditions) if conditions.terminating == Some(true) => Fitness::Terminating,
+        Some(conditions) if conditions.serving == Some(false) => Fitness::Starting,
+        _ => Fitness::Serving,
+    }
+}
+
+/// The endpoints of a headless Service that have records.
+fn published(service: &Service, slices: &[&EndpointSlice], unready: bool) -> Vec<Slice> {
+    let mut best = None;
+    if annotation(service, PREFER_READY_ANNOTATION) == Some("true") {
+        best = slices.iter().flat_map(|one| one.endpoints.iter().flatten()).map(fitness).min();
+    }
+    let wanted = |endpoint: &Endpoint| {
+        let ready = endpoint.conditions.as_ref().and_then(|c| c.ready) != Some(false);
+        (ready || unready) && best.is_none_or(|best| fitness(endpoint) == best)
+    };
+    slices.iter().filter_map(|one| slice(one, wanted)).collect()
 }
 
 fn entry(service: &Service, slices: &[&EndpointSlice]) -> Option<Entry> {
@@ -77,7 +142,7 @@ fn entry(service: &Service, slices: &[&EndpointSlice]) -> Option<Entry> {
     match spec.cluster_ip.as_deref()? {
         "None" => {
             let unready = spec.publish_not_ready_addresses == Some(true);
-            let slices: Vec<Slice> = slices.iter().filter_map(|one| slice(one, unready)).collect();
+            let slices = published(service, slices, unready);
             (!slices.is_empty()).then_some(Entry::Headless(slices))
         }
         ip => Some(Entry::ClusterIp(ip.parse().ok()?, ports.collect())),
@@ -89,13 +154,10 @@ fn port(name: Option<&str>, protocol: Option<&str>, number: i32) -> Option<Port>
     Some((name.unwrap_or_default().to_owned(), protocol, u16::try_from(number).ok()?))
 }
 
-/// The ready IPv4 endpoints of a slice, or with `unready` all of them; none if it has none.
-fn slice(source: &EndpointSlice, unready: bool) -> Option<Slice> {
+/// The `wanted` IPv4 endpoints of a slice; none if it has none.
+fn slice(source: &EndpointSlice, wanted: impl Fn(&Endpoint) -> bool) -> Option<Slice> {
     let mut endpoints = Vec::new();
-    for endpoint in source.endpoints.iter().flatten() {
-        if !unready && endpoint.conditions.as_ref().and_then(|c| c.ready) == Some(false) {
-            continue;
-        }
+    for endpoint in source.endpoints.iter().flatten().filter(|endpoint| wanted(endpoint)) {
         let hostname = endpoint.hostname.as_deref().filter(|name| !name.is_empty());
         for ip in endpoint.addresses.iter().filter_map(|text| text.parse::<Ipv4Addr>().ok()) {
             let dashed = || ip.to_string().replace('.', "-");

@@ -44,6 +44,7 @@ pub enum Answer {
 #[derive(Debug)]
 pub struct Zone {
     services: BTreeMap<String, Entry>,
+    aliases: BTreeMap<String, Vec<String>>,
     namespaces: BTreeSet<String>,
     /// Pairs of an address and a name below `svc`.
     pointers: BTreeSet<(Ipv4Addr, String)>,
@@ -54,7 +55,7 @@ impl Zone {
     /// Indexes the records.
     #[must_use]
     pub fn new(records: Records) -> Self {
-        let Records { services, pod_cidrs } = records;
+        let Records { services, aliases, pod_cidrs } = records;
         let (mut namespaces, mut pointers) = (BTreeSet::new(), BTreeSet::new());
         for (key, entry) in &services {
             namespaces.extend(key.split_once('.').map(|(_, namespace)| namespace.to_owned()));
@@ -69,7 +70,7 @@ impl Zone {
             pointers.extend(endpoints.map(|(host, ip)| (*ip, format!("{host}.{key}"))));
         }
         let pod_cidrs = pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
-        Self { services, namespaces, pointers, pod_cidrs }
+        Self { services, aliases, namespaces, pointers, pod_cidrs }
     }
 
     /// Looks up a name that has no trailing dot. `kind` matters only for a Service's own name,
@@ -93,6 +94,7 @@ impl Zone {
                 let entry = self.services.get(&key);
                 entry
                     .and_then(|entry| in_service(&key, entry, prefix, kind))
+                    .or_else(|| self.alias(&name))
                     .unwrap_or(Answer::NxDomain)
             }
             [address, _, "pod"] => match address.replace('-', ".").parse::<Ipv4Addr>() {
@@ -101,6 +103,20 @@ impl Zone {
             },
             _ => Answer::NxDomain,
         }
+    }
+
+    /// The addresses of all Services that have a name as an alias.
+    fn alias(&self, name: &str) -> Option<Answer> {
+        let keys = self.aliases.get(name.strip_suffix(DOMAIN)?.strip_suffix(".svc.")?)?;
+        let mut found = BTreeSet::new();
+        for entry in keys.iter().filter_map(|key| self.services.get(key)) {
+            match entry {
+                Entry::ClusterIp(ip, _) => found.extend([*ip]),
+                Entry::Headless(_) => found.extend(endpoints(entry).map(|(_, ip)| *ip)),
+                Entry::ExternalName(..) => {}
+            }
+        }
+        (!found.is_empty()).then_some(Answer::Addresses(found))
     }
 
     fn reverse(&self, labels: &[&str]) -> Answer {

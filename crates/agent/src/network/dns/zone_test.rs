@@ -131,3 +131,70 @@ fn missing_names_differ_from_empty_non_terminals() {
         assert_eq!(look_up(name), Answer::OutOfZone, "{name}");
     }
 }
+
+fn annotated(name: &str, spec: Value, key: &str, value: &str) -> Arc<Service> {
+    let mut service = Arc::unwrap_or_clone(service(name, spec));
+    service.metadata.annotations = Some([(format!("quorate.dev/{key}"), value.to_owned())].into());
+    Arc::new(service)
+}
+
+fn answer(list: &[&str]) -> Answer {
+    Answer::Addresses(list.iter().map(|ip| ip.parse().unwrap()).collect())
+}
+
+#[test]
+fn aliases_resolve_in_their_namespace_and_never_replace_a_service() {
+    let services = [
+        annotated(
+            "db",
+            json!({"clusterIP": "None"}),
+            "dns-aliases",
+            "My_DB, db.local,both,idle,web",
+        ),
+        annotated("web", json!({"clusterIP": "10.1.0.5"}), "dns-aliases", "both,api.other"),
+        service("idle", json!({"clusterIP": "None"})),
+    ];
+    let slices = [slice("db", &json!([]), json!([{"addresses": ["10.2.0.1"]}]))];
+    let zone = Zone::new(build(&services, &slices, BTreeSet::new()));
+    let find = |name: &str| zone.look_up(name, RecordType::A);
+    assert_eq!(find(&in_default("my_db")), answer(&["10.2.0.1"]));
+    assert_eq!(find(&in_default("db.local")), answer(&["10.2.0.1"]));
+    assert_eq!(find(&in_default("both")), answer(&["10.1.0.5", "10.2.0.1"]));
+    assert_eq!(find(&in_default("web")), answer(&["10.1.0.5"]));
+    assert_eq!(find(&in_default("idle")), Answer::NxDomain);
+    assert_eq!(find("my_db.other.svc.cluster.local"), Answer::NxDomain);
+    assert_eq!(find("api.other.svc.cluster.local"), Answer::NxDomain);
+    assert_eq!(find("db.local"), Answer::OutOfZone);
+}
+
+#[test]
+fn a_service_that_prefers_ready_endpoints_falls_back_to_the_others() {
+    let endpoint = |ip: &str, serving: bool, terminating: bool| {
+        json!({"addresses": [ip],
+            "conditions": {"ready": true, "serving": serving, "terminating": terminating}})
+    };
+    let all = [
+        endpoint("10.2.0.1", true, false),
+        endpoint("10.2.0.2", false, false),
+        endpoint("10.2.0.3", true, true),
+    ];
+    let find = |prefer: &str, endpoints: &[Value]| {
+        let spec = json!({"clusterIP": "None", "publishNotReadyAddresses": true});
+        let services = [annotated("db", spec, "dns-prefer-ready", prefer)];
+        let slices = [slice("db", &json!([]), json!(endpoints))];
+        let zone = Zone::new(build(&services, &slices, BTreeSet::new()));
+        zone.look_up(&in_default("db"), RecordType::A)
+    };
+    assert_eq!(find("true", &all), answer(&["10.2.0.1"]));
+    assert_eq!(find("true", &all[1..]), answer(&["10.2.0.2"]));
+    assert_eq!(find("true", &all[2..]), answer(&["10.2.0.3"]));
+    assert_eq!(find("false", &all), answer(&["10.2.0.1", "10.2.0.2", "10.2.0.3"]));
+}
+
+#[test]
+fn the_zone_file_of_an_earlier_release_is_read() {
+    let file =
+        json!({"services": {"web.default": {"ClusterIp": ["10.1.0.5", []]}}, "pod_cidrs": []});
+    let zone = Zone::new(serde_json::from_value(file).unwrap());
+    assert_eq!(zone.look_up(&in_default("web"), RecordType::A), answer(&["10.1.0.5"]));
+}

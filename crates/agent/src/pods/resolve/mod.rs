@@ -256,7 +256,12 @@ fn container_security(
         isolation::check_container(pod, container, host)?;
     }
     let of_pod = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
-    let mut security = security::security(of_pod, container.security_context.as_ref(), image_user)?;
+    let annotated = security::annotated_user(pod, container);
+    let own = container.security_context.as_ref();
+    let mut security = security::security(of_pod, own, annotated.unwrap_or(image_user))?;
+    if security.user.is_empty() {
+        annotated.unwrap_or_default().clone_into(&mut security.user);
+    }
     if host.apparmor {
         security.apparmor = isolation::apparmor_profile(pod, container);
     }

@@ -69,3 +69,24 @@ fn a_runtime_class_needs_exactly_one_handler() {
     assert!(of(Some("gvisor"), two).is_err());
     assert!(of(Some("gvisor"), json!({})).is_err());
 }
+
+#[test]
+fn an_annotation_replaces_the_images_user_but_not_the_security_context() {
+    let user = |annotated: &str, context: serde_json::Value| {
+        let pod: Pod =
+            parse(json!({"metadata": {"annotations": {"user.quorate.dev/c": annotated}}}));
+        let container = parse(json!({"name": "c", "securityContext": context}));
+        let security =
+            container_security(&pod, &container, Role::App, &HostInfo::default(), "1000");
+        security.map(|security| security.user)
+    };
+    assert_eq!(user("postgres:staff", json!({})).unwrap(), "postgres:staff");
+    assert_eq!(user("", json!({})).unwrap(), "");
+    assert_eq!(user("root", json!({"runAsUser": 7})).unwrap(), "7");
+    assert_eq!(user("postgres:root", json!({"runAsGroup": 7})).unwrap(), "postgres:7");
+    assert_eq!(user("5:staff", json!({"runAsNonRoot": true})).unwrap(), "5:staff");
+    for annotated in ["root", "0", "00:5", ":5", "postgres"] {
+        let error = user(annotated, json!({"runAsNonRoot": true})).unwrap_err();
+        assert!(error.contains("runAsNonRoot"), "{annotated}: {error}");
+    }
+}

@@ -4,6 +4,17 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityCon
 
 use crate::runtime::Security;
 
+/// Prefix of a pod's annotations that replace the `USER` of a container's image. The container's
+/// name follows it.
+const USER_ANNOTATION_PREFIX: &str = "user.quorate.dev/";
+
+/// The `user[:group]` that the pod puts in the place of the image's. It grants nothing that a choice
+/// of image does not: the security context overrides it, and `runAsNonRoot` checks it.
+pub(super) fn annotated_user<'a>(pod: &'a Pod, container: &Container) -> Option<&'a str> {
+    let key = format!("{USER_ANNOTATION_PREFIX}{}", container.name);
+    pod.metadata.annotations.as_ref()?.get(&key).map(String::as_str).filter(|user| !user.is_empty())
+}
+
 /// Whether the image's user is needed: the container names no user, and either must not run as root
 /// or names a group.
 #[must_use]

@@ -15,6 +15,9 @@ use crate::runtime::{Bind, MountSource, Propagation};
 
 /// Files that are mounted into every container.
 const ETC_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
+/// Annotation of a pod: the volumes that are filled from the image while they are empty, separated
+/// by commas.
+const POPULATE_ANNOTATION: &str = "quorate.dev/populate-volumes";
 
 /// What a container mounts, given where each volume is. Call it only when the container's previous
 /// instance has ended. With `recursiveReadOnly: IfPossible` the bind asks for a recursive mount, which the
@@ -53,6 +56,7 @@ pub fn binds(
         let read_only = mount.read_only == Some(true) || is_read_only(volume);
         let recursive = mount.recursive_read_only.as_deref();
         binds.push(Bind {
+            populate: !read_only && is_populated(pod, volume, &source),
             source,
             target: format!("/{}", mount.mount_path.trim_start_matches('/')),
             read_only,
@@ -70,6 +74,15 @@ pub fn binds(
     secrets::leave_disk(data_dir, pod, container)
         .map_err(|e| format!("failed to remove the disk copy of a Secret volume: {e}"))?;
     Ok(binds)
+}
+
+/// Whether the engine may copy the image's files into the volume. It does so as root, which a pod
+/// must not get on storage that others mount too, so only plain volumes on this node qualify.
+fn is_populated(pod: &Pod, volume: &Volume, source: &MountSource) -> bool {
+    let is_local =
+        matches!(source, MountSource::Volume { folder, .. } if !folder.as_os_str().is_empty());
+    let listed = pod.metadata.annotations.as_ref().and_then(|all| all.get(POPULATE_ANNOTATION));
+    is_local && listed.is_some_and(|names| names.split(',').any(|name| name.trim() == volume.name))
 }
 
 /// Whether no container may write to it, whatever its mount says. The agent trusts what it finds in

@@ -103,3 +103,25 @@ fn the_disk_copy_of_an_earlier_release_is_updated_until_no_container_mounts_it()
     assert!(!copy.exists());
     remove_all(data.path()).unwrap();
 }
+
+#[test]
+fn only_listed_writable_local_volumes_are_populated() {
+    let names = ["listed", "unlisted", "read-only", "remote"];
+    let volumes = names.map(|name| {
+        json!({"name": name,
+            "persistentVolumeClaim": {"claimName": name, "readOnly": name == "read-only"}})
+    });
+    let mounts = names.map(|name| json!({"name": name, "mountPath": name}));
+    let mut pod = pod(&json!(volumes), &json!(mounts));
+    let listed = "listed, read-only,remote".to_owned();
+    pod.metadata.annotations = Some([(POPULATE_ANNOTATION.to_owned(), listed)].into());
+    let data = tempfile::tempdir().unwrap();
+    let places = names.map(|name| {
+        let folder = if name == "remote" { PathBuf::new() } else { data.path().to_owned() };
+        (name.to_owned(), MountSource::Volume { name: name.into(), folder })
+    });
+    let container = &pod.spec.as_ref().unwrap().containers[0];
+    let found = binds(data.path(), &pod, container, &places.into(), &BTreeMap::new()).unwrap();
+    let populated = found.iter().filter(|bind| bind.populate).map(|bind| bind.target.as_str());
+    assert_eq!(populated.collect::<Vec<_>>(), ["/listed"]);
+}

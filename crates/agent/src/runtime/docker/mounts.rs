@@ -61,8 +61,11 @@ fn structured(bind: &Bind, host: &HostInfo) -> Mount {
         MountSource::Volume { name, .. } => Mount {
             source: Some(name.clone()),
             typ: Some(MountType::VOLUME),
-            // A pod's volume starts empty, without the image's files.
-            volume_options: Some(MountVolumeOptions { no_copy: Some(true), ..Default::default() }),
+            // Unlike Docker's default, a pod's volume starts without the image's files.
+            volume_options: Some(MountVolumeOptions {
+                no_copy: Some(!bind.populate),
+                ..Default::default()
+            }),
             ..mount
         },
         MountSource::Path(path) => Mount {

@@ -33,3 +33,13 @@ fn only_the_agents_own_files_are_relabelled() {
     assert_eq!(mounts.structured[0].source.as_deref(), Some("/etc"));
     assert!(convert(&binds, &HostInfo::default()).relabelled.is_empty());
 }
+
+#[test]
+fn a_volume_receives_the_images_files_only_on_request() {
+    for populate in [false, true] {
+        let source = MountSource::Volume { name: "pvc-1".into(), folder: "/d/pvc-1".into() };
+        let bind = Bind { source, populate, ..Bind::of_path("/d".into(), "/data", false) };
+        let mounts = convert(&[bind], &HostInfo::default()).structured;
+        assert_eq!(mounts[0].volume_options.as_ref().unwrap().no_copy, Some(!populate));
+    }
+}
