@@ -3,13 +3,18 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_fs_util::{Access, DirectoryLock};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::sign::CertifiedKey;
+use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use tokio_rustls::rustls::{ClientConfig, RootCertStore};
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
 use crate::CertificateInfo;
@@ -118,6 +123,29 @@ impl Tls {
     #[must_use]
     pub fn client(&self) -> ClientTlsConfig {
         Self::anonymous(&self.ca).identity(Identity::from_pem(&self.cert, &self.key))
+    }
+
+    /// Performs a client's handshake for HTTP/1.1, which protocol upgrades need. The server's
+    /// certificate must name `host`, a DNS name or an IP address without brackets.
+    ///
+    /// # Errors
+    /// When the certificates are invalid, or the handshake fails or times out.
+    pub async fn connect_http1<S>(&self, host: &str, stream: S) -> io::Result<TlsStream<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let name = ServerName::try_from(host.to_owned()).map_err(|error| invalid(host, &error))?;
+        let roots: RootCertStore =
+            trust_anchors(&self.ca)?.into_iter().flat_map(|(_, store)| store.roots).collect();
+        let identity = SingleCertAndKey::from(certified_key(&self.cert, &self.key)?);
+        let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()
+            .map_err(io::Error::other)?
+            .with_root_certificates(roots)
+            .with_client_cert_resolver(Arc::new(identity));
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
+        tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
     }
 
     /// For a caller without a certificate, who knows the authority's (PEM).

@@ -1,6 +1,8 @@
 //! The `proxy` command: an HTTP proxy on loopback that serves the dashboard and the Kubernetes API
 //! with the user's client certificate.
 
+mod upgrade;
+
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
 use std::process::ExitCode;
@@ -17,11 +19,12 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use quorate_client::{Body, Client};
 use quorate_net_util::check_origin;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
+use upgrade::Upgrader;
 
 /// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 512;
@@ -53,39 +56,49 @@ impl Proxy {
             return Err(CliError::local(text));
         }
         let client = context.client()?;
+        let tls = context.cluster()?.live_tls()?;
+        let upgrader = Upgrader { urls: client.endpoints(), tls, timeout: context.timeout() };
         let unable = |e| CliError::local(format!("unable to listen on {address}: {e}"));
         let listener = TcpListener::bind(address).await.map_err(unable)?;
         let address = listener.local_addr()?;
         print::line(&format!("Starting to serve on {address}"))?;
         print::line(&format!("Dashboard: http://{address}/ui/"))?;
         tokio::select! {
-            failed = accept(listener, client) => failed?,
+            failed = accept(listener, client, Arc::new(upgrader)) => failed?,
             interrupted = tokio::signal::ctrl_c() => interrupted?,
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-async fn accept(listener: TcpListener, client: Client) -> Result<()> {
+async fn accept(listener: TcpListener, client: Client, upgrader: Arc<Upgrader>) -> Result<()> {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     loop {
         // The semaphore is never closed.
-        let permit = Arc::clone(&permits).acquire_owned().await;
+        let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return Ok(()) };
         let (stream, _) = listener.accept().await?;
-        let client = client.clone();
         // Task "proxied connection": ends with its connection, and what fails is the client's matter.
-        tokio::spawn(async move {
-            let _permit = permit;
-            let _ = serve(stream, client).await;
-        });
+        tokio::spawn(serve(stream, client.clone(), Arc::clone(&upgrader), Arc::new(permit)));
     }
 }
 
-async fn serve(stream: TcpStream, client: Client) -> hyper::Result<()> {
+async fn serve(
+    stream: TcpStream,
+    client: Client,
+    upgrader: Arc<Upgrader>,
+    permit: Arc<OwnedSemaphorePermit>,
+) -> hyper::Result<()> {
+    // For a terminal's echo; without it the connection is only slower.
+    let _ = stream.set_nodelay(true);
     let answer = service_fn(|request| {
-        let client = client.clone();
+        let (client, upgrader) = (client.clone(), Arc::clone(&upgrader));
+        let permit = Arc::clone(&permit);
         async move {
             let answer = match check_origin(request.headers()) {
+                Ok(()) if is_upgrade(&request) => upgrader
+                    .forward(request, permit)
+                    .await
+                    .unwrap_or_else(|error| refuse(StatusCode::BAD_GATEWAY, &error.to_string())),
                 Ok(()) => pass(&client, request).await,
                 Err(foreign) => refuse(StatusCode::FORBIDDEN, &foreign.to_string()),
             };
@@ -95,7 +108,17 @@ async fn serve(stream: TcpStream, client: Client) -> hyper::Result<()> {
     http1::Builder::new()
         .timer(TokioTimer::new())
         .serve_connection(TokioIo::new(stream), answer)
+        .with_upgrades()
         .await
+}
+
+/// Whether the request asks for a protocol that masters upgrade to. Other offers, such as the `h2c`
+/// that some clients add to every request, are ignored.
+fn is_upgrade<B>(request: &Request<B>) -> bool {
+    let wanted = request.headers().get(UPGRADE).and_then(|value| value.to_str().ok());
+    wanted.is_some_and(|wanted| {
+        ["websocket", "SPDY/3.1"].iter().any(|known| wanted.eq_ignore_ascii_case(known))
+    })
 }
 
 async fn pass(client: &Client, request: Request<Incoming>) -> Response<Body> {
