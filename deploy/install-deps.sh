@@ -5,6 +5,7 @@
 #   deploy/install-deps.sh           everything, Docker included
 #   deploy/install-deps.sh --build   only what compiling needs
 #   deploy/install-deps.sh --etcd    everything, and the etcd that tests and `make bench` compare with
+#   deploy/install-deps.sh --browser everything, and the Chromium that tests the dashboard
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*" >&2; }
@@ -68,6 +69,10 @@ if [ "${1:-}" != --build ]; then
 fi
 if [ "${1:-}" = --etcd ]; then
     need etcd-server have etcd
+fi
+if [ "${1:-}" = --browser ]; then
+    need chromium have chromium
+    need fonts-dejavu-core test -e /usr/share/fonts/truetype/dejavu/DejaVuSansMono.ttf
 fi
 
 install_missing() {

@@ -8,6 +8,9 @@ import { ExecSession } from "./exec.js";
 import { TerminalInput } from "./terminal_input.js";
 import { TerminalView } from "./terminal_view.js";
 
+/** Pixels; less of the window is covered by a scroll bar or a toolbar. */
+const MIN_KEYBOARD_HEIGHT = 120;
+
 class Terminal {
   #path;
   /** @type {ExecSession | undefined} */
@@ -102,6 +105,18 @@ class Terminal {
 }
 
 /**
+ * An on-screen keyboard covers the page without resizing it. Keeps the terminal and its keys above.
+ * @param {HTMLElement} element
+ * @param {VisualViewport} viewport
+ */
+function avoidKeyboard(element, viewport) {
+  const covered = window.innerHeight - viewport.height * viewport.scale > MIN_KEYBOARD_HEIGHT;
+  element.style.maxHeight = covered ? `${viewport.height * viewport.scale}px` : "";
+  element.style.minHeight = covered ? "0" : "";
+  if (covered && viewport.scale === 1) element.scrollIntoView({ block: "end" });
+}
+
+/**
  * Opens a shell in a pod.
  * @param {HTMLElement} element
  * @param {import("./containers.js").PodName} name
@@ -110,5 +125,11 @@ class Terminal {
 export function mountTerminal(element, name) {
   const terminal = new Terminal(element, podPath(name));
   terminal.connect();
-  return () => terminal.dispose();
+  const viewport = window.visualViewport;
+  const onResize = () => viewport && avoidKeyboard(element, viewport);
+  viewport?.addEventListener("resize", onResize);
+  return () => {
+    viewport?.removeEventListener("resize", onResize);
+    terminal.dispose();
+  };
 }
