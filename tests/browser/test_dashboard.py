@@ -19,8 +19,10 @@ def shop(cluster):
 
 
 @pytest.fixture(autouse=True)
-def unmeasured(problems):
-    """A pod or node has no metrics until its first measurement."""
+def expected_failures(problems):
+    # Chromium drops its connections when a pod's network interface appears on this host.
+    problems.allow(r"net::ERR_(NETWORK_CHANGED|CONNECTION_CLOSED)")
+    # A pod or node has no metrics until its first measurement.
     problems.allow(r"status of 404 .*/apis/metrics\.k8s\.io/")
 
 
@@ -75,6 +77,8 @@ def test_lists_are_live_and_keep_the_focus(page, cluster):
     expect(names).to_have_text(["live-2", "live-10"])
     page.get_by_label("Namespace").select_option("default")
     expect(page).to_have_url(re.compile("#api/v1/namespaces/default/configmaps$"))
+    page.go_back()
+    expect(page.get_by_label("Namespace")).to_have_value("")
 
 
 def test_every_master_explains_a_placement(new_page, cluster, screenshot):
@@ -206,6 +210,16 @@ def test_custom_resources_are_grouped_and_markup_stays_text(page, cluster, scree
     expect(title(page)).to_have_text("Page not found")
 
 
+def test_a_file_that_fails_to_load_is_loaded_again(page, problems):
+    problems.allow_failover()
+    for name in ("style.css", "lib/dom.js"):
+        page.route(f"**/ui/{name}", lambda route: route.abort(), times=1)
+        page.goto("about:blank")
+        page.goto("/ui/#resources")
+        expect(link(card(page, "apps"), "ReplicaSets")).to_be_visible()
+        expect(page.get_by_role("banner")).to_have_css("position", "sticky")
+
+
 def test_a_secret_is_shown_only_on_request(page):
     page.goto(f"{CORE}/secrets/database")
     expect(card(page, "Data")).to_contain_text("password")
@@ -299,13 +313,13 @@ def test_the_overview_and_a_list_carry_on_when_the_leader_is_killed(new_page, cl
     cluster.run("backup", "now")
     old = cluster.leader()
     with cluster.proxy(first=old) as url:
-        page = new_page(origin=url, viewport={"width": 1280, "height": 860})
+        page = new_page(origin=url, viewport={"width": 1280, "height": 890})
         page.goto("/ui/#overview?namespace=shop")
         masters, summary = card(page, "Masters"), card(page, "Control plane summary")
         expect(summary).to_contain_text("Can lose 1 master")
         expect(masters).to_contain_text(f"as seen by {old}")
         expect(card(page, "Last backup summary")).to_contain_text("ago")
-        expect(card(page, "Certificates summary")).to_contain_text("d left")
+        expect(card(page, "Certificates summary")).to_contain_text("left")
         expect(row(card(page, "Failing workloads"), "migrate")).to_contain_text("Error")
         expect(row(card(page, "Nodes"), "n1")).to_contain_text(re.compile(r"\d+% of [\d.]+ GiB"))
         listing = new_page(origin=url)
@@ -325,6 +339,12 @@ def test_the_overview_and_a_list_carry_on_when_the_leader_is_killed(new_page, cl
             expect(link(listing, "after-failover")).to_be_visible()
             # docs/page.png
             screenshot(page, "page")
+
+            cluster.kill(next(name for name in cluster.masters() if name not in (old, new)))
+            listing.reload()
+            expect(listing.get_by_role("alert")).to_contain_text("No quorum")
+            link(listing, "after-failover").click()
+            expect(card(listing, "Details")).to_be_visible()
         finally:
             cluster.heal()
         expect(summary).to_contain_text("Can lose 1 master")

@@ -1,71 +1,24 @@
-// Entry point: starts the shell, and shows the view that the URL names.
+// Entry point. A browser does not retry a module or style sheet that failed to load, as happens when
+// a master fails or the network changes at that moment, so this reloads the page instead.
 
-import { empty, loaded } from "./components/widgets.js";
-import { byId, h } from "./lib/dom.js";
-import { catalog, title } from "./lib/kinds.js";
-import { draw, onRedraw, redraw, refresh } from "./lib/live.js";
-import { currentRoute } from "./lib/route.js";
-import { selectNamespace } from "./lib/session.js";
-import { createView } from "./views/editor.js";
-import { listView, resourcesView } from "./views/list.js";
-import { objectView } from "./views/object.js";
-import { overview } from "./views/overview.js";
-import { startShell } from "./views/shell.js";
+const RELOADS = "reloads";
+const MAX_RELOADS = 3;
+const RELOAD_DELAY_MS = 500;
 
-/** @typedef {import("./lib/route.js").Route} Route */
-/** @typedef {(root: HTMLElement, route: Route, signal: AbortSignal) => void} View */
-
-const main = byId("main");
-/** Ends the current view. */
-let mounted = new AbortController();
-
-/**
- * Shown until discovery knows the URL's kind, which it may never do.
- * @type {View}
- */
-function notFound(root, _, signal) {
-  if (catalog.value) refresh();
-  draw(signal, root, () =>
-    loaded(catalog, () => [h("h1", {}, "Page not found"), empty("The cluster serves nothing at this address.")]),
-  );
-  onRedraw(signal, () => currentRoute().kind && show());
+async function load() {
+  for (const link of document.querySelectorAll("link")) {
+    if (link.rel === "stylesheet" && !link.sheet?.cssRules.length) throw new Error(`failed to load ${link.href}`);
+  }
+  await import("./router.js");
+  sessionStorage.removeItem(RELOADS);
 }
 
-/**
- * The document's title, and the view.
- * @param {Route} route
- * @returns {[string, View]}
- */
-function choose({ page, kind, name }) {
-  if (kind && name) return [name, (root, route, signal) => objectView(root, kind, route, signal)];
-  if (kind) return [title(kind), (root, route, signal) => listView(root, kind, route, signal)];
-  if (page === "overview") return ["Overview", overview];
-  if (page === "resources") return ["All resources", resourcesView];
-  return page === "create" ? ["Create", createView] : ["Dashboard", notFound];
-}
-
-/** Shows the view of the current URL. */
-function show() {
-  mounted.abort();
-  mounted = new AbortController();
-  const route = currentRoute();
-  if (route.page === "overview" || (route.kind?.namespaced && !route.name)) selectNamespace(route.namespace);
-  const [heading, view] = choose(route);
-  document.title = `${heading} · Quorate`;
-  const root = h("div", { class: "view" });
-  main.replaceChildren(root);
-  view(root, route, mounted.signal);
-  redraw();
-}
-
-window.addEventListener("hashchange", ({ oldURL, newURL }) => {
-  const samePage = oldURL.split("?")[0] === newURL.split("?")[0];
-  show();
-  if (!samePage) window.scrollTo(0, 0);
-  // Keyboard and screen reader users continue in the new content, or on the tab that they chose.
-  const tab = samePage && main.querySelector(".tabs [aria-current]");
-  const picking = document.activeElement?.matches("#scope :is(select, input)");
-  if (!picking) (tab instanceof HTMLElement ? tab : main).focus({ preventScroll: true });
+load().catch((error) => {
+  const reloads = Number(sessionStorage.getItem(RELOADS));
+  if (reloads < MAX_RELOADS) {
+    sessionStorage.setItem(RELOADS, String(reloads + 1));
+    setTimeout(() => location.reload(), RELOAD_DELAY_MS);
+  } else {
+    document.querySelector("main")?.replaceChildren(`The dashboard could not start (${error}). Reload the page to try again.`);
+  }
 });
-startShell();
-show();

@@ -9,6 +9,7 @@ pub(super) const FILES: &[(&str, &str)] = embed![
     "app.js",
     "components.css",
     "index.html",
+    "router.js",
     "style.css",
     "components/charts.js",
     "components/dialogs.js",

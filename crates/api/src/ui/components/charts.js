@@ -9,9 +9,19 @@ import { card, empty, loaded, muted } from "./widgets.js";
 const MIN_SPAN_MS = 60_000;
 /** Samples that are further apart are not connected: the page was not measuring in between. */
 const GAP_MS = 30_000;
+
+/** @param {number} value */
+const roundBinary = (value) => 2 ** Math.ceil(Math.log2(value));
+
+/** @param {number} value */
+function roundDecimal(value) {
+  const step = 10 ** Math.floor(Math.log10(value));
+  return Math.ceil(value / step) * step;
+}
+
 const RESOURCES = {
-  cpu: { heading: "CPU", format: cores, floor: 0.01 },
-  memory: { heading: "Memory", format: bytes, floor: 2 ** 20 },
+  cpu: { heading: "CPU", format: cores, floor: 0.01, roundUp: roundDecimal },
+  memory: { heading: "Memory", format: bytes, floor: 2 ** 20, roundUp: roundBinary },
 };
 
 /** @param {number} fraction */
@@ -37,11 +47,11 @@ export function meter(resource, used, capacity) {
  * @param {Sample[]} samples Oldest first; not empty.
  */
 function lineChart(resource, samples) {
-  const { heading, format, floor } = RESOURCES[resource];
+  const { heading, format, floor, roundUp } = RESOURCES[resource];
   const end = samples[samples.length - 1].time;
   const span = Math.max(end - samples[0].time, MIN_SPAN_MS);
   const peak = Math.max(...samples.map((sample) => sample[resource]));
-  const top = Math.max(peak * 1.25, floor);
+  const top = roundUp(Math.max(peak * 1.1, floor));
   /** @type {number[][][]} */
   const runs = [];
   samples.forEach((sample, at) => {
@@ -93,15 +103,16 @@ export function usageCards(source, bounds = {}) {
  * One lane for each master, with a bar for each of its terms as leader.
  * @param {string[]} masters
  * @param {import("../lib/control-plane.js").Election[]} elections Newest first; not empty.
+ * @param {boolean} led Whether the newest leader still leads.
  */
-export function electionTimeline(masters, elections) {
+export function electionTimeline(masters, elections, led) {
   const span = Math.max(elections[elections.length - 1].ageMs, 1000);
   const lanes = [...new Set([...masters, ...elections.map(({ leader }) => leader)])].map((name) => {
     const bars = elections.map(({ leader, term, ageMs }, at) => {
       // A term of a few seconds stays visible in a history of days.
       const width = Math.max((ageMs - (elections[at - 1]?.ageMs ?? 0)) / span, 0.01);
       const x = Math.min(1 - ageMs / span, 1 - width);
-      const bar = { class: at ? "past" : "current", x: percent(x), width: percent(width), height: "100%", rx: 3 };
+      const bar = { class: at === 0 && led ? "current" : "past", x: percent(x), width: percent(width), height: "100%", rx: 3 };
       return leader === name && svg("rect", bar, svg("title", {}, `Term ${term}`));
     });
     return [h("span", {}, name), svg("svg", {}, bars)];

@@ -24,6 +24,7 @@ function columnsOf(kind, data, withNamespace) {
   const columns = data.columns.flatMap(({ name, priority }, at) =>
     priority && name !== "Node" ? [] : { name, text: (/** @type {Row} */ row) => String(row.cells[at] ?? "") },
   );
+  if (!columns.some(({ name }) => name === "Name")) columns.unshift({ name: "Name", text: (row) => row.object.metadata.name });
   if (withNamespace && kind.namespaced) {
     columns.splice(1, 0, { name: "Namespace", text: (row) => row.object.metadata.namespace ?? "" });
   }

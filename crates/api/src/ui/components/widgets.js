@@ -99,11 +99,11 @@ export const referenceLink = ({ apiVersion, kind, name, namespace: own }, namesp
  */
 export function failure(error) {
   if (hasCode(error, 401)) return empty("Sign in to see this.");
-  const message = error instanceof ApiError ? error.message : "No master is reachable";
+  const message = error instanceof ApiError ? error.message : "no master is reachable";
   if (hasCode(error, 403)) {
     return h("div", { class: "empty" }, h("strong", {}, "You do not have permission to see this."), h("p", {}, message));
   }
-  return isTransient(error) ? notice("warn", `${message}; retrying…`) : notice("bad", message);
+  return isTransient(error) ? notice("warn", `Retrying: ${message}`) : notice("bad", message);
 }
 
 /**

@@ -1,6 +1,6 @@
 // The masters' status (`/ui/status`), which the header and the overview share.
 
-import { read } from "./http.js";
+import { cached, read } from "./http.js";
 import { poll } from "./live.js";
 
 /**
@@ -58,6 +58,12 @@ export function tolerance({ members, leader }) {
   if (spare === 0) return { text: "Cannot lose a master", tone: "warn" };
   return { text: `Can lose ${spare} ${spare === 1 ? "master" : "masters"}`, tone: "good" };
 }
+
+/**
+ * The path that reads an object's latest state: linearizably, unless there is no quorum.
+ * @param {string} path
+ */
+export const latest = (path) => (controlPlane.value && tolerance(controlPlane.value).tone === "bad" ? cached(path) : path);
 
 /**
  * The alarms of all masters, as sentences.

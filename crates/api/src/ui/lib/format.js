@@ -5,7 +5,9 @@ export function duration(ms) {
   const seconds = Math.max(0, Math.floor(ms / 1000));
   if (seconds < 120) return `${seconds}s`;
   if (seconds < 7200) return `${Math.floor(seconds / 60)}m`;
-  return seconds < 172_800 ? `${Math.floor(seconds / 3600)}h` : `${Math.floor(seconds / 86_400)}d`;
+  if (seconds < 172_800) return `${Math.floor(seconds / 3600)}h`;
+  const days = Math.floor(seconds / 86_400);
+  return days < 730 ? `${days}d` : `${Math.floor(days / 365)}y`;
 }
 
 /** @param {string | number} time RFC 3339, or milliseconds since 1970. */

@@ -170,12 +170,19 @@ export async function* lines(response) {
 }
 
 /**
- * `path` with the query parameters that are not empty.
+ * `path` with more query parameters; empty ones are left out.
  * @param {string} path
  * @param {Record<string, string | undefined>} parameters
  */
 export function withQuery(path, parameters) {
-  const query = new URLSearchParams();
+  const [base, search] = path.split("?");
+  const query = new URLSearchParams(search);
   for (const [name, value] of Object.entries(parameters)) if (value) query.set(name, value);
-  return query.size ? `${path}?${query}` : path;
+  return query.size ? `${base}?${query}` : base;
 }
+
+/**
+ * The path of a read that the master serves from its cache, which needs no quorum.
+ * @param {string} path
+ */
+export const cached = (path) => withQuery(path, { resourceVersion: "0" });

@@ -2,10 +2,11 @@
 // (`draw`); all of them last until the view's signal aborts.
 //
 // Over HTTP/1.1 a browser opens six connections to a host, for all tabs together. A view therefore
-// holds at most one watch, and a hidden tab neither watches nor polls.
+// holds at most one watch, and a hidden tab neither watches nor polls. Lists come from the master's
+// cache: without a quorum, linearizable ones would occupy all six connections until they time out.
 
 import { render } from "./dom.js";
-import { ApiError, RETRY_MS, hasCode, isTransient, lines, read, request, sleep, withQuery } from "./http.js";
+import { ApiError, RETRY_MS, cached, hasCode, isTransient, lines, read, request, sleep, withQuery } from "./http.js";
 
 /**
  * @template T
@@ -25,6 +26,8 @@ const REDRAW_DELAY_MS = 50;
 /** @type {Set<() => void>} */
 const painters = new Set();
 let redrawPending = false;
+/** How long the last redraw took. Large lists are redrawn less often, so that input stays responsive. */
+let redrawMs = 0;
 /** Aborted to make every poll read again now. */
 let wake = new AbortController();
 /** Aborted when the tab is hidden or shown. */
@@ -36,8 +39,10 @@ export function redraw() {
   redrawPending = true;
   setTimeout(() => {
     redrawPending = false;
+    const started = performance.now();
     for (const paint of [...painters]) if (painters.has(paint)) paint();
-  }, REDRAW_DELAY_MS);
+    redrawMs = performance.now() - started;
+  }, Math.min(Math.max(REDRAW_DELAY_MS, 3 * redrawMs), 1000));
 }
 
 /** Reads all polled sources again now, as after a write. */
@@ -128,7 +133,7 @@ export function poll(signal, intervalMs, load) {
  * @returns {Source<import("./kinds.js").KubeObject[]>}
  */
 export const pollList = (signal, intervalMs, path) =>
-  poll(signal, intervalMs, async () => (await read(path, { signal })).items ?? []);
+  poll(signal, intervalMs, async () => (await read(cached(path), { signal })).items ?? []);
 
 /**
  * Applies one watch request's events to `table`, and advances `position`.
@@ -169,7 +174,7 @@ export function watchTable(signal, path, selectors = {}) {
   const source = {};
   const step = async () => {
     const stop = AbortSignal.any([signal, visibility.signal]);
-    const list = await read(withQuery(path, selectors), { signal, accept: TABLE });
+    const list = await read(cached(withQuery(path, selectors)), { signal, accept: TABLE });
     /** @type {Row[]} */
     const rows = (list.rows ?? list.items ?? []).map((/** @type {any} */ row) =>
       row.cells ? row : { cells: [row.metadata.name], object: row },

@@ -2,7 +2,7 @@
 // keeps the history that it has seen.
 
 import { quantity } from "./format.js";
-import { hasCode, read, withQuery } from "./http.js";
+import { cached, hasCode, read, withQuery } from "./http.js";
 import { collection } from "./kinds.js";
 import { poll } from "./live.js";
 
@@ -41,7 +41,7 @@ function record(key, items) {
 function pollSeries(signal, path) {
   return poll(signal, POLL_MS, async () => {
     try {
-      const response = await read(path, { signal });
+      const response = await read(cached(path), { signal });
       return record(path, response.items ?? [response]);
     } catch (error) {
       if (hasCode(error, 404)) return record(path, []);

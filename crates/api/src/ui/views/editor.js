@@ -2,6 +2,7 @@
 
 import { reportSuccess } from "../components/dialogs.js";
 import { card, loaded, muted, notice } from "../components/widgets.js";
+import { latest } from "../lib/control-plane.js";
 import { h } from "../lib/dom.js";
 import { ApiError, hasCode, read, write, writeFailure } from "../lib/http.js";
 import { kindOf, pathOf } from "../lib/kinds.js";
@@ -56,7 +57,7 @@ function editor({ text, confirm, submit, cancel }) {
 
 /** @type {import("./object.js").Tab} */
 export function yamlTab(body, { path, may, object }, signal) {
-  const yaml = poll(signal, 2000, async () => withoutManagedFields(await read(path, { signal, accept: YAML })));
+  const yaml = poll(signal, 2000, async () => withoutManagedFields(await read(latest(path), { signal, accept: YAML })));
   /** @type {(() => HTMLElement) | undefined} */
   let form;
   const close = () => {
@@ -103,7 +104,7 @@ async function create(text) {
   return href(kind, metadata.namespace, metadata.name);
 }
 
-/** @type {import("../app.js").View} */
+/** @type {import("../router.js").View} */
 export function createView(root, _, signal) {
   /** @param {HTMLTextAreaElement} area */
   const submit = async (area) => {

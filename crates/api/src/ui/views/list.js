@@ -45,7 +45,7 @@ export function listView(root, kind, { namespace, query }, signal) {
   ]);
 }
 
-/** @type {import("../app.js").View} */
+/** @type {import("../router.js").View} */
 export function resourcesView(root, _, signal) {
   /** @param {import("../lib/kinds.js").Kind[]} kinds */
   const groups = (kinds) => [...new Set(kinds.map(({ group }) => group))].sort().map((group) => {

@@ -4,6 +4,7 @@ import { eventTable, eventsOf } from "../components/events.js";
 import { badge, card, loaded, muted, notice } from "../components/widgets.js";
 import { mountLogs } from "../console/logs.js";
 import { mountTerminal } from "../console/terminal.js";
+import { latest } from "../lib/control-plane.js";
 import { h } from "../lib/dom.js";
 import { health } from "../lib/health.js";
 import { hasCode, isTransient, read } from "../lib/http.js";
@@ -69,7 +70,7 @@ function tabsOf(kind) {
 export function objectView(root, kind, { namespace, name, query }, signal) {
   const path = pathOf(kind, namespace, name);
   /** @type {import("../lib/live.js").Source<KubeObject>} */
-  const source = poll(signal, 1500, () => read(path, { signal }));
+  const source = poll(signal, 1500, () => read(latest(path), { signal }));
   // As the server sees it, a Namespace is in itself.
   const target = { group: kind.group, resource: kind.plural, namespace: kind.id === "namespaces" ? name : namespace, name };
   const allowed = (/** @type {string} */ verb) => permission(signal, { ...target, verb });

@@ -73,7 +73,7 @@ function certificateTile(status) {
   const expiries = reports(status).map(({ certificateExpires }) => certificateExpires * 1000).filter(Boolean);
   if (!expiries.length) return { text: "None", tone: "neutral", detail: "The cluster runs without TLS" };
   const left = -elapsed(Math.min(...expiries));
-  const detail = "First master to expire";
+  const detail = "Earliest master";
   if (left <= 0) return { text: "Expired", tone: "bad", detail };
   return { text: `${duration(left)} left`, tone: left < EXPIRY_WARNING_MS ? "warn" : "good", detail };
 }
@@ -97,12 +97,13 @@ function masters(status) {
 }
 
 /** @param {Status} status */
-function elections({ members, elections: seen, receivedAt }) {
+function elections({ members, leader: current, elections: seen, receivedAt }) {
   if (!seen?.length) return empty("No election is on record.");
   const entries = seen.slice(0, LISTED_ELECTIONS).map(({ term, leader, ageMs, exact }) =>
     h("li", {}, h("span", {}, muted(`Term ${term} `), h("strong", {}, leader), exact ? " was elected" : " first seen as leader"),
       muted(ago(receivedAt - ageMs))));
-  return [electionTimeline(members.map(({ name }) => name), seen), h("ol", { class: "entries" }, entries)];
+  const led = members.some(({ name, answers }) => answers && name === current);
+  return [electionTimeline(members.map(({ name }) => name), seen, led), h("ol", { class: "entries" }, entries)];
 }
 
 /**
@@ -128,7 +129,7 @@ function nodeTable(nodes, usage) {
   ];
 }
 
-/** @type {import("../app.js").View} */
+/** @type {import("../router.js").View} */
 export function overview(root, { namespace }, signal) {
   const nodes = pollList(signal, 3000, "api/v1/nodes");
   const usage = allNodesUsage(signal);

@@ -14,6 +14,9 @@ import { homeNamespace, namespaces, selectNamespace, selectedNamespace, viewer }
 /** A failover takes less, and should not make the page jump. */
 const STALE_MS = 3000;
 
+/** What the namespace picker shows. */
+let picker = { value: "", generation: 0 };
+
 function quorum() {
   const status = controlPlane.value;
   if (!status) return null;
@@ -52,13 +55,14 @@ function switchNamespace(namespace) {
 function namespacePicker() {
   const selected = selectedNamespace();
   const onchange = (/** @type {{target: HTMLInputElement}} */ { target }) => {
-    if (target.reportValidity()) switchNamespace(target.value);
+    if (!target.reportValidity()) return;
+    picker.value = target.value;
+    switchNamespace(target.value);
   };
   // A control that the viewer has used ignores its attributes, so it is replaced when the selection
-  // changes elsewhere.
-  const control = byId("scope").querySelector("select, input");
-  const inUse = control === document.activeElement && control?.getAttribute("data-key");
-  const common = { "aria-label": "Namespace", "data-key": inUse || `:${selected}`, onchange };
+  // changes elsewhere, as with the browser's Back button.
+  if (selected !== picker.value) picker = { value: selected, generation: picker.generation + 1 };
+  const common = { "aria-label": "Namespace", "data-key": picker.generation, onchange };
   if (hasCode(namespaces.error, 403)) {
     return h("input", { ...common, value: selected, placeholder: "Namespace", pattern: "[a-z0-9\\-]*", autocapitalize: "none" });
   }

@@ -3,7 +3,7 @@
 import { eventTable, eventsOf } from "../../components/events.js";
 import { ago, card, chips, facts, loaded, muted, referenceLink, stack, table } from "../../components/widgets.js";
 import { h } from "../../lib/dom.js";
-import { read } from "../../lib/http.js";
+import { cached, read } from "../../lib/http.js";
 import { kindOf, pathOf } from "../../lib/kinds.js";
 import { draw, poll } from "../../lib/live.js";
 import { claimSummary, dataSummary, genericSummary } from "./data.js";
@@ -51,7 +51,7 @@ const SUMMARIES = {
 async function indirectOwners({ ownerReferences, namespace }, signal) {
   const owner = ownerReferences?.find(({ controller }) => controller);
   const kind = owner && kindOf(owner.apiVersion, owner.kind);
-  return kind && (await read(pathOf(kind, namespace, owner.name), { signal })).metadata.ownerReferences;
+  return kind && (await read(cached(pathOf(kind, namespace, owner.name)), { signal })).metadata.ownerReferences;
 }
 
 /**
