@@ -1,0 +1,183 @@
+//! Errors and warnings about a Compose file.
+
+use std::fmt::{self, Write as _};
+use std::path::Path;
+use std::sync::Arc;
+
+/// How many diagnostics are printed; the rest are counted.
+const MAX_PRINTED: usize = 100;
+
+/// Where a value was written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Location {
+    /// The file, relative to the working directory if it is below it. `None` for a flag.
+    pub file: Option<Arc<Path>>,
+    /// The line, from 1; 0 means the whole file.
+    pub line: usize,
+    /// The field, as in `services.web.ports[0]`, or the flag. May be empty.
+    pub field: String,
+}
+
+impl Location {
+    /// The location of a command-line flag or an environment variable.
+    pub fn flag(name: &str) -> Self {
+        Self { file: None, line: 0, field: name.to_owned() }
+    }
+}
+
+impl fmt::Display for Location {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(file) = &self.file {
+            write!(f, "{}", file.display())?;
+            if self.line > 0 {
+                write!(f, ":{}", self.line)?;
+            }
+            if !self.field.is_empty() {
+                f.write_str(": ")?;
+            }
+        }
+        f.write_str(&self.field)
+    }
+}
+
+/// Whether a diagnostic stops the command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Severity {
+    /// The application still runs as its author meant.
+    Warning,
+    /// The file is invalid, or the application would not run as its author meant.
+    Error,
+}
+
+/// One problem. Prints as `error: FILE:LINE: FIELD: MESSAGE; REMEDY`, on one line.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Diagnostic {
+    /// The file, line and field.
+    pub location: Location,
+    /// Error or warning.
+    pub severity: Severity,
+    /// What is wrong: lower case, without a full stop.
+    pub message: String,
+    /// What to do about it: lower case, without a full stop.
+    pub remedy: String,
+}
+
+impl Diagnostic {
+    /// An error.
+    pub fn error(at: &Location, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self {
+            location: at.clone(),
+            severity: Severity::Error,
+            message: message.into(),
+            remedy: remedy.into(),
+        }
+    }
+
+    /// A warning.
+    pub fn warning(at: &Location, message: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { severity: Severity::Warning, ..Self::error(at, message, remedy) }
+    }
+}
+
+impl fmt::Display for Diagnostic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self.severity {
+            Severity::Warning => "warning: ",
+            Severity::Error => "error: ",
+        })?;
+        let location = self.location.to_string();
+        let separator = if location.is_empty() { "" } else { ": " };
+        // Keys and values come from the file, and must not control the terminal.
+        for c in format!("{location}{separator}{}; {}", self.message, self.remedy).chars() {
+            if c.is_control() {
+                write!(f, "{}", c.escape_default())?;
+            } else {
+                f.write_char(c)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The problems of a project, without duplicates, in the order of file and line.
+/// Prints one per line.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Diagnostics(std::collections::BTreeSet<Diagnostic>);
+
+impl Diagnostics {
+    /// Adds a diagnostic.
+    pub fn push(&mut self, diagnostic: Diagnostic) {
+        self.0.insert(diagnostic);
+    }
+
+    /// Adds an error.
+    pub fn error(&mut self, at: &Location, message: impl Into<String>, remedy: impl Into<String>) {
+        self.push(Diagnostic::error(at, message, remedy));
+    }
+
+    /// Adds a warning.
+    pub fn warning(
+        &mut self,
+        at: &Location,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        self.push(Diagnostic::warning(at, message, remedy));
+    }
+
+    /// Whether any of them is an error.
+    pub fn has_errors(&self) -> bool {
+        self.iter().any(|diagnostic| diagnostic.severity == Severity::Error)
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// How many there are.
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The diagnostics, in the order of file and line.
+    pub fn iter(&self) -> impl Iterator<Item = &Diagnostic> {
+        self.0.iter()
+    }
+}
+
+impl From<Diagnostic> for Diagnostics {
+    fn from(diagnostic: Diagnostic) -> Self {
+        Self([diagnostic].into())
+    }
+}
+
+impl Extend<Diagnostic> for Diagnostics {
+    fn extend<I: IntoIterator<Item = Diagnostic>>(&mut self, diagnostics: I) {
+        self.0.extend(diagnostics);
+    }
+}
+
+impl IntoIterator for Diagnostics {
+    type Item = Diagnostic;
+    type IntoIter = std::collections::btree_set::IntoIter<Diagnostic>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.0.into_iter()
+    }
+}
+
+impl fmt::Display for Diagnostics {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Errors come last, where the reader looks first, and warnings never crowd them out.
+        let of = |severity| self.iter().filter(move |d| d.severity == severity).take(MAX_PRINTED);
+        let mut lines: Vec<_> =
+            of(Severity::Warning).chain(of(Severity::Error)).map(ToString::to_string).collect();
+        if self.len() > lines.len() {
+            lines.push(format!("and {} more", self.len() - lines.len()));
+        }
+        f.write_str(&lines.join("\n"))
+    }
+}
+
+impl std::error::Error for Diagnostics {}

@@ -1,0 +1,113 @@
+//! The `deploy` section of a service.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Located;
+
+/// Replicas, resources, placement and updates.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Deploy {
+    /// The replication model.
+    pub mode: Mode,
+    /// `deploy.replicas` or `scale`.
+    pub replicas: Option<u32>,
+    /// Labels of the service rather than of its containers.
+    pub labels: BTreeMap<String, String>,
+    /// `resources.limits`, `cpus` and `mem_limit`.
+    pub limits: Resources,
+    /// `resources.reservations` and `mem_reservation`.
+    pub reservations: Resources,
+    /// Which nodes run the service.
+    pub placement: Placement,
+    /// How replicas are replaced.
+    pub update_config: UpdateConfig,
+    /// When containers are restarted.
+    pub restart_policy: Option<RestartPolicy>,
+}
+
+/// The `deploy.mode` key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// `replicated`.
+    #[default]
+    Replicated,
+    /// `global`: one container per node.
+    Global,
+    /// `replicated-job`.
+    ReplicatedJob,
+    /// `global-job`.
+    GlobalJob,
+}
+
+/// Amounts of CPU and memory. Zero, which means "unlimited" to Docker, is `None`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Resources {
+    /// Thousandths of a core.
+    pub millicpus: Option<u64>,
+    /// Bytes.
+    pub memory: Option<u64>,
+}
+
+/// The `deploy.placement` section.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Placement {
+    /// Conditions that a node must meet.
+    pub constraints: Vec<Located<Constraint>>,
+    /// The attributes to spread over (`preferences`), such as `node.labels.zone`.
+    pub spread: Vec<Located<String>>,
+    /// The most replicas on one node.
+    pub max_replicas_per_node: Option<u32>,
+}
+
+/// `ATTRIBUTE == VALUE` or `ATTRIBUTE != VALUE`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Constraint {
+    /// As written, such as `node.hostname` or `node.labels.disk`.
+    pub attribute: String,
+    /// True for `==`, false for `!=`.
+    pub equal: bool,
+    /// The value to compare with.
+    pub value: String,
+}
+
+/// The `deploy.update_config` section.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UpdateConfig {
+    /// How many replicas are replaced at a time; 0 means all.
+    pub parallelism: Option<u32>,
+    /// The pause between groups of replicas.
+    pub delay: Option<Duration>,
+    /// Whether the old or the new container goes first.
+    pub order: Option<UpdateOrder>,
+}
+
+/// The `deploy.update_config.order` key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UpdateOrder {
+    /// `stop-first`.
+    StopFirst,
+    /// `start-first`.
+    StartFirst,
+}
+
+/// The `deploy.restart_policy` section.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RestartPolicy {
+    /// Which exits cause a restart.
+    pub condition: RestartCondition,
+    /// How many restarts are tried.
+    pub max_attempts: Option<u32>,
+}
+
+/// The `deploy.restart_policy.condition` key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RestartCondition {
+    /// `none`.
+    None,
+    /// `on-failure`.
+    OnFailure,
+    /// `any`.
+    #[default]
+    Any,
+}

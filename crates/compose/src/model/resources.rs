@@ -1,0 +1,62 @@
+//! Top-level networks, volumes, configs and secrets.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use super::Origin;
+
+/// A network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Network {
+    /// The name that is not scoped to the project, if one was given.
+    pub name: Option<String>,
+    /// It exists outside of the project.
+    pub external: bool,
+    /// It has no route to the outside.
+    pub internal: bool,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// The locations of its keys.
+    pub origin: Origin,
+}
+
+/// A named volume.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Volume {
+    /// The name that is not scoped to the project, if one was given.
+    pub name: Option<String>,
+    /// It exists outside of the project.
+    pub external: bool,
+    /// The driver; `None` for `local`.
+    pub driver: Option<String>,
+    /// The driver's options.
+    pub driver_opts: BTreeMap<String, String>,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// The locations of its keys.
+    pub origin: Origin,
+}
+
+/// A config or a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileObject {
+    /// The name that is not scoped to the project, if one was given.
+    pub name: Option<String>,
+    /// Where its contents come from.
+    pub source: FileSource,
+    /// Its labels.
+    pub labels: BTreeMap<String, String>,
+    /// The locations of its keys.
+    pub origin: Origin,
+}
+
+/// Where the contents of a config or a secret come from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FileSource {
+    /// `file`: an absolute path, which the loader has not read.
+    File(PathBuf),
+    /// `content`, or the value of the variable that `environment` names.
+    Content(String),
+    /// `external`: it exists outside of the project.
+    External,
+}

@@ -1,0 +1,412 @@
+//! Services.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::{Deploy, Located, Origin};
+use crate::Location;
+
+/// A service. Fields are named after the keys of the specification.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Service {
+    /// Matches `[a-zA-Z0-9._-]+`, so it need not be a DNS label.
+    pub name: String,
+    /// The locations of its keys; see [`Service::at`].
+    pub origin: Origin,
+    /// The profiles that enable it; with none it is always enabled.
+    pub profiles: Vec<String>,
+
+    /// The image. An enabled service has `image`, `build` or both.
+    pub image: Option<String>,
+    /// How to build the image.
+    pub build: Option<Build>,
+    /// When to pull the image.
+    pub pull_policy: Option<PullPolicy>,
+    /// `os[/arch[/variant]]`.
+    pub platform: Option<String>,
+
+    /// Replaces the image's `ENTRYPOINT` and drops its `CMD`. An empty list clears it.
+    pub entrypoint: Option<Vec<String>>,
+    /// Replaces the image's `CMD`. An empty list clears it.
+    pub command: Option<Vec<String>>,
+    /// `environment` over `env_file`. Variables without a value are resolved or left out.
+    pub environment: BTreeMap<String, String>,
+    /// The working directory in the container.
+    pub working_dir: Option<String>,
+    /// `user[:group]`, each a name or a number.
+    pub user: Option<String>,
+    /// Supplementary groups, each a name or a number.
+    pub group_add: Vec<String>,
+    /// Keeps standard input open.
+    pub stdin_open: bool,
+    /// Allocates a terminal.
+    pub tty: bool,
+    /// Runs an init process that forwards signals and reaps children.
+    pub init: bool,
+    /// `labels` over `label_file`, with Docker's syntax: any key and any value.
+    pub labels: BTreeMap<String, String>,
+    /// Annotations of the container.
+    pub annotations: BTreeMap<String, String>,
+
+    /// The services to wait for, including those implied by `links`, `volumes_from` and
+    /// `service:NAME` modes. Optional dependencies on disabled services are left out.
+    pub depends_on: BTreeMap<String, Dependency>,
+    /// The health check.
+    pub healthcheck: Option<Healthcheck>,
+    /// The `restart` key; `deploy.restart_policy` takes precedence.
+    pub restart: Option<Restart>,
+    /// The signal that stops the container, as written.
+    pub stop_signal: Option<String>,
+    /// How long to wait after the stop signal.
+    pub stop_grace_period: Option<Duration>,
+    /// Commands to run after the container starts.
+    pub post_start: Vec<Hook>,
+    /// Commands to run before the container stops.
+    pub pre_stop: Vec<Hook>,
+    /// `deploy`, with `scale`, `cpus`, `mem_limit` and `mem_reservation` folded in.
+    pub deploy: Deploy,
+
+    /// Another name under which the service resolves.
+    pub container_name: Option<String>,
+    /// The container's host name.
+    pub hostname: Option<String>,
+    /// The container's domain name.
+    pub domainname: Option<String>,
+    /// Networks by key: `default` if the file names none, and empty with `network_mode`.
+    pub networks: BTreeMap<String, Attachment>,
+    /// `host`, `none`, `bridge`, `service:NAME` and so on.
+    pub network_mode: Option<NamespaceMode>,
+    /// Names under which this service reaches others.
+    pub links: Vec<Link>,
+    /// Published ports; a range of container ports is one entry per port.
+    pub ports: Vec<Port>,
+    /// Ports declared but not published, one entry per port.
+    pub expose: Vec<(u16, Protocol)>,
+    /// Entries for `/etc/hosts`.
+    pub extra_hosts: Vec<ExtraHost>,
+    /// Name servers.
+    pub dns: Vec<String>,
+    /// Search domains.
+    pub dns_search: Vec<String>,
+    /// Resolver options, as in `ndots:2`.
+    pub dns_opt: Vec<String>,
+
+    /// `volumes`, `tmpfs`, and the mounts that `volumes_from` copies. Targets are unique.
+    pub volumes: Vec<Mount>,
+    /// The services whose mounts have been copied to `volumes`.
+    pub volumes_from: Vec<VolumesFrom>,
+    /// Mounted configs.
+    pub configs: Vec<FileMount>,
+    /// Mounted secrets.
+    pub secrets: Vec<FileMount>,
+    /// Mounts the root file system read-only.
+    pub read_only: bool,
+    /// The size of `/dev/shm` in bytes.
+    pub shm_size: Option<u64>,
+
+    /// Runs with all privileges.
+    pub privileged: bool,
+    /// Capabilities to add, in upper case and without `CAP_`.
+    pub cap_add: Vec<String>,
+    /// Capabilities to drop, in upper case and without `CAP_`.
+    pub cap_drop: Vec<String>,
+    /// Security options as written, such as `no-new-privileges:true`.
+    pub security_opt: Vec<Located<String>>,
+    /// Kernel parameters.
+    pub sysctls: BTreeMap<String, String>,
+    /// The PID namespace.
+    pub pid: Option<NamespaceMode>,
+    /// The IPC namespace.
+    pub ipc: Option<NamespaceMode>,
+}
+
+impl Service {
+    /// The location of a key such as `user` or `deploy.replicas`; see [`Origin::at`].
+    pub fn at(&self, key: &str) -> &Location {
+        self.origin.at(key)
+    }
+
+    /// The secrets of its containers and of its build.
+    pub(crate) fn all_secrets(&self) -> impl Iterator<Item = &FileMount> {
+        self.secrets.iter().chain(self.build.iter().flat_map(|build| &build.secrets))
+    }
+}
+
+/// The `build` section.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Build {
+    /// An absolute path, or the URL of a Git repository or an archive.
+    pub context: String,
+    /// The Dockerfile as written: absolute, or relative to the context.
+    pub dockerfile: Option<String>,
+    /// The text of the Dockerfile.
+    pub dockerfile_inline: Option<String>,
+    /// Build arguments. Those without a value are resolved or left out.
+    pub args: BTreeMap<String, String>,
+    /// The stage to build.
+    pub target: Option<String>,
+    /// Labels of the image.
+    pub labels: BTreeMap<String, String>,
+    /// Further names of the image.
+    pub tags: Vec<String>,
+    /// Cache sources.
+    pub cache_from: Vec<String>,
+    /// The network of `RUN` instructions.
+    pub network: Option<String>,
+    /// Entries for `/etc/hosts` during the build.
+    pub extra_hosts: Vec<ExtraHost>,
+    /// The size of `/dev/shm` in bytes.
+    pub shm_size: Option<u64>,
+    /// Builds without the cache.
+    pub no_cache: bool,
+    /// Pulls base images even if they are present.
+    pub pull: bool,
+    /// Target platforms.
+    pub platforms: Vec<String>,
+    /// Named contexts: absolute paths or URLs.
+    pub additional_contexts: BTreeMap<String, String>,
+    /// Values for `docker build --ssh`: `default` or `ID=PATH`.
+    pub ssh: Vec<String>,
+    /// Secrets of the build; `target` is the secret's ID in the Dockerfile.
+    pub secrets: Vec<FileMount>,
+}
+
+/// The `pull_policy` key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PullPolicy {
+    /// `always`.
+    Always,
+    /// `never`.
+    Never,
+    /// `missing` or `if_not_present`.
+    Missing,
+    /// `build`: rebuild even if the image exists.
+    Build,
+}
+
+/// An entry of `depends_on`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dependency {
+    /// What to wait for.
+    pub condition: Condition,
+    /// If false, a dependency that fails causes only a warning.
+    pub required: bool,
+    /// Restart this service when the dependency is updated.
+    pub restart: bool,
+    /// Where it was written.
+    pub location: Location,
+}
+
+/// What a service waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Condition {
+    /// `service_started`.
+    Started,
+    /// `service_healthy`.
+    Healthy,
+    /// `service_completed_successfully`.
+    CompletedSuccessfully,
+}
+
+/// The `healthcheck` section. Zero values, which mean "the default" to Docker, are `None`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Healthcheck {
+    /// The check.
+    pub test: HealthTest,
+    /// The time between checks.
+    pub interval: Option<Duration>,
+    /// How long a check may take.
+    pub timeout: Option<Duration>,
+    /// How many consecutive failures make the container unhealthy.
+    pub retries: Option<u32>,
+    /// How long after the start failures do not count.
+    pub start_period: Option<Duration>,
+    /// The time between checks during the start period.
+    pub start_interval: Option<Duration>,
+}
+
+/// What a health check runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum HealthTest {
+    /// No `test`: the image's `HEALTHCHECK`.
+    #[default]
+    Inherited,
+    /// `disable: true` or `[NONE]`.
+    Disabled,
+    /// `[CMD, ...]`: a program and its arguments.
+    Exec(Vec<String>),
+    /// `[CMD-SHELL, ...]` or a string: a command for `/bin/sh -c`.
+    Shell(String),
+}
+
+/// The `restart` key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Restart {
+    /// `no`.
+    No,
+    /// `always`.
+    Always,
+    /// `on-failure[:MAX_RETRIES]`.
+    OnFailure(Option<u32>),
+    /// `unless-stopped`.
+    UnlessStopped,
+}
+
+/// An entry of `post_start` or `pre_stop`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hook {
+    /// The program and its arguments.
+    pub command: Vec<String>,
+    /// Where it was written.
+    pub location: Location,
+}
+
+/// A service's membership of a network.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Attachment {
+    /// Further names of the service on this network.
+    pub aliases: Vec<Located<String>>,
+    /// Where it was written; the service's location for the implicit `default`.
+    pub location: Location,
+}
+
+/// The value of `network_mode`, `pid` or `ipc`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NamespaceMode {
+    /// `host`.
+    Host,
+    /// `service:NAME`.
+    Service(String),
+    /// Anything else, as written: `none`, `bridge`, `shareable`, `container:NAME`.
+    Other(String),
+}
+
+/// An entry of `links`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Link {
+    /// The other service.
+    pub service: String,
+    /// The name under which it is reached; its own if none was given.
+    pub alias: String,
+    /// Where it was written.
+    pub location: Location,
+}
+
+/// A published port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Port {
+    /// The port in the container.
+    pub target: u16,
+    /// The port on the host; `None` means any. Of a range for a single target, the first.
+    pub published: Option<u16>,
+    /// The last port of a range from which Docker would pick one (`8000-8010:80`).
+    pub published_end: Option<u16>,
+    /// The host address to listen on.
+    pub host_ip: Option<IpAddr>,
+    /// The transport protocol.
+    pub protocol: Protocol,
+    /// `mode: host` rather than `ingress`.
+    pub host_mode: bool,
+    /// A free-form name.
+    pub name: Option<String>,
+    /// The application protocol, such as `http`.
+    pub app_protocol: Option<String>,
+    /// Where it was written.
+    pub location: Location,
+}
+
+/// A transport protocol.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Protocol {
+    /// TCP.
+    #[default]
+    Tcp,
+    /// UDP.
+    Udp,
+    /// SCTP.
+    Sctp,
+}
+
+/// An entry of `extra_hosts`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExtraHost {
+    /// The host name.
+    pub name: String,
+    /// Its address; `None` for `host-gateway`.
+    pub address: Option<IpAddr>,
+    /// Where it was written.
+    pub location: Location,
+}
+
+/// A volume, bind mount or tmpfs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mount {
+    /// What is mounted.
+    pub source: MountSource,
+    /// The absolute path in the container, without a trailing slash.
+    pub target: String,
+    /// Mounts it read-only.
+    pub read_only: bool,
+    /// Where it was written.
+    pub location: Location,
+}
+
+/// What a [`Mount`] mounts.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MountSource {
+    /// A volume.
+    Volume {
+        /// A key of [`Project::volumes`](super::Project::volumes); `None` if it is anonymous.
+        name: Option<String>,
+        /// Do not fill an empty volume from the image.
+        nocopy: bool,
+        /// The directory of the volume to mount instead of its root.
+        subpath: Option<String>,
+    },
+    /// A path on the host.
+    Bind {
+        /// The absolute path. It may not exist.
+        path: PathBuf,
+        /// Create a directory if nothing is there; true in the short form.
+        create_host_path: bool,
+        /// `shared`, `slave`, `private`, or one of these with `r` in front.
+        propagation: Option<String>,
+    },
+    /// A file system in memory.
+    Tmpfs {
+        /// The limit in bytes.
+        size: Option<u64>,
+        /// The permission bits.
+        mode: Option<u32>,
+    },
+}
+
+/// An entry of `volumes_from`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumesFrom {
+    /// The other service.
+    pub service: String,
+    /// Mounts its volumes read-only.
+    pub read_only: bool,
+    /// Where it was written.
+    pub location: Location,
+}
+
+/// An entry of a service's `configs` or `secrets`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FileMount {
+    /// A key of the project's configs or secrets.
+    pub source: String,
+    /// The absolute path in the container; by default `/SOURCE` or `/run/secrets/SOURCE`.
+    pub target: String,
+    /// The owner.
+    pub uid: Option<u32>,
+    /// The group.
+    pub gid: Option<u32>,
+    /// The permission bits.
+    pub mode: Option<u32>,
+    /// Where it was written.
+    pub location: Location,
+}
