@@ -1,0 +1,33 @@
+"""Runs the Python example of docs/reference/grpc.md while tests/tests/grpc.rs drops its responses."""
+
+import sys
+from pathlib import Path
+
+import grpc
+from example import Cluster, pb, reason
+
+
+def manifest(name):
+    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"namespace": "default", "name": name}}
+
+
+writer, reader = Cluster(Path(sys.argv[1])), Cluster(Path(sys.argv[1]))
+maps = {"kind": pb.KindRef(api_version="v1", kind="ConfigMap"), "namespace": "default"}
+revision = reader.call("List", pb.ListRequest(**maps)).revision
+events = reader.watch(pb.WatchRequest(**maps, revision=revision))
+before = writer.create(manifest("python-before"))
+assert next(events).object.uid == before.uid
+
+print("ready", flush=True)
+sys.stdin.readline()
+lost = writer.create(manifest("python-lost"))
+assert lost.json, "the object was not read back with Get, so no response was lost"
+after = writer.create(manifest("python-after"))
+assert [next(events).object.uid for _ in range(2)] == [lost.uid, after.uid]
+
+try:
+    writer.create(manifest("python-lost"))
+except grpc.RpcError as error:
+    assert reason(error) == "AlreadyExists"
+else:
+    raise AssertionError("another request's object was taken for this one's")
