@@ -21,6 +21,17 @@ import { LogCursor, readLines } from "./log_cursor.js";
 /** Lines from before the log was opened. */
 const TAIL_LINES = 1000;
 const POLL_MS = 1000;
+const RESTARTED = "Container restarted";
+const GAP = "Lines may be missing here: the node no longer has them";
+
+/** @param {Status | undefined} status */
+const exitOf = (status) => status?.state?.terminated ?? status?.lastState?.terminated;
+
+/**
+ * A time in UTC, at the precision of a pod's status.
+ * @param {string} time
+ */
+const toSecond = (time) => time.slice(0, 19);
 
 /**
  * @param {string} podPath
@@ -44,8 +55,12 @@ export class LogStream {
   #podUid;
   /** The restart count when the log was opened. */
   #initialRestarts = 0;
-  /** Container IDs of the last run that was read to its end, and of the last reported exit. */
-  #drainedId = "";
+  /**
+   * The status of the run that the cursor is in, once that has been read to its end.
+   * @type {Status | undefined}
+   */
+  #drained;
+  /** The container ID of the last reported exit. */
   #reportedId = "";
 
   /**
@@ -87,12 +102,11 @@ export class LogStream {
   /** Reads until the current run ends; returns whether it was the last. */
   async #readAvailable() {
     const { status, last } = await this.#load();
-    if (status?.containerID && status.containerID !== this.#drainedId) {
-      await this.#readCurrentRun(status);
-      // It may have been running when the status was read.
-      if (status.state?.running) return false;
-      const ended = status.state?.terminated ?? status.lastState?.terminated;
-      if (ended?.containerID === status.containerID) this.#drainedId = status.containerID;
+    if (status?.containerID && status.containerID !== this.#drained?.containerID) {
+      const restarted = await this.#readCurrentRun(status);
+      // In both cases the status may be older than what was read.
+      if (restarted || status.state?.running) return false;
+      if (exitOf(status)?.containerID === status.containerID) this.#drained = status;
       this.#reportExit(status);
     }
     if (!last) this.#listener.status(`Waiting: ${status?.state?.waiting?.reason ?? "not running"}`);
@@ -110,6 +124,7 @@ export class LogStream {
       if (this.#podUid) this.#listener.event("The pod was replaced by a new one of the same name");
       this.#podUid = pod.metadata.uid;
       this.#cursor = new LogCursor();
+      this.#drained = undefined;
       this.#initialRestarts = status?.restartCount ?? 0;
       if (status?.state?.running) this.#reportedId = status.lastState?.terminated?.containerID ?? "";
     }
@@ -118,7 +133,10 @@ export class LogStream {
     return { status, last: podEnded || (role === "init" && exit?.exitCode === 0) };
   }
 
-  /** @param {Status} status */
+  /**
+   * Returns whether it was a new run.
+   * @param {Status} status
+   */
   async #readCurrentRun(status) {
     // Also closes the response if reading the previous run fails.
     const attempt = new AbortController();
@@ -126,52 +144,55 @@ export class LogStream {
       const response = await this.#open({ follow: "true" }, AbortSignal.any([this.#signal, attempt.signal]));
       if (status.state?.running) this.#listener.status("Live");
       let isNew;
+      let restarted = false;
       for await (const line of readLines(response)) {
         if (!isNew) {
-          const restarted = this.#cursor.latest
-            ? !this.#cursor.covers(line)
-            : status.restartCount > this.#initialRestarts;
-          if (restarted) await this.#finishPreviousRun();
+          restarted = this.#cursor.latest ? !this.#cursor.covers(line) : status.restartCount > this.#initialRestarts;
+          if (restarted) await this.#finishPreviousRun(line.time);
           isNew = this.#cursor.resume();
         }
         if (isNew(line)) this.#listener.line(line);
       }
+      return restarted;
     } finally {
       attempt.abort();
     }
   }
 
-  async #finishPreviousRun() {
+  /** @param {string} nextTime The time of the current run's first line. */
+  async #finishPreviousRun(nextTime) {
     const response = await this.#open({ previous: "true" }).catch((error) => {
       if (isMissing(error)) return undefined;
       throw error;
     });
-    const gap = () => this.#listener.event("Lines may be missing here: the node no longer has them");
-    if (!response) return gap();
+    if (!response) return this.#listener.event(GAP);
+    const { status } = await this.#load();
+    // If the cursor's run is complete, and at most one came after it, the previous run is that one.
+    const complete = this.#drained && status && status.restartCount - this.#drained.restartCount <= 2;
     const isNew = this.#cursor.resume();
     let connected = this.#cursor.latest === "";
     for await (const line of readLines(response)) {
-      if (!connected && !this.#cursor.covers(line)) gap();
+      if (!connected && !this.#cursor.covers(line)) this.#listener.event(complete ? RESTARTED : GAP);
       connected = true;
       if (isNew(line)) this.#listener.line(line);
     }
-    if (!connected && this.#drainedId === "") gap();
-    const { status } = await this.#load();
-    if (status) this.#reportExit(status);
-    this.#listener.event("Container restarted");
-    this.#initialRestarts = status?.restartCount ?? 0;
-    this.#drainedId = "";
+    if (!connected && !complete) this.#listener.event(GAP);
+    // If the current run has ended too, the status may describe that exit, which comes later.
+    const finishedAt = exitOf(status)?.finishedAt ?? "";
+    if (status?.state?.running || toSecond(finishedAt) < toSecond(nextTime)) this.#reportExit(status);
+    this.#listener.event(RESTARTED);
+    this.#drained = undefined;
   }
 
   /**
    * Reports the latest exit once, unless lines from after it have been shown.
-   * @param {Status} status
+   * @param {Status | undefined} status
    */
   #reportExit(status) {
-    const exit = status.state?.terminated ?? status.lastState?.terminated;
+    const exit = exitOf(status);
     if (!exit?.containerID || exit.containerID === this.#reportedId) return;
     this.#reportedId = exit.containerID;
-    if (exit.finishedAt && exit.finishedAt.slice(0, 19) < this.#cursor.latest.slice(0, 19)) return;
+    if (exit.finishedAt && toSecond(exit.finishedAt) < toSecond(this.#cursor.latest)) return;
     this.#listener.event(`Container exited with code ${exit.exitCode}${exit.reason ? ` (${exit.reason})` : ""}`);
   }
 
