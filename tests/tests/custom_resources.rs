@@ -219,6 +219,7 @@ async fn the_cli_handles_custom_kinds_as_kubectl_does(cluster: Arc<TestCluster>)
     let old = ["get", "services.v1beta1.cli.example.com", "one", "-o", "jsonpath={.apiVersion}"];
     ensure!(q(&old).await? == "cli.example.com/v1beta1");
     has(&q(&["describe", "csvc/one"]).await?, &["cronSpec:", "my-image", "Events:"])?;
+    q(&["events", "--for", "csvc/one"]).await?;
     has(&q(&["label", "csvc", "one", "tier=x"]).await?, &["labeled"])?;
 
     let mut watch = tokio::process::Command::new(binary()?)

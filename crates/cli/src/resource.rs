@@ -108,8 +108,19 @@ fn expand(word: &str, args: &[String]) -> Result<Vec<&'static Kind>> {
 /// # Errors
 /// When there is none.
 pub fn by_name(word: &str) -> Result<&'static Kind> {
-    Kind::by_resource(word)
-        .ok_or_else(|| CliError::local(format!("the server doesn't have a resource type {word:?}")))
+    Kind::by_resource(word).ok_or_else(|| unknown_type(word))
+}
+
+/// [`by_name`], including custom resources.
+///
+/// # Errors
+/// When there is none, or discovery fails.
+pub async fn find(client: &Client, word: &str) -> Result<&'static Kind> {
+    client.find_resource(word).await?.ok_or_else(|| unknown_type(word))
+}
+
+fn unknown_type(word: &str) -> CliError {
+    CliError::local(format!("the server doesn't have a resource type {word:?}"))
 }
 
 /// `pod/web`, `deployment.apps/web`: how messages name an object.

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::Args;
-use quorate_client::{Event, WatchOptions};
+use quorate_client::{Client, Event, WatchOptions};
 use serde_json::{Value, json};
 
 use crate::commands::kubectl::get::View;
@@ -44,7 +44,7 @@ impl Events {
         let namespace = if self.all_namespaces { "" } else { context.namespace() };
         let options = quorate_client::ListOptions {
             namespace: namespace.to_owned(),
-            fields: self.fields()?,
+            fields: self.fields(&client).await?,
             ..Default::default()
         };
         let (revision, found) = list_all(&client, kind, options.clone()).await?;
@@ -81,12 +81,12 @@ impl Events {
         }
     }
 
-    fn fields(&self) -> Result<String> {
+    async fn fields(&self, client: &Client) -> Result<String> {
         let Some(object) = &self.object else { return Ok(String::new()) };
         let (kind, name) = object.split_once('/').ok_or_else(|| {
             CliError::local(format!("--for must be in resource/name form, not {object:?}"))
         })?;
-        let kind = resource::by_name(kind)?.kind;
+        let kind = resource::find(client, kind).await?.kind;
         Ok(format!("involvedObject.kind={kind},involvedObject.name={name}"))
     }
 
