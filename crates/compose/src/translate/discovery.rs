@@ -13,8 +13,9 @@ use crate::model::{Attachment, ExtraHost, Link, NamespaceMode, Project, Service}
 /// Annotations of a Service that the cluster's DNS honours.
 const ALIASES_ANNOTATION: &str = "quorate.dev/dns-aliases";
 const PREFER_READY_ANNOTATION: &str = "quorate.dev/dns-prefer-ready";
-/// The DNS server's limit for one Service.
+/// The DNS server's limits for one Service.
 const MAX_ALIASES: usize = 64;
+const MAX_ALIAS_LABELS: usize = 2;
 /// The kernel's limit.
 const MAX_HOSTNAME_BYTES: usize = 64;
 /// The API's limit, less the cluster's own three.
@@ -54,6 +55,9 @@ impl<'a> Builder<'a, '_> {
             if !is_resolvable(&name) {
                 let remedy = "use letters, digits, '-', '_' and '.', with a dot at least every 63";
                 self.warn(at, format!("\"{name}\" is not a DNS name and does not resolve"), remedy);
+            } else if name.split('.').count() > MAX_ALIAS_LABELS {
+                let message = format!("\"{name}\" has more than one dot and does not resolve");
+                self.warn(at, message, "let other services use a shorter name");
             } else if let Some(other) =
                 project.services.keys().find(|s| names::service_label(s) == name)
             {

@@ -11,7 +11,7 @@ fn every_name_of_a_service_is_an_alias() {
     image: i
     container_name: The_DB
     hostname: primary
-    networks: {default: {aliases: [db.local, web]}}
+    networks: {default: {aliases: [db.local, web, db.example.com]}}
   web: {image: i, links: ['my_db:sql']}",
     );
     let service = app.find("Service", "my-db");
@@ -20,6 +20,7 @@ fn every_name_of_a_service_is_an_alias() {
     assert_eq!(service["spec"]["clusterIP"], "None");
     assert_eq!(app.pod("my_db")["hostnameOverride"], "primary");
     app.assert_warns("\"web\" resolves only to the service web");
+    app.assert_warns("\"db.example.com\" has more than one dot");
 }
 
 #[test]

@@ -20,6 +20,9 @@ const PREFER_READY_ANNOTATION: &str = "quorate.dev/dns-prefer-ready";
 /// Limits on the aliases of one Service. Every node holds those of all Services.
 const MAX_ALIASES: usize = 64;
 const MAX_ALIAS_BYTES: usize = 253;
+/// As many as `HOST.SERVICE` has. Every pod searches `svc.cluster.local`, so with more, the alias
+/// `db.prod.svc.cluster` in a namespace `local` would capture another namespace's Service.
+const MAX_ALIAS_LABELS: usize = 2;
 
 /// Everything that the DNS server knows about the cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -99,7 +102,9 @@ fn annotation<'a>(service: &'a Service, key: &str) -> Option<&'a str> {
 
 fn aliases(service: &Service) -> impl Iterator<Item = String> {
     let listed = annotation(service, ALIASES_ANNOTATION).unwrap_or_default().split(',');
-    let usable = |alias: &&str| (1..=MAX_ALIAS_BYTES).contains(&alias.len());
+    let usable = |alias: &&str| {
+        (1..=MAX_ALIAS_BYTES).contains(&alias.len()) && alias.split('.').count() <= MAX_ALIAS_LABELS
+    };
     listed.map(str::trim).filter(usable).take(MAX_ALIASES).map(str::to_ascii_lowercase)
 }
 

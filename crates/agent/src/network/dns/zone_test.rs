@@ -151,7 +151,7 @@ fn aliases_resolve_in_their_namespace_and_never_replace_a_service() {
             "dns-aliases",
             "My_DB, db.local,both,idle,web",
         ),
-        annotated("web", json!({"clusterIP": "10.1.0.5"}), "dns-aliases", "both,api.other"),
+        annotated("web", json!({"clusterIP": "10.1.0.5"}), "dns-aliases", "both,api.other,a.b.c"),
         service("idle", json!({"clusterIP": "None"})),
     ];
     let slices = [slice("db", &json!([]), json!([{"addresses": ["10.2.0.1"]}]))];
@@ -161,6 +161,7 @@ fn aliases_resolve_in_their_namespace_and_never_replace_a_service() {
     assert_eq!(find(&in_default("db.local")), answer(&["10.2.0.1"]));
     assert_eq!(find(&in_default("both")), answer(&["10.1.0.5", "10.2.0.1"]));
     assert_eq!(find(&in_default("web")), answer(&["10.1.0.5"]));
+    assert_eq!(find(&in_default("a.b.c")), Answer::NxDomain);
     assert_eq!(find(&in_default("idle")), Answer::NxDomain);
     assert_eq!(find("my_db.other.svc.cluster.local"), Answer::NxDomain);
     assert_eq!(find("api.other.svc.cluster.local"), Answer::NxDomain);
