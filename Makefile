@@ -142,11 +142,15 @@ clients:
 	@deploy/install-kubectl.sh >/dev/null
 	@deploy/install-helm.sh >/dev/null
 	@deploy/install-python-client.sh >/dev/null
+	@deploy/install-grpc-clients.sh >/dev/null
 	@deploy/install-kube-apiserver.sh >/dev/null
 	@deploy/install-traefik.sh >/dev/null
 	@deploy/install-prometheus.sh >/dev/null
 	@deploy/install-seaweedfs.sh >/dev/null
 	@deploy/install-ansible.sh >/dev/null
+	@deploy/install-docker-compose.sh >/dev/null
+	@deploy/install-compose-images.sh >/dev/null
+	@deploy/install-browser.sh >/dev/null
 
 deps:
 	@deploy/install-deps.sh

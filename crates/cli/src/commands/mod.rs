@@ -1,6 +1,7 @@
 //! Subcommand definitions and dispatch. The doc comments on [`Command`] are the `--help` text.
 
 mod cluster;
+pub(crate) mod compose;
 mod kubectl;
 
 use std::process::ExitCode;
@@ -88,6 +89,11 @@ pub enum Command {
     /// Afterwards the node can join another cluster, such as one restored from a snapshot. PVC
     /// volumes are kept unless --volumes is given.
     Purge(cluster::purge::Purge),
+    /// Deploy and manage Docker Compose applications
+    ///
+    /// As in Docker Compose, the flags that select the project come before the subcommand:
+    /// `quorate compose -f app.yaml logs -f`.
+    Compose(compose::Compose),
     /// List or show objects
     Get(kubectl::get::Get),
     /// Show objects in detail, with their events
@@ -183,6 +189,7 @@ impl Command {
             Self::Upgrade(command) => Box::pin(command.run(context)).await,
             Self::Certificates(command) => command.run(),
             Self::Purge(command) => Box::pin(command.run(context)).await,
+            Self::Compose(command) => Box::pin(command.run(context)).await,
             Self::Get(command) => Box::pin(command.run(context)).await,
             Self::Describe(command) => Box::pin(command.run(context)).await,
             Self::Create(command) => Box::pin(command.run(context)).await,

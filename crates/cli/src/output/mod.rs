@@ -2,6 +2,7 @@
 
 pub mod columns;
 pub mod print;
+pub mod progress;
 pub mod table;
 
 use std::str::FromStr;

@@ -26,6 +26,7 @@ use std::collections::BTreeSet;
 pub use self::application::*;
 use self::context::Context;
 pub use self::names::{namespace_name, project_label, service_label};
+pub use self::volumes::{claim_name, named_volumes};
 use crate::model::{Project, Service};
 use crate::{Diagnostics, Files, Location};
 

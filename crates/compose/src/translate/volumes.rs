@@ -20,8 +20,8 @@ fn claim_spec() -> Value {
     json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}})
 }
 
-/// Docker's name of the volume, made valid.
-fn claim_name(project: &Project, key: &str, volume: &Volume) -> String {
+/// The name of a volume's PVC: Docker's name of the volume, made valid.
+pub fn claim_name(project: &Project, key: &str, volume: &Volume) -> String {
     match &volume.name {
         Some(name) => names::object(name),
         None if volume.external => names::object(key),
@@ -39,7 +39,7 @@ fn bound_directory(volume: &Volume) -> Option<&Path> {
 }
 
 /// The keys of the named volumes that a service mounts.
-pub(super) fn named(service: &Service) -> impl Iterator<Item = &str> {
+pub fn named_volumes(service: &Service) -> impl Iterator<Item = &str> {
     service.volumes.iter().filter_map(|mount| match &mount.source {
         MountSource::Volume { name, .. } => name.as_deref(),
         MountSource::Bind { .. } | MountSource::Tmpfs { .. } => None,
@@ -49,7 +49,7 @@ pub(super) fn named(service: &Service) -> impl Iterator<Item = &str> {
 /// The PVCs of the volumes that enabled services use.
 pub(super) fn claims(context: &mut Context<'_>) -> Vec<Value> {
     let project = context.project;
-    let used: BTreeSet<&str> = project.services.values().flat_map(named).collect();
+    let used: BTreeSet<&str> = project.services.values().flat_map(named_volumes).collect();
     let mut claims = Vec::new();
     for (key, volume) in project.volumes.iter().filter(|(key, _)| used.contains(key.as_str())) {
         let Volume { name: _in_claim_name, external, driver, driver_opts, labels, origin } = volume;
@@ -84,12 +84,12 @@ fn colocated<'a>(project: &'a Project, service: &'a Service) -> BTreeSet<&'a str
         let volume = project.volumes.get(*key);
         volume.is_some_and(|volume| !volume.external && bound_directory(volume).is_none())
     };
-    let mut group: BTreeSet<&str> = named(service).filter(owned).collect();
+    let mut group: BTreeSet<&str> = named_volumes(service).filter(owned).collect();
     loop {
         let before = group.len();
         for other in project.services.values() {
-            if named(other).any(|key| group.contains(key)) {
-                group.extend(named(other).filter(owned));
+            if named_volumes(other).any(|key| group.contains(key)) {
+                group.extend(named_volumes(other).filter(owned));
             }
         }
         if group.len() == before {

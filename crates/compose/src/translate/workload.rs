@@ -128,7 +128,7 @@ impl Builder<'_, '_> {
         let is_local = |key: &str| {
             project.volumes.get(key).is_some_and(|v| !v.external && v.driver_opts.is_empty())
         };
-        let has_volume = volumes::named(self.service).any(is_local);
+        let has_volume = volumes::named_volumes(self.service).any(is_local);
         let one_per_node =
             self.has_host_port() || self.service.deploy.placement.max_replicas_per_node == Some(1);
         let key = match kind {
@@ -197,7 +197,7 @@ impl Builder<'_, '_> {
     fn deployment(&mut self, replicas: u32, update: &UpdateConfig) -> Value {
         let update = self.possible_update(update);
         // A rolling update starts the new pod while the old one is still shutting down.
-        let has_volume = volumes::named(self.service).next().is_some();
+        let has_volume = volumes::named_volumes(self.service).next().is_some();
         let all_at_once = match update.parallelism {
             Some(step) => step == 0 || step >= replicas,
             None => replicas <= 1 || (has_volume && update == UpdateConfig::default()),

@@ -1,6 +1,5 @@
 //! The `up` command: creates or restarts a local cluster and waits until it is ready.
 
-mod progress;
 mod ready;
 
 use std::path::{Path, PathBuf};
@@ -17,7 +16,7 @@ use crate::error::{CliError, Result};
 use crate::local::kubeconfig::{self, KUBECONFIG};
 use crate::local::layout::{self, ClusterOptions};
 use crate::local::{self, LocalCluster, Member, Role, docker, pki, process};
-use progress::Progress;
+use crate::output::progress::Progress;
 use ready::Started;
 
 const LOG_LINES: usize = 12;

@@ -9,10 +9,10 @@ use quorate_client::v1::StatusResponse;
 use quorate_client::{Client, ListOptions, Object};
 use tokio::time::{Instant, sleep};
 
-use super::progress::Progress;
 use crate::context::list_all;
 use crate::error::{CliError, Result};
 use crate::local::{LocalCluster, Member, Role};
+use crate::output::progress::Progress;
 use crate::{json, resource};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,5 +1,5 @@
-//! Progress output for `up`: one line per completed step on standard error, plus a live line for
-//! the current step on a terminal.
+//! Progress output: one line per completed step on standard error, plus a live line for the current
+//! step on a terminal.
 
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Instant;
@@ -28,12 +28,21 @@ impl Progress {
         }
     }
 
+    /// A line that is not a success.
+    pub fn note(&mut self, text: &str) {
+        self.clear();
+        eprintln!("{text}");
+    }
+
     /// What is waited for now. Nothing on anything but a terminal.
     pub fn waiting(&mut self, text: &str) {
         if !self.terminal || text == self.live {
             return;
         }
         self.live = text.to_owned();
+        // A line that wraps cannot be erased.
+        let width = terminal_size::terminal_size().map_or(80, |(width, _)| usize::from(width.0));
+        let text: String = text.chars().take(width.saturating_sub(3)).collect();
         eprint!("\r\x1b[K… {text}");
         // A lost progress line is no reason to fail.
         let _ = std::io::stderr().flush();
@@ -45,5 +54,11 @@ impl Progress {
             self.live.clear();
             eprint!("\r\x1b[K");
         }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        self.clear();
     }
 }

@@ -1,0 +1,226 @@
+//! A project's objects in the cluster, which are found by their labels. Calls are repeated when a
+//! master fails while it handles them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use quorate_client::{Applied, Change, Client, DeleteOptions, ListOptions, Object, WriteOptions};
+use quorate_compose::translate::{
+    PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, namespace_name, project_label,
+};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use crate::context::{Context, list_all};
+use crate::error::{CliError, Result};
+use crate::{json, resource};
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Each attempt already tries all masters until the request timeout.
+const MAX_ATTEMPTS: usize = 3;
+
+pub const VOLUME: &str = "PersistentVolumeClaim";
+pub const WORKLOAD_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "Job"];
+/// Every kind that a translation yields.
+pub const KINDS: [&str; 8] =
+    ["Deployment", "DaemonSet", "Job", "Service", "NetworkPolicy", "ConfigMap", "Secret", VOLUME];
+
+/// One project in one namespace.
+pub struct Deployed {
+    pub client: Client,
+    /// The value of the project label.
+    pub project: String,
+    pub namespace: String,
+}
+
+impl Deployed {
+    pub fn new(context: &Context, project_name: &str) -> Result<Self> {
+        let project = project_label(project_name);
+        let namespace =
+            context.globals.namespace.clone().unwrap_or_else(|| namespace_name(project_name));
+        Ok(Self { client: context.client()?, project, namespace })
+    }
+
+    /// The project's objects of these kinds.
+    pub async fn list(&self, kinds: &[&str]) -> Result<Vec<Object>> {
+        let lists = kinds.iter().map(|kind| self.list_in(&self.namespace, kind));
+        Ok(try_join_all(lists).await?.into_iter().flatten().collect())
+    }
+
+    async fn list_in(&self, namespace: &str, kind: &str) -> Result<Vec<Object>> {
+        let kind = resource::by_name(kind)?;
+        let options = ListOptions {
+            namespace: namespace.to_owned(),
+            labels: format!("{PROJECT_LABEL}={}", self.project),
+            ..ListOptions::default()
+        };
+        Ok(retry(|| list_all(&self.client, kind, options.clone())).await?.1)
+    }
+
+    /// The pods of the namespace, whoever owns them.
+    pub async fn all_pods(&self) -> Result<Vec<Object>> {
+        let kind = resource::by_name("Pod")?;
+        let options = ListOptions { namespace: self.namespace.clone(), ..ListOptions::default() };
+        Ok(retry(|| list_all(&self.client, kind, options.clone())).await?.1)
+    }
+
+    /// An object of the namespace, whoever owns it.
+    pub async fn get(&self, kind: &str, name: &str) -> Result<Option<Object>> {
+        let kind = resource::by_name(kind)?;
+        let namespace = if kind.namespaced { self.namespace.as_str() } else { "" };
+        match retry(|| async { Ok(self.client.get(kind, namespace, name).await?) }).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    pub async fn apply(&self, value: &Value, dry_run: bool) -> Result<Applied> {
+        let options = WriteOptions { dry_run, ..WriteOptions::default() };
+        let applied = if value["immutable"] == true {
+            retry(|| self.create_once(value, &options)).await
+        } else {
+            retry(|| async { Ok(self.client.apply(value, &options).await?) }).await
+        };
+        applied.map_err(|error| {
+            CliError::local(format!("failed to apply {}: {}", reference(value), error.message()))
+        })
+    }
+
+    /// For ConfigMaps and Secrets that are named after their content. An apply would copy that into
+    /// an annotation, which has a lower size limit.
+    async fn create_once(&self, value: &Value, options: &WriteOptions) -> Result<Applied> {
+        match self.client.create(value, options).await {
+            Err(error) if error.is_already_exists() => {
+                let kind = resource::kind_of(value)?;
+                let object = self.client.get(kind, &self.namespace, json::name(value)).await?;
+                Ok(Applied { object, change: Change::Unchanged })
+            }
+            result => Ok(Applied { object: result?, change: Change::Created }),
+        }
+    }
+
+    /// Deletes exactly this object, and not a later one of its name.
+    pub async fn delete(&self, object: &Object) -> Result<()> {
+        self.delete_with(object, DeleteOptions::default()).await
+    }
+
+    /// Deletes a workload such that it is gone only once its pods are.
+    pub async fn delete_with_pods(&self, workload: &Object) -> Result<()> {
+        let propagation = "Foreground".to_owned();
+        self.delete_with(workload, DeleteOptions { propagation, ..DeleteOptions::default() }).await
+    }
+
+    pub async fn delete_with(&self, object: &Object, options: DeleteOptions) -> Result<()> {
+        let kind = resource::kind_of(&object.value)?;
+        let options = DeleteOptions { uid: object.uid.clone(), ..options };
+        let delete = || async {
+            Ok(self.client.delete(kind, &self.namespace, &object.name, &options).await?)
+        };
+        match retry(delete).await {
+            Err(error) if !error.is_not_found() && !error.is("Conflict") => {
+                let name = reference(&object.value);
+                Err(CliError::local(format!("failed to delete {name}: {}", error.message())))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether this object has been deleted completely.
+    pub async fn is_gone(&self, object: &Object) -> Result<bool> {
+        Ok(self.get(&object.kind, &object.name).await?.is_none_or(|found| found.uid != object.uid))
+    }
+
+    /// The cluster's nodes, for hints; `None` if they cannot be read.
+    pub async fn nodes(&self) -> Option<Vec<Object>> {
+        let kind = resource::by_name("nodes").ok()?;
+        Some(list_all(&self.client, kind, ListOptions::default()).await.ok()?.1)
+    }
+
+    /// Reports that the namespace has nothing of the project, and where else it runs.
+    pub async fn report_absence(&self) {
+        let Self { project, namespace, .. } = self;
+        eprintln!("Project {project} has no services in namespace {namespace}.");
+        // Only a hint, and the user may not be allowed to look.
+        let Ok(pods) = self.list_in("", "Pod").await else { return };
+        let others: BTreeSet<_> = pods.iter().map(|pod| &pod.namespace).collect();
+        for other in others.into_iter().filter(|other| *other != namespace) {
+            eprintln!("It runs in namespace {other}: add `-n {other}`.");
+        }
+    }
+}
+
+/// Repeats an idempotent call that no master answered, or whose outcome is unknown.
+async fn retry<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
+    for _ in 1..MAX_ATTEMPTS {
+        match Box::pin(call()).await {
+            Err(CliError::Local(_)) => sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
+    }
+    Box::pin(call()).await
+}
+
+pub fn namespace_object(name: &str) -> Value {
+    json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
+}
+
+/// `deployment.apps/web`
+pub fn reference(value: &Value) -> String {
+    let name = json::name(value);
+    resource::kind_of(value)
+        .map_or_else(|_| name.to_owned(), |kind| resource::reference(kind, name))
+}
+
+pub fn label<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
+    value["metadata"]["labels"][key].as_str()
+}
+
+pub fn annotation<'a>(value: &'a Value, key: &str) -> Option<&'a str> {
+    value["metadata"]["annotations"][key].as_str()
+}
+
+/// The value of the service label; `None` for what the services share.
+pub fn service_of(object: &Object) -> Option<&str> {
+    label(&object.value, SERVICE_LABEL)
+}
+
+/// The service of a pod or workload, as the Compose file spells it.
+pub fn service_name(object: &Object) -> &str {
+    annotation(&object.value, SERVICE_NAME_ANNOTATION)
+        .or_else(|| annotation(&object.value["spec"]["template"], SERVICE_NAME_ANNOTATION))
+        .or_else(|| service_of(object))
+        .unwrap_or(&object.name)
+}
+
+pub fn is_workload(object: &Object) -> bool {
+    WORKLOAD_KINDS.contains(&object.kind.as_str()) && !has_owner(object)
+}
+
+/// Whether a controller made it, and so deletes it too.
+pub fn has_owner(object: &Object) -> bool {
+    !json::list(&object.value, "/metadata/ownerReferences").is_empty()
+}
+
+pub fn is_terminating(object: &Object) -> bool {
+    !json::text(&object.value, "/metadata/deletionTimestamp").is_empty()
+}
+
+/// Checks that each service that the user names has a workload among `objects`.
+pub fn check_services(objects: &[Object], services: &[String]) -> Result<()> {
+    let known: BTreeSet<&str> =
+        objects.iter().filter(|object| is_workload(object)).map(service_name).collect();
+    match services.iter().find(|service| !known.contains(service.as_str())) {
+        Some(unknown) if !known.is_empty() => Err(CliError::local(format!(
+            "no such service: {unknown}; the project runs {}",
+            Vec::from_iter(known).join(", ")
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// The pods among `objects` that belong to `services`, or to any if there are none.
+pub fn pods_of<'a>(objects: &'a [Object], services: &[String]) -> Vec<&'a Object> {
+    let wanted = |pod| services.is_empty() || services.iter().any(|name| name == service_name(pod));
+    objects.iter().filter(|object| object.kind == "Pod").filter(|pod| wanted(*pod)).collect()
+}

@@ -1,0 +1,106 @@
+//! The `compose` commands, and the entry points through which `apply -f` and `delete -f` handle
+//! Compose files. `quorate-compose` does the translation; this module talks to Docker and the
+//! cluster.
+
+mod config;
+mod deployed;
+mod down;
+mod logs;
+mod ports;
+mod project;
+mod ps;
+#[cfg(test)]
+mod testing;
+mod up;
+mod volumes;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use quorate_yaml::Dialect;
+
+use crate::context::Context;
+use crate::error::Result;
+use project::ProjectArgs;
+
+/// Arguments of `quorate compose`.
+#[derive(Args, Debug)]
+pub struct Compose {
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Subcommand, Debug)]
+enum Verb {
+    /// Create or update the services, wait until they are healthy, and print their URLs
+    ///
+    /// Builds missing images with the local Docker, and starts each service once its `depends_on`
+    /// conditions hold. Deletes the objects that a service no longer needs, but never a volume.
+    Up(up::Up),
+    /// Delete the services, keeping their named volumes
+    Down(down::Down),
+    /// List the pods of the services
+    Ps(ps::Ps),
+    /// Print the logs of the services
+    Logs(logs::Logs),
+    /// Print the manifests that `up` applies; needs no cluster
+    ///
+    /// The output includes the contents of secrets.
+    Config(config::Config),
+}
+
+impl Compose {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let project = &self.project;
+        match self.verb {
+            Verb::Up(command) => Box::pin(command.run(context, project)).await?,
+            Verb::Down(command) => Box::pin(command.run(context, project)).await?,
+            Verb::Ps(command) => Box::pin(command.run(context, project)).await?,
+            Verb::Logs(command) => Box::pin(command.run(context, project)).await?,
+            Verb::Config(command) => command.run(context, project)?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// A Compose file that has been read already.
+#[derive(Clone, Debug)]
+pub struct File {
+    /// As on the command line; `-` is standard input.
+    pub path: PathBuf,
+    pub bytes: Vec<u8>,
+}
+
+/// Whether the text is a Compose file rather than a manifest.
+pub fn is_compose_file(bytes: &[u8]) -> bool {
+    let Ok(text) = quorate_yaml::decode(bytes) else { return false };
+    let Some(Ok(document)) = quorate_yaml::documents(&text, Dialect::Compose).next() else {
+        return false;
+    };
+    let has = |key: &str| document.get(key).is_some();
+    (has("services") || has("include")) && !has("kind") && !has("apiVersion")
+}
+
+/// `apply -f`: like `compose up`, but it reports each object and waits only for dependencies.
+pub async fn apply_files(context: &Context, files: Vec<File>, dry_run: bool) -> Result<ExitCode> {
+    Box::pin(up::apply(context, &ProjectArgs::of_files(files), dry_run)).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// `delete -f`: like `compose down`, but it reports each object.
+pub async fn delete_files(context: &Context, files: Vec<File>, dry_run: bool) -> Result<ExitCode> {
+    Box::pin(down::delete(context, &ProjectArgs::of_files(files), dry_run)).await?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Text from a container or the cluster, without the characters that control a terminal.
+fn printable(text: &str) -> String {
+    text.trim_end().replace(char::is_control, " ")
+}
+
+#[cfg(test)]
+#[path = "mod_test.rs"]
+mod tests;

@@ -1,0 +1,54 @@
+use clap::Parser;
+
+use super::*;
+
+#[derive(Parser, Debug)]
+struct Line {
+    #[command(flatten)]
+    compose: Compose,
+}
+
+fn parse(line: &str) -> Result<Compose, clap::Error> {
+    Line::try_parse_from(line.split(' ')).map(|line| line.compose)
+}
+
+#[test]
+fn compose_files_are_told_from_manifests() {
+    assert!(is_compose_file(b"services:\n  web: {image: nginx}\n"));
+    assert!(is_compose_file(b"\xef\xbb\xbf# comment\ninclude: [other.yaml]\n"));
+    assert!(is_compose_file(br#"{"services": {}}"#));
+    assert!(!is_compose_file(b"apiVersion: a/v1\nkind: Thing\nservices: []\n"));
+    for other in [&b""[..], b"services", b"- services: {}", b"services: [", b"\xff\xff"] {
+        assert!(!is_compose_file(other), "{other:?}");
+    }
+}
+
+#[test]
+fn f_is_a_file_before_the_subcommand_and_follow_after_logs() {
+    let compose = parse("compose -f a.yaml -f b.yaml logs -f web").unwrap();
+    let text = format!("{compose:?}");
+    for part in [r#"file: ["a.yaml", "b.yaml"]"#, "follow: true", r#"services: ["web"]"#] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn contradictory_and_malformed_flags_are_refused() {
+    for line in
+        ["up --build --no-build", "logs --tail some", "ps --format xml", "config -q --images"]
+    {
+        assert!(parse(&format!("compose {line}")).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn a_name_alone_needs_no_file() {
+    assert!(parse("compose -p shop down").unwrap().project.is_name_only());
+    assert!(!parse("compose -p shop -f a.yaml down").unwrap().project.is_name_only());
+    assert!(!parse("compose down").unwrap().project.is_name_only());
+}
+
+#[test]
+fn log_text_cannot_control_the_terminal() {
+    assert_eq!(printable("a\x1b[2Jb\r\n"), "a [2Jb");
+}

@@ -1,0 +1,298 @@
+//! The writes of `compose up`: what it may touch, what it applies, and what it prunes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_client::{Change, Object};
+use quorate_compose::Project;
+use quorate_compose::translate::{
+    Application, PROJECT_LABEL, SPEC_HASH_ANNOTATION, Workload, WorkloadKind, service_label,
+};
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use crate::commands::compose::deployed::{
+    Deployed, POLL_INTERVAL, VOLUME, annotation, has_owner, is_terminating, is_workload, label,
+    namespace_object, reference, service_name, service_of,
+};
+use crate::error::{CliError, Result};
+use crate::json;
+use crate::output::print;
+
+const CONCURRENT_READS: usize = 16;
+/// How long an object that is being deleted may keep its successor waiting.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Whether `object` is the stored form of `wanted`.
+fn is_same(object: &Object, wanted: &Value) -> bool {
+    object.kind == json::text(wanted, "/kind") && object.name == json::name(wanted)
+}
+
+/// Whether a part of a pod's spec names this ConfigMap or Secret.
+fn uses(spec: &Value, object: &Object) -> bool {
+    match spec {
+        Value::String(text) => *text == object.name && object.kind != "NetworkPolicy",
+        Value::Array(items) => items.iter().any(|item| uses(item, object)),
+        Value::Object(fields) => fields.values().any(|field| uses(field, object)),
+        _ => false,
+    }
+}
+
+/// What can be applied before any of the workloads starts.
+fn prerequisites<'a>(
+    application: &'a Application,
+    selected: &'a [&Workload],
+) -> impl Iterator<Item = &'a Value> {
+    application.shared.iter().chain(selected.iter().flat_map(|workload| &workload.supporting))
+}
+
+/// Checks, before anything is built or written, that no object of the project's belongs to
+/// somebody else, and that its external objects exist.
+pub async fn check(
+    deployed: &Deployed,
+    application: &Application,
+    selected: &[&Workload],
+) -> Result<()> {
+    let Deployed { project, namespace, .. } = deployed;
+    let wanted = prerequisites(application, selected).chain(selected.iter().map(|one| &one.object));
+    let reads = wanted.map(|value| deployed.get(json::text(value, "/kind"), json::name(value)));
+    let found: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
+    let mut problems = Vec::new();
+    for object in found.iter().flatten() {
+        let owner = match label(&object.value, PROJECT_LABEL) {
+            Some(owner) if owner == project => continue,
+            Some(owner) => format!("belongs to project {owner}"),
+            None => format!("is not part of project {project}"),
+        };
+        problems.push(format!(
+            "error: {} exists in namespace {namespace} and {owner}; delete it, or choose another \
+             namespace with -n",
+            reference(&object.value)
+        ));
+    }
+    for external in &application.external {
+        let (kind, name) = (external.kind, &external.name);
+        let has = |object: &Object, key: &str| {
+            ["data", "binaryData"].iter().any(|field| object.value[field].get(key).is_some())
+        };
+        match (deployed.get(kind, name).await?, &external.key) {
+            (None, _) => problems.push(format!(
+                "error: the external {kind} {name} does not exist in namespace {namespace}; create \
+                 it, or remove `external` from the file"
+            )),
+            (Some(object), Some(key)) if !has(&object, key) => problems.push(format!(
+                "error: the external {kind} {name} in namespace {namespace} has no key {key:?}; \
+                 add it"
+            )),
+            _ => {}
+        }
+    }
+    if problems.is_empty() { Ok(()) } else { Err(CliError::Plain(problems.join("\n"))) }
+}
+
+/// The project's objects that the file no longer yields, by when they are deleted. Volumes are
+/// never among them.
+#[derive(Debug, Default)]
+pub struct Stale<'a> {
+    /// Orphaned workloads, and Services, whose ports their successors may need.
+    pub first: Vec<&'a Object>,
+    /// NetworkPolicies, once their successors exist.
+    pub policies: Vec<&'a Object>,
+    /// What pods that are being replaced still use.
+    pub last: Vec<&'a Object>,
+    /// The services that the file does not define, and that stay.
+    pub kept_orphans: BTreeSet<&'a str>,
+}
+
+impl<'a> Stale<'a> {
+    pub fn find(
+        project: &Project,
+        application: &Application,
+        selected: &[&Workload],
+        existing: &'a [Object],
+        remove_orphans: bool,
+    ) -> Self {
+        let names = project.services.keys().chain(project.disabled_services.keys());
+        let defined: BTreeSet<String> = names.map(|name| service_label(name)).collect();
+        let is_orphan = |service: &str| !defined.contains(service);
+        let is_selected = |service: &str| selected.iter().any(|one| one.name == service);
+        let is_managed =
+            |service: &str| is_selected(service) || remove_orphans && is_orphan(service);
+        // A service that this run leaves alone may need what the services shared before.
+        let workloads = existing.iter().filter(|object| is_workload(object));
+        let manages_all = workloads.filter_map(service_of).all(is_managed);
+        let mut stale = Self::default();
+        for object in existing {
+            let wanted = application.objects().any(|wanted| is_same(object, wanted));
+            if wanted || object.kind == VOLUME || has_owner(object) {
+                continue;
+            }
+            let service = service_of(object);
+            if !service.map_or(manages_all, is_managed) {
+                if is_workload(object) && service.is_some_and(is_orphan) {
+                    stale.kept_orphans.insert(service_name(object));
+                }
+                continue;
+            }
+            match object.kind.as_str() {
+                "ConfigMap" | "Secret" => stale.last.push(object),
+                "NetworkPolicy" if service.is_some_and(is_orphan) => stale.last.push(object),
+                "NetworkPolicy" => stale.policies.push(object),
+                // `Changes::start` replaces a workload of another kind when its turn has come.
+                _ if is_workload(object) && service.is_some_and(is_selected) => {}
+                _ => stale.first.push(object),
+            }
+        }
+        stale
+    }
+}
+
+/// Writes a project's objects.
+pub struct Changes<'a> {
+    pub deployed: &'a Deployed,
+    /// Whether to print a line for each object, as `apply` does.
+    report: bool,
+    dry_run: bool,
+    /// In a dry run, the namespace may not exist, and then no master accepts an object.
+    has_namespace: bool,
+}
+
+impl<'a> Changes<'a> {
+    /// Creates the namespace if it is missing.
+    pub async fn begin(deployed: &'a Deployed, report: bool, dry_run: bool) -> Result<Self> {
+        let mut changes = Self { deployed, report, dry_run, has_namespace: true };
+        match deployed.get("Namespace", &deployed.namespace).await {
+            Ok(Some(_)) => {}
+            Ok(None) => {
+                changes.apply(&namespace_object(&deployed.namespace)).await?;
+                changes.has_namespace = !dry_run;
+            }
+            // A user's role may cover the namespace's contents only.
+            Err(error) if error.is("Forbidden") => {}
+            Err(error) => return Err(error),
+        }
+        Ok(changes)
+    }
+
+    /// Applies everything but the workloads, so that all names resolve before any of them starts.
+    pub async fn prepare(
+        &self,
+        application: &Application,
+        selected: &[&Workload],
+        stale: &Stale<'_>,
+    ) -> Result<()> {
+        self.prune(&stale.first).await?;
+        for value in prerequisites(application, selected) {
+            self.apply(value).await?;
+        }
+        self.prune(&stale.policies).await
+    }
+
+    /// Applies a workload. As `docker compose up` restarts what has stopped, the `failing` pods of
+    /// an unchanged one are replaced at once, instead of after their back-off.
+    pub async fn start(
+        &self,
+        workload: &Workload,
+        existing: &[Object],
+        failing: &[&Object],
+    ) -> Result<Change> {
+        let wanted = &workload.object;
+        let mut replaced = false;
+        let own =
+            |object: &&Object| is_workload(object) && service_of(object) == Some(&workload.name);
+        for old in existing.iter().filter(own) {
+            let hash = |value| annotation(value, SPEC_HASH_ANNOTATION);
+            let rerun = workload.kind == WorkloadKind::Job
+                && (hash(&old.value) != hash(wanted)
+                    || json::condition(&old.value, "Failed")
+                    || !failing.is_empty());
+            if rerun || !is_same(old, wanted) {
+                replaced = true;
+                if !self.dry_run {
+                    self.deployed.delete_with_pods(old).await?;
+                    self.wait_until_gone(old).await?;
+                }
+                self.print(&old.value, "deleted")?;
+            }
+        }
+        if replaced && self.dry_run {
+            self.print(wanted, "created")?;
+            return Ok(Change::Created);
+        }
+        let change = self.apply(wanted).await?;
+        if change == Change::Unchanged && !failing.is_empty() {
+            for pod in failing {
+                self.deployed.delete(pod).await?;
+            }
+            return Ok(Change::Configured);
+        }
+        Ok(change)
+    }
+
+    /// Prunes what no pod refers to. The rest is left for the next run, because without a wait the
+    /// old pods may stay, and could not restart without it.
+    pub async fn prune_unused(&self, objects: &[&Object]) -> Result<()> {
+        if objects.is_empty() {
+            return Ok(());
+        }
+        let mut pods = self.deployed.list(&["Pod"]).await?;
+        pods.retain(|pod| !is_terminating(pod));
+        let is_unused = |object: &&Object| !pods.iter().any(|pod| uses(&pod.value["spec"], object));
+        self.prune(&objects.iter().copied().filter(is_unused).collect::<Vec<_>>()).await
+    }
+
+    async fn prune(&self, objects: &[&Object]) -> Result<()> {
+        for object in objects {
+            if !self.dry_run {
+                self.deployed.delete(object).await?;
+            }
+            if is_workload(object) {
+                eprintln!("{} removed", service_name(object));
+            }
+            self.print(&object.value, "pruned")?;
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, value: &Value) -> Result<Change> {
+        let mut change = Change::Created;
+        if self.has_namespace {
+            let mut applied = self.deployed.apply(value, self.dry_run).await?;
+            // An interrupted `down` may have left it half deleted.
+            if is_terminating(&applied.object) && !self.dry_run {
+                self.wait_until_gone(&applied.object).await?;
+                applied = self.deployed.apply(value, false).await?;
+            }
+            change = applied.change;
+        }
+        self.print(value, &change.to_string())?;
+        Ok(change)
+    }
+
+    async fn wait_until_gone(&self, object: &Object) -> Result<()> {
+        let deadline = Instant::now() + DELETION_TIMEOUT;
+        while !self.deployed.is_gone(object).await? {
+            if Instant::now() >= deadline {
+                return Err(CliError::local(format!(
+                    "the old {} is still being deleted; run the command again when it is gone",
+                    reference(&object.value)
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    fn print(&self, value: &Value, verb: &str) -> Result<()> {
+        if !self.report {
+            return Ok(());
+        }
+        let suffix = if self.dry_run { " (dry run)" } else { "" };
+        print::line(&format!("{} {verb}{suffix}", reference(value)))
+    }
+}
+
+#[cfg(test)]
+#[path = "changes_test.rs"]
+mod tests;

@@ -1,0 +1,161 @@
+//! The `compose up` command: builds images, applies a project's objects in dependency order, and
+//! waits for its services.
+
+mod build;
+mod changes;
+mod explain;
+mod health;
+mod startup;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_compose::Project;
+use quorate_compose::translate::{Application, Workload};
+
+use super::deployed::{Deployed, KINDS};
+use super::ports::endpoints;
+use super::project::{ProjectArgs, print_warnings};
+use crate::context::Context;
+use crate::duration;
+use crate::error::Result;
+use crate::output::{print, table};
+use build::BuildPolicy;
+use changes::{Changes, Stale};
+use startup::{Goal, Startup};
+
+const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
+/// Used in place of a timeout of 0, so that nothing waits forever.
+const MAX_WAIT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// A port is served on every node, and a few addresses are enough.
+const MAX_URLS_PER_PORT: usize = 3;
+
+/// Arguments of `quorate compose up`.
+#[derive(Args, Debug, Default)]
+pub struct Up {
+    /// Start only these services and their dependencies
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Return once the containers have started, without waiting until they are healthy
+    #[arg(long, short)]
+    detach: bool,
+    /// Wait until the services are healthy, also with -d
+    #[arg(long)]
+    wait: bool,
+    /// How long to wait for dependencies and services; 0 means 24 hours [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    wait_timeout: Option<Duration>,
+    /// Build images even if they exist
+    #[arg(long)]
+    build: bool,
+    /// Build no image, even if it is missing
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// Do not start or wait for the dependencies of the named services
+    #[arg(long)]
+    no_deps: bool,
+    /// Delete the project's services that the Compose file does not define
+    #[arg(long)]
+    remove_orphans: bool,
+}
+
+/// `apply -f` of Compose files.
+pub async fn apply(context: &Context, args: &ProjectArgs, dry_run: bool) -> Result<()> {
+    Up::default().deploy(context, args, Goal::Applied, dry_run).await
+}
+
+impl Up {
+    pub async fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
+        let goal = if self.detach && !self.wait { Goal::Started } else { Goal::Healthy };
+        self.deploy(context, args, goal, false).await
+    }
+
+    async fn deploy(
+        &self,
+        context: &Context,
+        args: &ProjectArgs,
+        goal: Goal,
+        dry_run: bool,
+    ) -> Result<()> {
+        let project = args.load(&self.services)?;
+        let mut application = args.translate(context, &project, BTreeMap::new())?;
+        print_warnings(&application);
+        let deployed = Deployed::new(context, &project.name)?;
+        let selected = self.selected(&project, &application);
+        changes::check(&deployed, &application, &selected).await?;
+        let policy = match (self.build, self.no_build || dry_run) {
+            (_, true) => BuildPolicy::Never,
+            (true, _) => BuildPolicy::Always,
+            _ => BuildPolicy::IfMissing,
+        };
+        let image_ids = build::images(&deployed, &selected, policy).await?;
+        if !image_ids.is_empty() {
+            application = args.translate(context, &project, image_ids)?;
+        }
+        let selected = self.selected(&project, &application);
+
+        let existing = deployed.list(&KINDS).await?;
+        let stale = Stale::find(&project, &application, &selected, &existing, self.remove_orphans);
+        if !stale.kept_orphans.is_empty() {
+            eprintln!(
+                "warning: the project has services that the file does not define: {}; `quorate \
+                 compose up --remove-orphans` deletes them",
+                Vec::from_iter(stale.kept_orphans.iter().copied()).join(", ")
+            );
+        }
+        let changes = Changes::begin(&deployed, goal == Goal::Applied, dry_run).await?;
+        changes.prepare(&application, &selected, &stale).await?;
+        if dry_run {
+            for workload in &selected {
+                changes.start(workload, &existing, &[]).await?;
+            }
+        } else {
+            Startup::new(&changes, &selected, goal).run(self.wait_timeout()).await?;
+        }
+        changes.prune_unused(&stale.last).await?;
+        if goal == Goal::Applied { Ok(()) } else { print_urls(&deployed, &selected).await }
+    }
+
+    fn selected<'a>(&self, project: &Project, application: &'a Application) -> Vec<&'a Workload> {
+        let alone = self.no_deps && !self.services.is_empty();
+        let names = if alone { &self.services } else { &project.selected };
+        application.workloads.iter().filter(|one| names.contains(&one.service)).collect()
+    }
+
+    fn wait_timeout(&self) -> Duration {
+        match self.wait_timeout {
+            None => DEFAULT_WAIT_TIMEOUT,
+            Some(Duration::ZERO) => MAX_WAIT_TIMEOUT,
+            Some(limit) => limit.min(MAX_WAIT_TIMEOUT),
+        }
+    }
+}
+
+async fn print_urls(deployed: &Deployed, workloads: &[&Workload]) -> Result<()> {
+    let objects = deployed.list(&["Service", "Pod"]).await?;
+    let mut rows = vec![["SERVICE", "PORT", "URL"].map(str::to_owned).to_vec()];
+    for workload in workloads {
+        let mut urls: BTreeMap<_, Vec<String>> = BTreeMap::new();
+        for one in endpoints(&objects, &workload.name) {
+            urls.entry((one.port, one.target, one.protocol.clone())).or_default().push(one.url());
+        }
+        for ((_, target, protocol), mut urls) in urls {
+            if urls.len() > MAX_URLS_PER_PORT {
+                let more = urls.split_off(MAX_URLS_PER_PORT).len();
+                urls.push(format!("(and {more} more)"));
+            }
+            rows.push(vec![
+                workload.service.clone(),
+                format!("{target}/{protocol}"),
+                urls.join("  "),
+            ]);
+        }
+    }
+    if rows.len() == 1 {
+        return Ok(());
+    }
+    print::text(&table::render(&rows))?;
+    explain::warn_of_unserved_ports(deployed, &objects).await;
+    Ok(())
+}

@@ -1,0 +1,98 @@
+#!/usr/bin/env bash
+# Builds stand-ins for the official postgres, redis and python images, for the end-to-end test of
+# deploy/examples/guestbook, and prints the variables that make the example use them. They hold the
+# real programs (conda-forge's PostgreSQL and Redis, this machine's Python) and need no registry.
+# Does nothing when they are up to date.
+set -euo pipefail
+export PIP_ROOT_USER_ACTION=ignore
+
+deploy=$(cd "$(dirname "$0")" && pwd)
+requirements=$deploy/examples/guestbook/web/requirements.txt
+tag=$(cat "$0" "$requirements" | sha256sum | cut -c 1-12)
+scratch=$(mktemp -d)
+trap 'rm -rf "$scratch"' EXIT
+
+# Fills $root with busybox and the users of the official images.
+add_base() {
+    mkdir -p "$root"/{bin,etc,run,usr/local/bin}
+    mkdir -m 1777 "$root/tmp"
+    cp "$(command -v busybox)" "$root/bin/"
+    busybox --list | grep -vx busybox | while read -r applet; do ln -s busybox "$root/bin/$applet"; done
+    printf '%s\n' root:x:0:0::/:/bin/sh postgres:x:999:999::/:/bin/sh nobody:x:65534:65534::/:/bin/sh >"$root/etc/passwd"
+    printf '%s\n' root:x:0: postgres:x:999: nogroup:x:65534: >"$root/etc/group"
+    echo 'hosts: files dns' >"$root/etc/nsswitch.conf"
+}
+
+# Copies files and their shared libraries to the paths that they have on this machine, because
+# conda-forge's programs know where they were installed.
+add_with_libraries() {
+    { printf '%s\n' "$@"; ldd "$@" | grep -oP '/\S+(?= \(0x)'; } | sort -u | xargs -d '\n' -n 1 cp -L --parents -t "$root"
+}
+
+add_programs() {
+    add_with_libraries "$@"
+    ln -s "$@" "$root/usr/local/bin/"
+}
+
+fill_postgres() {
+    local prefix
+    prefix=$("$deploy/install-conda-package.sh" postgresql 18.6)
+    add_programs "$prefix"/bin/{postgres,initdb,pg_isready,psql}
+    add_with_libraries "$prefix"/lib/{plpgsql,dict_snowball}.so
+    cp -rL --parents "$prefix"/share/{*.bki,*.sql,*.txt,*.sample,extension,timezonesets,tsearch_data,zoneinfo/UTC} "$root"
+    mkdir -p "$root/var/lib/postgresql"
+    cat >"$root/usr/local/bin/entrypoint" <<'SCRIPT'
+#!/bin/sh
+set -eu
+if [ "$(id -u)" = 0 ]; then
+    mkdir -p "$PGDATA"
+    chown postgres:postgres "$PGDATA"
+    exec su -p postgres -c 'exec /usr/local/bin/entrypoint'
+fi
+if [ ! -s "$PGDATA/PG_VERSION" ]; then
+    initdb --no-sync -E UTF8 -U "$POSTGRES_USER" --pwfile "$POSTGRES_PASSWORD_FILE" --auth-local trust
+    echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
+    echo "CREATE DATABASE \"$POSTGRES_USER\"" | postgres --single postgres
+fi
+exec postgres -c 'listen_addresses=*'
+SCRIPT
+    chmod +x "$root/usr/local/bin/entrypoint"
+}
+
+fill_redis() {
+    local prefix
+    prefix=$("$deploy/install-conda-package.sh" redis-server 8.8.0)
+    add_programs "$prefix"/bin/redis-{server,cli}
+    mkdir "$root/data"
+}
+
+# With pip and the example's requirements, so that its Dockerfile downloads nothing.
+fill_python() {
+    local python=/usr/bin/python3 packages=$root/usr/lib/python3/dist-packages stdlib
+    local install=(-m pip install -q --disable-pip-version-check --no-warn-conflicts --only-binary :all: --target "$packages")
+    stdlib=$($python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')
+    add_with_libraries $python "$stdlib"/lib-dynload/*.so
+    ln -s $python "$root/usr/local/bin/python"
+    tar -c -C / --exclude test --exclude 'config-3*' --exclude EXTERNALLY-MANAGED --exclude sitecustomize.py \
+        "${stdlib#/}" | tar -x -C "$root"
+    python3 "${install[@]}" pip
+    # What the requirements need depends on the Python that runs them.
+    PYTHONPATH=$packages $python "${install[@]}" --upgrade -r "$requirements"
+}
+
+# image NAME INSTRUCTION...
+image() {
+    local name=quorate-test-$1:$tag root=$scratch/$1 changes=() instruction
+    echo "${1^^}_IMAGE=$name"
+    docker image inspect "$name" >/dev/null 2>&1 && return
+    echo "building $name" >&2
+    add_base
+    "fill_$1" >&2
+    chmod -R a+rX "$root"
+    for instruction in 'ENV PATH=/usr/local/bin:/usr/bin:/bin' "${@:2}"; do changes+=(--change "$instruction"); done
+    tar -c -C "$root" --owner 0 --group 0 . | docker import "${changes[@]}" - "$name" >/dev/null
+}
+
+image postgres 'ENV PGDATA=/var/lib/postgresql/18/docker' 'CMD ["entrypoint"]'
+image redis 'WORKDIR /data' 'CMD ["redis-server", "--protected-mode", "no"]'
+image python 'ENV PIP_NO_INDEX=1' 'CMD ["python"]'

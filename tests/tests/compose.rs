@@ -1,0 +1,319 @@
+//! End-to-end tests of `quorate compose`: the guestbook example with real PostgreSQL, Redis and
+//! Python, and small projects for updates and failures.
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{ExitCode, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::docker::docker;
+use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::process::{Output, has, run, run_within};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
+use serde_json::Value;
+use tempfile::TempDir;
+use tokio::process::Command;
+
+fn main() -> ExitCode {
+    let cases = cases![
+        the_guestbook_keeps_its_data_through_a_leader_kill_and_down,
+        a_project_follows_its_file,
+        failures_are_explained,
+        down_keeps_a_volume_that_another_pod_uses,
+    ];
+    suite::main(Options::default(), cases)
+}
+
+const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
+/// Long enough to download the programs, if `make clients` has not.
+const IMAGES_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// A project, with a directory for the test's own files.
+struct Project<'a> {
+    cluster: &'a TestCluster,
+    name: &'static str,
+    dir: TempDir,
+    file: String,
+}
+
+impl<'a> Project<'a> {
+    fn new(cluster: &'a TestCluster, name: &'static str) -> Result<Self> {
+        let dir = tempfile::tempdir()?;
+        let file = dir.path().join("compose.yaml").display().to_string();
+        let project = Self { cluster, name, dir, file };
+        project.write(".env", &format!("IMAGE={WEB_IMAGE}\nPORT={}\n", free_port()?))?;
+        Ok(project)
+    }
+
+    fn write(&self, name: &str, text: &str) -> Result<()> {
+        Ok(fs::write(self.dir.path().join(name), text)?)
+    }
+
+    async fn compose(&self, args: &[&str]) -> Result<Output> {
+        let env = self.dir.path().join(".env").display().to_string();
+        let project = ["compose", "-p", self.name, "-f", &self.file, "--env-file", &env];
+        self.cluster.quorate(&[&project[..], args].concat()).await
+    }
+
+    /// Runs another command in the project's namespace.
+    async fn quorate(&self, args: &[&str]) -> Result<Output> {
+        self.cluster.quorate(&[&["-n", self.name][..], args].concat()).await
+    }
+
+    /// `ps` of some services, or of all.
+    async fn ps(&self, args: &[&str]) -> Result<Vec<Value>> {
+        let lines = self.compose(&[&["ps", "--format", "json"][..], args].concat()).await?.ok()?;
+        lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
+    }
+
+    async fn pod_names(&self) -> Result<String> {
+        self.compose(&["ps", "-aq"]).await?.ok()
+    }
+
+    async fn objects(&self, kinds: &str) -> Result<String> {
+        self.quorate(&["get", kinds, "-o", "name", "-l", "compose.quorate.dev/project"]).await?.ok()
+    }
+
+    /// Runs `up`, and returns the first URL that it prints.
+    async fn up(&self, args: &[&str]) -> Result<String> {
+        let table = self.compose(&[&["up"][..], args].concat()).await?.ok()?;
+        let url = table.split_whitespace().find(|word| word.starts_with("http://"));
+        Ok(url.with_context(|| format!("no URL in {table:?}"))?.to_owned())
+    }
+
+    async fn page(&self, url: &str, part: &str) -> Result<String> {
+        let shown = async || {
+            let page = curl(&[url]).await?;
+            has(&page, &[part]).map(|()| page)
+        };
+        self.cluster.wait(&format!("{url} shows {part}"), shown).await
+    }
+}
+
+fn free_port() -> Result<u16> {
+    Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port())
+}
+
+async fn curl(args: &[&str]) -> Result<String> {
+    let args = [&["-fsS", "--noproxy", "*", "--max-time", "10"][..], args].concat();
+    run("curl", &args, &[], None).await?.ok()
+}
+
+async fn remove_image(name: &str) -> Result<()> {
+    docker(&["rmi", "--force", name].map(str::to_owned)).await.map(drop)
+}
+
+async fn the_guestbook_keeps_its_data_through_a_leader_kill_and_down(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    let script = format!("{DEPLOY}/install-compose-images.sh");
+    let images = run_within::<&str>(IMAGES_TIMEOUT, script, &[], &[], None).await?.ok()?;
+    let file = format!("{DEPLOY}/examples/guestbook/compose.yaml");
+    let book = Project { file, ..Project::new(&cluster, "guestbook")? };
+    let image = "quorate-test-guestbook:1";
+    book.write(".env", &format!("{images}WEB_IMAGE={image}\nWEB_PORT={}\n", free_port()?))?;
+
+    let url = book.up(&["--build"]).await?;
+    let pods = book.ps(&[]).await?;
+    let is_healthy = |pod: &Value| pod["Health"] == "healthy" && pod["Restarts"] == 0;
+    ensure!(pods.len() == 4 && pods.iter().all(is_healthy), "{pods:#?}");
+    book.page(&url, "Visit 1,").await?;
+    curl(&["--data", "text=before the kill", &url]).await?;
+    networks_isolate(&book).await?;
+    has(
+        &book.compose(&["logs", "db"]).await?.ok()?,
+        &["db-", "| ", "ready to accept connections"],
+    )?;
+
+    // A second `up` changes nothing, also when it loses the leader.
+    let (before, leader) = (book.pod_names().await?, cluster.leader().await?);
+    let (again, killed) = tokio::join!(book.up(&[]), cluster.kill(&leader));
+    killed?;
+    ensure!(again? == url && book.pod_names().await? == before, "pods were replaced: {before}");
+    curl(&["--data", "text=after the kill", &url]).await?;
+
+    book.compose(&["down"]).await?.ok()?;
+    let left = book.objects("all,networkpolicies,configmaps,secrets,pvc").await?;
+    ensure!(left.lines().count() == 1 && left.starts_with("persistentvolumeclaim/"), "{left}");
+    book.up(&[]).await?;
+    has(&book.page(&url, "Visit 1,").await?, &["before the kill", "after the kill"])?;
+
+    cluster.quorate(&["compose", "-p", "guestbook", "down", "-v"]).await?.ok()?;
+    let no_volume = async || {
+        let volumes = book.quorate(&["get", "pvc,pv", "-o", "name"]).await?.ok()?;
+        ensure!(volumes.is_empty(), "{volumes}");
+        Ok(())
+    };
+    cluster.wait("the volume is deleted", no_volume).await?;
+    cluster.heal().await?;
+    remove_image(image).await
+}
+
+/// The front end reaches PostgreSQL by name, alias and address. Redis, on the other network, does
+/// not even by address.
+async fn networks_isolate(book: &Project<'_>) -> Result<()> {
+    let address = ["get", "pods", "-l", "compose.quorate.dev/service=db", "-o"];
+    let address = [&address[..], &["jsonpath={.items[0].status.podIP}"]].concat();
+    let address = book.quorate(&address).await?.ok()?;
+    let connect = async |service: &str, hosts: &str| {
+        let script = format!(
+            "for host in {hosts}; do nc -w 2 $host 5432 -e true && echo open || echo closed; done"
+        );
+        book.quorate(&["exec", &format!("deploy/{service}"), "--", "sh", "-c", &script]).await?.ok()
+    };
+    let from_web = connect("web", &format!("db postgres {address}")).await?;
+    ensure!(from_web == "open\nopen\nopen\n", "{from_web}");
+    let from_redis = connect("redis", &address).await?;
+    ensure!(from_redis == "closed\n", "{from_redis}");
+    Ok(())
+}
+
+const SHOP: &str = "
+name: shop
+x-quick: &quick {image: '${IMAGE}', stop_grace_period: 1s}
+services:
+  migrate: {<<: *quick, command: [sh, -c, 'sleep 1; echo schema 1']}
+  web:
+    <<: *quick
+    image: quorate-test-shop:1
+    build: {context: ., args: [IMAGE], network: none}
+    ports: ['${PORT}:8080']
+    configs: [banner]
+    depends_on: {migrate: {condition: service_completed_successfully}}
+  agent: {<<: *quick, deploy: {mode: global}}
+  old_worker: {<<: *quick}
+configs:
+  banner: {file: banner.txt}
+";
+
+async fn a_project_follows_its_file(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let shop = Project::new(&cluster, "shop")?;
+    shop.write("Dockerfile", "ARG IMAGE\nFROM $IMAGE\nCOPY index.html /www/\n")?;
+    shop.write("index.html", "first build")?;
+    // More than an annotation may hold.
+    shop.write("banner.txt", &"x".repeat(300_000))?;
+    shop.write("compose.yaml", SHOP)?;
+    let first = shop.compose(&["up", "--build"]).await?;
+    let at = |part| first.stderr.find(part).with_context(|| format!("no {part:?}: {first}"));
+    ensure!(at("migrate completed")? < at("web created")?, "{first}");
+    at("Built quorate-test-shop:1 in this machine's Docker")?;
+    first.ok()?;
+    ensure!(shop.ps(&[]).await?.len() == 4 && shop.ps(&["-a"]).await?.len() == 5);
+    let banner = shop.objects("configmaps").await?;
+
+    let log = shop.dir.path().join("followed.log");
+    let mut follower = follow(&cluster, &log)?;
+    let logged = async |part: &str| {
+        cluster.wait(part, async || has(&fs::read_to_string(&log)?, &[part])).await
+    };
+    logged("schema 1").await?;
+
+    // A new image, a changed Job, a changed config, another kind, and a service less.
+    shop.write("index.html", "second build")?;
+    let changed = SHOP
+        .replace("schema 1", "schema 2")
+        .replace("file: banner.txt", "content: small")
+        .replace(", deploy: {mode: global}", "")
+        .replace("  old_worker: {<<: *quick}\n", "");
+    shop.write("compose.yaml", &changed)?;
+    let url = shop.up(&["--remove-orphans"]).await?;
+    shop.page(&url, "first build").await?;
+    let workloads = shop.objects("deployments,daemonsets,jobs").await?;
+    ensure!(
+        workloads == "deployment.apps/agent\ndeployment.apps/web\njob.batch/migrate\n",
+        "{workloads}"
+    );
+    let configs = shop.objects("configmaps").await?;
+    ensure!(configs.lines().count() == 1 && configs != banner, "{configs}");
+    logged("schema 2").await?;
+    shop.up(&["--build", "web"]).await?;
+    shop.page(&url, "second build").await?;
+
+    let applied = shop.quorate(&["apply", "-f", &shop.file]).await?;
+    ensure!(applied.stdout.lines().count() > 3, "{applied}");
+    let applied = applied.ok()?;
+    ensure!(applied.lines().all(|line| line.ends_with(" unchanged")), "{applied}");
+
+    shop.quorate(&["create", "configmap", "mine"]).await?.ok()?;
+    has(
+        &shop.quorate(&["delete", "-f", &shop.file]).await?.ok()?,
+        &["deployment.apps/web deleted"],
+    )?;
+    ensure!(shop.objects("all,networkpolicies,configmaps").await?.is_empty());
+    shop.quorate(&["get", "configmap", "mine"]).await?.ok()?;
+    let ended = async || follower.try_wait()?.context("it still runs");
+    ensure!(cluster.wait("`logs -f` ends with the project", ended).await?.success());
+    let followed = fs::read_to_string(&log)?;
+    ensure!(followed == "schema 1\nschema 2\n", "{followed}");
+    remove_image("quorate-test-shop:1").await
+}
+
+fn follow(cluster: &TestCluster, log: &Path) -> Result<tokio::process::Child> {
+    let mut command = Command::new(cluster.binary());
+    command.arg("--cluster").arg(cluster.dir());
+    command.args(["compose", "-p", "shop", "logs", "-f", "--no-log-prefix", "migrate"]);
+    Ok(command.stdin(Stdio::null()).stdout(fs::File::create(log)?).kill_on_drop(true).spawn()?)
+}
+
+const BROKEN: &str = "
+x-quick: &quick {image: '${IMAGE}', stop_grace_period: 1s}
+services:
+  missing: {image: 'quorate-test-absent:1', pull_policy: never}
+  migrate: {<<: *quick, command: [sh, -c, 'echo no such table; exit 3']}
+  web: {<<: *quick, depends_on: {migrate: {condition: service_completed_successfully}}}
+  huge: {<<: *quick, deploy: {resources: {reservations: {memory: 9000G}}}}
+";
+
+async fn failures_are_explained(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let broken = Project::new(&cluster, "broken")?;
+    broken.write("compose.yaml", BROKEN)?;
+    cluster.quorate(&["create", "namespace", "broken"]).await?.ok()?;
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: web, namespace: broken}, \
+                   spec: {ports: [{port: 80}]}}";
+    cluster.apply(service).await?;
+    broken
+        .compose(&["up"])
+        .await?
+        .fails_with(&["service/web exists", "not part of project broken"])?;
+    broken.compose(&["down"]).await?.ok()?;
+    ensure!(broken.objects("all").await?.is_empty());
+    broken.quorate(&["delete", "service", "web"]).await?.ok()?;
+
+    broken.compose(&["up", "missing", "web"]).await?.fails_with(&[
+        "service missing cannot get image quorate-test-absent:1",
+        "service migrate exited with code 3",
+        "no such table",
+        "service web was not started",
+    ])?;
+    let waited = async || {
+        let output = broken.compose(&["up", "--wait-timeout", "1", "huge"]).await?;
+        output.fails_with(&["service huge is unschedulable", "memory", "timed out after 1s"])
+    };
+    cluster.wait("the scheduler's reason is shown", waited).await?;
+    broken.compose(&["logs", "wbe"]).await?.fails_with(&["no such service: wbe"])?;
+    broken.compose(&["down"]).await?.ok().map(drop)
+}
+
+async fn down_keeps_a_volume_that_another_pod_uses(cluster: Arc<TestCluster>) -> Result<()> {
+    let store = Project::new(&cluster, "store")?;
+    let file = "services: {app: {image: '${IMAGE}', volumes: ['a:/a', 'b:/b'], deploy: {replicas: 0}}}\n\
+                volumes: {a: {}, b: {}}";
+    store.write("compose.yaml", file)?;
+    store.compose(&["up", "-d"]).await?.ok()?;
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: backup, namespace: store}, spec: {\
+               nodeSelector: {absent: label}, containers: [{name: main, image: unused}], \
+               volumes: [{name: a, persistentVolumeClaim: {claimName: store-a}}]}}";
+    cluster.apply(pod).await?;
+    let down = store.compose(&["down", "-v"]).await?;
+    has(&down.stderr, &["Kept volume store-a: pod backup uses it", "volume store-b deleted"])?;
+    down.ok()?;
+    let claim = store.quorate(&["get", "pvc", "store-a", "-o", "json"]).await?.json()?;
+    ensure!(claim["metadata"]["deletionTimestamp"].is_null(), "{claim}");
+    Ok(())
+}
