@@ -15,13 +15,10 @@ MARKUP = "<img src=x onerror=alert(1)><b>bold</b>"
 @pytest.fixture(scope="module", autouse=True)
 def shop(cluster):
     cluster.apply(Path(__file__).with_name("shop.yaml").read_text())
-    cluster.run("rollout", "status", "deploy/web", "-n", "shop")
 
 
 @pytest.fixture(autouse=True)
 def expected_failures(problems):
-    # Chromium drops its connections when a pod's network interface appears on this host.
-    problems.allow(r"net::ERR_(NETWORK_CHANGED|CONNECTION_CLOSED)")
     # A pod or node has no metrics until its first measurement.
     problems.allow(r"status of 404 .*/apis/metrics\.k8s\.io/")
 
@@ -99,10 +96,11 @@ def test_rolling_back(page, cluster, screenshot, plural, name):
     def template():
         return cluster.get(plural, name, "-n", "shop")["spec"]["template"]
 
+    page.goto(f"{APPS}/{plural}/{name}?tab=history")
+    expect(row(page, "Current")).to_contain_text("#1")
     original = template()
     container = original["spec"]["containers"][0]["name"]
     cluster.run("set", "image", f"{plural}/{name}", f"{container}={IMAGE_2}", "-n", "shop")
-    page.goto(f"{APPS}/{plural}/{name}?tab=history")
     expect(row(page, "Current").locator("ins")).to_have_text(IMAGE_2)
     button(row(page, "#1"), "Roll back").click()
     expect(page.get_by_role("dialog").locator("ins")).to_have_text(IMAGE)
@@ -142,6 +140,7 @@ def test_actions(page, cluster):
 def test_creating_editing_and_deleting(page, cluster, problems):
     problems.allow(r"status of (404|409|422) .*/configmaps")
     page.goto(f"{CORE}/configmaps")
+    expect(title(page)).to_contain_text("ConfigMaps")
     link(page, "Create").click()
     editor = page.get_by_role("textbox", name="YAML")
     head = "apiVersion: v1\nkind: ConfigMap\nmetadata:\n"

@@ -49,7 +49,9 @@ function show() {
   mounted.abort();
   mounted = new AbortController();
   const route = currentRoute();
-  if (route.page === "overview" || (route.kind?.namespaced && !route.name)) selectNamespace(route.namespace);
+  // A list's namespace counts even before discovery knows its kind.
+  const isList = !route.name && (route.namespace || route.kind?.namespaced);
+  if (route.page === "overview" || isList) selectNamespace(route.namespace);
   const [heading, view] = choose(route);
   document.title = `${heading} · Quorate`;
   const root = h("div", { class: "view" });
