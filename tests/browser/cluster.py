@@ -98,7 +98,9 @@ class Cluster:
         with tempfile.TemporaryDirectory() as directory:
             Path(directory, "cluster.json").write_text(json.dumps(file))
             Path(directory, "pki").symlink_to(self.directory.absolute() / "pki")
-            command = [self.binary, "proxy", "--port", "0", "--cluster", directory]
+            # It must end even if pytest is killed.
+            command = ["setpriv", "--pdeathsig", "TERM", self.binary, "proxy", "--port", "0"]
+            command += ["--cluster", directory]
             with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
                 try:
                     line = process.stdout.readline()

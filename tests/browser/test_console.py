@@ -13,6 +13,8 @@ NAMESPACE = "console"
 MARKUP = "<img src=x onerror=alert(1)><b>bold</b>"
 # As process 1, a shell ignores signals that it has no handler for.
 IDLE = "trap exit TERM; while :; do sleep 1; done"
+# The subshell is in the foreground before it prints, so Ctrl+C cannot come too early.
+SLEEP = "(echo sleeping; sleep 600)"
 SAMPLE = rf"""
 printf '\033[32mINFO\033[0m  listening on \033[1;4m:8080\033[0m\n'
 printf '\033[38;5;214mWARN\033[0m  slow query\n'
@@ -197,7 +199,7 @@ def test_the_terminal_runs_a_shell_and_full_screen_programs(page, screenshot):
     terminal.expect_row(f"^{re.escape(MARKUP)}$")
     expect(page.locator(".terminal img, .terminal b")).to_have_count(0)
 
-    terminal.run("echo sleeping; sleep 600")
+    terminal.run(SLEEP)
     terminal.expect_row("^sleeping")
     keyboard.press("Control+c")
     terminal.wait_prompt()
@@ -261,7 +263,7 @@ def test_logs_and_terminal_work_on_a_phone(phone, screenshot):
 
     terminal = Terminal(phone)
     keys = phone.locator(".terminal-keys")
-    terminal.run("echo sleeping; sleep 600")
+    terminal.run(SLEEP)
     terminal.expect_row("^sleeping")
     keys.get_by_role("button", name="Ctrl").tap()
     phone.keyboard.insert_text("c")

@@ -325,15 +325,19 @@ def test_the_overview_and_a_list_carry_on_when_the_leader_is_killed(new_page, cl
         listing.goto(f"{CORE}/configmaps")
         expect(listing.locator("tbody")).to_be_visible()
 
+        def shown_leader():
+            # Asked every time, because a busy machine may see more than one election.
+            leader = cluster.leader()
+            newest = card(page, "Elections").get_by_role("listitem").first.text_content()
+            role = row(masters, leader).text_content()
+            return "leader" in role and f"{leader} was elected" in newest and leader
+
         cluster.kill(old)
         try:
-            new = wait_for("a new leader", lambda: (leader := cluster.leader()) != old and leader)
             expect(row(masters, old)).to_contain_text("unreachable")
-            expect(row(masters, new)).to_contain_text("leader")
+            new = wait_for("the overview to show the new leader", shown_leader)
             expect(row(masters, "follower").locator('[data-label="Lag"]')).to_have_text(re.compile(r"^\d+$"))
             expect(summary).to_contain_text("Cannot lose a master")
-            newest = card(page, "Elections").get_by_role("listitem").first
-            expect(newest).to_contain_text(f"{new} was elected")
             cluster.apply(config_map("after-failover"))
             expect(link(listing, "after-failover")).to_be_visible()
             # docs/page.png

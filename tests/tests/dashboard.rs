@@ -1,7 +1,7 @@
 //! End-to-end tests of the dashboard in Chromium. The tests themselves are in `tests/browser`,
 //! written with Playwright and pytest; this starts the cluster that they share.
 
-use std::path::PathBuf;
+use std::path::{PathBuf, absolute};
 use std::process::{ExitCode, Stdio};
 use std::sync::Arc;
 
@@ -11,8 +11,20 @@ use quorate_testkit::{Options, TestCluster};
 use quorate_tests::{cases, suite};
 use tokio::process::Command;
 
+/// The exit code of pytest when it has selected no test.
+const NO_TESTS: i32 = 5;
+
 fn main() -> ExitCode {
-    suite::main(Options::default(), cases![the_browser_tests_pass])
+    // Two cases, because a busy machine needs more than the time limit of one.
+    suite::main(Options::default(), cases![logs_and_terminal_work, the_other_pages_work])
+}
+
+async fn logs_and_terminal_work(cluster: Arc<TestCluster>) -> Result<()> {
+    pytest(&cluster, "test_console.py").await
+}
+
+async fn the_other_pages_work(cluster: Arc<TestCluster>) -> Result<()> {
+    pytest(&cluster, "--ignore=test_console.py").await
 }
 
 /// The interpreter that `deploy/install-browser.sh` installs.
@@ -21,23 +33,26 @@ fn python() -> Result<PathBuf> {
         Some(dir) => PathBuf::from(dir),
         None => std::env::home_dir().context("no home directory")?.join(".cache/quorate-browser"),
     };
-    let python = dir.join("bin/python");
+    let python = absolute(dir.join("bin/python"))?;
     ensure!(python.exists(), "{} is missing; run deploy/install-browser.sh", python.display());
     Ok(python)
 }
 
-async fn the_browser_tests_pass(cluster: Arc<TestCluster>) -> Result<()> {
+async fn pytest(cluster: &TestCluster, selection: &str) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
     build_web_image(WEB_IMAGE_2).await?;
     let status = Command::new(python()?)
-        .args(["-B", "-m", "pytest", concat!(env!("CARGO_MANIFEST_DIR"), "/browser")])
-        .env("QUORATE_BIN", cluster.binary())
-        .env("QUORATE_CLUSTER", cluster.dir())
+        .args(["-B", "-m", "pytest", selection])
+        .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/browser"))
+        .env("QUORATE_BIN", absolute(cluster.binary())?)
+        .env("QUORATE_CLUSTER", absolute(cluster.dir())?)
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .status()
         .await
         .context("failed to run pytest")?;
-    ensure!(status.success(), "pytest failed ({status}); its report is above");
+    let deselected =
+        status.code() == Some(NO_TESTS) && std::env::var_os("PYTEST_ADDOPTS").is_some();
+    ensure!(status.success() || deselected, "pytest failed ({status}); its report is above");
     Ok(())
 }
