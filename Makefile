@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -96,10 +96,24 @@ fix: ## Formats, and applies what clippy can fix by itself
 	cargo fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-bench: ## Three masters against three members of Debian's etcd; BENCH=... for its options
-	deploy/install-deps.sh --etcd
-	$(CARGO_BUILD)
-	$(BIN)/quorate-bench --out $(CARGO_TARGET_DIR)/bench $(BENCH)
+# Comparisons with other systems measure the release profile, without fault injection.
+BENCH_BUILD := QUORATE_FAULT_INJECTION=0 $(CARGO) build --workspace --release --bin quorate \
+    --bin quorate-bench --bin quorate-bench-control-plane
+BENCH_BIN := $(CARGO_TARGET_DIR)/release
+
+bench: ## The store against etcd 3.5, three members each; BENCH=... for its options
+	deploy/install-deps.sh --build
+	deploy/install-etcd.sh
+	$(BENCH_BUILD)
+	$(BENCH_BIN)/quorate-bench --out $(CARGO_TARGET_DIR)/bench $(BENCH)
+
+bench-control-plane: ## Pod throughput, memory and failover against Kubernetes and Nomad; CONTROL_PLANE=... for its options
+	deploy/install-deps.sh --build
+	deploy/install-etcd.sh
+	deploy/install-kube-apiserver.sh
+	deploy/install-nomad.sh
+	$(BENCH_BUILD)
+	$(BENCH_BIN)/quorate-bench-control-plane --json $(CARGO_TARGET_DIR)/bench-control-plane.json $(CONTROL_PLANE)
 
 bench-scheduler: ## Pods decided about per second, by size of the cluster (about a minute)
 	$(CARGO) bench --profile dev --workspace --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json

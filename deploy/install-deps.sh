@@ -4,7 +4,7 @@
 #
 #   deploy/install-deps.sh           everything, Docker included
 #   deploy/install-deps.sh --build   only what compiling needs
-#   deploy/install-deps.sh --etcd    everything, and the etcd that tests and `make bench` compare with
+#   deploy/install-deps.sh --etcd    everything, and the etcd that tests compare with
 #   deploy/install-deps.sh --browser everything, and the Chromium that tests the dashboard
 set -euo pipefail
 

@@ -1,6 +1,10 @@
 //! Utilities shared by the demo and the benchmarks.
 
+pub mod comparison;
+pub mod masters;
+pub mod processes;
 pub mod report;
+pub mod tls;
 
 use anyhow::{Context as _, Result, anyhow};
 use tokio::signal::unix::{SignalKind, signal};

@@ -14,6 +14,8 @@ pub mod wait;
 pub mod writer;
 
 pub use cluster::{Options, TestCluster, installed, membership};
+pub use external::certificates::Certificates;
+pub use external::daemon::Daemon;
 pub use external::helm::Helm;
 pub use external::kube_apiserver::KubeApiserver;
 pub use external::kubectl::Kubectl;

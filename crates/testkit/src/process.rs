@@ -18,7 +18,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 ///
 /// # Errors
 /// When it is not there.
-pub(crate) fn installed(variable: &str, cache_path: &str, script: &str) -> Result<PathBuf> {
+pub fn installed(variable: &str, cache_path: &str, script: &str) -> Result<PathBuf> {
     let program = match std::env::var_os(variable) {
         Some(path) => PathBuf::from(path),
         None => PathBuf::from(std::env::var_os("HOME").context("HOME is not set")?)

@@ -13,20 +13,33 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
-use tonic::transport::Endpoint;
+use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
+use tonic::transport::{Channel, Endpoint};
 
 use crate::cluster::WAIT_TIMEOUT;
+use crate::external::certificates::Certificates;
 use crate::net::links::{Destination, Links};
 use crate::net::ports::{PROXY_PORT_OFFSET, PortBase};
+use crate::process::installed;
 use crate::wait::wait_for;
 
 type Processes = Arc<Mutex<BTreeMap<String, Child>>>;
+
+/// The etcd 3.5 or later that `deploy/install-etcd.sh` has installed, or that QUORATE_ETCD names.
+///
+/// # Errors
+/// When there is none.
+pub fn recent_program() -> Result<PathBuf> {
+    installed("QUORATE_ETCD", "quorate-etcd/etcd", "install-etcd.sh")
+}
 
 /// A cluster of etcd with its own settings, but for the size of its store. Dropping it kills it and
 /// removes its data.
 #[derive(Debug)]
 pub struct EtcdCluster {
+    program: PathBuf,
     members: u16,
+    tls: Option<Certificates>,
     processes: Processes,
     links: Option<Links>,
     ports: PortBase,
@@ -39,7 +52,7 @@ impl EtcdCluster {
     /// # Errors
     /// When etcd is not installed, or no ports are free.
     pub fn start(links: bool) -> Result<Self> {
-        Self::of(3, links)
+        Self::of("etcd".into(), 3, links, None)
     }
 
     /// Starts `e1` alone, which never lags and never loses an election.
@@ -47,15 +60,23 @@ impl EtcdCluster {
     /// # Errors
     /// As [`Self::start`].
     pub fn single() -> Result<Self> {
-        Self::of(1, false)
+        Self::of("etcd".into(), 1, false, None)
     }
 
-    fn of(members: u16, links: bool) -> Result<Self> {
+    /// Starts three members of [`recent_program`], with mTLS on the client and peer ports.
+    ///
+    /// # Errors
+    /// As [`Self::start`].
+    pub fn recent_with_tls(certificates: Certificates) -> Result<Self> {
+        Self::of(recent_program()?, 3, false, Some(certificates))
+    }
+
+    fn of(program: PathBuf, members: u16, links: bool, tls: Option<Certificates>) -> Result<Self> {
         let ports = PortBase::reserve(members)?;
         let dir = tempfile::Builder::new().prefix("quorate-etcd-").tempdir()?;
         let processes = Processes::default();
         let links = links.then(|| links_of(members, ports.number(), Arc::clone(&processes)));
-        let cluster = Self { members, processes, links, ports, dir };
+        let cluster = Self { program, members, tls, processes, links, ports, dir };
         cluster.spawn_all()?;
         Ok(cluster)
     }
@@ -69,13 +90,28 @@ impl EtcdCluster {
             .map(|n| format!("{}={}", name(n), self.public(peer(self.base(), n))));
         let (client, peer) = (client(self.base(), number), peer(self.base(), number));
         let log = self.dir.path().join(format!("{}.log", name(number)));
-        let child = Command::new("etcd")
+        let mut command = Command::new(&self.program);
+        if let Some(Certificates { ca, cert, key }) = &self.tls {
+            for side in ["--", "--peer-"] {
+                command.args([
+                    format!("{side}trusted-ca-file={ca}"),
+                    format!("{side}cert-file={cert}"),
+                    format!("{side}key-file={key}"),
+                    format!("{side}client-cert-auth"),
+                ]);
+            }
+            // If HTTP shares a TLS port with gRPC, etcd serves both from Go's slower HTTP/2 server,
+            // and advises against that. Versions before 3.5.8 ignore the variable, but not the flag.
+            let http = SocketAddr::new(client.ip(), client.port() + PROXY_PORT_OFFSET);
+            command.env("ETCD_LISTEN_CLIENT_HTTP_URLS", self.url(http));
+        }
+        let child = command
             .args(["--name", &name(number)])
             .args(["--initial-cluster", &all.collect::<Vec<_>>().join(",")])
             .args(["--initial-cluster-state", state])
-            .args(["--listen-client-urls", &url(client)])
+            .args(["--listen-client-urls", &self.url(client)])
             .args(["--advertise-client-urls", &self.public(client)])
-            .args(["--listen-peer-urls", &url(peer)])
+            .args(["--listen-peer-urls", &self.url(peer)])
             .args(["--initial-advertise-peer-urls", &self.public(peer)])
             .args(["--quota-backend-bytes", "8589934592", "--logger", "zap"])
             .arg("--data-dir")
@@ -103,7 +139,19 @@ impl EtcdCluster {
     /// Where others find what listens at `address`.
     fn public(&self, address: SocketAddr) -> String {
         let behind = if self.links.is_some() { PROXY_PORT_OFFSET } else { 0 };
-        url(SocketAddr::new(address.ip(), address.port() + behind))
+        self.url(SocketAddr::new(address.ip(), address.port() + behind))
+    }
+
+    fn url(&self, address: SocketAddr) -> String {
+        format!("{}://{address}", if self.tls.is_some() { "https" } else { "http" })
+    }
+
+    async fn connect(&self, number: u16) -> Result<Channel> {
+        let mut endpoint = Endpoint::from_shared(self.url(client(self.base(), number)))?;
+        if let Some(tls) = &self.tls {
+            endpoint = endpoint.tls_config(tls.grpc_client()?)?;
+        }
+        Ok(endpoint.timeout(WAIT_TIMEOUT).connect().await?)
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Child>> {
@@ -125,7 +173,9 @@ impl EtcdCluster {
     /// Name and URL of each member, past the proxy.
     #[must_use]
     pub fn servers(&self) -> Vec<(String, String)> {
-        (1..=self.members).map(|number| (name(number), url(client(self.base(), number)))).collect()
+        (1..=self.members)
+            .map(|number| (name(number), self.url(client(self.base(), number))))
+            .collect()
     }
 
     /// The proxy, when it was asked for.
@@ -196,13 +246,32 @@ impl EtcdCluster {
         self.spawn_all()
     }
 
+    /// Transfers leadership to a member, unless it leads already.
+    ///
+    /// # Errors
+    /// When there is no leader or no such member, or the transfer fails.
+    pub async fn move_leader(&self, to: &str) -> Result<()> {
+        let mut members = BTreeMap::new();
+        for number in 1..=self.members {
+            let mut client = MaintenanceClient::new(self.connect(number).await?);
+            let status = client.status(pb::StatusRequest {}).await?.into_inner();
+            let id = status.header.unwrap_or_default().member_id;
+            members.insert(name(number), (id, status.leader, client));
+        }
+        let &(target_id, leader, _) =
+            members.get(to).with_context(|| format!("no etcd member {to}"))?;
+        let leader = members.into_values().find(|(id, ..)| *id == leader);
+        let (.., mut client) = leader.context("etcd has no leader")?;
+        client.move_leader(pb::MoveLeaderRequest { target_id }).await?;
+        Ok(())
+    }
+
     /// Removes the last member, and adds one without data in its place.
     ///
     /// # Errors
     /// When the others do not agree in time.
     pub async fn replace_last(&self) -> Result<()> {
-        let first = Endpoint::from_shared(url(client(self.base(), 1)))?.timeout(WAIT_TIMEOUT);
-        let mut cluster = ClusterClient::new(first.connect().await?);
+        let mut cluster = ClusterClient::new(self.connect(1).await?);
         let members = cluster.member_list(pb::MemberListRequest::default()).await?.into_inner();
         let name = name(self.members);
         let last = members.members.into_iter().find(|member| member.name == name);
@@ -273,8 +342,4 @@ fn client(base: u16, number: u16) -> SocketAddr {
 
 fn peer(base: u16, number: u16) -> SocketAddr {
     client(base + 100, number)
-}
-
-fn url(address: SocketAddr) -> String {
-    format!("http://{address}")
 }

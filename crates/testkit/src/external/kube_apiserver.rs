@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::net::{Ipv4Addr, TcpListener};
+use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -22,6 +23,16 @@ const TOKEN: &str = "administrator";
 /// Timeout of the first start, which writes hundreds of objects.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// The kube-apiserver that `deploy/install-kube-apiserver.sh` has installed, or that
+/// QUORATE_KUBE_APISERVER names. The script puts the rest of the control plane beside it.
+///
+/// # Errors
+/// When there is none.
+pub fn program() -> Result<PathBuf> {
+    let cache_path = format!("quorate-conda/kubernetes-server-{VERSION}/bin/kube-apiserver");
+    installed("QUORATE_KUBE_APISERVER", &cache_path, "install-kube-apiserver.sh")
+}
+
 /// One that runs; dropping it kills it.
 #[derive(Debug)]
 pub struct KubeApiserver {
@@ -31,8 +42,7 @@ pub struct KubeApiserver {
 }
 
 impl KubeApiserver {
-    /// Starts the one that `deploy/install-kube-apiserver.sh` has installed, or that
-    /// QUORATE_KUBE_APISERVER names, and waits until it is ready. The masters must speak plain HTTP.
+    /// Starts [`program`], and waits until it is ready. The masters must speak plain HTTP.
     ///
     /// # Errors
     /// When there is none, or it does not become ready; its log is in the cluster's directory.
@@ -46,9 +56,7 @@ impl KubeApiserver {
     /// # Errors
     /// As [`Self::start`].
     pub async fn start_with_etcd(cluster: &TestCluster, urls: &[String]) -> Result<Self> {
-        let cache_path = format!("quorate-conda/kubernetes-server-{VERSION}/bin/kube-apiserver");
-        let script = "install-kube-apiserver.sh";
-        let program = installed("QUORATE_KUBE_APISERVER", &cache_path, script)?;
+        let program = program()?;
         let dir = cluster.dir().join("kube-apiserver");
         std::fs::create_dir_all(&dir)?;
         let file = |name: &str| dir.join(name).display().to_string();

@@ -1,5 +1,7 @@
 //! Wrappers for third-party programs that tests run against Quorate or compare it with.
 
+pub mod certificates;
+pub mod daemon;
 pub mod etcd;
 pub mod etcdctl;
 pub mod helm;

@@ -7,6 +7,8 @@ use anyhow::Result;
 use bytes::Bytes;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_client::KvClient;
+use quorate_testkit::Certificates;
+use quorate_tools::tls::Connector;
 use tonic::transport::{Channel, Endpoint};
 
 /// Size of each value.
@@ -21,13 +23,29 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// A connection.
 pub type Kv = KvClient<Channel>;
 
-/// Opens a connection, with the window sizes of a server to server link.
-pub async fn connect(url: &str) -> Result<Channel> {
-    let endpoint = Endpoint::from_shared(url.to_owned())?
-        .connect_timeout(TIMEOUT)
-        .timeout(TIMEOUT)
-        .tcp_nodelay(true);
-    Ok(endpoint.connect().await?)
+/// A server's client URL, and the TLS settings for it.
+#[derive(Clone)]
+pub struct Server {
+    pub url: String,
+    /// For the raw client.
+    pub tls: Connector,
+    grpc: Endpoint,
+}
+
+impl Server {
+    pub fn new(url: String, certificates: &Certificates) -> Result<Self> {
+        let grpc = Endpoint::from_shared(url.clone())?
+            .tls_config(certificates.grpc_client()?)?
+            .connect_timeout(TIMEOUT)
+            .timeout(TIMEOUT)
+            .tcp_nodelay(true);
+        Ok(Self { url, tls: Connector::new(certificates, &["h2"])?, grpc })
+    }
+
+    /// Opens a connection for a full gRPC client.
+    pub async fn connect(&self) -> Result<Channel> {
+        Ok(self.grpc.connect().await?)
+    }
 }
 
 pub fn key(number: u64) -> Vec<u8> {

@@ -7,20 +7,20 @@ use anyhow::Result;
 use quorate_proto::etcd::etcdserverpb as pb;
 
 use crate::WRITERS;
-use crate::client::{self, Kv};
+use crate::client::{self, Kv, Server};
 use crate::report::Report;
 use crate::servers::Servers;
 use crate::workload::{WARM_UP, Workload};
 
 /// Puts for `time`, while what was put in as much time before is compacted.
 pub async fn measure(servers: &Servers, time: Duration, report: &mut Report) -> Result<()> {
-    let url = &servers.urls[0];
+    let server = &servers.all[0];
     // What earlier loads have left is not this one's to pay for.
-    compact(url).await?;
+    compact(server).await?;
     servers.load(Workload::Put, WRITERS, time).await?;
     let compaction = async {
         tokio::time::sleep(WARM_UP).await;
-        compact(url).await
+        compact(server).await
     };
     let (load, took) = tokio::try_join!(servers.load(Workload::Put, WRITERS, time), compaction)?;
     report.load(servers.kind, &format!("while compacting: puts, {WRITERS} clients"), &load);
@@ -29,8 +29,8 @@ pub async fn measure(servers: &Servers, time: Duration, report: &mut Report) -> 
 }
 
 /// Compacts all history; how long it takes until that is removed.
-async fn compact(url: &str) -> Result<Duration> {
-    let mut kv = Kv::new(client::connect(url).await?);
+async fn compact(server: &Server) -> Result<Duration> {
+    let mut kv = Kv::new(server.connect().await?);
     let revision = kv.put(client::put(0)).await?.into_inner().header.unwrap_or_default().revision;
     let begin = Instant::now();
     kv.compact(pb::CompactionRequest { revision, physical: true }).await?;

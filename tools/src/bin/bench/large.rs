@@ -28,16 +28,16 @@ pub async fn measure(
     let loads = [Workload::Put, Workload::LinearizableGet];
     let mut before = Vec::new();
     for load in loads {
-        let done = workload::run(&servers.urls, load, CLIENTS, time).await?;
+        let done = workload::run(&servers.all, load, CLIENTS, time).await?;
         before.push(done.latencies.quantile(0.5));
     }
     let loading = Instant::now();
-    workload::fill(&servers.urls, keys).await?;
+    workload::fill(&servers.all, keys).await?;
     report.add(kind, &label("load"), "s", loading.elapsed().as_secs_f64());
     report.add(kind, &label("on disk, three servers"), "MB", servers.disk_mb());
-    report.add(kind, &label("memory, three servers"), "MB", servers.resident_mb());
+    report.add(kind, &label("memory, three servers"), "MB", servers.processes()?.resident_mb()?);
     for (load, before) in loads.into_iter().zip(before) {
-        let done = workload::run(&servers.urls, load, CLIENTS, time).await?;
+        let done = workload::run(&servers.all, load, CLIENTS, time).await?;
         let after = done.latencies.quantile(0.5);
         report.add(
             kind,
@@ -56,9 +56,9 @@ pub async fn measure(
     servers.restart().await?;
     report.add(kind, &label("restart of all to serving"), "s", restarting.elapsed().as_secs_f64());
     let joining = Instant::now();
-    let url = servers.replace_one().await?;
+    let server = servers.replace_one().await?;
     wait_for("a new member with all keys", CATCH_UP_TIMEOUT, async || {
-        let mut kv = Kv::new(client::connect(&url).await?);
+        let mut kv = Kv::new(server.connect().await?);
         let found = kv.range(client::count()).await?.into_inner().count;
         ensure!(usize::try_from(found).is_ok_and(|found| found >= keys), "{found} keys");
         Ok(())

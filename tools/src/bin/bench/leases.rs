@@ -8,7 +8,7 @@ use futures::stream;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 
-use crate::client;
+use crate::client::Server;
 use crate::report::Report;
 use crate::servers::Servers;
 use crate::workload::RESPONSE_TIMEOUT;
@@ -21,8 +21,8 @@ const TTL: i64 = 3600;
 
 /// Renewals a second, at the leader and at another server.
 pub async fn measure(servers: &Servers, report: &mut Report) -> Result<()> {
-    for (url, role) in servers.leader_first().await?.iter().zip(["the leader", "a follower"]) {
-        let rate = tokio::time::timeout(RESPONSE_TIMEOUT, renew(url))
+    for (server, role) in servers.leader_first().await?.iter().zip(["the leader", "a follower"]) {
+        let rate = tokio::time::timeout(RESPONSE_TIMEOUT, renew(server))
             .await
             .context("timed out renewing leases")??;
         report.add(servers.kind, &format!("renewals of leases, one stream to {role}"), "/s", rate);
@@ -30,8 +30,8 @@ pub async fn measure(servers: &Servers, report: &mut Report) -> Result<()> {
     Ok(())
 }
 
-async fn renew(url: &str) -> Result<f64> {
-    let mut leases = LeaseClient::new(client::connect(url).await?);
+async fn renew(server: &Server) -> Result<f64> {
+    let mut leases = LeaseClient::new(server.connect().await?);
     let grant =
         async |_| leases.clone().lease_grant(pb::LeaseGrantRequest { id: 0, ttl: TTL }).await;
     let granted = try_join_all((0..LEASES).map(grant)).await?;

@@ -1,6 +1,7 @@
-//! Storage benchmark (`make bench`): compares three members of Debian's etcd with three Quorate
-//! masters. They run in turn on the same disk, with the same client, over the etcd v3 API. Prints
-//! the medians of all rounds and their ratios, and writes them as JSON and as a chart.
+//! Storage benchmark (`make bench`): compares three members of etcd 3.5 with three Quorate masters,
+//! and optionally with those of another build. They run in turn on the same disk, with the same
+//! client, over the etcd v3 API with mTLS. Prints the medians of all rounds and their ratios, and
+//! writes them as JSON and as a chart.
 
 mod chart;
 mod client;
@@ -10,15 +11,18 @@ mod leases;
 mod raw_client;
 mod report;
 mod servers;
-mod versus;
 mod watchers;
 mod workload;
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use quorate_testkit::{etcd, process};
+use quorate_tools::processes::version;
+use quorate_tools::until_interrupted;
 
 use report::{MachineBaseline, Report};
 use servers::{Servers, System};
@@ -35,7 +39,7 @@ const WRITERS: usize = 64;
 /// Compares Quorate's etcd API with etcd.
 #[derive(Debug, Parser)]
 struct Args {
-    /// Number of rounds; each restarts both systems and measures them in turn
+    /// Number of rounds; each starts every system afresh
     #[arg(long, default_value_t = 3)]
     rounds: usize,
     /// Duration of each load, in seconds
@@ -68,11 +72,14 @@ struct Args {
     /// Number of keys for the large-store test; 0 skips this test
     #[arg(long, default_value_t = 50_000)]
     keys: usize,
-    /// Measure only this system
+    /// Run only the loads and the test of --watchers
+    #[arg(long)]
+    quick: bool,
+    /// Measure only this system, apart from that of --versus
     #[arg(long, value_enum)]
     only: Option<System>,
-    /// Compare with another `quorate` binary instead of etcd; prints a table and writes no files
-    #[arg(long, value_name = "BINARY", conflicts_with = "only")]
+    /// Also measure this other `quorate` binary, as the column "versus"
+    #[arg(long, value_name = "BINARY")]
     versus: Option<PathBuf>,
     /// Directory for bench.json and bench.svg
     #[arg(long, default_value = "target/bench")]
@@ -82,40 +89,46 @@ struct Args {
 #[tokio::main]
 async fn main() -> Result<()> {
     let args = Args::parse();
+    let mut programs = BTreeMap::new();
+    if args.only != Some(System::Quorate) {
+        programs.insert(System::Etcd, etcd::recent_program()?);
+    }
+    if args.only != Some(System::Etcd) {
+        programs.insert(System::Quorate, process::binary()?);
+    }
     if let Some(other) = &args.versus {
-        let time = Duration::from_secs_f64(args.seconds);
-        let loads =
-            versus::Loads { rounds: args.rounds, what: args.loads, clients: args.clients, time };
-        return versus::compare(other, &loads).await;
+        let path = other.canonicalize().with_context(|| format!("--versus {}", other.display()))?;
+        programs.insert(System::Versus, path);
     }
-    let systems: Vec<System> = match args.only {
-        Some(kind) => vec![kind],
-        None => vec![System::Etcd, System::Quorate],
-    };
+    let mut versions = BTreeMap::new();
+    for (kind, program) in &programs {
+        versions.insert(*kind, version(program).await?);
+    }
     let start = Instant::now();
-    let mut report = Report::new(MachineBaseline::measure(&args.out).await?);
-    for round in 0..args.rounds {
-        // Neither always goes first.
-        let mut order = systems.clone();
-        if round % 2 == 1 {
-            order.reverse();
+    let mut report = Report::new(MachineBaseline::measure(&args.out).await?, versions);
+    let rounds = async {
+        for (round, kind) in report.schedule(args.rounds) {
+            eprintln!("round {round} of {}: {kind}", args.rounds);
+            let outcome = run(kind, &programs[&kind], &args, &mut report).await;
+            outcome.with_context(|| format!("failed to measure {kind}"))?;
         }
-        for kind in order {
-            eprintln!("round {} of {}: {kind}", round + 1, args.rounds);
-            run(kind, &args, &mut report)
-                .await
-                .with_context(|| format!("failed to measure {kind}"))?;
-        }
-    }
+        Ok(())
+    };
+    until_interrupted(Box::pin(rounds)).await?;
     println!("{report}");
     println!("{:.0} s in total", start.elapsed().as_secs_f64());
     report.write(&args.out)
 }
 
 /// One system in one round.
-async fn run(kind: System, args: &Args, report: &mut Report) -> Result<()> {
-    let mut servers = Servers::start(kind).await?;
-    report.add(kind, "memory at rest, three servers", "MB", servers.resident_mb());
+async fn run(kind: System, program: &Path, args: &Args, report: &mut Report) -> Result<()> {
+    let mut servers = match kind {
+        System::Etcd => Servers::start_etcd().await?,
+        System::Versus | System::Quorate => Servers::start_quorate(kind, program).await?,
+    };
+    let processes = servers.processes()?;
+    let resident = || processes.resident_mb();
+    report.add(kind, "memory at rest, three servers", "MB", resident()?);
     let time = Duration::from_secs_f64(args.seconds);
     for workload in args.loads.iter().copied() {
         for clients in &args.clients {
@@ -123,26 +136,27 @@ async fn run(kind: System, args: &Args, report: &mut Report) -> Result<()> {
             report.load(kind, &format!("{workload}, {clients} clients"), &load);
         }
     }
-    let urls = servers.leader_first().await?;
+    let all = servers.leader_first().await?;
     if args.watchers > 0 {
-        let resident = || servers.resident_mb();
         // What the put itself takes of the delay.
-        let few = watchers::watch(&urls, urls.len(), resident).await?;
+        let few = watchers::watch(&all, all.len(), resident).await?;
         report.watch(kind, "one watcher at each server", &few.delays);
-        let watched = watchers::watch(&urls, args.watchers, resident).await?;
+        let watched = watchers::watch(&all, args.watchers, resident).await?;
         report.watch(kind, &format!("{} watchers of one key", args.watchers), &watched.delays);
     }
-    report.add(kind, "memory after that, three servers", "MB", servers.resident_mb());
-    report.add(kind, "the same without pages of files", "MB", servers.anonymous_mb());
+    report.add(kind, "memory after that, three servers", "MB", resident()?);
+    report.add(kind, "the same without pages of files", "MB", processes.anonymous_mb()?);
+    if args.quick {
+        return servers.stop();
+    }
     if args.watchers_on_one > 0 {
-        let resident = || servers.resident_mb();
-        let watched = watchers::watch(&urls[..1], args.watchers_on_one, resident).await?;
+        let watched = watchers::watch(&all[..1], args.watchers_on_one, resident).await?;
         let name = format!("{} watchers of one key at one server", args.watchers_on_one);
         report.watch(kind, &name, &watched.delays);
         report.add(kind, &format!("{name}: more memory"), "MB", watched.more_mb);
     }
     if args.watchers_of_others > 0 {
-        let open = Watchers::of_own_keys(&servers.urls, args.watchers_of_others).await?;
+        let open = Watchers::of_own_keys(&servers.all, args.watchers_of_others).await?;
         let load = servers.load(Workload::Put, WRITERS, time).await?;
         let name = format!("beside {} watchers of other keys", args.watchers_of_others);
         report.load(kind, &format!("{name}: puts, {WRITERS} clients"), &load);

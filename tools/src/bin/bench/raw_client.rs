@@ -10,7 +10,8 @@ use h2::{RecvStream, SendStream};
 use http::{HeaderMap, Request, StatusCode};
 use prost::Message;
 use quorate_proto::etcd::etcdserverpb as pb;
-use tokio::net::TcpStream;
+
+use crate::client::Server;
 
 /// Before each message: not compressed, and its length.
 const PREFIX_BYTES: usize = 5;
@@ -25,12 +26,8 @@ pub struct RawClient {
 }
 
 impl RawClient {
-    /// Connects to `url`, which is `http://HOST:PORT`.
-    pub async fn connect(url: &str) -> Result<Self> {
-        let address =
-            url.strip_prefix("http://").with_context(|| format!("not an http:// URL: {url}"))?;
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
+    pub async fn connect(Server { url, tls, .. }: &Server) -> Result<Self> {
+        let socket = tls.connect(url).await?;
         // Thousands of small answers at once are what a stream of watches asks for, and no attack.
         let mut settings = h2::client::Builder::new();
         settings.data_frame_budget(usize::MAX);

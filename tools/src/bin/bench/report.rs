@@ -8,15 +8,15 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use quorate_tools::comparison::Comparison;
 use quorate_tools::median;
-use serde_json::{Value, json};
+use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
 use crate::chart;
-use crate::client;
 use crate::servers::{LoadStats, System};
-use crate::workload::Latencies;
+use crate::workload::{Latencies, RESPONSE_TIMEOUT};
 
 /// Syncs that the disk is measured with.
 const SYNCS: usize = 200;
@@ -68,7 +68,8 @@ async fn round_trip() -> Result<f64> {
     let server = tokio::spawn(
         tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming),
     );
-    let mut client = HealthClient::new(client::connect(&url).await?);
+    let mut client =
+        HealthClient::new(Endpoint::from_shared(url)?.timeout(RESPONSE_TIMEOUT).connect().await?);
     let mut times = Vec::new();
     for _ in 0..CALLS {
         let start = Instant::now();
@@ -79,46 +80,25 @@ async fn round_trip() -> Result<f64> {
     Ok(median(&mut times))
 }
 
-/// One row of the table: a measurement of each system in each round.
-struct Metric {
-    name: String,
-    unit: &'static str,
-    values: BTreeMap<System, Vec<f64>>,
-}
-
-impl Metric {
-    fn median(&self, kind: System) -> Option<f64> {
-        let mut values = self.values.get(&kind)?.clone();
-        Some(median(&mut values))
-    }
-
-    /// How much better Quorate is: 2 means twice as fast, or half the time.
-    fn advantage(&self) -> Option<f64> {
-        let (ours, theirs) = (self.median(System::Quorate)?, self.median(System::Etcd)?);
-        Some(if self.unit == "/s" { ours / theirs } else { theirs / ours })
-    }
-}
-
 /// All figures.
 pub struct Report {
     probe: MachineBaseline,
-    figures: Vec<Metric>,
+    figures: Comparison<System>,
 }
 
 impl Report {
-    pub fn new(probe: MachineBaseline) -> Self {
-        Self { probe, figures: Vec::new() }
+    /// A report on the systems in `versions`.
+    pub fn new(probe: MachineBaseline, versions: BTreeMap<System, String>) -> Self {
+        Self { probe, figures: Comparison::new(System::Quorate, versions) }
+    }
+
+    /// See [`Comparison::schedule`].
+    pub fn schedule(&self, rounds: usize) -> Vec<(usize, System)> {
+        self.figures.schedule(rounds)
     }
 
     pub fn add(&mut self, kind: System, name: &str, unit: &'static str, value: f64) {
-        eprintln!("  {name}: {value:.3} {unit}");
-        let at = self.figures.iter().position(|figure| figure.name == name);
-        let at = at.unwrap_or_else(|| {
-            let values = BTreeMap::new();
-            self.figures.push(Metric { name: name.to_owned(), unit, values });
-            self.figures.len() - 1
-        });
-        self.figures[at].values.entry(kind).or_default().push(value);
+        self.figures.add(kind, name, unit, value);
     }
 
     pub fn load(&mut self, kind: System, what: &str, load: &LoadStats) {
@@ -126,7 +106,7 @@ impl Report {
         self.add(kind, &name("rate"), "/s", load.rate);
         self.add(kind, &name("median"), "ms", load.median);
         self.add(kind, &name("p99"), "ms", load.p99);
-        self.add(kind, &name("processor time each, three servers"), "µs", load.cpu);
+        self.add(kind, &name("CPU time each, three servers"), "µs", load.cpu);
     }
 
     pub fn watch(&mut self, kind: System, what: &str, delays: &Latencies) {
@@ -137,21 +117,12 @@ impl Report {
 
     /// Writes `bench.json` and `bench.svg`.
     pub fn write(&self, dir: &Path) -> Result<()> {
-        let figures: Vec<Value> = self.figures.iter().map(json_of).collect();
-        let all = json!({
-            "processors": self.probe.processors,
-            "fdatasync_ms": self.probe.fdatasync_ms,
-            "round_trip_ms": self.probe.round_trip_ms,
-            "figures": figures,
-        });
-        let rows: Vec<(String, f64)> = self
-            .figures
-            .iter()
-            .filter_map(|figure| Some((figure.name.clone(), figure.advantage()?)))
-            .collect();
+        let mut all = self.figures.to_json();
+        all["fdatasync_ms"] = self.probe.fdatasync_ms.into();
+        all["round_trip_ms"] = self.probe.round_trip_ms.into();
         let files = [
             ("bench.json", serde_json::to_string_pretty(&all)?),
-            ("bench.svg", chart::advantages(&rows)),
+            ("bench.svg", chart::advantages(&self.figures.advantages(System::Etcd))),
         ];
         for (name, text) in files {
             let path = dir.join(name);
@@ -163,52 +134,17 @@ impl Report {
     }
 }
 
-fn json_of(figure: &Metric) -> Value {
-    let rounds = |kind| figure.values.get(&kind).cloned().unwrap_or_default();
-    json!({
-        "name": figure.name,
-        "unit": figure.unit,
-        "etcd": figure.median(System::Etcd),
-        "quorate": figure.median(System::Quorate),
-        "times_better": figure.advantage(),
-        "etcd_rounds": rounds(System::Etcd),
-        "quorate_rounds": rounds(System::Quorate),
-    })
-}
-
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let line = "─".repeat(104);
-        writeln!(f, "{line}")?;
         writeln!(
             f,
-            " {} CPUs, shared by servers and clients; write and fdatasync of 4 KiB: {:.2} ms, \
+            "{} CPUs, shared by servers and clients; write and fdatasync of 4 KiB: {:.2} ms, \
              empty gRPC call: {:.2} ms, so a put takes at least {:.2} ms",
             self.probe.processors,
             self.probe.fdatasync_ms,
             self.probe.round_trip_ms,
             self.probe.least_put_ms()
         )?;
-        writeln!(
-            f,
-            " {:<62}{:>12}{:>12}   times better",
-            "median over the rounds", "etcd", "quorate"
-        )?;
-        for figure in &self.figures {
-            let value = |kind| figure.median(kind).map_or("-".to_owned(), number);
-            let better = figure.advantage().map_or("-".to_owned(), |x| format!("{x:.2}"));
-            let name = format!("{} [{}]", figure.name, figure.unit);
-            let (etcd, quorate) = (value(System::Etcd), value(System::Quorate));
-            writeln!(f, " {name:<62}{etcd:>12}{quorate:>12}{better:>15}")?;
-        }
-        write!(f, "{line}")
-    }
-}
-
-fn number(value: f64) -> String {
-    match value {
-        v if v >= 1000.0 => format!("{v:.0}"),
-        v if v >= 10.0 => format!("{v:.1}"),
-        v => format!("{v:.3}"),
+        write!(f, "\n{}", self.figures)
     }
 }

@@ -1,4 +1,4 @@
-//! Three-member cluster of etcd or Quorate as local processes, and their CPU, memory and disk use.
+//! Three-member cluster of etcd or Quorate as local processes with mTLS, and their resource use.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -7,10 +7,12 @@ use anyhow::{Context, Result, bail};
 use quorate_proto::etcd::etcdserverpb::StatusRequest;
 use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_testkit::etcd::EtcdCluster;
-use quorate_testkit::process::cpu_seconds;
-use quorate_testkit::{Options, TestCluster, wait_for};
+use quorate_testkit::{Certificates, TestCluster, wait_for};
+use quorate_tools::masters;
+use quorate_tools::processes::Processes;
+use tempfile::TempDir;
 
-use crate::client::{self, Kv};
+use crate::client::{self, Kv, Server};
 use crate::workload::{self, Workload};
 
 /// Timeout for a server to start serving.
@@ -21,6 +23,9 @@ const MEGABYTE: f64 = 1e6;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum System {
     Etcd,
+    /// The other Quorate binary.
+    #[value(skip)]
+    Versus,
     Quorate,
 }
 
@@ -28,13 +33,14 @@ impl std::fmt::Display for System {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Etcd => "etcd",
+            Self::Versus => "versus",
             Self::Quorate => "quorate",
         })
     }
 }
 
-enum Processes {
-    Etcd(EtcdCluster),
+enum Cluster {
+    Etcd { etcd: Box<EtcdCluster>, _pki: TempDir },
     Quorate(Box<TestCluster>),
 }
 
@@ -52,58 +58,57 @@ pub struct LoadStats {
 /// Three servers.
 pub struct Servers {
     pub kind: System,
-    /// Where clients reach them.
-    pub urls: Vec<String>,
-    processes: Processes,
+    pub all: Vec<Server>,
+    cluster: Cluster,
 }
 
 impl Servers {
-    /// Starts three, and waits until each answers a linearizable read.
-    pub async fn start(kind: System) -> Result<Self> {
-        match kind {
-            System::Etcd => Self::serving(kind, Processes::Etcd(EtcdCluster::start(false)?)).await,
-            System::Quorate => Self::start_quorate(None).await,
-        }
+    /// Starts three members of etcd, and waits until each answers a linearizable read.
+    pub async fn start_etcd() -> Result<Self> {
+        let pki = tempfile::Builder::new().prefix("quorate-etcd-pki-").tempdir()?;
+        let certificates = Certificates::issue(pki.path(), "127.0.0.1").await?;
+        let etcd = Box::new(EtcdCluster::recent_with_tls(certificates.clone())?);
+        let urls = etcd.urls();
+        Self::serving(System::Etcd, urls, &certificates, Cluster::Etcd { etcd, _pki: pki }).await
     }
 
-    /// The same of Quorate: of this build, or of that of another binary.
-    pub async fn start_quorate(first_binary: Option<PathBuf>) -> Result<Self> {
-        let options = Options { nodes: 0, insecure: true, first_binary, ..Options::default() };
-        let processes = Processes::Quorate(Box::new(TestCluster::start(options).await?));
-        Self::serving(System::Quorate, processes).await
+    /// The same for three masters of `binary`.
+    pub async fn start_quorate(kind: System, binary: &Path) -> Result<Self> {
+        let cluster = masters::start(binary).await?;
+        let (urls, certificates) = (masters::urls(&cluster)?, masters::certificates(&cluster));
+        Self::serving(kind, urls, &certificates, Cluster::Quorate(Box::new(cluster))).await
     }
 
-    async fn serving(kind: System, processes: Processes) -> Result<Self> {
-        let urls = match &processes {
-            Processes::Etcd(etcd) => etcd.urls(),
-            Processes::Quorate(cluster) => {
-                cluster.file()?.masters.into_iter().map(|master| master.url).collect()
-            }
-        };
-        let servers = Self { kind, urls, processes };
+    async fn serving(
+        kind: System,
+        urls: Vec<String>,
+        certificates: &Certificates,
+        cluster: Cluster,
+    ) -> Result<Self> {
+        let all = urls.into_iter().map(|url| Server::new(url, certificates));
+        let servers = Self { kind, all: all.collect::<Result<_>>()?, cluster };
         servers.wait_serving().await?;
         Ok(servers)
     }
 
-    /// Where clients reach them, the leader first: that is whom a lone client asks, in both systems.
-    pub async fn leader_first(&self) -> Result<Vec<String>> {
-        let mut urls = self.urls.clone();
-        for _ in 0..urls.len() {
-            let mut server = MaintenanceClient::new(client::connect(&urls[0]).await?);
+    /// All three, the leader first: a single client uses the leader, in both systems.
+    pub async fn leader_first(&self) -> Result<Vec<Server>> {
+        let mut all = self.all.clone();
+        for _ in 0..all.len() {
+            let mut server = MaintenanceClient::new(all[0].connect().await?);
             let status = server.status(StatusRequest {}).await?.into_inner();
             if status.header.is_some_and(|header| header.member_id == status.leader) {
-                return Ok(urls);
+                return Ok(all);
             }
-            urls.rotate_left(1);
+            all.rotate_left(1);
         }
         bail!("no {} server is the leader", self.kind)
     }
 
     async fn wait_serving(&self) -> Result<()> {
-        for url in &self.urls {
-            wait_for(&format!("{} at {url}", self.kind), STARTUP_TIMEOUT, async || {
-                let mut kv = Kv::new(client::connect(url).await?);
-                kv.range(client::get(0, false)).await?;
+        for server in &self.all {
+            wait_for(&format!("{} at {}", self.kind, server.url), STARTUP_TIMEOUT, async || {
+                Kv::new(server.connect().await?).range(client::get(0, false)).await?;
                 Ok(())
             })
             .await?;
@@ -113,9 +118,9 @@ impl Servers {
 
     /// Kills all, starts them again on their data, and waits until they serve.
     pub async fn restart(&mut self) -> Result<()> {
-        match &mut self.processes {
-            Processes::Etcd(etcd) => etcd.restart()?,
-            Processes::Quorate(cluster) => {
+        match &mut self.cluster {
+            Cluster::Etcd { etcd, .. } => etcd.restart()?,
+            Cluster::Quorate(cluster) => {
                 let names: Vec<String> =
                     cluster.file()?.masters.into_iter().map(|master| master.name).collect();
                 for name in names {
@@ -127,36 +132,34 @@ impl Servers {
         self.wait_serving().await
     }
 
-    /// Removes the last member, and adds one without data in its place; returns where clients
-    /// reach it.
-    pub async fn replace_one(&mut self) -> Result<String> {
-        let url = self.urls.last().context("no servers")?.clone();
-        match &mut self.processes {
-            Processes::Etcd(etcd) => etcd.replace_last().await?,
-            Processes::Quorate(cluster) => {
+    /// Removes the last member, and adds one without data in its place, which it returns.
+    pub async fn replace_one(&mut self) -> Result<Server> {
+        let server = self.all.last().context("no servers")?.clone();
+        match &mut self.cluster {
+            Cluster::Etcd { etcd, .. } => etcd.replace_last().await?,
+            Cluster::Quorate(cluster) => {
                 let last = cluster.file()?.masters.pop().context("no masters")?.name;
                 let slot = cluster.remove_master(&last).await?;
                 cluster.add_master(slot, |_| Ok(())).await?;
             }
         }
-        Ok(url)
+        Ok(server)
     }
 
-    fn pids(&self) -> Vec<i32> {
-        match &self.processes {
-            Processes::Etcd(etcd) => etcd.pids().into_values().collect(),
-            Processes::Quorate(cluster) => {
-                cluster.pids().map(|pids| pids.into_values().collect()).unwrap_or_default()
-            }
-        }
+    /// The three server processes.
+    pub fn processes(&self) -> Result<Processes> {
+        Ok(Processes(match &self.cluster {
+            Cluster::Etcd { etcd, .. } => etcd.pids().into_values().collect(),
+            Cluster::Quorate(cluster) => masters::pids(cluster)?,
+        }))
     }
 
     /// Runs a load, and measures what it costs the three.
     pub async fn load(&self, what: Workload, clients: usize, time: Duration) -> Result<LoadStats> {
-        let urls = self.leader_first().await?;
-        let before = self.cpu_seconds();
-        let done = workload::run(&urls, what, clients, time).await?;
-        let cpu = self.cpu_seconds() - before;
+        let (servers, processes) = (self.leader_first().await?, self.processes()?);
+        let before = processes.cpu_seconds()?;
+        let done = workload::run(&servers, what, clients, time).await?;
+        let cpu = processes.cpu_seconds()? - before;
         Ok(LoadStats {
             rate: done.per_second(),
             median: done.latencies.quantile(0.5),
@@ -165,47 +168,22 @@ impl Servers {
         })
     }
 
-    /// Processor time of all three so far, in seconds.
-    fn cpu_seconds(&self) -> f64 {
-        self.pids().into_iter().filter_map(|pid| cpu_seconds(pid).ok()).sum()
-    }
-
-    /// Resident memory of all three, in MB.
-    pub fn resident_mb(&self) -> f64 {
-        self.memory_mb("VmRSS:")
-    }
-
-    /// The same without the program and other mapped files, which the kernel may take back.
-    pub fn anonymous_mb(&self) -> f64 {
-        self.memory_mb("RssAnon:")
-    }
-
-    fn memory_mb(&self, field: &str) -> f64 {
-        let all = self.pids().into_iter().filter_map(|pid| kibibytes(pid, field));
-        all.sum::<f64>() * 1024.0 / MEGABYTE
-    }
-
     /// Files of all three, in MB.
     pub fn disk_mb(&self) -> f64 {
-        let dir = match &self.processes {
-            Processes::Etcd(etcd) => etcd.dir(),
-            Processes::Quorate(cluster) => cluster.dir(),
+        let dir = match &self.cluster {
+            Cluster::Etcd { etcd, .. } => etcd.dir(),
+            Cluster::Quorate(cluster) => cluster.dir(),
         };
         size(dir) / MEGABYTE
     }
 
     pub fn stop(self) -> Result<()> {
-        match self.processes {
-            Processes::Etcd(etcd) => etcd.kill(),
+        match self.cluster {
+            Cluster::Etcd { etcd, .. } => etcd.kill(),
             // Dropping it stops it.
-            Processes::Quorate(_) => Ok(()),
+            Cluster::Quorate(_) => Ok(()),
         }
     }
-}
-
-fn kibibytes(pid: i32, field: &str) -> Option<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    status.split_once(field)?.1.split_whitespace().next()?.parse().ok()
 }
 
 fn size(dir: &Path) -> f64 {

@@ -9,7 +9,7 @@ use quorate_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::client::{self, KEY_SPACE, Kv};
+use crate::client::{self, KEY_SPACE, Kv, Server};
 use crate::raw_client::RawClient;
 use crate::workload::{Latencies, RESPONSE_TIMEOUT};
 
@@ -39,15 +39,15 @@ pub struct Watchers {
 }
 
 impl Watchers {
-    /// Each stream has the watches of some keys, and a connection of its own, to one URL after the
-    /// other.
-    async fn open(urls: &[String], streams: impl IntoIterator<Item = Vec<u64>>) -> Result<Self> {
+    /// Each stream has the watches of some keys, and a connection of its own, to one server after
+    /// the other.
+    async fn open(servers: &[Server], streams: impl IntoIterator<Item = Vec<u64>>) -> Result<Self> {
         let (seen, events) = mpsc::channel(1024);
         let mut tasks = JoinSet::new();
-        for (url, keys) in urls.iter().cycle().zip(streams) {
+        for (server, keys) in servers.iter().cycle().zip(streams) {
             let (ready, is_ready) = oneshot::channel();
             // Task "bench watcher": when it fails, events are missing, and the wait for them ends.
-            tasks.spawn(watch_stream(url.clone(), keys, ready, seen.clone()));
+            tasks.spawn(watch_stream(server.clone(), keys, ready, seen.clone()));
             let created = async {
                 tokio::select! {
                     Ok(()) = is_ready => Ok(()),
@@ -62,11 +62,11 @@ impl Watchers {
     }
 
     /// So many, each of a key of its own that nobody writes.
-    pub async fn of_own_keys(urls: &[String], watchers: usize) -> Result<Self> {
+    pub async fn of_own_keys(servers: &[Server], watchers: usize) -> Result<Self> {
         let keys = |first: usize| {
             (first..watchers.min(first + OWN_KEYS)).map(|key| 2 * KEY_SPACE + key as u64).collect()
         };
-        Self::open(urls, (0..watchers).step_by(OWN_KEYS).map(keys)).await
+        Self::open(servers, (0..watchers).step_by(OWN_KEYS).map(keys)).await
     }
 
     /// Closes them.
@@ -75,17 +75,18 @@ impl Watchers {
     }
 }
 
-/// Watches one key many times, in streams that are spread over `urls`, and puts it.
+/// Watches one key many times, in streams that are spread over `servers`, and puts it.
 pub async fn watch(
-    urls: &[String],
+    servers: &[Server],
     watchers: usize,
-    resident_mb: impl Fn() -> f64,
+    resident_mb: impl Fn() -> Result<f64>,
 ) -> Result<WatchStats> {
-    let before = resident_mb();
+    let before = resident_mb()?;
     let streams = STREAMS.min(watchers);
     let share = |number| watchers / streams + usize::from(number < watchers % streams);
-    let mut open = Watchers::open(urls, (0..streams).map(|number| vec![0; share(number)])).await?;
-    let mut kv = Kv::new(client::connect(&urls[0]).await?);
+    let mut open =
+        Watchers::open(servers, (0..streams).map(|number| vec![0; share(number)])).await?;
+    let mut kv = Kv::new(servers[0].connect().await?);
     let begun = Instant::now();
     let mut delays = Vec::new();
     for _ in 0..WATCHED_PUTS {
@@ -102,13 +103,13 @@ pub async fn watch(
         }
         tokio::time::sleep(WATCH_PAUSE).await;
     }
-    let more_mb = resident_mb() - before;
+    let more_mb = resident_mb()? - before;
     open.close().await;
     Ok(WatchStats { delays: Latencies::new(delays, begun.elapsed()), more_mb })
 }
 
 async fn watch_stream(
-    url: String,
+    server: Server,
     keys: Vec<u64>,
     ready: oneshot::Sender<()>,
     seen: mpsc::Sender<(Instant, usize)>,
@@ -119,7 +120,7 @@ async fn watch_stream(
     };
     // All of them first: etcd sends no headers before it has something to say.
     let requests: Vec<_> = keys.iter().map(create).collect();
-    let mut stream = RawClient::connect(&url).await?.watch(&requests).await?;
+    let mut stream = RawClient::connect(&server).await?.watch(&requests).await?;
     let mut created = 0;
     while created < keys.len() {
         for answer in stream.next().await? {

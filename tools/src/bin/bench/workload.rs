@@ -8,7 +8,7 @@ use quorate_proto::etcd::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use crate::client::{self, KEY_SPACE, Kv};
+use crate::client::{self, KEY_SPACE, Kv, Server};
 use crate::raw_client::RawClient;
 
 /// Connections that many clients share, as programs with many tasks do.
@@ -90,14 +90,14 @@ async fn operate(caller: &mut RawClient, workload: Workload, number: u64) -> Res
 /// The processor time of the servers is measured by the caller over all of it, so the number of
 /// all operations, warm-up included, is returned too.
 pub async fn run(
-    urls: &[String],
+    servers: &[Server],
     workload: Workload,
     clients: usize,
     time: Duration,
 ) -> Result<LoadResult> {
     let mut connections = Vec::new();
-    for url in urls.iter().cycle().take(clients.min(CONNECTIONS)) {
-        connections.push(RawClient::connect(url).await?);
+    for server in servers.iter().cycle().take(clients.min(CONNECTIONS)) {
+        connections.push(RawClient::connect(server).await?);
     }
     let begin = Instant::now() + WARM_UP;
     let end = begin + time;
@@ -160,10 +160,10 @@ impl Random {
 }
 
 /// Writes `keys` keys in transactions.
-pub async fn fill(urls: &[String], keys: usize) -> Result<()> {
+pub async fn fill(servers: &[Server], keys: usize) -> Result<()> {
     let mut connections = Vec::new();
-    for url in urls {
-        connections.push(Kv::new(client::connect(url).await?));
+    for server in servers {
+        connections.push(Kv::new(server.connect().await?));
     }
     let mut tasks: JoinSet<Result<()>> = JoinSet::new();
     let chunk = keys.div_ceil(FILL_TASKS);

@@ -1,0 +1,76 @@
+//! The pod load: concurrent clients create pods, and then wait for the scheduler.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use futures::future::try_join_all;
+use futures::stream::{FuturesUnordered, TryStreamExt as _};
+use quorate_testkit::wait_for;
+
+use crate::control_plane::{ControlPlane, Master, PHASE_TIMEOUT, PodApi as _, Stage};
+use crate::http::Client;
+
+/// How long a failing creation is repeated.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Calls `create` for each number below `count`, from `clients` clients that are spread over the
+/// masters. A client repeats a failed call, as it would after a 429 or a change of leader.
+pub async fn create_all(
+    masters: &[Master],
+    count: usize,
+    clients: usize,
+    create: impl AsyncFn(&Client, usize) -> Result<()>,
+) -> Result<()> {
+    let next = AtomicUsize::new(0);
+    let client = async |master: &Master| loop {
+        let number = next.fetch_add(1, Ordering::Relaxed);
+        if number >= count {
+            return Ok(());
+        }
+        if let Err(error) = create(&master.api, number).await {
+            eprintln!("  retrying: {error:#}");
+            wait_for("a creation", RETRY_TIMEOUT, async || create(&master.api, number).await)
+                .await?;
+        }
+    };
+    let clients: FuturesUnordered<_> = masters.iter().cycle().take(clients).map(client).collect();
+    clients.try_collect().await
+}
+
+pub async fn create_pods<P: ControlPlane>(plane: &P, pods: usize, clients: usize) -> Result<()> {
+    let create = async |api: &Client, number| P::Pods::create(api, &format!("pod-{number}")).await;
+    create_all(plane.masters(), pods, clients, create).await
+}
+
+/// Schedules one pod through each master, which shows that the scheduler is ready.
+pub async fn warm_up<P: ControlPlane>(plane: &P) -> Result<()> {
+    let schedule = async |(number, master): (usize, &Master)| {
+        let name = format!("warm-up-{number}");
+        let create = async || P::Pods::create(&master.api, &name).await;
+        wait_for("the first pod is created", RETRY_TIMEOUT, create).await?;
+        wait_for("the first pod is bound", PHASE_TIMEOUT, async || {
+            ensure!(P::Pods::is_bound(&master.api, &name).await?, "{name} has no node");
+            Ok(())
+        })
+        .await
+    };
+    try_join_all(plane.masters().iter().enumerate().map(schedule)).await.map(drop)
+}
+
+pub async fn wait_for_pods<P: ControlPlane>(plane: &P, stage: Stage) -> Result<()> {
+    wait_for(&format!("all pods are {stage}"), PHASE_TIMEOUT, async || {
+        ensure!(P::Pods::all_reached(&plane.masters()[0].api, stage).await?, "some are not");
+        Ok(())
+    })
+    .await
+    .map(drop)
+}
+
+/// Checks that every pod of the load and of the warm-up exists and has a node.
+pub async fn verify<P: ControlPlane>(plane: &P, pods: usize) -> Result<()> {
+    let expected = pods + plane.masters().len();
+    let bound = P::Pods::count_bound(&plane.masters()[0].api).await?;
+    ensure!(bound == expected, "{bound} pods are bound instead of {expected}");
+    Ok(())
+}

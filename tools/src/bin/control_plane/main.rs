@@ -1,0 +1,202 @@
+//! Control-plane benchmark (`make bench-control-plane`): compares three Quorate masters with three
+//! Kubernetes control-plane machines and three Nomad servers. They run in turn on loopback, with
+//! mTLS and the same HTTP client. It measures pod throughput, CPU time, memory and failover time.
+
+mod control_plane;
+mod failover;
+mod http;
+mod kubernetes;
+mod load;
+mod msgpack;
+mod nomad;
+mod quorate;
+mod rest;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::num::NonZero;
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use clap::Parser;
+use quorate_testkit::process;
+use quorate_tools::comparison::Comparison;
+use quorate_tools::processes::{Processes, version};
+use quorate_tools::until_interrupted;
+
+use control_plane::{ControlPlane, NODE_PODS};
+use kubernetes::Kubernetes;
+use nomad::Nomad;
+use quorate::Quorate;
+
+/// The client shares the CPUs with the servers, so it should be cheap.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Pause before memory is read, in which background work of the previous phase ends.
+const SETTLE: Duration = Duration::from_secs(3);
+
+/// The system under test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
+enum System {
+    Kubernetes,
+    Nomad,
+    /// The other Quorate binary.
+    #[value(skip)]
+    Versus,
+    Quorate,
+}
+
+impl fmt::Display for System {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Kubernetes => "kubernetes",
+            Self::Nomad => "nomad",
+            Self::Versus => "versus",
+            Self::Quorate => "quorate",
+        })
+    }
+}
+
+/// Compares Quorate's control plane with those of Kubernetes and Nomad.
+#[derive(Debug, Parser)]
+struct Args {
+    /// Systems to measure
+    #[arg(
+        long,
+        value_name = "SYSTEMS",
+        value_delimiter = ',',
+        default_value = "kubernetes,nomad,quorate"
+    )]
+    only: Vec<System>,
+    /// Also measure this other `quorate` binary, as the column "versus"
+    #[arg(long, value_name = "BINARY")]
+    versus: Option<PathBuf>,
+    /// Number of simulated nodes
+    #[arg(long, default_value = "1000")]
+    nodes: NonZero<usize>,
+    /// Number of pods
+    #[arg(long, default_value = "5000")]
+    pods: NonZero<usize>,
+    /// Number of concurrent clients, spread over the three masters
+    #[arg(long, default_value = "64")]
+    clients: NonZero<usize>,
+    /// Number of rounds; each starts every system afresh
+    #[arg(long, default_value = "1")]
+    rounds: NonZero<usize>,
+    /// File for the results, as JSON
+    #[arg(long, value_name = "FILE")]
+    json: Option<PathBuf>,
+}
+
+impl Args {
+    /// The Quorate binary behind a column.
+    fn binary(&self, system: System) -> Result<PathBuf> {
+        let Some(other) = self.versus.as_ref().filter(|_| system == System::Versus) else {
+            return process::binary();
+        };
+        other.canonicalize().with_context(|| format!("--versus {}", other.display()))
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let args = Args::parse();
+    let (nodes, pods) = (args.nodes.get(), args.pods.get());
+    // The failover test creates pods too.
+    let capacity = nodes.saturating_mul(NODE_PODS - 10);
+    ensure!(pods <= capacity, "--pods {pods}: {nodes} nodes take at most {capacity} pods");
+    let mut versions = BTreeMap::new();
+    for system in args.only.iter().copied().chain(args.versus.as_ref().map(|_| System::Versus)) {
+        let version = match system {
+            System::Kubernetes => kubernetes::versions().await?,
+            System::Nomad => version(&nomad::program()?).await?,
+            System::Versus | System::Quorate => version(&args.binary(system)?).await?,
+        };
+        versions.insert(system, version);
+    }
+    let mut results = Comparison::new(System::Quorate, versions);
+    let start = Instant::now();
+    let outcome = until_interrupted(Box::pin(run_rounds(&args, &mut results))).await;
+    // What was measured before a failure is reported too.
+    println!("{pods} pods, {nodes} nodes, {} clients\n\n{results}", args.clients);
+    println!("{:.0} s in total", start.elapsed().as_secs_f64());
+    if let Some(file) = &args.json {
+        let mut json = results.to_json();
+        for (name, size) in [("nodes", nodes), ("pods", pods), ("clients", args.clients.get())] {
+            json[name] = size.into();
+        }
+        std::fs::write(file, format!("{json:#}\n"))
+            .with_context(|| format!("failed to write {}", file.display()))?;
+    }
+    outcome
+}
+
+async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()> {
+    for (round, system) in results.schedule(args.rounds.get()) {
+        eprintln!("round {round} of {}: {system}", args.rounds);
+        let mut record = |name: &str, unit, value| results.add(system, name, unit, value);
+        let outcome = match system {
+            System::Kubernetes => run(Kubernetes::start().await?, args, &mut record).await,
+            System::Nomad => run(Nomad::start().await?, args, &mut record).await,
+            System::Versus | System::Quorate => {
+                run(Quorate::start(&args.binary(system)?).await?, args, &mut record).await
+            }
+        };
+        outcome.with_context(|| format!("failed to measure {system}"))?;
+    }
+    Ok(())
+}
+
+/// Takes the name, unit and value of a measurement.
+type Record<'a> = dyn FnMut(&str, &'static str, f64) + 'a;
+
+/// One system in one round.
+async fn run(mut plane: impl ControlPlane, args: &Args, record: &mut Record<'_>) -> Result<()> {
+    match measure(&mut plane, args, record).await {
+        Ok(()) => Ok(()),
+        Err(error) => bail!("{error:#}\n{}", plane.logs().await),
+    }
+}
+
+async fn measure<P: ControlPlane>(
+    plane: &mut P,
+    args: &Args,
+    record: &mut Record<'_>,
+) -> Result<()> {
+    plane.wait_ready().await?;
+    let masters = Processes(plane.masters().iter().flat_map(|m| m.pids.clone()).collect());
+    record_memory(&masters, "idle", record).await?;
+    plane.add_nodes(args.nodes.get()).await?;
+    load::warm_up(plane).await?;
+    record_memory(&masters, "with nodes", record).await?;
+
+    let pods = args.pods.get();
+    // A profiler can be attached when this line appears.
+    eprintln!("  creating pods; masters' process ids: {:?}", masters.0);
+    let (start, cpu_before) = (Instant::now(), masters.cpu_seconds()?);
+    let rate = || pods as f64 / start.elapsed().as_secs_f64();
+    load::create_pods(plane, pods, args.clients.get()).await?;
+    record("pods created", "/s", rate());
+    for stage in P::STAGES {
+        load::wait_for_pods(plane, *stage).await?;
+        record(&format!("pods created and {stage}"), "/s", rate());
+        let cpu = (masters.cpu_seconds()? - cpu_before) * 1e3 / pods as f64;
+        record(&format!("CPU time per pod until {stage}, three masters"), "ms", cpu);
+    }
+    record_memory(&masters, "with nodes and pods", record).await?;
+    load::verify(plane, pods).await?;
+
+    let gaps = failover::measure(plane).await?;
+    record("leader killed to next write", "ms", gaps.write.as_secs_f64() * 1e3);
+    record("leader killed to next bound pod", "ms", gaps.bound.as_secs_f64() * 1e3);
+    Ok(())
+}
+
+async fn record_memory(masters: &Processes, state: &str, record: &mut Record<'_>) -> Result<()> {
+    tokio::time::sleep(SETTLE).await;
+    record(&format!("resident memory {state}, three masters"), "MB", masters.resident_mb()?);
+    record(&format!("anonymous memory {state}, three masters"), "MB", masters.anonymous_mb()?);
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! CPU time and memory of a group of processes, and the version of a program.
+
+use std::path::Path;
+
+use anyhow::{Context as _, Result};
+use quorate_testkit::process;
+
+/// Processes that are measured together. A measurement fails if one of them has exited.
+#[derive(Debug)]
+pub struct Processes(pub Vec<i32>);
+
+impl Processes {
+    /// CPU time so far, in seconds.
+    ///
+    /// # Errors
+    /// When a process is gone.
+    pub fn cpu_seconds(&self) -> Result<f64> {
+        self.0.iter().map(|pid| process::cpu_seconds(*pid)).sum()
+    }
+
+    /// Resident memory in MB.
+    ///
+    /// # Errors
+    /// When a process has exited.
+    pub fn resident_mb(&self) -> Result<f64> {
+        self.memory_mb("VmRSS:")
+    }
+
+    /// Resident memory without the program and other mapped files, which the kernel can reclaim.
+    ///
+    /// # Errors
+    /// When a process has exited.
+    pub fn anonymous_mb(&self) -> Result<f64> {
+        self.memory_mb("RssAnon:")
+    }
+
+    fn memory_mb(&self, field: &str) -> Result<f64> {
+        let of =
+            |pid: &i32| kibibytes(*pid, field).with_context(|| format!("process {pid} exited"));
+        Ok(self.0.iter().map(of).sum::<Result<f64>>()? * 1024.0 / 1e6)
+    }
+}
+
+fn kibibytes(pid: i32, field: &str) -> Option<f64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.split_once(field)?.1.split_whitespace().next()?.parse().ok()
+}
+
+/// The first line that `program --version` prints.
+///
+/// # Errors
+/// When the program fails.
+pub async fn version(program: &Path) -> Result<String> {
+    let output = process::run(program, &["--version"], &[], None).await?.ok()?;
+    Ok(output.lines().next().unwrap_or_default().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_process_fails_the_measurement_instead_of_lowering_it() {
+        let own = std::process::id().cast_signed();
+        assert!(Processes(vec![own]).resident_mb().unwrap() > 0.0);
+        assert!(Processes(vec![own, i32::MAX]).resident_mb().is_err());
+        assert!(Processes(vec![own, i32::MAX]).cpu_seconds().is_err());
+    }
+}
