@@ -276,6 +276,15 @@ def test_on_a_phone(phone, screenshot):
     phone.goto("/ui/#apis/batch/v1/namespaces/shop/cronjobs/report")
     expect(button(phone, "Resume")).to_be_visible()
     fits("cronjob")
+    for name, url, heading in [
+        ("deployment", f"{APPS}/deployments/web", "Pods"),
+        ("history", f"{APPS}/deployments/web?tab=history", "Rollout history"),
+        ("why", f"{CORE}/pods/migrate?tab=why", "Scores"),
+        ("node", "/ui/#api/v1/nodes/n1", "CPU"),
+    ]:
+        phone.goto(url)
+        expect(card(phone, heading)).to_be_visible()
+        fits(name)
 
 
 # Late in the file, so that the pods have been measured by now.
@@ -284,6 +293,8 @@ def test_links_lead_from_ingress_to_workload_pod_and_node(page, cluster, screens
     page.goto("/ui/#overview?namespace=shop")
     link(page, "Ingresses").click()
     link(page, "storefront").click()
+    expect(card(page, "Rules")).to_contain_text("shop.example.com")
+    screenshot(page, "ingress")
     link(card(page, "Rules"), "web:80").click()
     row(card(page, "Pods"), "Running").first.get_by_role("link").first.click()
     link(card(page, "Metadata"), "Deployment/web").click()
@@ -297,6 +308,7 @@ def test_links_lead_from_ingress_to_workload_pod_and_node(page, cluster, screens
     page.reload()
     expect(title(page)).to_have_text(pod)
     expect(row(card(page, "Containers"), "httpd")).to_contain_text(IMAGE)
+    expect(card(page, "Memory").get_by_role("img")).to_be_visible()
     screenshot(page, "pod", full_page=True)
     open_tab(page, "Events")
     expect(row(card(page, "Events"), "Started")).to_be_visible()

@@ -91,9 +91,9 @@ export function usageCards(source, bounds = {}) {
     const { heading, format } = RESOURCES[resource];
     const latest = source.value?.at(-1);
     const notes = Object.entries(bounds).filter(([, bound]) => bound[resource]);
-    const aside = h("span", {},
-      latest && Date.now() - latest.time < GAP_MS && h("strong", {}, format(latest[resource])),
-      notes.map(([name, bound]) => muted(` · ${name} ${format(bound[resource])}`)));
+    const current = latest && Date.now() - latest.time < GAP_MS && h("strong", {}, format(latest[resource]));
+    const aside = h("span", {}, current,
+      notes.map(([name, bound], at) => muted(`${current || at ? " · " : ""}${name} ${format(bound[resource])}`)));
     const chart = loaded(source, (samples) => (samples.length ? lineChart(resource, samples) : empty("No measurements yet.")));
     return card(heading, chart, { half: true, aside });
   });
