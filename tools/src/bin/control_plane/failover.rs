@@ -2,21 +2,20 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Result, anyhow};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::control_plane::{ControlPlane, PodApi};
 use crate::http::Client;
+use crate::poll;
 
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// A request that reached a master without a leader can hang for seconds, so another one is sent
 /// after this time. The first stays in flight.
 const HEDGE_DELAY: Duration = Duration::from_millis(150);
-/// The shortest pause between two requests.
-const MIN_PAUSE: Duration = Duration::from_millis(2);
 
 /// Times from SIGKILL.
 pub struct Gaps {
@@ -36,13 +35,8 @@ pub async fn measure<P: ControlPlane>(plane: &P) -> Result<Gaps> {
     }
     let (api, name) = first_write::<P::Pods>(&survivors, killed).await?;
     let write = killed.elapsed();
-    let bound = async {
-        // Reads can fail while the survivors recover.
-        while !P::Pods::is_bound(api, &name).await.unwrap_or(false) {
-            sleep(pause(killed)).await;
-        }
-    };
-    timeout(FAILOVER_TIMEOUT, bound).await.context("no pod was bound after the leader's death")?;
+    let is_bound = async || P::Pods::is_bound(api, &name).await;
+    poll::until("the next pod is bound", killed, FAILOVER_TIMEOUT, is_bound).await?;
     Ok(Gaps { write, bound: killed.elapsed() })
 }
 
@@ -61,15 +55,10 @@ async fn first_write<'a, A: PodApi>(
             Ok(Some(Ok(created))) => return Ok(created),
             Ok(Some(Err(error))) => {
                 last_error = error;
-                sleep(pause(killed)).await;
+                poll::pause(killed).await;
             }
             Ok(None) | Err(_) => {}
         }
     }
     Err(last_error.context("no write succeeded after the leader's death"))
-}
-
-/// Grows with the time since the kill, so that polling costs little and adds at most 1%.
-fn pause(killed: Instant) -> Duration {
-    MIN_PAUSE.max(killed.elapsed() / 100)
 }

@@ -1,7 +1,7 @@
 //! The pod load: concurrent clients create pods, and then wait for the scheduler.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use futures::future::try_join_all;
@@ -10,8 +10,9 @@ use quorate_testkit::wait_for;
 
 use crate::control_plane::{ControlPlane, Master, PHASE_TIMEOUT, PodApi as _, Stage};
 use crate::http::Client;
+use crate::poll;
 
-/// How long a failing creation is repeated.
+/// How long a failing creation is repeated, and a pod of the warm-up may wait for a node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Calls `create` for each number below `count`, from `clients` clients that are spread over the
@@ -49,22 +50,16 @@ pub async fn warm_up<P: ControlPlane>(plane: &P) -> Result<()> {
         let name = format!("warm-up-{number}");
         let create = async || P::Pods::create(&master.api, &name).await;
         wait_for("the first pod is created", RETRY_TIMEOUT, create).await?;
-        wait_for("the first pod is bound", PHASE_TIMEOUT, async || {
-            ensure!(P::Pods::is_bound(&master.api, &name).await?, "{name} has no node");
-            Ok(())
-        })
-        .await
+        let is_bound = async || P::Pods::is_bound(&master.api, &name).await;
+        poll::until("the first pod is bound", Instant::now(), RETRY_TIMEOUT, is_bound).await
     };
     try_join_all(plane.masters().iter().enumerate().map(schedule)).await.map(drop)
 }
 
-pub async fn wait_for_pods<P: ControlPlane>(plane: &P, stage: Stage) -> Result<()> {
-    wait_for(&format!("all pods are {stage}"), PHASE_TIMEOUT, async || {
-        ensure!(P::Pods::all_reached(&plane.masters()[0].api, stage).await?, "some are not");
-        Ok(())
-    })
-    .await
-    .map(drop)
+/// Waits until all pods of the load that began at `start` have reached `stage`.
+pub async fn wait_for_pods<P: ControlPlane>(plane: &P, stage: Stage, start: Instant) -> Result<()> {
+    let done = async || P::Pods::all_reached(&plane.masters()[0].api, stage).await;
+    poll::until(&format!("all pods are {stage}"), start, PHASE_TIMEOUT, done).await
 }
 
 /// Checks that every pod of the load and of the warm-up exists and has a node.

@@ -9,6 +9,7 @@ mod kubernetes;
 mod load;
 mod msgpack;
 mod nomad;
+mod poll;
 mod quorate;
 mod rest;
 
@@ -180,7 +181,7 @@ async fn measure<P: ControlPlane>(
     load::create_pods(plane, pods, args.clients.get()).await?;
     record("pods created", "/s", rate());
     for stage in P::STAGES {
-        load::wait_for_pods(plane, *stage).await?;
+        load::wait_for_pods(plane, *stage, start).await?;
         record(&format!("pods created and {stage}"), "/s", rate());
         let cpu = (masters.cpu_seconds()? - cpu_before) * 1e3 / pods as f64;
         record(&format!("CPU time per pod until {stage}, three masters"), "ms", cpu);

@@ -236,6 +236,7 @@ fn node(number: usize) -> Value {
             "Processors": {"Topology": {"Nodes": [0], "Cores": cores}},
             "Memory": {"MemoryMB": NODE_MEMORY_MIB},
             "Disk": {"DiskMB": 100_000},
+            "Networks": [{"Mode": "host", "Device": "lo", "IP": "127.0.0.1", "MBits": 1000}],
         },
         "ReservedResources": {},
     })
