@@ -178,3 +178,16 @@ fn a_machine_that_release_0_1_has_set_up_is_recognised() {
         "the first start of such a machine must found its cluster"
     );
 }
+
+#[test]
+fn suggested_commands_name_directories_that_are_not_the_default() {
+    let custom = machine(Path::new("/a b"));
+    assert_eq!(custom.cluster_command("status"), "quorate status --cluster '/a b/etc'");
+    assert_eq!(
+        custom.local_command("leave"),
+        "quorate leave --config-dir '/a b/etc' --data-dir '/a b/data'"
+    );
+    let default = Machine { config: CONFIG_DIR.into(), data: DATA_DIR.into(), ..custom };
+    assert_eq!(default.cluster_command("status"), "quorate status");
+    assert_eq!(default.local_command("leave"), "quorate leave");
+}

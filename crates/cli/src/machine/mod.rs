@@ -153,6 +153,25 @@ impl Machine {
         self.config.join("pki")
     }
 
+    /// A command for this machine's cluster, as the operator has to type it.
+    #[must_use]
+    pub fn cluster_command(&self, command: &str) -> String {
+        if self.config == Path::new(CONFIG_DIR) {
+            return format!("quorate {command}");
+        }
+        format!("quorate {command} --cluster {}", shell_path(&self.config))
+    }
+
+    /// A command that works on this machine's directories, as the operator has to type it.
+    #[must_use]
+    pub fn local_command(&self, command: &str) -> String {
+        if self.config == Path::new(CONFIG_DIR) && self.data == Path::new(DATA_DIR) {
+            return format!("quorate {command}");
+        }
+        let (config, data) = (shell_path(&self.config), shell_path(&self.data));
+        format!("quorate {command} --config-dir {config} --data-dir {data}")
+    }
+
     /// The settings of a machine that is new in a cluster, without any flags.
     #[must_use]
     pub fn settings(&self, cluster_id: &str, masters: &[v1::Member]) -> Settings {
@@ -296,6 +315,10 @@ pub fn remove_file(path: &Path) -> Result<()> {
         }
         _ => Ok(()),
     }
+}
+
+fn shell_path(path: &Path) -> String {
+    systemd::quoted(&path.to_string_lossy())
 }
 
 fn create_dir(path: &Path) -> Result<()> {

@@ -151,8 +151,9 @@ impl Init {
         if settings.exists() {
             return Err(CliError::local(format!(
                 "this machine already belongs to a cluster: {} exists. To remove it from that \
-                 cluster, run `quorate leave`",
-                settings.display()
+                 cluster, run `{}`",
+                settings.display(),
+                machine.local_command("leave")
             )));
         }
         if machine.identity(Unit::Master)?.is_some() {
@@ -275,13 +276,14 @@ impl Init {
             eprintln!(
                 "\nThe cluster has a new CA, so no earlier certificate, kubeconfig or join token \
                  works. Join the other machines with new tokens, under their old names to keep \
-                 their Nodes, and issue new kubeconfigs with `quorate user add`."
+                 their Nodes, and issue new kubeconfigs with `{}`.",
+                machine.cluster_command("user add")
             );
         }
         eprintln!(
-            "\nNext: create a join token with `quorate token create --role master`, and run \
-             `quorate join` with it on two more machines.\nWith three masters, the cluster \
-             tolerates the failure of any one."
+            "\nNext: create a join token with `{}`, and run `quorate join` with it on two more \
+             machines.\nWith three masters, the cluster tolerates the failure of any one.",
+            machine.cluster_command("token create --role master")
         );
     }
 }

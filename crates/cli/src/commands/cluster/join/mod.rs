@@ -139,10 +139,11 @@ impl Joiner<'_> {
         self.call(JoinRole::Node(request)).await.map_err(|error| {
             // An older master takes it for a node's request, and refuses its name or its empty CSR.
             if error.is_already_exists() || error.message.starts_with("signing_request:") {
-                return CliError::local(
+                return CliError::local(format!(
                     "this machine already belongs to a cluster, or has its data, and the masters \
-                     are too old to repair that: upgrade them, or run `quorate leave --force`",
-                );
+                     are too old to repair that: upgrade them, or run `{}`",
+                    self.machine.local_command("leave --force")
+                ));
             }
             error.into()
         })

@@ -63,8 +63,12 @@ impl Joiner<'_> {
             let state = if machine.start { "has been started" } else { "is not running" };
             return print::line(&format!("{name} already belongs to this cluster, and {state}"));
         }
-        let check = if installed.has(Unit::Master) { "status" } else { "doctor" };
-        print::line(&format!("{name} {}: see `quorate {check}`", changed.join(" and ")))
+        let check = if installed.has(Unit::Master) {
+            machine.cluster_command("status")
+        } else {
+            machine.local_command("doctor")
+        };
+        print::line(&format!("{name} {}: see `{check}`", changed.join(" and ")))
     }
 
     /// A repair changes neither the cluster of a machine, nor its name, address or role.
@@ -75,18 +79,19 @@ impl Joiner<'_> {
         no_agent: bool,
     ) -> Result<()> {
         let (old, new) = (&installed.machine, &self.machine);
-        let leave = "run `quorate leave` first";
+        let leave = format!("run `{}` first", old.local_command("leave"));
         let problem = if old.config.join(LEFT_MARKER).exists() {
-            ", which it has begun to leave: run `quorate leave` again first".to_owned()
+            format!(
+                ", which it has begun to leave: run `{}` again first",
+                old.local_command("leave")
+            )
         } else if installed.cluster_id() != cluster_id {
             format!(" other than the token's: {leave}, with --force if that cluster is gone")
         } else if old.name != new.name {
             format!(" as {:?}: to change its --name, {leave}", old.name)
         } else if old.address != new.address {
-            format!(
-                " at {}: to change that, run `quorate set-address {}`",
-                old.address, new.address
-            )
+            let command = old.local_command(&format!("set-address {}", new.address));
+            format!(" at {}: to change that, run `{command}`", old.address)
         } else if self.token.master && !installed.has(Unit::Master) {
             format!(" as a node: use a node token to repair it; to make it a master, {leave}")
         } else if no_agent && installed.has(Unit::Agent) {
