@@ -24,6 +24,7 @@ fn main() -> ExitCode {
         a_project_follows_its_file,
         failures_are_explained,
         down_keeps_a_volume_that_another_pod_uses,
+        mistakes_get_a_hint,
     ];
     suite::main(Options::default(), cases)
 }
@@ -142,7 +143,10 @@ async fn the_guestbook_keeps_its_data_through_a_leader_kill_and_down(
     book.up(&[]).await?;
     has(&book.page(&url, "Visit 1,").await?, &["before the kill", "after the kill"])?;
 
-    cluster.quorate(&["compose", "-p", "guestbook", "down", "-v"]).await?.ok()?;
+    let down = cluster.quorate(&["compose", "-p", "guestbook", "down", "-v"]).await?;
+    let at = |part| down.stderr.find(part).with_context(|| format!("no {part:?}: {down}"));
+    ensure!(at("web removed")? < at("db removed")?, "{down}");
+    down.ok()?;
     let no_volume = async || {
         let volumes = book.quorate(&["get", "pvc,pv", "-o", "name"]).await?.ok()?;
         ensure!(volumes.is_empty(), "{volumes}");
@@ -315,5 +319,37 @@ async fn down_keeps_a_volume_that_another_pod_uses(cluster: Arc<TestCluster>) ->
     down.ok()?;
     let claim = store.quorate(&["get", "pvc", "store-a", "-o", "json"]).await?.json()?;
     ensure!(claim["metadata"]["deletionTimestamp"].is_null(), "{claim}");
+    Ok(())
+}
+
+const WIDGET: &str = "
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: widgets.example.com}
+spec:
+  group: example.com
+  scope: Namespaced
+  names: {plural: widgets, kind: Widget}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]
+---
+{apiVersion: example.com/v1, kind: Widget, metadata: {name: one}}
+";
+
+async fn mistakes_get_a_hint(cluster: Arc<TestCluster>) -> Result<()> {
+    let idle = Project::new(&cluster, "idle")?;
+    idle.write("compose.yaml", "name: idle\nservices: {app: {image: a, deploy: {replicas: 0}}}")?;
+    idle.write("compose.override.yaml", "services: {app: {image: b}}")?;
+    let applied = cluster.quorate(&["apply", "-f", &idle.file]).await?;
+    has(&applied.stderr, &["compose.override.yaml is not applied"])?;
+    applied.ok()?;
+    let typo = cluster.quorate(&["compose", "down", "-p", "idel"]).await?;
+    has(&typo.stderr, &["The cluster runs these projects: ", "idle"])?;
+    let elsewhere = cluster.quorate(&["compose", "ps", "-p", "idle", "-n", "default"]).await?;
+    has(&elsewhere.stderr, &["add `-n idle`"])?;
+    idle.compose(&["down"]).await?.ok()?;
+
+    idle.write("widget.yaml", WIDGET)?;
+    let absent = idle.dir.path().join("widget.yaml").display().to_string();
+    cluster.quorate(&["delete", "-f", &absent]).await?.fails_with(&["its CRD does not exist"])?;
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::BoxFuture;
-use quorate_client::{Client, ClientOptions, ClusterFile, ListOptions, Object};
+use quorate_client::{Client, ClientOptions, ClusterFile, ClusterFileError, ListOptions, Object};
 use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{Kind, Selector};
@@ -16,12 +16,14 @@ use quorate_objects::{Kind, Selector};
 use crate::duration;
 use crate::error::{CliError, Result};
 
+const CLUSTER_VARIABLE: &str = "QUORATE_CLUSTER";
+
 /// Flags of all commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
     /// Cluster directory or cluster.json file [default: the cluster last set up on this machine by
     /// `up`, `init`, or `join` as a master]
-    #[arg(long, global = true, env = "QUORATE_CLUSTER", value_name = "DIR|FILE")]
+    #[arg(long, global = true, env = CLUSTER_VARIABLE, value_name = "DIR|FILE")]
     pub cluster: Option<PathBuf>,
     /// Namespace for this request
     #[arg(long, short = 'n', global = true, value_name = "NAME")]
@@ -185,7 +187,11 @@ impl Context {
 
     /// Finds the cluster.
     pub fn cluster(&self) -> Result<ClusterFile> {
-        let file = ClusterFile::discover(self.globals.cluster.as_deref())?;
+        let selected = self.globals.cluster.as_deref();
+        let file = ClusterFile::discover(selected).map_err(|error| {
+            let variable = std::env::var_os(CLUSTER_VARIABLE).map(PathBuf::from);
+            discovery_error(error, selected, variable.as_deref())
+        })?;
         self.file.get_or_init(|| file.clone());
         Ok(file)
     }
@@ -238,6 +244,20 @@ impl Context {
     pub fn namespace_for(&self, kind: &Kind) -> &str {
         if kind.namespaced { self.namespace() } else { "" }
     }
+}
+
+/// Says whether the flag or the variable has selected a cluster that cannot be read.
+fn discovery_error(
+    error: ClusterFileError,
+    selected: Option<&Path>,
+    variable: Option<&Path>,
+) -> CliError {
+    let Some(path) = selected else { return error.into() };
+    let source = if selected == variable { CLUSTER_VARIABLE } else { "--cluster" };
+    CliError::local(format!(
+        "{source} is {}, which is not a usable cluster: {error}",
+        path.display()
+    ))
 }
 
 /// A label and a field selector, as flags.

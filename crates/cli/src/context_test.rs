@@ -34,3 +34,14 @@ fn an_empty_selector_is_none() {
     assert!(given("app=web").any());
     assert!(!given("").any() && !given(" ").any());
 }
+
+#[test]
+fn a_missing_cluster_is_reported_with_what_selected_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("none");
+    for (variable, source) in [(path.as_path(), "QUORATE_CLUSTER"), (dir.path(), "--cluster")] {
+        let error = ClusterFile::load(&path).unwrap_err();
+        let message = discovery_error(error, Some(&path), Some(variable)).to_string();
+        assert!(message.contains(&format!("{source} is {}", path.display())), "{message}");
+    }
+}

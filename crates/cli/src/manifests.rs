@@ -178,7 +178,8 @@ impl Items {
             Err(error) => return self.problems.push(format!("error: {name}: {error}")),
         };
         if documents.iter().all(|document| document.is_err()) && is_compose_file(&file.bytes) {
-            let problem = "this is a Compose file, not a manifest; pass it to -f on its own";
+            let problem = "this is a Compose file, not a manifest; use `quorate compose`, or name \
+                           each of the project's files with -f, override files last";
             return self.problems.push(format!("error: {name}: {problem}"));
         }
         for document in documents {
@@ -233,9 +234,15 @@ impl Item {
     }
 
     /// The error for an object whose kind the cluster does not serve.
-    pub fn unknown_kind(&self) -> CliError {
+    pub async fn unknown_kind(&self, client: &Client) -> CliError {
         let text = |pointer| json::text(&self.value, pointer);
-        let hint = if self.has_definition() { "; its CRD is not established" } else { "" };
+        let hint = match &self.definition {
+            None => "",
+            Some(name) => match client.get(&kinds::CUSTOM_RESOURCE_DEFINITION, "", name).await {
+                Err(error) if error.is_not_found() => "; its CRD does not exist",
+                _ => "; its CRD is not established",
+            },
+        };
         CliError::local(format!(
             "no matches for kind {:?} in version {:?}{hint}",
             text("/kind"),
@@ -286,7 +293,7 @@ async fn served_kind(
             return Ok(kind);
         }
         if deadline.is_none_or(|deadline| Instant::now() >= deadline) {
-            return Err(item.unknown_kind());
+            return Err(item.unknown_kind(client).await);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -82,4 +82,5 @@ fn compose_files_count_only_when_named_and_alone() {
     };
     assert_eq!(found.items.len(), 1);
     assert!(found.problems[0].contains("compose.yaml: this is a Compose file"));
+    assert!(found.problems[0].ends_with("override files last"));
 }

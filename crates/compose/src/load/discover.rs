@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::reader::{Document, Reader, STDIN, absolute, directory_of};
 use super::syntax::{dotenv, interpolate, quote, units};
 use super::{Environment, Options, Result};
-use crate::{Diagnostic, FileKind, Location};
+use crate::{Diagnostic, FileKind, Files, Location};
 
 /// The variable that sets the project's name, and that holds it during interpolation.
 pub const PROJECT_NAME: &str = "COMPOSE_PROJECT_NAME";
@@ -190,6 +190,15 @@ fn default_files(reader: &Reader<'_>, start: &Path) -> Vec<PathBuf> {
         }
     }
     Vec::new()
+}
+
+/// The override file that would be merged if no file were named, and that `named` leaves out.
+pub fn omitted_override(named: &[PathBuf], files: &dyn Files) -> Option<PathBuf> {
+    let find =
+        |names: [&str; 4]| named.iter().find(|path| names.iter().any(|name| path.ends_with(name)));
+    let base = find(DEFAULT_FILES).filter(|_| find(OVERRIDE_FILES).is_none())?;
+    let mut candidates = OVERRIDE_FILES.into_iter().map(|name| base.with_file_name(name));
+    candidates.find(|path| files.metadata(path).is_ok())
 }
 
 /// An environment file and where it was named.

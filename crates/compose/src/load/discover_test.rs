@@ -1,7 +1,7 @@
 use std::path::Path;
 
-use super::project_name;
 use super::testing::{Fixture, environment};
+use super::{omitted_override, project_name};
 
 const WEB: &str = "services: {web: {image: '${IMAGE:-web}'}}";
 
@@ -98,4 +98,17 @@ fn says_why_a_file_is_unusable() {
     Fixture::new("- a").fails_with("write a mapping with a `services` key");
     Fixture::new("services:\n  a: b: c").fails_with("compose.yaml:2: ");
     Fixture::new(&"#".repeat(5 << 20)).fails_with("larger than 4 MiB");
+}
+
+#[test]
+fn an_override_file_that_is_not_named_is_noticed() {
+    let files = Fixture::new(WEB).file("compose.override.yaml", WEB).files;
+    let omitted = |named: &[&str]| {
+        let named: Vec<_> = named.iter().map(|name| Path::new("/work").join(name)).collect();
+        omitted_override(&named, &files)
+    };
+    assert_eq!(omitted(&["app/compose.yaml"]), Some("/work/app/compose.override.yaml".into()));
+    assert_eq!(omitted(&["app/compose.yaml", "app/compose.override.yaml"]), None);
+    assert_eq!(omitted(&["app/production.yaml"]), None);
+    assert_eq!(omitted(&["other/compose.yaml"]), None);
 }

@@ -23,6 +23,7 @@ mod testing;
 
 use std::collections::BTreeMap;
 
+pub use discover::omitted_override;
 pub use options::Options;
 
 use crate::{Diagnostic, Diagnostics, Files, Project};

@@ -67,3 +67,14 @@ services:
     assert_eq!(mounts, [("/b", false), ("/a", true)]);
     assert!(web.depends_on.contains_key("middle"));
 }
+
+#[test]
+fn an_unknown_profile_is_a_warning() {
+    let with = |profile: &str| {
+        Fixture::new("services: {web: {image: x}, debug: {image: x, profiles: [tools]}}")
+            .options(|options| options.profiles = vec![profile.into()])
+    };
+    with("tols").warns_with("--profile: no service has the profile");
+    with("tols").warns_with("tools");
+    assert!(with("tools").project().warnings.is_empty() && with("*").project().warnings.is_empty());
+}

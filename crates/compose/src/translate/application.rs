@@ -17,6 +17,10 @@ pub const SERVICE_LABEL: &str = "compose.quorate.dev/service";
 /// The annotation of a pod that holds its service's name as the Compose file spells it.
 pub const SERVICE_NAME_ANNOTATION: &str = "compose.quorate.dev/service-name";
 
+/// The annotation of a workload that lists the services it depends on, separated by commas. It is
+/// not in the pod template, so a change replaces no pod.
+pub const DEPENDS_ON_ANNOTATION: &str = "compose.quorate.dev/depends-on";
+
 /// The annotation of a Job that holds a hash of its spec. A Job's pod template is immutable, so a
 /// stored Job with another hash must be deleted and created again.
 pub const SPEC_HASH_ANNOTATION: &str = "compose.quorate.dev/spec-hash";

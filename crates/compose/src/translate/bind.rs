@@ -18,6 +18,12 @@ const SYSTEM_DIRECTORIES: [&str; 11] =
 /// The copy's path in its volume. Mounting that hides the volume's own symlinks.
 const COPY: &str = "content";
 
+/// Why a mount that could have been copied was not.
+pub(super) struct NotCopied {
+    reason: String,
+    remedy: &'static str,
+}
+
 fn is_system_path(path: &Path, project: &Path) -> bool {
     let in_project = project.parent().is_some() && path.starts_with(project);
     path.parent().is_none()
@@ -36,7 +42,6 @@ fn read_tree(files: &dyn Files, root: &Path) -> Result<(Vec<File>, bool), String
     while let Some((path, inside)) = pending.pop() {
         let failed = |error: io::Error| match error.kind() {
             io::ErrorKind::FileTooLarge => too_large(),
-            io::ErrorKind::NotFound if path == root => "it does not exist here".to_owned(),
             _ => format!("{} cannot be read ({error})", path.display()),
         };
         let metadata = files.metadata(&path).map_err(failed)?;
@@ -80,15 +85,24 @@ impl Builder<'_, '_> {
         let files = self.context.files;
         let is_nodes =
             propagation.is_some() || is_system_path(path, &self.context.project.directory);
-        let reason = if is_nodes {
-            String::new()
-        } else if mount.read_only {
+        let is_missing =
+            || files.metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
+        let why = if is_nodes {
+            None
+        } else if !mount.read_only {
+            let remedy = "unless the cluster is on this machine, mount small files with :ro, put \
+                          the files in the image, or use a named volume";
+            Some(NotCopied { reason: "it is writable".to_owned(), remedy })
+        } else if is_missing() {
+            let remedy = "unless the nodes have it, create it or correct the path";
+            Some(NotCopied { reason: "it does not exist here".to_owned(), remedy })
+        } else {
+            let remedy = "unless the cluster is on this machine, put the files in the image, or \
+                          use a named volume";
             match read_tree(files, path) {
                 Ok((found, has_empty)) => return self.copy(path, found, has_empty, plain, at),
-                Err(reason) => reason,
+                Err(reason) => Some(NotCopied { reason, remedy }),
             }
-        } else {
-            "it is writable".to_owned()
         };
         // Without a type, the agent takes whatever is there and creates a directory if nothing is.
         let kind = match files.metadata(path).map(|found| found.kind) {
@@ -97,29 +111,24 @@ impl Builder<'_, '_> {
             Ok(FileKind::Other) => None,
             Ok(FileKind::Directory) | Err(_) => Some("Directory"),
         };
-        let volume = self.host_path(path, kind, &reason, at);
+        let volume = self.host_path(path, kind, why, at);
         self.mount(VolumeMount { volume: &volume, ..plain }, at);
     }
 
-    /// Adds a path on the node to the pod. `reason` says why it was not copied, if it could have been.
+    /// Adds a path on the node to the pod.
     pub fn host_path(
         &mut self,
         path: &Path,
         kind: Option<&str>,
-        reason: &str,
+        why: Option<NotCopied>,
         at: &Location,
     ) -> String {
         let shown = path.display().to_string();
         let message = format!("{shown} is mounted from the node that runs the pod");
-        if reason.is_empty() {
-            self.warn(at, message, "make sure that the nodes have it, or set deploy.placement");
+        if let Some(NotCopied { reason, remedy }) = why {
+            self.warn(at, format!("{message}, and not copied, because {reason}"), remedy);
         } else {
-            self.warn(
-                at,
-                format!("{message}, and not copied, because {reason}"),
-                "unless the cluster is on this machine, mount small files with :ro, put the files \
-                 in the image, or use a named volume",
-            );
+            self.warn(at, message, "make sure that the nodes have it, or set deploy.placement");
         }
         let mut source = json!({"path": shown});
         if let Some(kind) = kind {

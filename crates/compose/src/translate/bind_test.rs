@@ -58,12 +58,13 @@ fn everything_else_is_the_nodes_path_with_a_warning() {
         ("./small:/x", "/app/small", "it is writable"),
         ("./large:/x:ro", "/app/large", "larger than 950 kB"),
         ("./many:/x:ro", "/app/many", "more than 256 files"),
-        ("./none:/x:ro", "/app/none", "does not exist here"),
+        ("./none:/x:ro", "/app/none", "does not exist here; unless the nodes have it, create it"),
         ("/etc/localtime:/x:ro", "/etc/localtime", "make sure that the nodes have it"),
         ("/:/x:ro,rslave", "/", "make sure that the nodes have it"),
     ] {
         let app = mounting(mount, files.clone());
         assert_eq!(app.pod("web")["volumes"][0]["hostPath"], json!({"path": path}));
         app.assert_warns(warning);
+        assert_eq!(app.warnings[0].to_string().contains("with :ro"), !mount.contains(":ro"));
     }
 }

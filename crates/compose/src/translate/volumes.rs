@@ -151,7 +151,7 @@ impl Builder<'_, '_> {
             return self.add_volume("ephemeral", template);
         };
         match bound_directory(volume) {
-            Some(path) => self.host_path(path, Some("Directory"), "", &mount.location),
+            Some(path) => self.host_path(path, Some("Directory"), None, &mount.location),
             None => self.claim_volume(&claim_name(project, key, volume)),
         }
     }

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::context::{count, seconds};
 use super::service::Builder;
-use super::{SPEC_HASH_ANNOTATION, WorkloadKind, names, volumes};
+use super::{DEPENDS_ON_ANNOTATION, SPEC_HASH_ANNOTATION, WorkloadKind, names, volumes};
 use crate::Location;
 use crate::model::{
     Condition, Deploy, Mode, Restart, RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder,
@@ -65,6 +65,10 @@ pub(super) fn finish(
     if kind == WorkloadKind::Job {
         object["metadata"]["annotations"][SPEC_HASH_ANNOTATION] =
             json!(names::hash(&spec.to_string()));
+    }
+    let dependencies: Vec<&str> = b.service.depends_on.keys().map(String::as_str).collect();
+    if !dependencies.is_empty() {
+        object["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!(dependencies.join(","));
     }
     object["spec"] = spec;
     Lifetime { kind, must_complete, object }

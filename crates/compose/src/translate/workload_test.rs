@@ -75,3 +75,23 @@ fn a_global_service_with_a_named_volume_is_warned_of() {
     let file = web_file("volumes: ['v:/d'], deploy: {mode: global}");
     application(&format!("{file}volumes: {{v: {{}}}}")).assert_warns("is on one node");
 }
+
+#[test]
+fn dependencies_are_recorded_without_replacing_pods() {
+    for kind in ["init: true", "deploy: {mode: global}", "deploy: {mode: replicated-job}"] {
+        let object = |needs: &str| {
+            let web = web_file(&format!("{kind}, depends_on: [{needs}]"));
+            let app = application(&format!("{web}  my_db: {{image: a}}\n  cache: {{image: a}}"));
+            app.workload("web").object.clone()
+        };
+        let (alone, dependent) = (object(""), object("my_db, cache"));
+        let annotation = |object: &Value, key: &str| object["metadata"]["annotations"][key].clone();
+        assert_eq!(annotation(&dependent, DEPENDS_ON_ANNOTATION), "cache,my_db");
+        assert_eq!(annotation(&alone, DEPENDS_ON_ANNOTATION), Value::Null);
+        assert_eq!(alone["spec"], dependent["spec"]);
+        assert_eq!(
+            annotation(&alone, SPEC_HASH_ANNOTATION),
+            annotation(&dependent, SPEC_HASH_ANNOTATION)
+        );
+    }
+}

@@ -44,18 +44,20 @@ impl Deployed {
 
     /// The project's objects of these kinds.
     pub async fn list(&self, kinds: &[&str]) -> Result<Vec<Object>> {
-        let lists = kinds.iter().map(|kind| self.list_in(&self.namespace, kind));
-        Ok(try_join_all(lists).await?.into_iter().flatten().collect())
+        self.list_in(&self.namespace, kinds, &format!("{PROJECT_LABEL}={}", self.project)).await
     }
 
-    async fn list_in(&self, namespace: &str, kind: &str) -> Result<Vec<Object>> {
-        let kind = resource::by_name(kind)?;
-        let options = ListOptions {
+    async fn list_in(&self, namespace: &str, kinds: &[&str], labels: &str) -> Result<Vec<Object>> {
+        let options = &ListOptions {
             namespace: namespace.to_owned(),
-            labels: format!("{PROJECT_LABEL}={}", self.project),
+            labels: labels.to_owned(),
             ..ListOptions::default()
         };
-        Ok(retry(|| list_all(&self.client, kind, options.clone())).await?.1)
+        let lists = kinds.iter().map(|kind| async move {
+            let kind = resource::by_name(kind)?;
+            retry(|| list_all(&self.client, kind, options.clone())).await
+        });
+        Ok(try_join_all(lists).await?.into_iter().flat_map(|(_, objects)| objects).collect())
     }
 
     /// The pods of the namespace, whoever owns them.
@@ -137,15 +139,30 @@ impl Deployed {
         Some(list_all(&self.client, kind, ListOptions::default()).await.ok()?.1)
     }
 
-    /// Reports that the namespace has nothing of the project, and where else it runs.
+    /// Reports that the namespace has nothing of the project, and where else it runs or which
+    /// projects there are.
     pub async fn report_absence(&self) {
         let Self { project, namespace, .. } = self;
         eprintln!("Project {project} has no services in namespace {namespace}.");
         // Only a hint, and the user may not be allowed to look.
-        let Ok(pods) = self.list_in("", "Pod").await else { return };
-        let others: BTreeSet<_> = pods.iter().map(|pod| &pod.namespace).collect();
-        for other in others.into_iter().filter(|other| *other != namespace) {
+        let Ok(workloads) = self.list_in("", &WORKLOAD_KINDS, PROJECT_LABEL).await else { return };
+        let (own, others): (BTreeSet<_>, BTreeSet<_>) = workloads
+            .iter()
+            .filter_map(|one| Some((label(&one.value, PROJECT_LABEL)?, &one.namespace)))
+            .partition(|(name, _)| name == project);
+        for (_, other) in own.iter().filter(|(_, other)| *other != namespace) {
             eprintln!("It runs in namespace {other}: add `-n {other}`.");
+        }
+        if own.is_empty() && !others.is_empty() {
+            let describe = |(name, namespace): (&str, &String)| {
+                if namespace_name(name) == *namespace {
+                    name.to_owned()
+                } else {
+                    format!("{name} (-n {namespace})")
+                }
+            };
+            let names: Vec<String> = others.into_iter().map(describe).collect();
+            eprintln!("The cluster runs these projects: {}.", names.join(", "));
         }
     }
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::{DeleteOptions, Object};
 use quorate_compose::Project;
-use quorate_compose::translate::{PROJECT_LABEL, SERVICE_LABEL, service_label};
+use quorate_compose::translate::{
+    DEPENDS_ON_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL, service_label,
+};
 use tokio::time::{Instant, sleep};
 
 use super::deployed::{
-    Deployed, KINDS, POLL_INTERVAL, VOLUME, check_services, has_owner, is_terminating, is_workload,
-    label, reference, service_name, service_of,
+    Deployed, KINDS, POLL_INTERVAL, VOLUME, annotation, check_services, has_owner, is_terminating,
+    is_workload, label, reference, service_name, service_of,
 };
 use super::project::ProjectArgs;
 use super::volumes::{self, Kept};
@@ -139,7 +141,7 @@ impl Down {
                 None => plan.volumes.push(object),
             }
         }
-        Plan { waves: waves(project, workloads), kept_workloads: kept, ..plan }
+        Plan { waves: waves(workloads), kept_workloads: kept, ..plan }
     }
 
     /// Why this claim stays, if it does. `users` are the workloads and pods that stay.
@@ -259,14 +261,15 @@ fn is_pod_of(pod: &Object, workload: &Object) -> bool {
     has_owner(pod) && same(PROJECT_LABEL) && same(SERVICE_LABEL)
 }
 
-/// Groups workloads so that each is stopped after those that depend on it.
-fn waves<'a>(project: Option<&Project>, mut rest: Vec<&'a Object>) -> Vec<Vec<&'a Object>> {
+/// Groups workloads so that each is stopped after those that depended on it when they were
+/// deployed.
+fn waves(mut rest: Vec<&Object>) -> Vec<Vec<&Object>> {
     let mut waves = Vec::new();
     while !rest.is_empty() {
         let needed: BTreeSet<&str> = rest
             .iter()
-            .filter_map(|workload| project?.services.get(service_name(workload)))
-            .flat_map(|service| service.depends_on.keys().map(String::as_str))
+            .filter_map(|workload| annotation(&workload.value, DEPENDS_ON_ANNOTATION))
+            .flat_map(|services| services.split(','))
             .collect();
         let (later, wave): (Vec<&Object>, Vec<&Object>) =
             rest.into_iter().partition(|workload| needed.contains(service_name(workload)));

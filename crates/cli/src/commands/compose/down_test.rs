@@ -17,12 +17,17 @@ fn deletes(plan: &Plan<'_>, kind: &str) -> usize {
 #[test]
 fn everything_but_volumes_goes_dependents_first() {
     let objects = deployed(FILE);
-    let plan = Down::default().plan(Some(&project(FILE, &[]).0), &objects, &[]);
-    let order: Vec<Vec<&str>> =
-        plan.waves.iter().map(|wave| wave.iter().map(|one| service_name(one)).collect()).collect();
-    assert_eq!(order, [["web"], ["my_db"]]);
-    assert_eq!((deletes(&plan, VOLUME), plan.kept_volumes.len()), (0, 2));
-    assert_eq!(plan.deleted().count(), objects.len() - 2);
+    for project in [Some(&project(FILE, &[]).0), None] {
+        let plan = Down::default().plan(project, &objects, &[]);
+        let order: Vec<Vec<&str>> = plan
+            .waves
+            .iter()
+            .map(|wave| wave.iter().map(|one| service_name(one)).collect())
+            .collect();
+        assert_eq!(order, [["web"], ["my_db"]]);
+        assert_eq!((deletes(&plan, VOLUME), plan.kept_volumes.len()), (0, 2));
+        assert_eq!(plan.deleted().count(), objects.len() - 2);
+    }
 }
 
 #[test]

@@ -39,30 +39,50 @@ enum Verb {
     ///
     /// Builds missing images with the local Docker, and starts each service once its `depends_on`
     /// conditions hold. Deletes the objects that a service no longer needs, but never a volume.
-    Up(up::Up),
+    Up(WithProject<up::Up>),
     /// Delete the services, keeping their named volumes
-    Down(down::Down),
+    Down(WithProject<down::Down>),
     /// List the pods of the services
-    Ps(ps::Ps),
+    Ps(WithProject<ps::Ps>),
     /// Print the logs of the services
-    Logs(logs::Logs),
+    #[command(mut_arg("file", |file| file.short(None)))]
+    Logs(WithProject<logs::Logs>),
     /// Print the manifests that `up` applies; needs no cluster
     ///
     /// The output includes the contents of secrets.
-    Config(config::Config),
+    Config(WithProject<config::Config>),
+}
+
+/// A subcommand's own arguments, and the project flags among them.
+#[derive(Args, Debug)]
+struct WithProject<T: Args> {
+    #[command(flatten)]
+    command: T,
+    #[command(flatten, next_help_heading = "Project options")]
+    project: ProjectArgs,
 }
 
 impl Compose {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let project = &self.project;
+        let project = &self.project();
         match self.verb {
-            Verb::Up(command) => Box::pin(command.run(context, project)).await?,
-            Verb::Down(command) => Box::pin(command.run(context, project)).await?,
-            Verb::Ps(command) => Box::pin(command.run(context, project)).await?,
-            Verb::Logs(command) => Box::pin(command.run(context, project)).await?,
-            Verb::Config(command) => command.run(context, project)?,
+            Verb::Up(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Down(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Ps(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Logs(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Config(verb) => verb.command.run(context, project)?,
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// The project flags before and after the subcommand.
+    fn project(&self) -> ProjectArgs {
+        let (Verb::Up(WithProject { project, .. })
+        | Verb::Down(WithProject { project, .. })
+        | Verb::Ps(WithProject { project, .. })
+        | Verb::Logs(WithProject { project, .. })
+        | Verb::Config(WithProject { project, .. })) = &self.verb;
+        self.project.clone().and(project.clone())
     }
 }
 

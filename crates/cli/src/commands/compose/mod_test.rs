@@ -33,6 +33,20 @@ fn f_is_a_file_before_the_subcommand_and_follow_after_logs() {
 }
 
 #[test]
+fn project_flags_may_follow_the_subcommand() {
+    let project = |line: String| format!("{:?}", parse(&line).unwrap().project());
+    let flags = "-p shop --profile b --env-file e --project-directory d";
+    for (verb, file) in
+        [("up", "-f"), ("down", "-f"), ("ps", "-f"), ("config", "-f"), ("logs -f", "--file")]
+    {
+        assert_eq!(
+            project(format!("compose -f a.yaml --profile a {verb} {file} b.yaml {flags}")),
+            project(format!("compose -f a.yaml --profile a -f b.yaml {flags} {verb}"))
+        );
+    }
+}
+
+#[test]
 fn contradictory_and_malformed_flags_are_refused() {
     for line in
         ["up --build --no-build", "logs --tail some", "ps --format xml", "config -q --images"]
@@ -43,9 +57,9 @@ fn contradictory_and_malformed_flags_are_refused() {
 
 #[test]
 fn a_name_alone_needs_no_file() {
-    assert!(parse("compose -p shop down").unwrap().project.is_name_only());
-    assert!(!parse("compose -p shop -f a.yaml down").unwrap().project.is_name_only());
-    assert!(!parse("compose down").unwrap().project.is_name_only());
+    assert!(parse("compose -p shop down").unwrap().project().is_name_only());
+    assert!(!parse("compose -p shop -f a.yaml down").unwrap().project().is_name_only());
+    assert!(!parse("compose down").unwrap().project().is_name_only());
 }
 
 #[test]

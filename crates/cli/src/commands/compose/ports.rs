@@ -48,8 +48,61 @@ impl Endpoint {
     }
 }
 
+/// A node's report that it does not serve an address of a Service, usually because another program
+/// has the port. The Service's status does not show that.
+#[derive(Debug)]
+pub struct Unserved<'a> {
+    pub node: &'a str,
+    pub problem: &'a str,
+}
+
+impl Unserved<'_> {
+    /// The agent writes `ADDRESS/PROTOCOL`; its userspace proxy, which has only TCP, writes `ADDRESS`.
+    fn is_about(&self, endpoint: &Endpoint) -> bool {
+        let address = endpoint.address();
+        let mut words = self.problem.split(' ');
+        words.any(|word| {
+            word.split_once('/').unwrap_or((word, "tcp")) == (&address, &endpoint.protocol)
+        })
+    }
+}
+
+/// What `nodes` report about the Services among `objects`.
+pub fn unserved<'a>(nodes: &'a [Object], objects: &[Object]) -> Vec<Unserved<'a>> {
+    let services = objects.iter().filter(|object| object.kind == "Service");
+    let names: Vec<String> =
+        services.map(|one| format!("{}/{}", one.namespace, one.name)).collect();
+    let mut found = Vec::new();
+    for node in nodes {
+        let conditions = list(&node.value, "/status/conditions").iter();
+        let failed =
+            conditions.filter(|one| one["type"] == "ServicesServed" && one["status"] == "False");
+        for problem in failed.flat_map(|one| text(one, "/message").split("; ")) {
+            if problem.split([' ', ':', ',']).any(|word| names.iter().any(|name| name == word)) {
+                found.push(Unserved { node: &node.name, problem });
+            }
+        }
+    }
+    found
+}
+
+/// The endpoints of the service with this label that are served, by port. For each port, those on
+/// the nodes of `pods` come first.
+pub fn reachable(
+    objects: &[Object],
+    service: &str,
+    pods: &[&Object],
+    unserved: &[Unserved<'_>],
+) -> Vec<Endpoint> {
+    let is_served = |one: &Endpoint| !unserved.iter().any(|report| report.is_about(one));
+    let has_pod = |host: &str| pods.iter().any(|pod| text(&pod.value, "/status/hostIP") == host);
+    let mut found: Vec<_> = endpoints(objects, service).into_iter().filter(is_served).collect();
+    found.sort_by_cached_key(|one| (one.port, one.protocol.clone(), !has_pod(&one.host)));
+    found
+}
+
 /// The endpoints of the service with this label, from its Services and pods among `objects`.
-pub fn endpoints(objects: &[Object], service: &str) -> BTreeSet<Endpoint> {
+fn endpoints(objects: &[Object], service: &str) -> BTreeSet<Endpoint> {
     let own = |kind: &'static str| {
         let of_service = objects.iter().filter(move |object| service_of(object) == Some(service));
         of_service.filter(move |object| object.kind == kind && !is_terminating(object))

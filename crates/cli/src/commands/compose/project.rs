@@ -16,8 +16,8 @@ use crate::error::{CliError, Result};
 
 const MAX_STDIN_BYTES: u64 = 16 << 20;
 
-/// The flags between `compose` and its subcommand. They are not global, so that `logs -f` can mean
-/// `--follow`, as in Docker Compose.
+/// The flags that select a project, before or after the subcommand. They are not global, so that
+/// `logs -f` can mean `--follow`, and so that lists in both places add up.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ProjectArgs {
     /// Compose file, or - for standard input; later ones override earlier ones [default:
@@ -46,6 +46,29 @@ impl ProjectArgs {
     pub fn of_files(contents: Vec<File>) -> Self {
         let file = contents.iter().map(|file| file.path.clone()).collect();
         Self { file, contents, ..Self::default() }
+    }
+
+    /// Adds the flags that follow the subcommand.
+    pub fn and(mut self, later: Self) -> Self {
+        let Self { file, project_name, profile, env_file, project_directory, contents } = later;
+        self.file.extend(file);
+        self.project_name = project_name.or(self.project_name);
+        self.profile.extend(profile);
+        self.env_file.extend(env_file);
+        self.project_directory = project_directory.or(self.project_directory);
+        self.contents.extend(contents);
+        self
+    }
+
+    /// Warns if `compose up` without `-f` would merge an override file that these flags leave out.
+    pub fn warn_of_omitted_override(&self) {
+        if let Some(path) = quorate_compose::omitted_override(&self.file, self) {
+            let path = path.display();
+            eprintln!(
+                "warning: {path} is not applied, although `quorate compose up` merges it; to \
+                 include it, add `-f {path}`"
+            );
+        }
     }
 
     /// Loads the project, with the profiles of `services` enabled.

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::deployed::{
     Deployed, check_services, is_terminating, is_workload, pods_of, service_name, service_of,
 };
-use super::ports::{Endpoint, endpoints};
+use super::ports::{Endpoint, reachable, unserved};
 use super::project::ProjectArgs;
 use crate::context::Context;
 use crate::error::Result;
@@ -78,10 +78,12 @@ impl Ps {
             let names: BTreeSet<&str> = pods.iter().map(|(pod, _)| service_name(pod)).collect();
             return names.into_iter().try_for_each(print::line);
         }
+        let nodes = deployed.nodes().await.unwrap_or_default();
+        let unserved = unserved(&nodes, &objects);
         let heading = ["NAME", "IMAGE", "SERVICE", "NODE", "STATUS", "RESTARTS", "PORTS"];
         let mut rows = vec![heading.map(str::to_owned).to_vec()];
         for (pod, status) in &pods {
-            let ports = endpoints(&objects, service_of(pod).unwrap_or_default());
+            let ports = reachable(&objects, service_of(pod).unwrap_or_default(), &[pod], &unserved);
             let entry = entry(&project, pod, status, &ports);
             match self.format {
                 Format::Json => print::line(&entry.to_string())?,
@@ -100,14 +102,13 @@ impl Ps {
 }
 
 /// The keys are Docker Compose's, where it has them.
-fn entry(project: &str, pod: &Object, status: &Status, ports: &BTreeSet<Endpoint>) -> Value {
+fn entry(project: &str, pod: &Object, status: &Status, ports: &[Endpoint]) -> Value {
     let publisher = |one: &Endpoint| {
         json!({"URL": one.host, "PublishedPort": one.port, "TargetPort": one.target,
                "Protocol": one.protocol})
     };
     // One address for each port keeps the column narrow on many nodes.
     let mut distinct: Vec<&Endpoint> = ports.iter().collect();
-    distinct.sort_by_key(|one| (one.port, one.protocol.clone()));
     distinct.dedup_by_key(|one| (one.port, one.protocol.clone()));
     let mapping = |one: &Endpoint| format!("{}->{}/{}", one.address(), one.target, one.protocol);
     json!({

@@ -186,7 +186,7 @@ impl Delete {
                     })
                 }
                 None if item.has_definition() && self.may_be_gone() => continue,
-                None => Err(item.unknown_kind()),
+                None => Err(item.unknown_kind(client).await),
             };
             match victim {
                 Ok(victim) => victims.push(victim),

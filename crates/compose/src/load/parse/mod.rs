@@ -20,8 +20,8 @@ use super::Result;
 use super::reader::Reader;
 use super::syntax::quote;
 use super::tree::Tree;
-use crate::Project;
 use crate::model::{MountSource, Network, Origin, Service};
+use crate::{Location, Project};
 use fields::{Fields, definition, section, string};
 
 /// The most services in a project.
@@ -63,8 +63,10 @@ fn services(fields: &Fields<'_>, profiles: Vec<String>, project: &mut Project) -
     let named = reader.options.services.iter().filter_map(|name| list.get(name));
     let active: BTreeSet<_> =
         named.flat_map(profiles_of).chain(profiles.iter().map(String::as_str)).collect();
+    let mut defined = BTreeSet::new();
     for (name, tree) in entries {
         let own = profiles_of(tree);
+        defined.extend(own.iter().copied());
         let enabled =
             own.is_empty() || active.contains("*") || own.iter().any(|p| active.contains(p));
         reader.recover(check_name(name, tree));
@@ -74,7 +76,23 @@ fn services(fields: &Fields<'_>, profiles: Vec<String>, project: &mut Project) -
         let services = if enabled { &mut project.services } else { &mut project.disabled_services };
         services.insert(name.clone(), service);
     }
+    warn_of_unknown_profiles(reader, &defined);
     Ok(())
+}
+
+/// Only for the flag, because `COMPOSE_PROFILES` may be set for many projects.
+fn warn_of_unknown_profiles(reader: &Reader<'_>, defined: &BTreeSet<&str>) {
+    let is_unknown = |name: &&String| *name != "*" && !defined.contains(name.as_str());
+    for name in reader.options.profiles.iter().filter(is_unknown) {
+        let known: Vec<_> = defined.iter().map(|name| quote(name)).collect();
+        let remedy = if known.is_empty() {
+            "remove the flag".to_owned()
+        } else {
+            format!("the profiles are {}", known.join(", "))
+        };
+        let message = format!("no service has the profile {}", quote(name));
+        reader.warning(&Location::flag("--profile"), message, remedy);
+    }
 }
 
 fn profiles_of(service: &Tree) -> Vec<&str> {

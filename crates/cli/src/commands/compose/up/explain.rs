@@ -13,7 +13,7 @@ use super::health::{Problem, Severity, main_status};
 use crate::commands::compose::deployed::Deployed;
 use crate::commands::compose::printable;
 use crate::context::list_all;
-use crate::json::{list, text};
+use crate::json::text;
 use crate::resource;
 
 const LOG_LINES: i64 = 10;
@@ -108,26 +108,4 @@ async fn last_lines(deployed: &Deployed, pod: &Object) -> Option<String> {
         log.extend_from_slice(&chunk);
     }
     Some(String::from_utf8_lossy(&log).into_owned())
-}
-
-/// Warns of nodes on which another program has a published port. A Service's status does not show
-/// that.
-pub async fn warn_of_unserved_ports(deployed: &Deployed, objects: &[Object]) {
-    let services = objects.iter().filter(|object| object.kind == "Service");
-    let names: Vec<String> =
-        services.map(|one| format!("{}/{}", one.namespace, one.name)).collect();
-    for node in deployed.nodes().await.unwrap_or_default() {
-        let conditions = list(&node.value, "/status/conditions").iter();
-        let unserved =
-            conditions.filter(|one| one["type"] == "ServicesServed" && one["status"] == "False");
-        for problem in unserved.flat_map(|one| text(one, "/message").split("; ")) {
-            if problem.split([' ', ':', ',']).any(|word| names.iter().any(|name| name == word)) {
-                eprintln!(
-                    "warning: node {}: {}; stop what uses the port, or publish another",
-                    node.name,
-                    printable(problem)
-                );
-            }
-        }
-    }
 }

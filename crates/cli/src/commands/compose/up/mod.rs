@@ -14,8 +14,9 @@ use clap::Args;
 use quorate_compose::Project;
 use quorate_compose::translate::{Application, Workload};
 
-use super::deployed::{Deployed, KINDS};
-use super::ports::endpoints;
+use super::deployed::{Deployed, KINDS, pods_of};
+use super::ports::{Unserved, reachable, unserved};
+use super::printable;
 use super::project::{ProjectArgs, print_warnings};
 use crate::context::Context;
 use crate::duration;
@@ -62,6 +63,7 @@ pub struct Up {
 
 /// `apply -f` of Compose files.
 pub async fn apply(context: &Context, args: &ProjectArgs, dry_run: bool) -> Result<()> {
+    args.warn_of_omitted_override();
     Up::default().deploy(context, args, Goal::Applied, dry_run).await
 }
 
@@ -134,10 +136,13 @@ impl Up {
 
 async fn print_urls(deployed: &Deployed, workloads: &[&Workload]) -> Result<()> {
     let objects = deployed.list(&["Service", "Pod"]).await?;
+    let nodes = deployed.nodes().await.unwrap_or_default();
+    let unserved = unserved(&nodes, &objects);
     let mut rows = vec![["SERVICE", "PORT", "URL"].map(str::to_owned).to_vec()];
     for workload in workloads {
         let mut urls: BTreeMap<_, Vec<String>> = BTreeMap::new();
-        for one in endpoints(&objects, &workload.name) {
+        let pods = pods_of(&objects, std::slice::from_ref(&workload.service));
+        for one in reachable(&objects, &workload.name, &pods, &unserved) {
             urls.entry((one.port, one.target, one.protocol.clone())).or_default().push(one.url());
         }
         for ((_, target, protocol), mut urls) in urls {
@@ -152,10 +157,12 @@ async fn print_urls(deployed: &Deployed, workloads: &[&Workload]) -> Result<()> 
             ]);
         }
     }
-    if rows.len() == 1 {
-        return Ok(());
+    if rows.len() > 1 {
+        print::text(&table::render(&rows))?;
     }
-    print::text(&table::render(&rows))?;
-    explain::warn_of_unserved_ports(deployed, &objects).await;
+    for Unserved { node, problem } in unserved {
+        let problem = printable(problem);
+        eprintln!("warning: node {node}: {problem}; stop what uses the port, or publish another");
+    }
     Ok(())
 }
