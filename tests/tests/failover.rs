@@ -20,6 +20,8 @@ fn main() -> ExitCode {
     let cases = cases![
         no_acknowledged_write_is_lost_when_the_leader_is_killed,
         no_acknowledged_write_is_lost_when_the_leader_stalls,
+        clients_leave_a_frozen_leader_before_any_timeout,
+        a_pause_of_all_masters_deposes_no_leader,
         a_planned_end_of_the_leader_fails_no_write,
         each_master_in_turn,
         a_new_client_passes_over_a_master_that_hangs,
@@ -122,6 +124,63 @@ async fn no_acknowledged_write_is_lost_when_the_leader_stalls(
     let (label, journal) = writers.stop().await;
     writer::check(&cluster.client()?, &label, &journal).await?;
     ensure!(next != leader);
+    Ok(())
+}
+
+/// How often the masters have logged that the leader is frozen.
+fn frozen_leaders_detected(cluster: &TestCluster) -> Result<usize> {
+    let count = |name: &str| {
+        let log = std::fs::read_to_string(cluster.dir().join(name).join("log"))?;
+        Ok(log.matches("the leader is frozen or unreachable").count())
+    };
+    ["m1", "m2", "m3"].into_iter().map(count).sum()
+}
+
+async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: Arc<TestCluster>) -> Result<()> {
+    cluster.wait_ready().await?;
+    let leader = cluster.leader().await?;
+    let mut file = cluster.file()?;
+    file.masters.sort_by_key(|master| master.name != leader);
+    let client = || Client::from_cluster_file(&file, ClientOptions::default());
+    let (connected, new) = (client()?, client()?);
+    let create = async |client: &Client, name: &str| {
+        client.create(&config_map(name, "frozen", "x"), &WriteOptions::default()).await
+    };
+    create(&connected, "before-freeze").await?;
+    let detected = frozen_leaders_detected(&cluster)?;
+    cluster.signal(&leader, Signal::SIGSTOP)?;
+    // Its threads run on until one of them has received the signal.
+    let paused = async || cluster.is_paused(&leader).then_some(()).context("it is still running");
+    cluster.wait("the leader has stopped", paused).await?;
+    let (sent, unsent) = tokio::join!(create(&connected, "sent"), create(&new, "unsent"));
+    let next = create(&connected, "after-freeze").await;
+    cluster.signal(&leader, Signal::SIGCONT)?;
+    let error = sent.err().context("a write that the frozen leader received was repeated")?;
+    ensure!(error.outcome_unknown() && error.message.contains("frozen"), "{error}");
+    unsent.context("a write that waited for its TLS handshake")?;
+    next.context("the next write")?;
+    ensure!(frozen_leaders_detected(&cluster)? > detected, "only the election timeout has noticed");
+    cluster.wait_ready().await
+}
+
+/// As when their virtual machine is paused: for longer than a frozen leader gets, and shorter than the
+/// election timeout.
+async fn a_pause_of_all_masters_deposes_no_leader(cluster: Arc<TestCluster>) -> Result<()> {
+    let writers = Writers::start("paused", vec![cluster.client()?]);
+    more_writes(&writers, 50).await?;
+    let leader = cluster.leader().await?;
+    let mut masters = cluster.file()?.masters;
+    // The followers stop first, and resume first.
+    masters.sort_by_key(|master| master.name == leader);
+    let detected = frozen_leaders_detected(&cluster)?;
+    for _ in 0..3 {
+        masters.iter().try_for_each(|master| cluster.signal(&master.name, Signal::SIGSTOP))?;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        masters.iter().try_for_each(|master| cluster.signal(&master.name, Signal::SIGCONT))?;
+        more_writes(&writers, 50).await?;
+    }
+    writers.stop().await;
+    ensure!(frozen_leaders_detected(&cluster)? == detected, "the followers deposed the leader");
     Ok(())
 }
 

@@ -9,12 +9,12 @@ use quorate_pki::Tls;
 use rand::Rng as _;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::metadata::MetadataMap;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
+use crate::attempt::AttemptChannel;
 use crate::certificates::{Certificates, is_rejection};
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
-use crate::pool::{HOST_UNREACHABLE, Pool};
+use crate::pool::{HOST_UNREACHABLE, PROBE_AFTER, Pool};
 use crate::{ClientError, ClientOptions};
 
 /// How long to retry when every master refuses connections. Restarting all of them takes less, and
@@ -23,8 +23,6 @@ const ALL_REFUSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to retry when a majority of masters refuses connections: enough for one to restart, and
 /// less than one attempt at a master that waits in vain for a quorum.
 const MAJORITY_REFUSED_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// How long a call waits for a response before it probes the master's host.
-pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(200);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
@@ -128,7 +126,7 @@ pub(crate) async fn call<Q, R, F, Fut>(
 ) -> Result<R, ClientError>
 where
     Q: Clone,
-    F: Fn(Channel, Request<Q>) -> Fut,
+    F: Fn(AttemptChannel, Request<Q>) -> Fut,
     Fut: Future<Output = Result<Response<R>, Status>>,
 {
     let start = Instant::now();
@@ -155,7 +153,8 @@ where
             };
             let mut request = Request::new(request.clone());
             request.set_timeout(attempt_timeout);
-            let sent = send(pool.get(index).channel(), request);
+            let channel = AttemptChannel::new(pool.get(index).channel());
+            let sent = Box::pin(send(channel.clone(), request));
             let sent = pool.wait_or_probe(index, PROBE_AFTER, sent);
             let outcome = match timeout(attempt_timeout, sent).await {
                 Ok(Some(Ok(response))) => {
@@ -167,6 +166,7 @@ where
                     report_warnings(status.metadata(), options.on_warning);
                     classify(status)
                 }
+                Ok(None) if channel.withdraw() => Outcome::NotSent(HOST_UNREACHABLE.into()),
                 Ok(None) => Outcome::Interrupted(HOST_UNREACHABLE.into()),
                 Ok(Some(Err(_))) | Err(_) => Outcome::Interrupted("request timed out".into()),
             };

@@ -12,7 +12,7 @@ async fn broken_and(retry_policy: RetryPolicy, then: Status) -> ClientError {
     let timeout = Duration::from_millis(150);
     let options = ClientOptions { timeout, ..ClientOptions::default() };
     let sent = AtomicUsize::new(0);
-    let send = |_: Channel, _: Request<()>| async {
+    let send = |_: AttemptChannel, _: Request<()>| async {
         let first = sent.fetch_add(1, Ordering::Relaxed) == 0;
         Err::<Response<()>, _>(if first { a_break() } else { then.clone() })
     };
@@ -64,10 +64,13 @@ async fn answered(
     let options =
         ClientOptions { timeout: minute, attempt_timeout: minute, ..ClientOptions::default() };
     let sent = AtomicUsize::new(0);
-    let send = |_: Channel, _: Request<()>| async {
+    let send = |channel: AttemptChannel, _: Request<()>| {
+        drop(channel.irrevocable());
         let attempt = sent.fetch_add(1, Ordering::Relaxed);
-        tokio::time::sleep(if attempt == 0 { first } else { Duration::ZERO }).await;
-        Ok(Response::new(attempt))
+        async move {
+            tokio::time::sleep(if attempt == 0 { first } else { Duration::ZERO }).await;
+            Ok(Response::new(attempt))
+        }
     };
     call(pool, &options, "call", retry_policy, (), send).await
 }
@@ -113,4 +116,19 @@ async fn a_slow_master_is_waited_for_and_so_is_a_network_that_reaches_none() {
         );
     };
     tokio::join!(waits([false, false]), waits([false, true]), waits([true, true]));
+}
+
+#[tokio::test]
+async fn a_write_that_was_never_sent_goes_to_the_next_master() {
+    let (_ports, pool) = machines([true, false]);
+    let sent = AtomicUsize::new(0);
+    let send = |_: AttemptChannel, _: Request<()>| async {
+        if sent.fetch_add(1, Ordering::Relaxed) == 0 {
+            tokio::time::sleep(NEVER).await;
+        }
+        Ok(Response::new(()))
+    };
+    let options = ClientOptions::default();
+    call(&pool, &options, "create", RetryPolicy::Unsafe, (), send).await.expect("the other one");
+    assert_eq!(pool.preferred(), 1);
 }

@@ -1,10 +1,10 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use quorate_pki::{CertificateAuthority, Profile, Refusal, save_bundle};
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use super::*;
+use crate::attempt::AttemptChannel;
 use crate::call::{RetryPolicy, call};
 use crate::pool::Pool;
 use crate::{ClientError, ClientOptions};
@@ -25,7 +25,7 @@ async fn write(
     answer: impl Fn(usize) -> Result<(), Status>,
 ) -> (Result<(), ClientError>, usize) {
     let attempts = AtomicUsize::new(0);
-    let send = |_: Channel, _: Request<()>| {
+    let send = |_: AttemptChannel, _: Request<()>| {
         std::future::ready(answer(attempts.fetch_add(1, Ordering::Relaxed)).map(Response::new))
     };
     let result = call(pool, &ClientOptions::default(), "put", RetryPolicy::Unsafe, (), send).await;

@@ -7,9 +7,9 @@ use bytes::Bytes;
 use http_body_util::Full;
 use tonic::body::Body;
 use tonic::codegen::Service as _;
-use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::attempt::AttemptChannel;
 use crate::call::{RetryPolicy, call};
 use crate::{Client, ClientError};
 
@@ -26,7 +26,8 @@ impl Client {
         let retry_policy =
             if request.method().is_safe() { RetryPolicy::Safe } else { RetryPolicy::Unsafe };
         let what = request.method().to_string();
-        let send = |mut channel: Channel, request: Request<http::Request<Bytes>>| async move {
+        let send = |channel: AttemptChannel, request: Request<http::Request<Bytes>>| async move {
+            let mut channel = channel.irrevocable();
             let request = request.into_inner().map(|body| Body::new(Full::new(body)));
             let failed = |error: tonic::transport::Error| Status::from_error(error.into());
             poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;

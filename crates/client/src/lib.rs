@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod apply;
+mod attempt;
 mod backups;
 mod call;
 mod certificates;
@@ -22,6 +23,7 @@ mod node;
 mod object;
 mod objects;
 mod pool;
+mod probe;
 mod restore;
 mod scheduler;
 #[cfg(test)]

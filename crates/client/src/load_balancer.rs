@@ -7,14 +7,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{sleep, timeout};
+use tokio_util::io::InspectReader;
 use tonic::Code;
 
 use crate::Client;
 use crate::membership::Membership;
+use crate::pool::PROBE_AFTER;
 use crate::v1::StatusResponse;
 
 /// How often the masters are health-checked.
@@ -36,15 +39,50 @@ pub async fn forward(listener: TcpListener, client: Client, changed: impl FnMut(
     // Nobody is refused before the first answers have come.
     let all = client.endpoints().iter().map(|url| (address(url), true)).collect();
     let (sender, alive) = watch::channel(all);
-    tokio::join!(probe(client, sender, changed), accept(listener, alive));
+    let (client, traffic) = (watch::Sender::new(client), Arc::new(Notify::new()));
+    tokio::join!(
+        check_health(&client, &sender, changed),
+        probe_while_in_use(&client, &sender, &traffic),
+        accept(listener, alive, Arc::clone(&traffic)),
+    );
 }
 
-async fn probe(first: Client, alive: watch::Sender<Alive>, mut changed: impl FnMut(&[String])) {
-    let mut client = first.clone();
+/// Finds a frozen or cut-off master sooner than the health check times out. It runs only after
+/// clients have sent something, because most nodes' load balancers are idle.
+async fn probe_while_in_use(
+    current: &watch::Sender<Client>,
+    alive: &watch::Sender<Alive>,
+    traffic: &Notify,
+) {
+    loop {
+        traffic.notified().await;
+        sleep(PROBE_AFTER).await;
+        let pool = &Arc::clone(&current.borrow().pool);
+        let probes = pool.iter().enumerate().map(|(index, master)| async move {
+            let address = address(&master.url);
+            let lives = alive.borrow().get(&address) == Some(&true);
+            if lives && pool.is_unreachable(index).await {
+                alive.send_modify(|alive| {
+                    alive.entry(address).and_modify(|lives| *lives = false);
+                });
+            }
+        });
+        join_all(probes).await;
+    }
+}
+
+/// Keeps `alive` up to date, and `current` a client of all members.
+async fn check_health(
+    current: &watch::Sender<Client>,
+    alive: &watch::Sender<Alive>,
+    mut changed: impl FnMut(&[String]),
+) {
+    let first = current.borrow().clone();
     let mut members = BTreeSet::new();
     // That of the first master to answer.
     let mut cluster_id = None;
     loop {
+        let client = current.borrow().clone();
         let answers = client.statuses().await;
         let lives = answers.iter().map(|(url, answer)| {
             // A master that refuses lives, but one whose data is wrong refuses everything.
@@ -64,7 +102,7 @@ async fn probe(first: Client, alive: watch::Sender<Alive>, mut changed: impl FnM
             if next != members {
                 members = next;
                 changed(&members.iter().cloned().collect::<Vec<_>>());
-                client = follow(&first, client, &members);
+                current.send_replace(follow(&first, client, &members));
             }
         }
         sleep(HEALTH_CHECK_INTERVAL).await;
@@ -89,7 +127,7 @@ fn follow(first: &Client, present: Client, members: &BTreeSet<String>) -> Client
     })
 }
 
-async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
+async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>, traffic: Arc<Notify>) {
     let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let next = Arc::new(AtomicUsize::new(0));
     // Ends all connections when this future is dropped.
@@ -114,53 +152,65 @@ async fn accept(listener: TcpListener, alive: watch::Receiver<Alive>) {
             );
             continue;
         };
-        let (alive, next) = (alive.clone(), Arc::clone(&next));
+        let (alive, next, traffic) = (alive.clone(), Arc::clone(&next), Arc::clone(&traffic));
         // Task "forwarded connection": ends with its connection.
         connections.spawn(async move {
             let _permit = permit;
-            proxy_connection(stream, alive, &next).await;
+            proxy_connection(stream, alive, &next, &traffic).await;
         });
     }
 }
 
 /// Passes one connection on, until either side closes it or the master is dead.
 async fn proxy_connection(
-    mut stream: TcpStream,
+    stream: TcpStream,
     mut alive: watch::Receiver<Alive>,
     next: &AtomicUsize,
+    traffic: &Notify,
 ) {
-    let now = alive.borrow().clone();
-    let Some((address, mut master)) = connect(&now, next).await else {
+    traffic.notify_one();
+    let Some((address, mut master)) = connect(&mut alive, next).await else {
         tracing::warn!("failed to connect to any master");
         return;
     };
     // Small requests and answers shall not wait for more; without it they would only be slower.
     let _ = (stream.set_nodelay(true), master.set_nodelay(true));
-    let dead = async {
-        // One that took the connection though it had not answered counts as dead again only
-        // after it has answered. One that is no master any more ends its connections itself.
-        let lives = |alive: &Alive| alive.get(&address).copied().unwrap_or(true);
-        if alive.wait_for(lives).await.is_ok() {
-            let _ = alive.wait_for(|alive| !lives(alive)).await;
-        }
-    };
+    let mut stream = InspectReader::new(stream, |_| traffic.notify_one());
     tokio::select! {
         // How it ends is between the two.
         _ = copy_bidirectional(&mut stream, &mut master) => {}
         // The client notices at once, and comes again.
-        _ = dead => tracing::debug!(address, "closed connection to unhealthy master"),
+        () = dies(&mut alive, &address) => {
+            tracing::debug!(address, "closed connection to unhealthy master");
+        }
+    }
+}
+
+/// Resolves when a master becomes unhealthy. One that is so already must first recover, and one that
+/// is no master any more ends its connections itself.
+async fn dies(alive: &mut watch::Receiver<Alive>, address: &str) {
+    let lives = |alive: &Alive| alive.get(address).copied().unwrap_or(true);
+    if alive.wait_for(lives).await.is_ok() {
+        let _ = alive.wait_for(|alive| !lives(alive)).await;
     }
 }
 
 /// A connection to a master: one that lives, or else any that takes it. Masters take turns.
-async fn connect(alive: &Alive, next: &AtomicUsize) -> Option<(String, TcpStream)> {
-    let mut order: Vec<(&String, &bool)> = alive.iter().collect();
+async fn connect(
+    alive: &mut watch::Receiver<Alive>,
+    next: &AtomicUsize,
+) -> Option<(String, TcpStream)> {
+    let mut order: Vec<(String, bool)> = alive.borrow().clone().into_iter().collect();
     let first = next.fetch_add(1, Ordering::Relaxed) % order.len().max(1);
     order.rotate_left(first);
-    order.sort_by_key(|(_, lives)| !**lives);
+    order.sort_by_key(|(_, lives)| !*lives);
     for (address, _) in order {
-        if let Ok(Ok(stream)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
-            return Some((address.clone(), stream));
+        let connected = tokio::select! {
+            connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)) => connected,
+            () = dies(alive, &address) => continue,
+        };
+        if let Ok(Ok(stream)) = connected {
+            return Some((address, stream));
         }
     }
     None

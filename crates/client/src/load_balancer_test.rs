@@ -81,3 +81,23 @@ fn one_master_adds_members_but_only_a_majority_removes_them() {
     let rest = next(&all, &[status("b", &["b", "c"]), status("c", &["b", "c"])]);
     assert_eq!(Vec::from_iter(rest), ["b", "c"]);
 }
+
+#[tokio::test]
+async fn traffic_reveals_a_failed_master_without_a_health_check() {
+    let (_ports, urls) = crate::testing::ports([true, false]);
+    let client = watch::Sender::new(Client::new(urls.to_vec(), ClientOptions::default()).unwrap());
+    let (sender, mut alive) = watch::channel(urls.iter().map(|url| (address(url), true)).collect());
+    let (traffic, failed) = (Notify::new(), address(&urls[0]));
+    let in_use = async {
+        loop {
+            traffic.notify_one();
+            sleep(PROBE_AFTER).await;
+        }
+    };
+    tokio::select! {
+        () = probe_while_in_use(&client, &sender, &traffic) => unreachable!(),
+        () = in_use => unreachable!(),
+        died = timeout(TEST_TIMEOUT, dies(&mut alive, &failed)) => died.unwrap(),
+    }
+    assert!(alive.borrow()[&address(&urls[1])], "a slow master stays in use");
+}

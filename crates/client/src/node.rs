@@ -6,14 +6,14 @@ use quorate_proto::v1;
 use quorate_proto::v1::nodes_client::NodesClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Code, Request, Streaming};
 
+use crate::attempt::AttemptChannel;
 use crate::call::{RetryPolicy, call};
 use crate::error::{Outcome, classify};
 use crate::{Client, ClientError, MAX_RESPONSE_BYTES};
 
-fn nodes(channel: Channel) -> NodesClient<Channel> {
+fn nodes(channel: AttemptChannel) -> NodesClient<AttemptChannel> {
     NodesClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
@@ -161,7 +161,7 @@ macro_rules! pod_stream {
                 options: Some(options),
             };
             let what = format!("{} with pod {pod:?}", stringify!($name));
-            let open = |channel: Channel, start: Request<v1::$start>| async move {
+            let open = |channel: AttemptChannel, start: Request<v1::$start>| async move {
                 let (sender, receiver) = mpsc::channel(INPUT_QUEUE_LEN);
                 let message = |message| v1::$request { message: Some(message) };
                 let first = message(Message::Start(start.into_inner()));

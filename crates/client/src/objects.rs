@@ -5,8 +5,8 @@ use quorate_objects::{Kind, Typed};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_client::ObjectsClient;
 use serde_json::Value;
-use tonic::transport::Channel;
 
+use crate::attempt::AttemptChannel;
 use crate::call::{RetryPolicy, call};
 use crate::object::kind_ref;
 use crate::{Client, ClientError, Deleted, List, MAX_RESPONSE_BYTES, Object};
@@ -76,7 +76,7 @@ pub struct DeleteOptions {
     pub evict: bool,
 }
 
-pub(crate) fn objects(channel: Channel) -> ObjectsClient<Channel> {
+pub(crate) fn objects(channel: AttemptChannel) -> ObjectsClient<AttemptChannel> {
     ObjectsClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 

@@ -1,12 +1,10 @@
-//! Connection pool: one lazily connected gRPC channel per master, with TCP probes that detect
-//! unreachable hosts.
+//! Connection pool: one lazily connected gRPC channel per master, and the latest verdict of a
+//! probe on each.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use futures::future::join_all;
-use quorate_net_util::ProbeResult;
 use quorate_pki::{LiveTls, Tls};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -15,15 +13,17 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
 use crate::ClientError;
 use crate::certificates::Certificates;
+use crate::probe::{self, Target};
 
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Idle time before a keepalive ping, and also the timeout for its response.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a probe result is reused, however many calls wait for the master.
-const PROBE_CACHE_TTL: Duration = Duration::from_millis(200);
-/// The problem reported for a master whose host is unreachable.
-pub(crate) const HOST_UNREACHABLE: &str = "host is unreachable";
+/// How long a response may take before its master is probed, and how long the verdict is reused,
+/// however many calls wait for that master.
+pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(150);
+/// The problem reported for a master that a probe found failed.
+pub(crate) const HOST_UNREACHABLE: &str = "host is unreachable, or the master is frozen";
 /// Flow-control windows: large enough for a list of thousands of objects.
 const FLOW_CONTROL_WINDOW: u32 = 4 << 20;
 
@@ -34,10 +34,10 @@ pub(crate) struct Master {
     channel: std::sync::Mutex<(Channel, Option<Arc<Tls>>)>,
     certificates: Option<Arc<Certificates>>,
     uri: Uri,
-    /// When its machine was probed last; locked during a probe.
-    probed: Mutex<Option<Instant>>,
-    /// Was it gone then?
-    gone: AtomicBool,
+    /// When it was probed last; locked during a probe.
+    probed: Arc<Mutex<Option<Instant>>>,
+    /// Had it failed then?
+    gone: Arc<AtomicBool>,
 }
 
 impl Master {
@@ -57,6 +57,10 @@ impl Master {
             *used = Some(tls);
         }
         channel.clone()
+    }
+
+    fn target(&self) -> Target {
+        Target { url: self.url.clone(), uri: self.uri.clone(), channel: self.channel() }
     }
 }
 
@@ -123,9 +127,8 @@ impl Pool {
         self.preferred.store(index, Ordering::Relaxed);
     }
 
-    /// Waits for a master's response, probing its host after each `silence`; `None` if the host is
-    /// unreachable. A host without power resets no connections, and keepalive timeouts must be long
-    /// enough for a master that is merely busy.
+    /// Waits for a master's response, probing it after each `silence`; `None` if it is frozen or cut
+    /// off.
     pub(crate) async fn wait_or_probe<T>(
         &self,
         index: usize,
@@ -147,37 +150,27 @@ impl Pool {
     }
 
     /// Its connection looks sound for some seconds more, and a write that is put on it is in doubt.
-    /// Costs nothing unless the machine was gone before.
+    /// Costs nothing unless it had failed before.
     pub(crate) async fn is_still_unreachable(&self, index: usize) -> bool {
         self.get(index).gone.load(Ordering::Relaxed) && Box::pin(self.is_unreachable(index)).await
     }
 
-    async fn is_unreachable(&self, index: usize) -> bool {
+    /// Whether a recent probe, or else a new one, finds the master frozen or cut off.
+    pub(crate) async fn is_unreachable(&self, index: usize) -> bool {
         let master = self.get(index);
-        let mut probed = master.probed.lock().await;
-        if probed.is_none_or(|at| at.elapsed() >= PROBE_CACHE_TTL) {
-            master.gone.store(self.probe(index).await, Ordering::Relaxed);
-            *probed = Some(Instant::now());
+        let mut probed = Arc::clone(&master.probed).lock_owned().await;
+        if probed.is_none_or(|at| at.elapsed() >= PROBE_AFTER) {
+            let targets: Vec<_> = self.iter().map(Master::target).collect();
+            let (index, gone) = (index % self.len(), Arc::clone(&master.gone));
+            // Task "probe": outlives a caller that gets its response, so that the next in line does
+            // not start another. If it fails, the previous verdict stands.
+            let probe = tokio::spawn(async move {
+                gone.store(probe::has_failed(&targets, index).await, Ordering::Relaxed);
+                *probed = Some(Instant::now());
+            });
+            let _ = probe.await;
         }
         master.gone.load(Ordering::Relaxed)
-    }
-
-    /// A machine is gone when it answers neither of two handshakes in the time that a connection may
-    /// take, and another master's does. When none does, the trouble is on this side, and there is
-    /// nowhere to go.
-    async fn probe(&self, index: usize) -> bool {
-        let index = index % self.len();
-        let first = ProbeResult::probe(&self.masters[index].uri, CONNECT_TIMEOUT);
-        let second = async {
-            let half = CONNECT_TIMEOUT / 2;
-            sleep(half).await;
-            join_all(self.iter().map(|master| ProbeResult::probe(&master.uri, half))).await
-        };
-        tokio::select! {
-            biased;
-            ProbeResult::Open | ProbeResult::Closed | ProbeResult::Unknown = first => false,
-            ports = second => ports[index] == ProbeResult::Unreachable && ports.contains(&ProbeResult::Open),
-        }
     }
 }
 
@@ -215,7 +208,7 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientErr
         channel: std::sync::Mutex::new((endpoint.connect_lazy(), None)),
         certificates: None,
         uri: endpoint.uri().clone(),
-        probed: Mutex::default(),
-        gone: AtomicBool::default(),
+        probed: Arc::default(),
+        gone: Arc::default(),
     })
 }

@@ -10,10 +10,10 @@ use quorate_proto::v1::objects_client::ObjectsClient;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Request, Streaming};
 
-use crate::call::{PROBE_AFTER, jittered};
+use crate::call::jittered;
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
 use crate::object::kind_ref;
-use crate::pool::HOST_UNREACHABLE;
+use crate::pool::{HOST_UNREACHABLE, PROBE_AFTER};
 use crate::{Client, ClientError, MAX_RESPONSE_BYTES, Object};
 
 /// Masters send a bookmark at least every 10 s, so a stream that is idle this long is dead.

@@ -72,8 +72,8 @@ pub struct Options {
     /// Interval of the leader's heartbeats, and the longest round trip between masters that is
     /// supported. All other timeouts between masters grow with it.
     pub heartbeat: Duration,
-    /// Silence after which a follower stands for election, at least; at most a fifth longer. Half as
-    /// long, though five heartbeats, when the leader's machine does not answer either.
+    /// Silence after which a follower stands for election, at least; at most a fifth longer. A quarter
+    /// as long, but at least 2.5 heartbeats and 250 ms, when the leader is frozen or unreachable.
     pub election_timeout: Duration,
     /// Entries between two snapshots, at most.
     pub snapshot_every: u64,
@@ -205,10 +205,10 @@ impl Options {
         (silence.saturating_mul(2) / 5, silence.saturating_mul(3) / 5)
     }
 
-    /// Silence after which followers look whether the leader's machine is there. Who raises either time
-    /// wants more patience.
+    /// Time without a heartbeat or a beacon after which a follower suspects the leader. Raising either
+    /// option raises it, and it always spans several beacons.
     pub(crate) fn leader_overdue(&self) -> Duration {
-        self.heartbeat.max(self.election_timeout / 10) * 3
+        self.heartbeat.max(self.election_timeout / 10).max(DEFAULT_HEARTBEAT) * 5 / 2
     }
 
     pub(crate) fn raft_config(&self) -> Result<openraft::Config, RaftStoreError> {

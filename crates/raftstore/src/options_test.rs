@@ -44,3 +44,12 @@ fn timeouts_allow_for_a_round_trip_as_long_as_the_heartbeat_interval() {
     }
     assert_eq!(options(50, 10).timers().scale(DEFAULT_HEARTBEAT), DEFAULT_HEARTBEAT);
 }
+
+#[test]
+fn raised_timers_delay_suspicion_and_lowered_ones_do_not_hasten_it() {
+    let overdue = |election, heartbeat| options(election, heartbeat).leader_overdue().as_millis();
+    assert_eq!(overdue(1_000, 100), 250);
+    assert_eq!(overdue(10_000, 100), 2_500);
+    assert_eq!(overdue(1_000, 200), 500);
+    assert_eq!(overdue(50, 10), 250);
+}

@@ -90,8 +90,8 @@ pub struct MasterArgs {
     /// Interval of the leader's heartbeats, in milliseconds; at least the round trip between masters
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=5_000))]
     pub(super) heartbeat_ms: u64,
-    /// Election timeout in milliseconds (plus up to 20% jitter; halved when the leader's machine
-    /// is unreachable)
+    /// Election timeout in milliseconds (plus up to 20% jitter; a quarter of it when the leader
+    /// is frozen or unreachable)
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
     pub(super) election_ms: u64,
     /// Seconds without a heartbeat after which a node is NotReady; agents send one every 0.5 s

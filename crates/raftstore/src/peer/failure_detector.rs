@@ -1,20 +1,21 @@
 //! Leader failure detector: starts an election early, without waiting for the election timeout.
 //!
 //! A killed process resets its connections and its port refuses new ones; a process that has
-//! already restarted is recognised by its new random process ID. A host that lost power or network
-//! just stops responding, as a busy process does. But the kernel completes TCP handshakes however
-//! busy the process is, so if handshakes time out and a quorum has had no heartbeat, the host is
-//! down.
+//! already restarted is recognised by its new random process ID. A process that is frozen, or whose
+//! host lost power or network, just stops sending heartbeats, as a busy one does. But a busy one
+//! still sends [`beacon`]s, so a leader that sends neither has failed.
 //!
 //! A firewall rejects or drops connections in the same way, so either signal counts only when a
 //! quorum of voters sees it. A follower then requests votes despite the leader lease. Safety never
 //! depends on leases here, so a false positive costs one election. Missing heartbeats alone are
 //! left to the election timeout.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_net_util::ProbeResult;
@@ -22,7 +23,7 @@ use quorate_proto::peer as pb;
 use quorate_store::MemberId;
 use tokio_util::sync::CancellationToken;
 
-use super::{Peer, Peers};
+use super::{Peer, Peers, beacon};
 use crate::raft::Raft;
 use crate::raft::codec;
 use crate::raft::types::{Membership, StoredMembership, TypeConfig, Vote};
@@ -48,6 +49,8 @@ const ELECTION_ROUND_TIMEOUT: Duration = Duration::from_millis(250);
 /// Early elections that a follower starts before it falls back to the election timeout.
 const MAX_ELECTION_ROUNDS: u32 = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Steps in which [`sleep_while_running`] counts time.
+const SLEEP_STEPS: u32 = 4;
 /// Delay before the leader is checked again after the last round.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
@@ -60,7 +63,7 @@ pub(crate) struct FailureDetector {
     pub peers: Arc<Peers>,
     pub state: Arc<State>,
     pub id: MemberId,
-    /// Silence after which the leader's machine is probed.
+    /// Time without a heartbeat or a beacon after which the leader is suspected.
     pub overdue: Duration,
 }
 
@@ -114,8 +117,8 @@ impl FailureDetector {
                 tracing::info!(leader, "detected that the leader's process exited");
                 others
             }
-            Some(others) = self.machine_gone(vote, &peer) => {
-                tracing::info!(leader, "detected that the leader's host is unreachable");
+            Some(others) = self.process_silent(vote, &peer) => {
+                tracing::info!(leader, "detected that the leader is frozen or unreachable");
                 others
             }
         };
@@ -127,9 +130,7 @@ impl FailureDetector {
         let (mut watched, mut pause) = (None, MIN_POLL_DELAY);
         loop {
             process_ended(&self.peers, leader, &mut watched).await;
-            self.peers.suspected_term.store(vote.leader_id.term, Relaxed);
-            let others = self.ask_followers(leader.id).await;
-            if quorum_suspects(self.members().membership(), self.id, vote, self.overdue, &others) {
+            if let Some(others) = self.suspect(vote, leader).await {
                 return others;
             }
             tokio::time::sleep(pause).await;
@@ -137,29 +138,59 @@ impl FailureDetector {
         }
     }
 
-    /// Waits until the leader's machine takes no connection and a quorum misses it; `None` when raft
-    /// has ended.
-    async fn machine_gone(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
-        // Two heartbeats at least, and a round trip takes less than one.
-        let timeout = self.overdue * 2 / 3;
-        let silent = async || self.raft.with_raft_state(silence).await.ok();
+    /// Waits until a quorum receives neither heartbeats nor beacons; `None` when raft has ended.
+    async fn process_silent(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
+        let mut beacons = pin!(beacon::receive(&self.peers, leader));
+        // An older leader sends none, and is left to the election timeout.
+        beacons.next().await;
         loop {
-            if let Some(left) = self.overdue.checked_sub(silent().await?) {
-                tokio::time::sleep(left).await;
-                continue;
+            let mut overdue = false;
+            let missed = async {
+                sleep_while_running(self.overdue).await;
+                overdue = true;
+                self.heartbeats_missed(vote, leader).await
+            };
+            tokio::select! {
+                biased;
+                _ = beacons.next() => {}
+                others = missed => return others,
             }
-            let (port, ()) = tokio::join!(leader.probe(timeout), tokio::time::sleep(timeout));
-            if port != ProbeResult::Unreachable {
-                continue;
-            }
-            let others = self.ask_followers(leader.id).await;
-            let members = self.members();
-            if silent().await? >= self.overdue
-                && quorum_misses(members.membership(), self.id, vote, self.overdue, &others)
-            {
-                return Some(others);
+            if overdue {
+                leader.suspected_term.store(0, Relaxed);
             }
         }
+    }
+
+    /// While beacons are overdue: suspects the leader whenever heartbeats are too, and waits until a
+    /// quorum does. `None` when raft has ended.
+    async fn heartbeats_missed(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
+        let (mut agreed, mut pause) = (None, MIN_POLL_DELAY);
+        loop {
+            let silent = self.raft.with_raft_state(silence).await.ok()?;
+            if silent < self.overdue {
+                leader.suspected_term.store(0, Relaxed);
+                (agreed, pause) = (None, MIN_POLL_DELAY);
+                tokio::time::sleep(self.overdue - silent).await;
+                continue;
+            }
+            // Only now: a heartbeat may have arrived while the others were asked.
+            if agreed.is_some() {
+                return agreed;
+            }
+            agreed = self.suspect(vote, leader).await;
+            if agreed.is_none() {
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(MAX_RETRY_DELAY);
+            }
+        }
+    }
+
+    /// Suspects the leader, and returns the other followers' states if a quorum does.
+    async fn suspect(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
+        leader.suspected_term.store(vote.leader_id.term, Relaxed);
+        let others = self.ask_followers(leader.id).await;
+        quorum_suspects(self.members().membership(), self.id, vote, self.overdue, &others)
+            .then_some(others)
     }
 
     /// How the other voters are that answer soon.
@@ -246,24 +277,16 @@ pub(crate) fn silence(state: &openraft::RaftState<TypeConfig>) -> Duration {
     state.vote_last_modified().map_or(Duration::ZERO, |heard| heard.elapsed())
 }
 
-/// Are `own` and those of the `others` who have not heard the leader of `vote` for `overdue` a quorum?
-/// A follower that is cut off from a leader whom the others hear must not depose it.
-fn quorum_misses(
-    members: &Membership,
-    own: MemberId,
-    vote: Vote,
-    overdue: Duration,
-    others: &[(MemberId, pb::StateReply)],
-) -> bool {
-    let missing = others.iter().filter(|(_, state)| {
-        state.vote == Some(codec::vote_to(&vote))
-            && Duration::from_millis(state.silence_ms) >= overdue
-    });
-    is_quorum(members, &missing.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
+/// Sleeps for `duration`, of which a stall of this thread counts as one step at most. After a pause
+/// of the whole machine, the leader therefore has time to send again.
+async fn sleep_while_running(duration: Duration) {
+    for _ in 0..SLEEP_STEPS {
+        tokio::time::sleep(duration / SLEEP_STEPS).await;
+    }
 }
 
-/// Are `own`, which has found the process of the leader of `vote` gone, and those of the `others` who
-/// have lost that leader as well a quorum?
+/// Are `own`, which suspects the leader of `vote`, and those of the `others` who have lost that leader
+/// as well a quorum? A follower that is cut off from a leader whom the others reach must not depose it.
 fn quorum_suspects(
     members: &Membership,
     own: MemberId,
@@ -274,10 +297,11 @@ fn quorum_suspects(
     let term = vote.leader_id.term;
     let lost = others.iter().filter(|(_, state)| {
         let theirs = state.vote.unwrap_or_default();
-        // The last two are all that a master of version 1 reveals.
-        state.suspected_term == term
-            || (theirs.term > term && !theirs.committed)
-            || (theirs.term == term && Duration::from_millis(state.silence_ms) >= overdue)
+        // A master of version 1 reports only its heartbeats, which a busy leader delays too.
+        let long_silent = state.newest_version == 0
+            && theirs.term == term
+            && Duration::from_millis(state.silence_ms) >= overdue * 2;
+        state.suspected_term == term || (theirs.term > term && !theirs.committed) || long_silent
     });
     is_quorum(members, &lost.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
 }
@@ -295,7 +319,7 @@ async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
                 if *watched.get_or_insert(process) != process {
                     return;
                 }
-                peers.suspected_term.store(0, Relaxed);
+                peer.suspected_term.store(0, Relaxed);
                 pause = MIN_RETRY_DELAY;
             }
         }

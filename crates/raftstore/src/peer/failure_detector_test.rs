@@ -1,10 +1,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::HashMap;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpListener;
 
 use parking_lot::Mutex;
-use socket2::SockRef;
 
 use super::*;
 use crate::options::PeerListen;
@@ -28,54 +27,61 @@ async fn with_held_ports(election_timeout: Duration) -> (Cluster, Ports) {
     (cluster.await, ports)
 }
 
+/// Waits until both followers have received `count` more beacons from the leader.
+async fn more_beacons(cluster: &Cluster, leader: usize, count: u64) {
+    let id = cluster.store(leader).id;
+    for follower in (0..3).filter(|i| *i != leader) {
+        let peers = Arc::clone(&cluster.store(follower).peers);
+        let received = || peers.peers.lock().get(&id).map_or(0, |peer| peer.beacons.load(Relaxed));
+        let wanted = received() + count;
+        until("beacons", async || (received() >= wanted).then_some(())).await;
+    }
+}
+
+/// Its kernel completes handshakes, and nothing else comes from it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_machine_is_gone_is_replaced_without_the_election_timeout() {
-    let (mut cluster, ports) = with_held_ports(Duration::from_secs(3)).await;
+async fn a_frozen_leader_is_replaced_without_the_election_timeout() {
+    let (mut cluster, _ports) = with_held_ports(Duration::from_secs(3)).await;
     let (leader, _) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
-    cluster.equal_hashes().await;
+    more_beacons(&cluster, leader, 1).await;
     (0..3).for_each(|i| cluster.store(i).raft.runtime_config().elect(false));
     cluster.kill(leader);
-    // The kernel drops SYNs while the accept queue is full. A socket filter would need root.
-    let port = ports.lock()[&cluster.members[leader].name].try_clone().unwrap();
-    SockRef::from(&port).listen(0).unwrap();
-    let address = port.local_addr().unwrap();
-    let fill =
-        move || while TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok() {};
-    tokio::task::spawn_blocking(fill).await.unwrap();
     let (new, _) = cluster.leader().await;
     assert_eq!(cluster.get(new, "k").await.as_deref(), Some("v"));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_silent_leader_whose_machine_answers_is_left_to_the_election_timeout() {
-    let (mut cluster, _ports) = with_held_ports(Duration::from_secs(3)).await;
+async fn a_leader_whose_runtime_is_blocked_is_left_to_the_election_timeout() {
+    let cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
-    cluster.kill(leader);
-    cluster.leader().await;
-    assert!(!cluster.alive().into_iter().any(|i| cluster.store(i).peers.ignores_lease(term + 1)));
+    more_beacons(&cluster, leader, 1).await;
+    let runtime = cluster.nodes[leader].runtime.as_ref().unwrap();
+    let block = |_| {
+        let (release, blocked) = std::sync::mpsc::channel::<()>();
+        runtime.spawn(async move { blocked.recv() });
+        release
+    };
+    // More than there are workers: each takes one, and never gets to the rest.
+    let blockers: Vec<_> = (0..8).map(block).collect();
+    more_beacons(&cluster, leader, 3).await;
+    let followers: Vec<_> = (0..3).filter(|i| *i != leader).map(|i| cluster.store(i)).collect();
+    until("an election", async || followers.iter().any(|it| it.raft.is_leader()).then_some(()))
+        .await;
+    assert!(!followers.iter().any(|store| store.peers.ignores_lease(term + 1)));
+    drop((blockers, followers));
     cluster.stop().await;
 }
 
-#[test]
-fn only_a_quorum_that_misses_the_same_leader_gives_it_up() {
-    let vote = Vote::new_committed(7, 1);
-    let misses = |voters: u64, own, others: &[(MemberId, Vote, u64)]| {
-        let members = Membership::new_with_defaults(vec![(1..=voters).collect()], 1..=5);
-        let said = others.iter().map(|&(id, vote, silence_ms)| {
-            let vote = Some(codec::vote_to(&vote));
-            (id, pb::StateReply { vote, silence_ms, ..Default::default() })
-        });
-        quorum_misses(&members, own, vote, Duration::from_millis(300), &said.collect::<Vec<_>>())
-    };
-    assert!(misses(3, 2, &[(3, vote, 300)]));
-    assert!(!misses(3, 2, &[]), "it is cut off itself");
-    assert!(!misses(3, 2, &[(3, vote, 299)]), "the other one hears the leader");
-    assert!(!misses(3, 2, &[(3, Vote::new(8, 3), 300)]), "an election is under way");
-    assert!(!misses(3, 4, &[(3, vote, 300)]), "a learner does not count");
-    assert!(!misses(5, 2, &[(3, vote, 300), (4, vote, 0)]));
-    assert!(misses(5, 2, &[(3, vote, 300), (4, vote, 300)]));
+#[tokio::test(start_paused = true)]
+async fn a_stall_of_the_follower_is_not_counted_as_silence_of_the_leader() {
+    let overdue = Duration::from_millis(250);
+    let mut sleep = pin!(sleep_while_running(overdue));
+    assert!(futures::poll!(&mut sleep).is_pending());
+    tokio::time::advance(Duration::from_secs(60)).await;
+    assert!(tokio::time::timeout(overdue / 2, &mut sleep).await.is_err());
+    assert!(tokio::time::timeout(overdue / 2, &mut sleep).await.is_ok());
 }
 
 /// What tells a new process from the old one is its number.
@@ -84,6 +90,7 @@ async fn a_leader_that_is_back_at_once_is_replaced_at_once() {
     let (mut cluster, _ports) = with_held_ports(Duration::from_secs(20)).await;
     let (leader, term) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
+    more_beacons(&cluster, leader, 2).await;
     cluster.kill(leader);
     cluster.restart(leader).await;
     let new = until("an election by the restarted leader's number", async || {
@@ -120,20 +127,45 @@ async fn an_election_that_nobody_wins_is_repeated_before_the_election_timeout() 
     cluster.stop().await;
 }
 
+/// A follower's state, as a master of this version reports it.
+fn state(vote: Vote, suspected_term: u64, silence_ms: u64) -> pb::StateReply {
+    let (vote, newest_version) = (Some(codec::vote_to(&vote)), quorate_store::NEWEST_VERSION);
+    pb::StateReply { vote, suspected_term, silence_ms, newest_version, ..Default::default() }
+}
+
+/// Whether `own` may depose member 1, the leader of term 7. Members beyond `voters` are learners.
+fn deposes(voters: u64, own: MemberId, others: &[(MemberId, pb::StateReply)]) -> bool {
+    let members = Membership::new_with_defaults(vec![(1..=voters).collect()], 1..=5);
+    quorum_suspects(&members, own, Vote::new_committed(7, 1), Duration::from_millis(250), others)
+}
+
+#[test]
+fn only_a_quorum_that_misses_the_same_leader_gives_it_up() {
+    let follower = |id, suspected| (id, state(Vote::new_committed(7, 1), suspected, 300));
+    assert!(deposes(3, 2, &[follower(3, 7)]));
+    assert!(!deposes(3, 2, &[]), "it is cut off itself");
+    assert!(!deposes(3, 2, &[follower(3, 6)]), "that was an earlier leader");
+    assert!(!deposes(3, 4, &[follower(3, 7)]), "a learner does not count");
+    assert!(!deposes(5, 2, &[follower(3, 7), follower(4, 0)]));
+    assert!(deposes(5, 2, &[follower(3, 7), follower(4, 7)]));
+}
+
 #[test]
 fn one_follower_that_is_refused_by_the_leaders_port_is_no_quorum() {
     let vote = Vote::new_committed(7, 1);
-    let suspects = |theirs: Vote, suspected_term, silence_ms| {
-        let members = Membership::new_with_defaults(vec![(1..=3).collect()], 1..=3);
-        let theirs = Some(codec::vote_to(&theirs));
-        let state =
-            pb::StateReply { vote: theirs, suspected_term, silence_ms, ..Default::default() };
-        quorum_suspects(&members, 2, vote, Duration::from_millis(300), &[(3, state)])
+    let with = |other| deposes(3, 2, &[(3, other)]);
+    assert!(!with(state(vote, 0, 50)), "the other follower reaches the leader");
+    assert!(!with(state(vote, 0, 900)), "the leader is busy, or the other follower stalled");
+    assert!(!with(state(Vote::new_committed(8, 3), 0, 500)), "there is a new leader");
+    assert!(with(state(Vote::new(8, 3), 0, 0)), "the other follower stands already");
+}
+
+#[test]
+fn a_follower_of_version_1_counts_after_a_longer_silence() {
+    let with = |vote, silence_ms| {
+        deposes(3, 2, &[(3, pb::StateReply { newest_version: 0, ..state(vote, 0, silence_ms) })])
     };
-    assert!(!suspects(vote, 0, 50), "the other follower reaches the leader");
-    assert!(!suspects(vote, 6, 50), "that was an earlier leader");
-    assert!(!suspects(Vote::new_committed(8, 3), 0, 500), "there is a new leader");
-    assert!(suspects(vote, 7, 0));
-    assert!(suspects(vote, 0, 300));
-    assert!(suspects(Vote::new(8, 3), 0, 0), "the other follower stands already");
+    assert!(!with(Vote::new_committed(7, 1), 499));
+    assert!(with(Vote::new_committed(7, 1), 500));
+    assert!(!with(Vote::new_committed(8, 3), 500), "there is a new leader");
 }

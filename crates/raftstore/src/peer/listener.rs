@@ -1,4 +1,5 @@
-//! Peer listener: accepts connections, and admits only current masters over TLS.
+//! Peer listener: accepts connections, and admits only current masters over TLS. Beacon
+//! subscriptions go to the beacon thread, and all other connections to the gRPC server.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -9,19 +10,19 @@ use std::time::Duration;
 use futures::{Stream, StreamExt as _};
 use quorate_net_util::Severable;
 use quorate_pki::{Gate, MASTERS, Presented};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
 
+use super::Io;
+use super::beacon::{BEACON, BeaconSender};
+
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_HANDSHAKES: usize = 1024;
 /// How long a caller that is not admitted stays connected, to be told why.
 const REFUSED_LINGER: Duration = Duration::from_secs(10);
-
-trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Io for S {}
 
 /// The caller's certificate; an extension of every request.
 #[derive(Clone)]
@@ -33,37 +34,49 @@ pub(super) struct Connection {
     caller: Caller,
 }
 
-/// The connections that complete their handshake.
+/// The gRPC connections that complete their handshake.
 pub(super) fn incoming(
     listener: TcpListener,
     gate: Option<Gate>,
+    beacons: BeaconSender,
 ) -> impl Stream<Item = io::Result<Connection>> {
     let handshakes = TcpListenerStream::new(listener).map(move |stream| {
-        let gate = gate.clone();
+        let (gate, beacons) = (gate.clone(), beacons.clone());
         async move {
             let stream = match stream {
                 Ok(stream) => stream,
                 Err(error) => return Some(Err(error)),
             };
-            let accepted = accept(stream, gate).await;
-            accepted
+            let routed = tokio::time::timeout(HANDSHAKE_TIMEOUT, route(stream, gate, &beacons));
+            let routed = routed.await.unwrap_or_else(|elapsed| Err(elapsed.into()));
+            routed
                 .inspect_err(|error| tracing::debug!(%error, "peer handshake failed"))
-                .ok()
+                .ok()?
                 .map(Ok)
         }
     });
     handshakes.buffer_unordered(MAX_CONCURRENT_HANDSHAKES).filter_map(std::future::ready)
 }
 
-async fn accept(stream: TcpStream, gate: Option<Gate>) -> io::Result<Connection> {
+/// Returns a gRPC connection, or `None` for one that went to the beacon thread.
+async fn route(
+    stream: TcpStream,
+    gate: Option<Gate>,
+    beacons: &BeaconSender,
+) -> io::Result<Option<Connection>> {
     stream.set_nodelay(true)?;
     let Some(gate) = gate else {
-        return Ok(Connection { io: Box::new(stream), caller: Caller(None) });
+        let (is_subscriber, stream) = sniff(stream).await?;
+        if is_subscriber {
+            return beacons.add(Box::new(stream)).map(|()| None);
+        }
+        return Ok(Some(Connection { io: Box::new(stream), caller: Caller(None) }));
     };
-    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(gate.accept(stream)));
-    let (stream, presented) = handshake.await??;
+    let (stream, presented) = Box::pin(gate.accept(stream)).await?;
     let presented = presented.ok_or_else(|| io::Error::other("no client certificate"))?;
+    let (is_subscriber, stream) = sniff(Box::new(stream)).await?;
     let (caller, admitted) = (Caller(Some(Arc::clone(&presented))), admit(&gate, &presented));
+    let is_subscriber = is_subscriber && admitted.is_ok();
     let until = async move {
         match admitted {
             Ok(()) => gate.refused(&presented).await.to_string(),
@@ -73,7 +86,18 @@ async fn accept(stream: TcpStream, gate: Option<Gate>) -> io::Result<Connection>
             }
         }
     };
-    Ok(Connection { io: Box::new(Severable::new(stream, until)), caller })
+    let io = Box::new(Severable::new(stream, until));
+    if is_subscriber {
+        return beacons.add(io).map(|()| None);
+    }
+    Ok(Some(Connection { io, caller }))
+}
+
+/// Whether the first byte asks for beacons. The returned stream still starts with that byte.
+async fn sniff(stream: impl Io) -> io::Result<(bool, impl Io)> {
+    // Later reads bypass a buffer this small.
+    let mut stream = BufReader::with_capacity(1, stream);
+    Ok((stream.fill_buf().await? == [BEACON], stream))
 }
 
 /// Checks the certificate of the connection on which a request arrived.

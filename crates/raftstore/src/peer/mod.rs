@@ -3,7 +3,9 @@
 //! There are two connections per peer: one for log replication, which may carry megabytes, and one
 //! for small latency-sensitive messages (heartbeats, votes, forwarded writes, ReadIndex). A
 //! snapshot transfer opens a third. Heartbeats and votes therefore never queue behind bulk data.
+//! Each follower also has a connection on which it receives the leader's [`beacon`]s.
 
+mod beacon;
 mod channels;
 mod credentials;
 pub(crate) mod failure_detector;
@@ -26,6 +28,7 @@ use quorate_pki::{Gate, Refusal};
 use quorate_proto::peer::peer_client::PeerClient;
 use quorate_proto::peer::{StateReply, StateRequest};
 use quorate_store::MemberId;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
@@ -49,6 +52,10 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) type Client = PeerClient<InterceptedService<Channel, Credentials>>;
 
+/// A connection, with or without TLS.
+trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Io for S {}
+
 /// The connections to one member.
 #[derive(Debug)]
 pub(crate) struct Peer {
@@ -58,9 +65,20 @@ pub(crate) struct Peer {
     channels: LiveChannels,
     /// Locked while it is opened.
     forwards: tokio::sync::Mutex<Option<(Generation, Arc<ForwardStream>)>>,
+    /// The term in which this master found it failed as the leader; 0 for none. It takes a quorum of
+    /// such findings to elect another leader early.
+    suspected_term: AtomicU64,
+    /// Beacons received from it.
+    #[cfg(test)]
+    beacons: AtomicU64,
 }
 
 impl Peer {
+    /// Whether it had exited or stopped responding when this master last followed it.
+    pub(crate) fn is_suspected(&self) -> bool {
+        self.suspected_term.load(Ordering::Relaxed) != 0
+    }
+
     fn client(&self, channel: Channel) -> Client {
         PeerClient::with_interceptor(channel, self.credentials.clone())
             // What is asked is bounded, but not what is answered: all that a transaction has read.
@@ -101,9 +119,6 @@ pub(crate) struct Peers {
     pub(crate) timers: Timers,
     /// Snapshots that are being sent.
     pub(crate) transfers: AtomicU64,
-    /// The term whose leader's process this master has found gone; 0 for none. It takes a quorum of
-    /// such findings to elect another leader early.
-    pub(crate) suspected_term: AtomicU64,
     /// Set once a peer has refused this master's certificate as revoked.
     revoked: AtomicBool,
     tls: Option<Gate>,
@@ -120,6 +135,12 @@ impl Peers {
     /// The leader of this term is gone: votes for the next term need not respect its lease.
     pub(crate) fn leader_gone(&self, term: u64) {
         self.gone_term.fetch_max(term, Ordering::Relaxed);
+    }
+
+    /// The latest term whose leader this master suspects; 0 for none.
+    fn suspected_term(&self) -> u64 {
+        let peers = self.peers.lock();
+        peers.values().map(|peer| peer.suspected_term.load(Ordering::Relaxed)).max().unwrap_or(0)
     }
 
     /// May an election for this term ignore the lease of the leader before?
@@ -143,7 +164,6 @@ impl Peers {
             credentials: Credentials::new(cluster_id)?,
             timers,
             transfers: AtomicU64::new(0),
-            suspected_term: AtomicU64::new(0),
             revoked: AtomicBool::new(false),
             tls,
             runtime: Handle::current(),
@@ -235,6 +255,9 @@ impl Peers {
             credentials: self.credentials.clone(),
             channels,
             forwards: tokio::sync::Mutex::default(),
+            suspected_term: AtomicU64::new(0),
+            #[cfg(test)]
+            beacons: AtomicU64::new(0),
         })
     }
 }

@@ -1,5 +1,6 @@
 //! Peer gRPC server: authenticates and handles calls from the other masters.
 
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -16,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::beacon::BeaconSender;
 use super::failure_detector::silence;
 use super::{forward_stream, listener, snapshot};
 use crate::leases::Leases;
@@ -61,15 +63,12 @@ pub(crate) struct PeerServer;
 
 impl PeerServer {
     /// Serves until `handlers.cancel`.
-    pub(crate) async fn run(
-        handlers: Handlers,
-        socket: TcpListener,
-    ) -> Result<(), tonic::transport::Error> {
+    pub(crate) async fn run(handlers: Handlers, socket: TcpListener) -> io::Result<()> {
         let (peers, cancel) = (Arc::clone(&handlers.members.peers), handlers.cancel.clone());
         let service = Service::new(handlers)
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX);
-        let incoming = listener::incoming(socket, peers.tls.clone());
+        let incoming = listener::incoming(socket, peers.tls.clone(), BeaconSender::start()?);
         tonic::transport::Server::builder()
             // h2 makes a system call for each frame, and an entry has up to 256 KiB.
             .max_frame_size(256 << 10)
@@ -85,6 +84,7 @@ impl PeerServer {
             }))
             .serve_with_incoming_shutdown(incoming, cancel.cancelled_owned())
             .await
+            .map_err(io::Error::other)
     }
 }
 
@@ -296,7 +296,7 @@ impl Peer for Handlers {
             revision,
             content,
             newest_version: NEWEST_VERSION,
-            suspected_term: self.members.peers.suspected_term.load(Relaxed),
+            suspected_term: self.members.peers.suspected_term(),
             space_pressure: self.space.own_pressure(),
             disk_low: self.space.is_disk_low(),
             corrupt: self.state.corrupt.load(Relaxed),

@@ -348,7 +348,10 @@ async fn forward_to(
     let in_vain = async {
         let replaced = async {
             replaced(raft, leader.id).await;
-            tokio::time::sleep(*old_leader_grace).await;
+            // One that transferred leadership still responds; one that failed does not.
+            if !leader.is_suspected() {
+                tokio::time::sleep(*old_leader_grace).await;
+            }
             "the leader changed and the previous leader did not respond"
         };
         let late = tokio::time::timeout_at(deadline + *grace, replaced).await;

@@ -1,0 +1,127 @@
+//! Liveness beacons: a thread that does nothing else sends each follower one byte at a fixed
+//! interval. Heartbeats come from Raft's thread, and stop while it is busy or waits for the disk.
+//! Beacons stop only when the whole process does not run, or is cut off.
+//!
+//! A follower subscribes on a connection of its own to the peer port, with the same TLS as gRPC. Its
+//! first byte is [`BEACON`], with which no HTTP/2 connection starts in either direction. A master
+//! that predates beacons closes the connection.
+
+use std::time::Duration;
+use std::{io, thread};
+
+use futures::Stream;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::{Io, Peer, Peers};
+
+/// The subscription request, and each beacon.
+pub(super) const BEACON: u8 = b'*';
+/// Not configurable, so that masters with different options agree on it.
+const INTERVAL: Duration = Duration::from_millis(50);
+/// Far more than there are masters: a subscriber that lost power counts until TCP gives up on it.
+const MAX_SUBSCRIBERS: usize = 256;
+/// Timeout of subscribing, and of sending or receiving one beacon.
+const IO_TIMEOUT: Duration = Duration::from_secs(2);
+/// First and longest delay before a follower subscribes again.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
+
+/// Handle to the beacon thread, which exits and closes its connections when all clones are dropped.
+#[derive(Clone)]
+pub(super) struct BeaconSender(mpsc::Sender<Box<dyn Io>>);
+
+impl BeaconSender {
+    pub(super) fn start() -> io::Result<Self> {
+        let (sender, subscribers) = mpsc::channel(MAX_SUBSCRIBERS);
+        // The sockets stay registered with the runtime that accepted them. A write needs that
+        // runtime only after the send buffer was full.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
+        let run = move || runtime.block_on(serve(subscribers));
+        thread::Builder::new().name("beacon".into()).spawn(run)?;
+        Ok(Self(sender))
+    }
+
+    /// Sends beacons on this connection until it fails.
+    pub(super) fn add(&self, subscriber: Box<dyn Io>) -> io::Result<()> {
+        self.0.try_send(subscriber).map_err(|error| io::Error::other(error.to_string()))
+    }
+}
+
+async fn serve(mut subscribers: mpsc::Receiver<Box<dyn Io>>) {
+    let mut tasks = JoinSet::new();
+    while let Some(mut subscriber) = subscribers.recv().await {
+        while tasks.try_join_next().is_some() {}
+        if tasks.len() >= MAX_SUBSCRIBERS {
+            tracing::warn!(limit = MAX_SUBSCRIBERS, "rejected beacon subscriber: limit reached");
+            continue;
+        }
+        // Task "beacon": ends with its connection, and the follower subscribes again.
+        tasks.spawn(async move {
+            while let Ok(Ok(())) = timeout(IO_TIMEOUT, send(&mut subscriber)).await {
+                sleep(INTERVAL).await;
+            }
+        });
+    }
+}
+
+async fn send(connection: &mut Box<dyn Io>) -> io::Result<()> {
+    connection.write_u8(BEACON).await?;
+    connection.flush().await
+}
+
+/// The beacons of `leader`. The stream never ends: it subscribes again whenever that is needed.
+pub(super) fn receive<'a>(peers: &'a Peers, leader: &'a Peer) -> impl Stream<Item = ()> + 'a {
+    futures::stream::unfold(None, move |mut subscription| async move {
+        let mut delay = MIN_RETRY_DELAY;
+        loop {
+            let next = next_beacon(peers, leader, subscription.take());
+            match timeout(peers.timers.scale(IO_TIMEOUT), next).await {
+                Ok(Ok(connection)) => return Some(((), Some(connection))),
+                Ok(Err(error)) => tracing::debug!(leader.id, %error, "failed to receive a beacon"),
+                Err(_) => tracing::debug!(leader.id, "timed out waiting for a beacon"),
+            }
+            sleep(delay).await;
+            delay = (delay * 2).min(MAX_RETRY_DELAY);
+        }
+    })
+}
+
+/// Waits for a beacon on `subscription` or on a new one, and returns that connection.
+async fn next_beacon(
+    peers: &Peers,
+    leader: &Peer,
+    subscription: Option<Box<dyn Io>>,
+) -> io::Result<Box<dyn Io>> {
+    let mut connection = match subscription {
+        Some(connection) => connection,
+        None => Box::pin(subscribe(peers, leader)).await?,
+    };
+    if connection.read_u8().await? != BEACON {
+        return Err(io::Error::other("the leader does not support beacons"));
+    }
+    #[cfg(test)]
+    leader.beacons.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+    Ok(connection)
+}
+
+async fn subscribe(peers: &Peers, leader: &Peer) -> io::Result<Box<dyn Io>> {
+    let url = leader.channels.endpoint.uri();
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let port = url.port_u16().unwrap_or(if peers.tls.is_some() { 443 } else { 80 });
+    let stream = TcpStream::connect((host, port)).await?;
+    stream.set_nodelay(true)?;
+    let mut connection: Box<dyn Io> = match &peers.tls {
+        Some(gate) => Box::new(gate.tls().current().connect_http1(host, stream).await?),
+        None => Box::new(stream),
+    };
+    send(&mut connection).await?;
+    Ok(connection)
+}
+
+#[cfg(test)]
+#[path = "beacon_test.rs"]
+mod tests;

@@ -1,0 +1,43 @@
+#![allow(clippy::unwrap_used)]
+
+use futures::StreamExt as _;
+use quorate_pki::{CertificateAuthority, Gate, Profile};
+use tokio::net::TcpListener;
+
+use super::*;
+use crate::peer::listener;
+use crate::raft::timers::Timers;
+
+async fn first_beacon(url: &str, gate: Option<Gate>) -> io::Result<()> {
+    let peers = Peers::new("test", gate, Timers::default()).unwrap();
+    next_beacon(&peers, &peers.create(1, url).unwrap(), None).await.map(drop)
+}
+
+#[tokio::test]
+async fn only_masters_receive_beacons() {
+    let authority = CertificateAuthority::new().unwrap();
+    let gate = |organisation: &str| {
+        let (organisation, hosts) = (organisation.to_owned(), vec!["127.0.0.1".to_owned()]);
+        let tls = authority.issue(&Profile { organisation, hosts, ..Profile::admin() }).unwrap();
+        Some(Gate::new(tls.into()))
+    };
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", port.local_addr().unwrap());
+    let grpc = listener::incoming(port, gate("system:masters"), BeaconSender::start().unwrap());
+    tokio::spawn(grpc.for_each(|_| async {}));
+    first_beacon(&url, gate("system:masters")).await.unwrap();
+    first_beacon(&url, gate("system:nodes")).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn the_http2_settings_of_an_older_master_are_not_a_beacon() {
+    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", port.local_addr().unwrap());
+    let older = async {
+        let (mut connection, _) = port.accept().await.unwrap();
+        connection.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
+        connection
+    };
+    let (received, _connection) = tokio::join!(first_beacon(&url, None), older);
+    assert!(received.unwrap_err().to_string().contains("does not support"));
+}
