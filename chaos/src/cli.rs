@@ -1,4 +1,4 @@
-//! Command line of `quorate chaos`: the `run`, `failover`, `judge` and `scenarios` subcommands.
+//! Command line of `quorate chaos`: the `run`, `failover`, `soak`, `judge` and `scenarios` subcommands.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -11,10 +11,10 @@ use quorate_testkit::Options;
 use crate::disk::NameDurability;
 use crate::evidence::Evidence;
 use crate::failover::{self, FailureMode};
-use crate::invariants;
 use crate::plan::{Capabilities, Capability, Plan, SCENARIOS, SHORTEST_STEP};
 use crate::report::verdict_lines;
 use crate::run::{Cluster, Config, run};
+use crate::{invariants, soak};
 
 /// Injects faults into a Quorate cluster and checks what its clients observed.
 #[derive(Debug, Parser)]
@@ -30,6 +30,18 @@ enum Command {
     Run(Box<Run>),
     /// Measure the failover time: from the loss of the leader until clients are served again
     Failover(Failover),
+    /// Keep a local cluster under full load, without faults; exits with 1 if it holds an election
+    Soak {
+        /// Duration in minutes
+        #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(1..=10_080))]
+        minutes: u32,
+        /// Number of clients, which create and delete pods without a pause
+        #[arg(long, default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+        clients: u32,
+        /// The binary to test [default: this one]
+        #[arg(long, value_name = "FILE", value_parser = binary)]
+        binary: Option<PathBuf>,
+    },
     /// Check the recorded history of an earlier run again
     Judge {
         /// The evidence.json file of that run
@@ -194,6 +206,9 @@ impl Cli {
         match self.command {
             Command::Run(args) => args.run().await,
             Command::Failover(args) => args.run().await,
+            Command::Soak { minutes, clients, binary } => {
+                Ok(exit_code(soak::run(binary, minutes, clients).await? == 0))
+            }
             Command::Judge { evidence } => judge(&evidence),
             Command::Scenarios => {
                 for (name, what, _) in SCENARIOS {

@@ -16,5 +16,6 @@ pub mod meter;
 pub mod plan;
 pub mod report;
 pub mod run;
+mod soak;
 pub mod target;
 pub mod workload;

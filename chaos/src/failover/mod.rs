@@ -1,6 +1,7 @@
 //! Failover benchmark: the time from the loss of the leader until clients are served again. Quorate
 //! and etcd are measured in one run, with the same client on the same machine.
 
+mod client_probe;
 mod pod_probe;
 mod probe;
 mod system;
@@ -11,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use clap::ValueEnum;
 use quorate_testkit::wait_for;
 use rand::Rng as _;
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::history::{Clock, Nanos};
 use crate::interrupt;
+use client_probe::ClientProbe;
 use probe::Probe;
 use system::System;
 
@@ -34,9 +37,7 @@ const VERSUS: &str = "versus";
 const WRITE: &str = "write";
 
 /// How the leader fails.
-#[derive(
-    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum,
-)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailureMode {
     /// SIGKILL.
@@ -45,6 +46,8 @@ pub enum FailureMode {
     Terminate,
     /// A network partition that silently drops all of its packets.
     Cut,
+    /// SIGSTOP: the process hangs, and its host still completes TCP handshakes.
+    Freeze,
 }
 
 impl FailureMode {
@@ -53,7 +56,13 @@ impl FailureMode {
             Self::Kill => "SIGKILL",
             Self::Terminate => "SIGTERM",
             Self::Cut => "cut off",
+            Self::Freeze => "SIGSTOP",
         }
+    }
+
+    /// Whether connections stay open, so that clients have to detect the failure themselves.
+    fn is_silent(self) -> bool {
+        matches!(self, Self::Cut | Self::Freeze)
     }
 }
 
@@ -147,6 +156,10 @@ async fn series(
     let probe = Probe::start(system, clock).await?;
     for number in kills.iter().take_while(|_| !interrupted.is_cancelled()) {
         system.wait_ready().await?;
+        let clients = match system.target().filter(|_| how.is_silent()) {
+            Some(target) => Some(ClientProbe::start(target, clock).await?),
+            None => None,
+        };
         // Not always at the same moment of the heartbeat's interval.
         let pause = rand::rng().random_range(300..900);
         sleep(Duration::from_millis(pause)).await;
@@ -158,6 +171,15 @@ async fn series(
             probe.seen(moment).context("clients are not served yet")
         })
         .await?;
+        if let Some(clients) = clients {
+            let (delays, _) = wait_for(&what, WAIT_TIMEOUT, async || {
+                clients.seen(moment).context("a client with default options is not served yet")
+            })
+            .await?;
+            for (what, nanos) in delays {
+                results.add(system.name(), how, what, millis(nanos));
+            }
+        }
         sleep(OBSERVATION_PERIOD).await;
         let (gap, failed) = probe.aftermath(moment);
         let delays = [
@@ -228,10 +250,7 @@ impl Results {
         let median =
             |system, how| Some(self.series[self.find(system, how, WRITE)?].percentile(0.5));
         let both = |how| Some((how, median(QUORATE, how)?, median(VERSUS, how)?));
-        [FailureMode::Kill, FailureMode::Terminate, FailureMode::Cut]
-            .into_iter()
-            .filter_map(both)
-            .collect()
+        FailureMode::value_variants().iter().copied().filter_map(both).collect()
     }
 
     /// A table for people.

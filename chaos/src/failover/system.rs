@@ -14,6 +14,8 @@ use crate::target::Target;
 
 /// Hollow nodes for pods to be bound to.
 const HOLLOW: u32 = 5;
+/// The name of the API load balancer's process.
+const ENDPOINT: &str = "endpoint";
 
 /// A cluster that is measured.
 #[derive(Debug)]
@@ -42,6 +44,14 @@ impl System {
         match self {
             Self::Quorate { name, .. } => name,
             Self::Etcd(_) => "etcd",
+        }
+    }
+
+    /// The cluster, unless it is etcd.
+    pub(super) fn target(&self) -> Option<&Target> {
+        match self {
+            Self::Quorate { target, .. } => Some(target),
+            Self::Etcd(_) => None,
         }
     }
 
@@ -105,25 +115,36 @@ impl System {
     }
 
     pub(super) async fn inject(&self, name: &str, how: FailureMode) -> Result<()> {
-        let signal = match how {
-            FailureMode::Kill => Signal::SIGKILL,
-            FailureMode::Terminate => Signal::SIGTERM,
+        match how {
+            FailureMode::Kill => self.signal(name, Signal::SIGKILL),
+            FailureMode::Terminate => self.signal(name, Signal::SIGTERM),
+            FailureMode::Freeze => self.signal(name, Signal::SIGSTOP),
             FailureMode::Cut => {
                 self.cut(name, Rule { cut: true, ..Rule::default() });
-                return Ok(());
+                Ok(())
             }
-        };
+        }
+    }
+
+    pub(super) async fn heal(&mut self, name: &str, how: FailureMode) -> Result<()> {
+        match how {
+            FailureMode::Kill | FailureMode::Terminate => self.start_again(name).await,
+            FailureMode::Freeze => self.signal(name, Signal::SIGCONT),
+            FailureMode::Cut => {
+                self.cut(name, Rule::default());
+                Ok(())
+            }
+        }
+    }
+
+    fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         match self {
             Self::Quorate { target, .. } => target.cluster().signal(name, signal),
             Self::Etcd(cluster) => cluster.signal(name, signal),
         }
     }
 
-    pub(super) async fn heal(&mut self, name: &str, how: FailureMode) -> Result<()> {
-        if how == FailureMode::Cut {
-            self.cut(name, Rule::default());
-            return Ok(());
-        }
+    async fn start_again(&mut self, name: &str) -> Result<()> {
         match self {
             Self::Quorate { target, .. } => {
                 target.cluster().wait_exited(name).await?;
@@ -137,7 +158,8 @@ impl System {
     fn cut(&self, name: &str, rule: Rule) {
         let (links, others): (Option<&Links>, Vec<String>) = match self {
             Self::Quorate { target, .. } => {
-                let others = [target.masters(), target.nodes.clone()].concat();
+                let others =
+                    [target.masters(), target.nodes.clone(), vec![ENDPOINT.to_owned()]].concat();
                 (target.cluster().links(), others)
             }
             Self::Etcd(cluster) => (cluster.links(), cluster.names()),

@@ -1,0 +1,99 @@
+//! Soak test: saturates a cluster with pod churn, injects no fault, and counts its elections.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use k8s_openapi::api::core::v1::Pod;
+use quorate_client::{Client, ClientError, ClientOptions, DeleteOptions, WriteOptions};
+use quorate_objects::Typed;
+use quorate_testkit::Options;
+use serde_json::json;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::interrupt;
+use crate::target::Target;
+
+/// Hollow nodes that run the pods.
+const HOLLOW: u32 = 100;
+/// Pods of one client that exist at a time.
+const PODS_PER_CLIENT: u64 = 8;
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Default)]
+struct Counts {
+    acknowledged: AtomicU64,
+    failed: AtomicU64,
+}
+
+impl Counts {
+    fn add<T>(&self, result: &Result<T, ClientError>) {
+        let count = if result.is_ok() { &self.acknowledged } else { &self.failed };
+        count.fetch_add(1, Relaxed);
+    }
+}
+
+/// Prints a line every minute, and returns by how much the Raft term rose. SIGINT and SIGTERM end it
+/// early.
+///
+/// # Errors
+/// When the cluster does not come up, a master exits, or no write succeeds.
+pub async fn run(binary: Option<PathBuf>, minutes: u32, clients: u32) -> Result<u64> {
+    let interrupted = interrupt::token()?;
+    let options = Options { nodes: 0, hollow: HOLLOW, binary, ..Options::default() };
+    let target = Target::start(options, None).await?;
+    let first_term = term(&target).await?;
+    let (counts, mut load) = (Arc::new(Counts::default()), JoinSet::new());
+    let mut file = target.cluster().file()?;
+    for number in 0..clients {
+        file.masters.rotate_left(1);
+        let client = Client::from_cluster_file(&file, ClientOptions::default())?;
+        // Task "churn": ends with `load`; its failures are counted.
+        load.spawn(churn(client, number, Arc::clone(&counts)));
+    }
+    let (start, mut elections) = (Instant::now(), 0);
+    for _ in (0..minutes).take_while(|_| !interrupted.is_cancelled()) {
+        interrupted.run_until_cancelled(sleep(REPORT_INTERVAL)).await;
+        elections = term(&target).await?.saturating_sub(first_term);
+        println!(
+            "{} s: {elections} elections, {} writes acknowledged, {} failed",
+            start.elapsed().as_secs(),
+            counts.acknowledged.load(Relaxed),
+            counts.failed.load(Relaxed)
+        );
+    }
+    ensure!(counts.acknowledged.load(Relaxed) > 0, "no write was acknowledged");
+    Ok(elections)
+}
+
+/// The highest term; every master must respond.
+async fn term(target: &Target) -> Result<u64> {
+    let mut highest = 0;
+    for master in target.masters() {
+        let status = target.observer_of(&master)?.status().await;
+        highest = highest.max(status.with_context(|| format!("failed to query {master}"))?.term);
+    }
+    Ok(highest)
+}
+
+/// Creates pods without a pause, and deletes the oldest.
+async fn churn(client: Client, number: u32, counts: Arc<Counts>) {
+    let name = |serial: u64| format!("soak-{number}-{serial}");
+    let delete = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
+    for serial in 0_u64.. {
+        let pod = json!({
+            "apiVersion": "v1",
+            "kind": "Pod",
+            "metadata": {"name": name(serial), "namespace": "default"},
+            "spec": {"containers": [{"name": "idle", "image": "idle"}]},
+        });
+        counts.add(&client.create(&pod, &WriteOptions::default()).await);
+        if let Some(oldest) = serial.checked_sub(PODS_PER_CLIENT) {
+            let kind = <Pod as Typed>::kind();
+            counts.add(&client.delete(kind, "default", &name(oldest), &delete).await);
+        }
+    }
+}
