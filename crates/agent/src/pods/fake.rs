@@ -15,8 +15,8 @@ use serde_json::json;
 
 use crate::runtime::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
-    LogQuery, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError, RuntimeInfo,
-    Sample, SandboxSpec, StoredImage, VolumeSpec,
+    LogQuery, Output, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError,
+    RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 
 #[derive(Default)]
@@ -34,6 +34,7 @@ pub(crate) struct State {
     pub(crate) exec_runs: bool,
     /// How long an exec writes before it ends.
     pub(crate) exec_takes: Duration,
+    pub(crate) exec_output: Vec<Bytes>,
     /// Execs cannot even be started in time.
     pub(crate) exec_stuck: bool,
     /// How many there were.
@@ -316,9 +317,12 @@ impl Runtime for Fake {
             }
             state.exec_takes
         };
+        let pieces = self.state.lock().exec_output.clone();
+        let pieces = pieces.into_iter().map(|piece| Ok((Output::Stdout, piece)));
         let process = Process::Exec("exec".into());
         let written = futures::stream::once(tokio::time::sleep(takes));
-        let output = written.filter_map(|()| std::future::ready(None)).boxed();
+        let output = written.filter_map(|()| std::future::ready(None));
+        let output = output.chain(futures::stream::iter(pieces)).boxed();
         Ok(Attached { process, input: Box::pin(tokio::io::sink()), output })
     }
 

@@ -35,8 +35,9 @@ use crate::runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, Runtime
 const DEFAULT_PERIOD_SECONDS: i32 = 10;
 const DEFAULT_TIMEOUT_SECONDS: i32 = 1;
 const DEFAULT_FAILURE_THRESHOLD: i32 = 3;
-/// Bytes of exec output included in a failure message.
-const MAX_OUTPUT_BYTES: usize = 1024;
+/// How much of the end of exec output, where the error usually is, a failure message includes. With
+/// its prefix, the message fits into an Event.
+const MAX_OUTPUT_BYTES: usize = 900;
 /// Interval of polling for the exit code after the output has closed.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -296,8 +297,8 @@ impl ExecProcess {
         let mut shown = Vec::new();
         while let Some(piece) = self.output.next().await {
             let (_, data) = piece?;
-            let room = MAX_OUTPUT_BYTES.saturating_sub(shown.len());
-            shown.extend_from_slice(&data[..data.len().min(room)]);
+            shown.extend_from_slice(&data);
+            shown.drain(..shown.len().saturating_sub(MAX_OUTPUT_BYTES));
         }
         loop {
             match self.runtime.exec_result(&self.exec).await? {

@@ -115,6 +115,9 @@ async fn tcp_and_exec_probes_and_what_takes_too_long() {
     assert_eq!(once(&to, &exec, TEST_TIMEOUT).await, Ok(()));
     fake.state.lock().exec_code = 4;
     assert!(bad(once(&to, &exec, TEST_TIMEOUT).await).contains("exit code 4"));
+    fake.state.lock().exec_output = vec!["traceback ".repeat(500).into(), "the error".into()];
+    let long = bad(once(&to, &exec, TEST_TIMEOUT).await);
+    assert!(long.ends_with("traceback the error") && long.len() < 1024, "{long}");
     fake.state.lock().exec_runs = true;
     let late = bad(once(&to, &exec, Duration::from_millis(50)).await);
     assert!(late.contains("timed out after"), "{late}");
