@@ -227,7 +227,7 @@ pub(super) fn to_yaml(value: &Value) -> Result<String> {
 
 /// The object's metadata as an object of its own.
 fn partial(object: &Object) -> Result<String> {
-    let meta = serde_json::to_string(&object.meta).map_err(StatusError::internal)?;
+    let meta = object.metadata_json().map_err(StatusError::internal)?;
     Ok(format!(
         "{{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/v1\",\"metadata\":{meta}}}"
     ))

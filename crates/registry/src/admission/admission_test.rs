@@ -249,6 +249,34 @@ async fn a_quota_is_never_exceeded_by_two_masters_together() {
 }
 
 #[tokio::test]
+async fn internal_writes_keep_the_field_owners() {
+    let f = fixture().await;
+    let client = WriteOptions { field_manager: Some("helm".into()), ..WriteOptions::default() };
+    let created = f.registry.create(quota(json!({"pods": "5"})), &client).await.unwrap();
+    let owners = created.value()["metadata"]["managedFields"].clone();
+    assert_eq!(owners[0]["manager"], "helm");
+    f.settle().await;
+
+    f.create(pod_of("charged", json!({}))).await.unwrap();
+    let (kind, internal) = (&kinds::RESOURCE_QUOTA, WriteOptions::default());
+    let label = |quota: &mut ResourceQuota| {
+        quota.metadata.labels = Some([("a".into(), "b".into())].into());
+        true
+    };
+    f.registry.modify(kind, "default", "few", &internal, label).await.unwrap();
+    let forget_limits = |quota: &mut ResourceQuota| {
+        quota.status.get_or_insert_default().hard = None;
+        true
+    };
+    f.registry.modify_status(kind, "default", "few", &internal, forget_limits).await.unwrap();
+
+    let stored = f.get(kind, "few").await;
+    assert_eq!(stored["status"], json!({"used": {"pods": "1"}}));
+    assert_eq!(stored["metadata"]["labels"]["a"], "b");
+    assert_eq!(stored["metadata"]["managedFields"], owners);
+}
+
+#[tokio::test]
 async fn quotas_count_what_pods_request() {
     let f = fixture().await;
     f.create(quota(json!({"requests.cpu": "1", "limits.memory": "1Gi"}))).await.unwrap();

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use quorate_objects::pod::{self, Bound};
 use quorate_objects::quantity::{self, Quantity, parsed};
-use quorate_objects::{Kind, Typed, kinds};
+use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
 use crate::cache::Cache;
@@ -148,8 +148,9 @@ impl QuotaCheck<'_> {
             else {
                 continue;
             };
-            let value =
-                new.to_value().map_err(|error| RegistryError::Internal(error.to_string()))?;
+            let mut value = quota.value();
+            value["status"] = serde_json::to_value(new)
+                .map_err(|error| RegistryError::Internal(error.to_string()))?;
             counted.quotas.push((quota.key(), quota.revision, value));
         }
         Ok(counted)
@@ -330,14 +331,14 @@ fn written(name: &str, amount: Quantity) -> ApiQuantity {
     ApiQuantity(amount.to_string())
 }
 
-/// The quota after the object was created; `None`: it does not count it. The error says, in
+/// The quota's status with the new object; `None`: it does not count it. The error says, in
 /// Kubernetes' words, what is exceeded.
 fn admit(
     quota: &ResourceQuota,
     known: Amounts,
     new: &Amounts,
     object: &Object,
-) -> Result<Option<ResourceQuota>, String> {
+) -> Result<Option<ResourceQuotaStatus>, String> {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
     let name = quota.metadata.name.as_deref().unwrap_or_default();
     if let Ok(pod) = object.typed::<Pod>() {
@@ -371,9 +372,7 @@ fn admit(
             limited.join(",")
         ));
     }
-    let mut after = quota.clone();
-    after.status = Some(status(quota, &total));
-    Ok(Some(after))
+    Ok(Some(status(quota, &total)))
 }
 
 /// Resources that the quota bounds, and that neither the pod nor all of its containers name.

@@ -48,3 +48,23 @@ async fn what_was_made_anew_before_a_new_list_was_deleted_first() {
     assert_eq!(uids(Some(3)), ["u1", "u2", "u3"]);
     assert_eq!(uids(None), ["u2", "u4"]);
 }
+
+#[test]
+fn indexes_hold_the_newest_version_under_its_current_owner_and_node() {
+    let cache = Cache::new(16);
+    let write = |revision: u64, owner: &str, node: Option<&str>| {
+        let owners = json!([{"apiVersion": "v1", "kind": "Owner", "name": owner, "uid": owner}]);
+        let value = json!({"apiVersion": "v1", "kind": "Pod", "spec": {"nodeName": node},
+            "metadata": {"name": "a", "namespace": "default", "ownerReferences": owners}});
+        let pod = Object::from_value(&kinds::POD, value, revision).unwrap();
+        cache.apply(revision, [(pod.key(), revision, Some(Arc::new(pod)))]);
+        let revision_in = |pods: Vec<Arc<Object>>| pods.first().map_or(0, |pod| pod.revision);
+        [cache.by_owner("x"), cache.by_owner("y"), cache.pods_on("n1"), cache.pods_on("n2")]
+            .map(revision_in)
+    };
+    assert_eq!(write(1, "x", None), [1, 0, 0, 0]);
+    assert_eq!(write(2, "x", Some("n1")), [2, 0, 2, 0]);
+    assert_eq!(write(3, "x", Some("n1")), [3, 0, 3, 0]);
+    assert_eq!(write(4, "y", Some("n1")), [0, 4, 4, 0]);
+    assert_eq!(write(5, "y", Some("n2")), [0, 5, 0, 5]);
+}

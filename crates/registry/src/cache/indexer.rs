@@ -82,7 +82,10 @@ impl View {
             namespaces.remove(&key.namespace);
         }
         if let Some(old) = &old {
-            self.index(key, old, false);
+            // Most updates change only the status; the new version then overwrites the entries.
+            if !new.as_ref().is_some_and(|new| has_same_entries(old, new)) {
+                self.index(key, old, false);
+            }
             old.mark_superseded();
         }
         if let Some(new) = &new {
@@ -132,6 +135,13 @@ impl View {
         let objects = kinds.flat_map(BTreeMap::values).flat_map(BTreeMap::values);
         objects.map(|object| object.key()).collect()
     }
+}
+
+/// Whether `new` is in every index entry that `old` is in.
+fn has_same_entries(old: &Object, new: &Object) -> bool {
+    let node = old.field("spec.nodeName");
+    old.meta.owner_references == new.meta.owner_references
+        && (node.is_none() || node == new.field("spec.nodeName"))
 }
 
 /// Most nodes are not decoded to see that.

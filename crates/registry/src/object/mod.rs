@@ -3,12 +3,14 @@
 
 pub(crate) mod conversion;
 mod lenient_patch;
+mod metadata;
 pub(crate) mod partial_decode;
 pub(crate) mod patch_operations;
 pub(crate) mod pod_status_patch;
 pub(crate) mod precondition;
 mod typed_cache;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -87,7 +89,7 @@ impl ObjectKey {
 pub struct Object {
     /// The kind.
     pub kind: &'static Kind,
-    /// The metadata, with the resourceVersion.
+    /// The metadata, with the resourceVersion and without `managedFields`.
     pub meta: ObjectMeta,
     /// The revision at which it last changed (of a deleted object: at which it was deleted).
     pub revision: u64,
@@ -182,9 +184,11 @@ impl Object {
         json.put_slice(after);
         // What is not behind the metadata is not where it is expected.
         let moved = |place: usize| (place >= inside).then(|| place - inside + behind);
+        let moved_span = |(begin, end)| Some((moved(begin)?, moved(end)?));
         let offsets = FieldOffsets {
             spec: offsets.spec.and_then(moved),
-            status: offsets.status.and_then(|(begin, end)| Some((moved(begin)?, moved(end)?))),
+            status: offsets.status.and_then(moved_span),
+            managed_fields: offsets.managed_fields.and_then(moved_span),
         };
         meta.resource_version = Some(number);
         let typed = LazyTyped::new(json.len());
@@ -196,8 +200,10 @@ impl Object {
     pub(crate) fn at_revision(&self, revision: u64) -> Self {
         let text = [&self.json[..self.inside], &self.json[self.behind..]].concat();
         let (meta, fields) = (self.meta.clone(), self.fields.clone());
-        // Of what is deleted no part is written any more.
-        let offsets = FieldOffsets::default();
+        let cut = self.behind - self.inside;
+        let managed_fields = self.offsets.managed_fields.map(|(from, to)| (from - cut, to - cut));
+        // A deleted object is never written again, so it needs no other offsets.
+        let offsets = FieldOffsets { managed_fields, ..FieldOffsets::default() };
         let object =
             Self::assemble(self.kind, meta, fields, offsets, (&text, self.inside), revision);
         Self { stored_as: self.stored_as.clone(), ..object }
@@ -276,7 +282,30 @@ impl Object {
         serde_json::from_slice(&self.json).unwrap_or_default()
     }
 
-    /// The object as its type, decoded once and shared for as long as it is read now and then.
+    /// The JSON of the complete metadata.
+    ///
+    /// # Errors
+    /// When the metadata cannot be serialized.
+    pub fn metadata_json(&self) -> Result<String, serde_json::Error> {
+        let mut text = serde_json::to_string(&self.meta)?;
+        if let Some((from, to)) = self.offsets.managed_fields {
+            // The comma is right, because there is always a resourceVersion.
+            let owners = String::from_utf8_lossy(&self.json[from..to]);
+            text.insert_str(1, &format!("\"managedFields\":{owners},"));
+        }
+        Ok(text)
+    }
+
+    /// The JSON to decode: without `managedFields`, unless a CRD's columns may select them.
+    fn json_to_decode(&self) -> Cow<'_, [u8]> {
+        match self.offsets.managed_fields.filter(|_| !self.kind.is_custom()) {
+            Some((from, to)) => [&self.json[..from], b"null", &self.json[to..]].concat().into(),
+            None => Cow::Borrowed(&self.json),
+        }
+    }
+
+    /// The object as its type, decoded once and shared for as long as it is read now and then. It
+    /// has no `managedFields`; an update without them keeps the stored ones.
     ///
     /// # Errors
     /// [`RegistryError::Internal`] when it is of another kind.
@@ -294,7 +323,7 @@ impl Object {
         if let Some(ready) = self.typed.get() {
             return ready.downcast::<T>().map_err(|_| wrong());
         }
-        let decoded = Arc::new(T::from_json(&self.json).map_err(|error| {
+        let decoded = Arc::new(T::from_json(&self.json_to_decode()).map_err(|error| {
             RegistryError::Internal(format!("failed to decode {}: {error}", self.kind.kind))
         })?);
         self.typed.keep(decoded).downcast::<T>().map_err(|_| wrong())
@@ -302,7 +331,9 @@ impl Object {
 
     /// It has been decoded already, but for its resourceVersion.
     pub(crate) fn keep_typed(&self, mut pod: Arc<Pod>) {
-        Arc::make_mut(&mut pod).metadata.resource_version.clone_from(&self.meta.resource_version);
+        let metadata = &mut Arc::make_mut(&mut pod).metadata;
+        metadata.resource_version.clone_from(&self.meta.resource_version);
+        metadata.managed_fields = None;
         self.typed.keep(pod);
     }
 
@@ -314,7 +345,7 @@ impl Object {
     /// So that [`Self::typed`] has nothing left to do. What cannot be decoded is left to it.
     pub(crate) fn decode_ahead(&self) {
         if self.typed.is_wanted()
-            && let Ok(decoded) = self.kind.parse(&self.json)
+            && let Ok(decoded) = self.kind.parse(&self.json_to_decode())
         {
             self.typed.keep(decoded);
         }
@@ -326,7 +357,7 @@ impl Object {
         if let Some(ready) = self.typed.get() {
             return self.kind.cells(&*ready, now);
         }
-        match self.kind.parse(&self.json) {
+        match self.kind.parse(&self.json_to_decode()) {
             Ok(decoded) => self.kind.cells(&*self.typed.keep(decoded), now),
             Err(_) => vec!["<unknown>".into(); self.kind.columns.len()],
         }

@@ -12,6 +12,8 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde::{Deserialize, de};
 use serde_json::Value;
 
+use super::metadata::MetadataSeed;
+
 /// Fields by the paths that selectors name.
 pub(crate) type Fields = Vec<(&'static str, String)>;
 
@@ -22,6 +24,8 @@ pub(crate) struct FieldOffsets {
     pub spec: Option<usize>,
     /// Where the value of `status` begins and ends.
     pub status: Option<(usize, usize)>,
+    /// Where the value of `metadata.managedFields` begins and ends.
+    pub managed_fields: Option<(usize, usize)>,
 }
 
 /// The parts of an object's JSON that are extracted on every write.
@@ -51,7 +55,7 @@ pub(crate) fn scan_metadata(
 
 /// A key of an object: only one with escapes is a copy.
 #[derive(Deserialize)]
-struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
+pub(super) struct Key<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
 struct RootVisitor<'a> {
     kind: &'static Kind,
@@ -82,8 +86,9 @@ impl<'a> Visitor<'a> for RootVisitor<'a> {
             match &*key {
                 "metadata" => {
                     let inside = behind(self.text, &key, b"\":{");
-                    let (meta, fields) = (map.next_value()?, Fields::new());
-                    stored = Some(ScannedObject { meta, fields, inside, offsets });
+                    let (meta, managed_fields) = map.next_value_seed(MetadataSeed(self.text))?;
+                    offsets.managed_fields = managed_fields;
+                    stored = Some(ScannedObject { meta, fields: Fields::new(), inside, offsets });
                     continue;
                 }
                 "spec" => offsets.spec = behind(self.text, &key, b"\":{"),
@@ -100,8 +105,9 @@ impl<'a> Visitor<'a> for RootVisitor<'a> {
         }
         if odd {
             // A status that is somewhere else must not get a second one beside it.
-            offsets = FieldOffsets::default();
+            (offsets.spec, offsets.status) = (None, None);
         }
+        fields.shrink_to_fit();
         Ok(stored.map(|stored| ScannedObject { fields, offsets, ..stored }))
     }
 }
@@ -115,7 +121,7 @@ fn place_in(text: &[u8], key: &str) -> Option<usize> {
 }
 
 /// Where the text goes on behind a key and what has to follow at once.
-fn behind(text: &[u8], key: &str, following: &[u8]) -> Option<usize> {
+pub(super) fn behind(text: &[u8], key: &str, following: &[u8]) -> Option<usize> {
     let end = place_in(text, key)? + key.len();
     let behind = end.checked_add(following.len())?;
     (text.get(end..behind)? == following).then_some(behind)

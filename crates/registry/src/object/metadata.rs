@@ -1,0 +1,85 @@
+//! Decodes an object's metadata without its `managedFields`.
+//!
+//! As a tree, the field owners take about fifteen times the memory of their JSON, which is more
+//! than the rest of a pod. Only writes and clients need them, and both use the JSON.
+
+use std::fmt;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Deserialize as _;
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
+use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+
+use super::partial_decode::{Key, behind};
+
+/// Decodes metadata that is part of this text.
+pub(super) struct MetadataSeed<'a>(pub &'a [u8]);
+
+/// The metadata, and where in the text the omitted value of `managedFields` begins and ends.
+type Metadata = (ObjectMeta, Option<(usize, usize)>);
+
+impl<'a> DeserializeSeed<'a> for MetadataSeed<'a> {
+    type Value = Metadata;
+
+    fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<Metadata, D::Error> {
+        deserializer.deserialize_map(self)
+    }
+}
+
+impl<'a> Visitor<'a> for MetadataSeed<'a> {
+    type Value = Metadata;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ObjectMeta")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(self, map: A) -> Result<Metadata, A::Error> {
+        let mut members = Members { map, text: self.0, omitted: None };
+        let meta = ObjectMeta::deserialize(MapAccessDeserializer::new(&mut members))?;
+        Ok((meta, members.omitted))
+    }
+}
+
+/// The members of `map` other than `managedFields`.
+struct Members<'a, A> {
+    map: A,
+    text: &'a [u8],
+    omitted: Option<(usize, usize)>,
+}
+
+impl<'a, A: MapAccess<'a>> MapAccess<'a> for Members<'a, A> {
+    type Error = A::Error;
+
+    fn next_key_seed<K: DeserializeSeed<'a>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, A::Error> {
+        while let Some(Key(key)) = self.map.next_key()? {
+            if key == "managedFields"
+                && let Some(span) = value_span(self.text, &key)
+            {
+                self.omitted = Some(span);
+                self.map.next_value::<IgnoredAny>()?;
+            } else {
+                return seed.deserialize(StrDeserializer::new(&key)).map(Some);
+            }
+        }
+        Ok(None)
+    }
+
+    fn next_value_seed<V: DeserializeSeed<'a>>(&mut self, seed: V) -> Result<V::Value, A::Error> {
+        self.map.next_value_seed(seed)
+    }
+}
+
+/// Where the value of `key` begins and ends, if the key is borrowed from `text`.
+fn value_span(text: &[u8], key: &str) -> Option<(usize, usize)> {
+    let begin = behind(text, key, b"\":")?;
+    let mut values = serde_json::Deserializer::from_slice(&text[begin..]).into_iter::<IgnoredAny>();
+    values.next()?.ok()?;
+    Some((begin, begin + values.byte_offset()))
+}
+
+#[cfg(test)]
+#[path = "metadata_test.rs"]
+mod tests;
