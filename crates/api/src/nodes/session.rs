@@ -64,7 +64,8 @@ pub(crate) async fn open(
     // queued its message.
     let first = v1::MasterMessage { message: Some(ToAgent::Welcome(welcome(&shared, protocol))) };
     let span = tracing::info_span!("session", node = %session.node);
-    let run = run(shared, Arc::clone(&session), inbound, registration, protocol);
+    let run =
+        run(shared, Arc::clone(&session), Box::new(inbound), Box::new(registration), protocol);
     // Task "node session": ends with the session; its failure ends the session.
     tokio::spawn(run.instrument(span));
     Ok(futures::stream::iter([Ok(first)]).chain(outbound(guard, outgoing)).boxed())
@@ -117,9 +118,9 @@ impl Drop for SessionGuard {
 /// What goes to the agent, until the session ends; then why.
 fn outbound(
     guard: SessionGuard,
-    outgoing: mpsc::Receiver<v1::MasterMessage>,
+    outgoing: mpsc::Receiver<Box<v1::MasterMessage>>,
 ) -> BoxStream<'static, Result<v1::MasterMessage, Status>> {
-    let next = |state: Option<(SessionGuard, mpsc::Receiver<v1::MasterMessage>)>| async move {
+    let next = |state: Option<(SessionGuard, mpsc::Receiver<Box<v1::MasterMessage>>)>| async move {
         let (guard, mut outgoing) = state?;
         let message = tokio::select! {
             biased;
@@ -127,7 +128,7 @@ fn outbound(
             message = outgoing.recv() => message,
         };
         match message {
-            Some(message) => Some((Ok(message), Some((guard, outgoing)))),
+            Some(message) => Some((Ok(*message), Some((guard, outgoing)))),
             None => Some((Err(guard.session.reason()), None)),
         }
     };
@@ -191,11 +192,14 @@ fn leadership(now: &Leadership) -> v1::Leadership {
 }
 
 /// Everything of one session; it ends as a whole.
+///
+/// A future holds its arguments, and the futures that it may await, for its whole life. There is one
+/// per node on every master, so large arguments and short-lived steps are boxed.
 async fn run(
     shared: Shared,
     session: Arc<Session>,
-    inbound: Streaming<v1::AgentMessage>,
-    registration: Registration,
+    inbound: Box<Streaming<v1::AgentMessage>>,
+    registration: Box<Registration>,
     protocol: u32,
 ) {
     tracing::info!(incarnation = session.incarnation, protocol, "agent connected");
@@ -220,8 +224,8 @@ async fn run(
 async fn read(
     shared: &Shared,
     session: &Session,
-    mut inbound: Streaming<v1::AgentMessage>,
-    batches: mpsc::Sender<v1::StatusBatch>,
+    mut inbound: Box<Streaming<v1::AgentMessage>>,
+    batches: mpsc::Sender<Box<v1::StatusBatch>>,
 ) -> Status {
     let silence = shared.heartbeat_interval * MAX_MISSED_HEARTBEATS;
     loop {
@@ -239,7 +243,7 @@ async fn read(
         match message {
             Some(FromAgent::Status(batch)) => {
                 // Never wait here: heartbeats are behind it.
-                if let Err(refused) = batches.try_send(batch) {
+                if let Err(refused) = batches.try_send(Box::new(batch)) {
                     let ack = refuse(&refused.into_inner());
                     if session.send(ToAgent::StatusAck(ack)).await.is_none() {
                         return session.reason();
@@ -285,14 +289,14 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
             if !registration.is_written(&shared.registry) {
                 sync.release();
                 let permit = shared.registrations.acquire().await;
-                if !registration.write(shared, term).await {
+                if !Box::pin(registration.write(shared, term)).await {
                     return unavailable("another agent has claimed this node; retry");
                 }
                 drop(permit);
                 // What was written just now is to be in the first message.
                 assignments::caught_up(shared).await;
             }
-            assignments::send(shared, session, term, sync).await
+            Box::pin(assignments::send(shared, session, term, sync)).await
         };
         tokio::select! {
             more = async { changes.wait_for(|next| *next != now).await.is_ok() } => {

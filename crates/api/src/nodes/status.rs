@@ -38,12 +38,12 @@ impl<'a> StatusWriter<'a> {
     }
 
     /// Until the session ends; returns why.
-    pub async fn run(self, mut batches: mpsc::Receiver<v1::StatusBatch>) -> Status {
+    pub async fn run(self, mut batches: mpsc::Receiver<Box<v1::StatusBatch>>) -> Status {
         // The sender lives as long as the session's reader, which ends the session.
         while let Some(batch) = batches.recv().await {
             let ready = self.shared.store.leadership().borrow().ready;
             let ack = match ready {
-                Some(term) => self.write(batch, term).await,
+                Some(term) => Box::pin(self.write(*batch, term)).await,
                 None => refuse(&batch),
             };
             if self.session.send(ToAgent::StatusAck(ack)).await.is_none() {

@@ -45,7 +45,8 @@ pub(crate) struct Session {
     pub without_services: bool,
     /// Tells sessions of one agent apart.
     id: u64,
-    pub outgoing: mpsc::Sender<v1::MasterMessage>,
+    /// Boxed, because a channel allocates space for 32 messages at once.
+    outgoing: mpsc::Sender<Box<v1::MasterMessage>>,
     /// Ends everything that belongs to the session.
     pub ended: CancellationToken,
     /// What the agent is told when the session ends.
@@ -87,7 +88,7 @@ impl Session {
 
     /// Sends a message; `None` when the session has ended meanwhile.
     pub async fn send(&self, message: Message) -> Option<()> {
-        let message = v1::MasterMessage { message: Some(message) };
+        let message = Box::new(v1::MasterMessage { message: Some(message) });
         tokio::select! {
             biased;
             () = self.ended.cancelled() => None,
@@ -186,7 +187,7 @@ impl SessionTable {
         register: &v1::Register,
         claim: NodeClaim,
         ended: CancellationToken,
-    ) -> Result<(Arc<Session>, mpsc::Receiver<v1::MasterMessage>), Status> {
+    ) -> Result<(Arc<Session>, mpsc::Receiver<Box<v1::MasterMessage>>), Status> {
         let (outgoing, receiver) = mpsc::channel(OUTGOING_BUFFER);
         let session = Arc::new(Session {
             node: register.node_name.clone(),
