@@ -12,7 +12,8 @@ fn connected() -> (DuplexStream, JoinHandle<Result<(), ConnectionError>>) {
     let service = tower::service_fn(|_: Request<Incoming>| async {
         Ok::<_, Infallible>(Response::new(Body::empty()))
     });
-    let served = http(server, Peer::plain(), service, std::future::pending());
+    let served =
+        http(server, Peer::plain(), service, InlineExecutor::default(), std::future::pending());
     (client, tokio::spawn(served))
 }
 
@@ -52,7 +53,13 @@ async fn every_call_is_answered_and_light_ones_in_the_task_of_their_connection()
         let response = Response::builder().header("task", tokio::task::id().to_string());
         Ok::<_, Infallible>(response.body(Body::from(vec![7; size])).unwrap())
     });
-    let served = tokio::spawn(http(server, Peer::plain(), service, std::future::pending()));
+    let served = tokio::spawn(http(
+        server,
+        Peer::plain(),
+        service,
+        InlineExecutor::default(),
+        std::future::pending(),
+    ));
     let opened = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
     let (requests, connection) = opened.unwrap();
     // Task "client": ends with the connection.

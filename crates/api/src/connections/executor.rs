@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll, Wake, Waker};
 
-use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::task::AtomicWaker;
+use futures::{FutureExt as _, StreamExt as _};
 use parking_lot::Mutex;
 
 /// Rounds of reading, handling and writing before the task yields to others.
@@ -27,6 +27,8 @@ pub(super) struct InlineExecutor(Arc<Mutex<NewCalls>>);
 struct NewCalls {
     next_is_light: bool,
     light: Vec<BoxFuture<'static, ()>>,
+    /// Each spawned call holds a clone until it ends.
+    spawned: Arc<()>,
 }
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for InlineExecutor {
@@ -36,7 +38,8 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for InlineE
             new.light.push(Box::pin(call));
         } else {
             // Task "call": when it fails, its stream is reset.
-            tokio::spawn(call);
+            let counted = Arc::clone(&new.spawned);
+            tokio::spawn(call.map(|()| drop(counted)));
         }
     }
 }
@@ -46,6 +49,11 @@ impl InlineExecutor {
     /// for long.
     pub fn next_is_light(&self) {
         self.0.lock().next_is_light = true;
+    }
+
+    /// The number of open calls that have a task of their own, such as watches.
+    pub fn spawned_calls(&self) -> usize {
+        Arc::strong_count(&self.0.lock().spawned) - 1
     }
 
     /// Runs the connection, and until it ends the light calls.
@@ -119,5 +127,27 @@ impl Wake for SubTask {
         if !self.task.running.load(SeqCst) {
             self.task.waker.wake();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use hyper::rt::Executor as _;
+    use tokio::sync::oneshot;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_spawned_call_counts_until_it_ends() {
+        let calls = InlineExecutor::default();
+        let (end, ended) = oneshot::channel::<()>();
+        calls.execute(ended.map(drop));
+        calls.next_is_light();
+        calls.execute(std::future::pending());
+        tokio::task::yield_now().await;
+        assert_eq!(calls.spawned_calls(), 1);
+        drop(end);
+        tokio::task::yield_now().await;
+        assert_eq!(calls.spawned_calls(), 0);
     }
 }

@@ -60,6 +60,9 @@ const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(200);
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// Requests in flight at which connections start to batch responses; see [`YieldBeforePoll`].
 const BATCHING_THRESHOLD: usize = 4;
+/// Open calls at which a connection batches even on an idle master, because one write can wake all
+/// of its watches.
+const BATCHING_CALLS: usize = 16;
 /// Open requests on one connection.
 const MAX_CALLS_PER_CONNECTION: u32 = 4096;
 
@@ -82,6 +85,11 @@ pub(crate) async fn serve<S>(
     let start = |(stream, address): (TcpStream, SocketAddr), slot: Option<Slot>, service: S| {
         let Some(slot) = slot else { return };
         let (cancel, tls) = (cancel.clone(), tls.clone());
+        let (metrics, calls) = (Arc::clone(&metrics), InlineExecutor::default());
+        let open = calls.clone();
+        let is_busy = move || {
+            metrics.in_flight() >= BATCHING_THRESHOLD || open.spawned_calls() >= BATCHING_CALLS
+        };
         // Task "connection": ends with its connection; what fails is the peer's matter.
         let connection = async move {
             let handle = Arc::clone(&slot.connection);
@@ -92,17 +100,14 @@ pub(crate) async fn serve<S>(
             let ended = tokio::select! {
                 biased;
                 () = slot.connection.closing() => Err("closed by the server".into()),
-                ended = connection(stream, tls, service, cancel) => ended,
+                ended = connection(stream, tls, service, calls, cancel) => ended,
             };
             if let Err(error) = ended {
                 tracing::debug!(%address, %error, "connection closed with an error");
             }
             drop(slot);
         };
-        let metrics = Arc::clone(&metrics);
-        tasks.spawn(YieldBeforePoll::new(connection, move || {
-            metrics.in_flight() >= BATCHING_THRESHOLD
-        }));
+        tasks.spawn(YieldBeforePoll::new(connection, is_busy));
     };
     loop {
         let accepted = tokio::select! {
@@ -147,6 +152,7 @@ async fn connection<S>(
     stream: TcpStream,
     tls: Option<Gate>,
     service: S,
+    calls: InlineExecutor,
     cancel: CancellationToken,
 ) -> Result<(), ConnectionError>
 where
@@ -163,12 +169,12 @@ where
         first_request
     };
     let Some(gate) = tls else {
-        return http(stream, Peer::plain(), service, end).await;
+        return http(stream, Peer::plain(), service, calls, end).await;
     };
     let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(gate.accept(stream)));
     let (stream, presented) = handshake.await??;
     let peer = presented.map(|presented| Peer::certified(presented, gate)).unwrap_or_default();
-    http(Severable::new(stream, invalidated(&peer)), peer, service, end).await
+    http(Severable::new(stream, invalidated(&peer)), peer, service, calls, end).await
 }
 
 /// Resolves when the connection must end because its certificate is revoked, has expired or has
@@ -197,6 +203,7 @@ async fn http<I, S>(
     stream: I,
     peer: Peer,
     service: S,
+    calls: InlineExecutor,
     end: impl Future<Output = Instant>,
 ) -> Result<(), ConnectionError>
 where
@@ -208,7 +215,7 @@ where
     S::Future: Send + 'static,
 {
     let (peer, begun, known) = (Arc::new(peer), Arc::new(Notify::new()), Arc::new(Notify::new()));
-    let (stream, calls) = (Corked::new(stream), InlineExecutor::default());
+    let stream = Corked::new(stream);
     let (heard, socket, executor) = (Arc::clone(&begun), stream.clone(), calls.clone());
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         heard.notify_one();

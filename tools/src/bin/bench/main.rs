@@ -26,7 +26,7 @@ use quorate_tools::until_interrupted;
 
 use report::{MachineBaseline, Report};
 use servers::{Servers, System};
-use watchers::Watchers;
+use watchers::{CONNECTIONS, Watchers};
 use workload::Workload;
 
 /// As in what is measured: a client that costs less leaves more to it.
@@ -139,10 +139,13 @@ async fn run(kind: System, program: &Path, args: &Args, report: &mut Report) -> 
     let all = servers.leader_first().await?;
     if args.watchers > 0 {
         // What the put itself takes of the delay.
-        let few = watchers::watch(&all, all.len(), resident).await?;
+        let few = watchers::watch(&all, all.len(), all.len(), resident).await?;
         report.watch(kind, "one watcher at each server", &few.delays);
-        let watched = watchers::watch(&all, args.watchers, resident).await?;
-        report.watch(kind, &format!("{} watchers of one key", args.watchers), &watched.delays);
+        for (streams, how) in [(CONNECTIONS, ""), (args.watchers, ", a stream each")] {
+            let watched = watchers::watch(&all, args.watchers, streams, resident).await?;
+            let name = format!("{} watchers of one key{how}", args.watchers);
+            report.watch(kind, &name, &watched.delays);
+        }
     }
     report.add(kind, "memory after that, three servers", "MB", resident()?);
     report.add(kind, "the same without pages of files", "MB", processes.anonymous_mb()?);
@@ -150,7 +153,8 @@ async fn run(kind: System, program: &Path, args: &Args, report: &mut Report) -> 
         return servers.stop();
     }
     if args.watchers_on_one > 0 {
-        let watched = watchers::watch(&all[..1], args.watchers_on_one, resident).await?;
+        let watched =
+            watchers::watch(&all[..1], args.watchers_on_one, CONNECTIONS, resident).await?;
         let name = format!("{} watchers of one key at one server", args.watchers_on_one);
         report.watch(kind, &name, &watched.delays);
         report.add(kind, &format!("{name}: more memory"), "MB", watched.more_mb);

@@ -17,8 +17,8 @@ use crate::workload::{Latencies, RESPONSE_TIMEOUT};
 const WATCHED_PUTS: u64 = 60;
 /// Pause between them: each is seen by all before the next.
 const WATCH_PAUSE: Duration = Duration::from_millis(40);
-/// Streams over which the watchers of one key are spread.
-const STREAMS: usize = 10;
+/// Connections over which the watchers of one key are spread.
+pub const CONNECTIONS: usize = 10;
 /// Watches on each stream of those who watch keys of their own.
 const OWN_KEYS: usize = 10;
 
@@ -39,15 +39,23 @@ pub struct Watchers {
 }
 
 impl Watchers {
-    /// Each stream has the watches of some keys, and a connection of its own, to one server after
-    /// the other.
-    async fn open(servers: &[Server], streams: impl IntoIterator<Item = Vec<u64>>) -> Result<Self> {
+    /// Each stream has the watches of some keys. Streams are spread over the connections, and those
+    /// over the servers.
+    async fn open(
+        servers: &[Server],
+        connections: usize,
+        streams: impl IntoIterator<Item = Vec<u64>>,
+    ) -> Result<Self> {
+        let mut clients = Vec::new();
+        for server in servers.iter().cycle().take(connections) {
+            clients.push(RawClient::connect(server).await?);
+        }
         let (seen, events) = mpsc::channel(1024);
         let mut tasks = JoinSet::new();
-        for (server, keys) in servers.iter().cycle().zip(streams) {
+        for (client, keys) in clients.iter().cycle().zip(streams) {
             let (ready, is_ready) = oneshot::channel();
             // Task "bench watcher": when it fails, events are missing, and the wait for them ends.
-            tasks.spawn(watch_stream(server.clone(), keys, ready, seen.clone()));
+            tasks.spawn(watch_stream(client.clone(), keys, ready, seen.clone()));
             let created = async {
                 tokio::select! {
                     Ok(()) = is_ready => Ok(()),
@@ -66,7 +74,8 @@ impl Watchers {
         let keys = |first: usize| {
             (first..watchers.min(first + OWN_KEYS)).map(|key| 2 * KEY_SPACE + key as u64).collect()
         };
-        Self::open(servers, (0..watchers).step_by(OWN_KEYS).map(keys)).await
+        Self::open(servers, watchers.div_ceil(OWN_KEYS), (0..watchers).step_by(OWN_KEYS).map(keys))
+            .await
     }
 
     /// Closes them.
@@ -75,17 +84,18 @@ impl Watchers {
     }
 }
 
-/// Watches one key many times, in streams that are spread over `servers`, and puts it.
+/// Watches one key many times, on at most `streams` streams, and puts it.
 pub async fn watch(
     servers: &[Server],
     watchers: usize,
+    streams: usize,
     resident_mb: impl Fn() -> Result<f64>,
 ) -> Result<WatchStats> {
     let before = resident_mb()?;
-    let streams = STREAMS.min(watchers);
+    let streams = streams.min(watchers);
     let share = |number| watchers / streams + usize::from(number < watchers % streams);
-    let mut open =
-        Watchers::open(servers, (0..streams).map(|number| vec![0; share(number)])).await?;
+    let keys = (0..streams).map(|number| vec![0; share(number)]);
+    let mut open = Watchers::open(servers, CONNECTIONS.min(streams), keys).await?;
     let mut kv = Kv::new(servers[0].connect().await?);
     let begun = Instant::now();
     let mut delays = Vec::new();
@@ -109,7 +119,7 @@ pub async fn watch(
 }
 
 async fn watch_stream(
-    server: Server,
+    mut client: RawClient,
     keys: Vec<u64>,
     ready: oneshot::Sender<()>,
     seen: mpsc::Sender<(Instant, usize)>,
@@ -120,7 +130,7 @@ async fn watch_stream(
     };
     // All of them first: etcd sends no headers before it has something to say.
     let requests: Vec<_> = keys.iter().map(create).collect();
-    let mut stream = RawClient::connect(&server).await?.watch(&requests).await?;
+    let mut stream = client.watch(&requests).await?;
     let mut created = 0;
     while created < keys.len() {
         for answer in stream.next().await? {
