@@ -29,7 +29,7 @@ unit: ## Tests inside the crates; they need neither root nor Docker
 	$(CARGO) test --workspace --lib --bins
 
 e2e: clients ## Tests of the real binary: real processes, real Docker
-	$(CARGO_BUILD)
+	$(CARGO) build --workspace --bin quorate --bin quorate-chaos
 	tests/run-e2e.sh
 
 # Where test-dist unpacks the package. Not in the home directory: some tests run it as another user.
