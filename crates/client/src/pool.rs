@@ -22,6 +22,8 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a response may take before its master is probed, and how long the verdict is reused,
 /// however many calls wait for that master.
 pub(crate) const PROBE_AFTER: Duration = Duration::from_millis(150);
+/// How long the duration of a probe indicates how busy its master is.
+const LATENCY_TTL: Duration = Duration::from_secs(1);
 /// The problem reported for a master that a probe found failed.
 pub(crate) const HOST_UNREACHABLE: &str = "host is unreachable, or the master is frozen";
 /// Flow-control windows: large enough for a list of thousands of objects.
@@ -34,8 +36,8 @@ pub(crate) struct Master {
     channel: std::sync::Mutex<(Channel, Option<Arc<Tls>>)>,
     certificates: Option<Arc<Certificates>>,
     uri: Uri,
-    /// When it was probed last; locked during a probe.
-    probed: Arc<Mutex<Option<Instant>>>,
+    /// When its last probe ended, and how long it took; locked during a probe.
+    probed: Arc<Mutex<Option<(Instant, Duration)>>>,
     /// Had it failed then?
     gone: Arc<AtomicBool>,
 }
@@ -159,14 +161,17 @@ impl Pool {
     pub(crate) async fn is_unreachable(&self, index: usize) -> bool {
         let master = self.get(index);
         let mut probed = Arc::clone(&master.probed).lock_owned().await;
-        if probed.is_none_or(|at| at.elapsed() >= PROBE_AFTER) {
+        if probed.is_none_or(|(ended, _)| ended.elapsed() >= PROBE_AFTER) {
+            let recent = probed.filter(|(ended, _)| ended.elapsed() < LATENCY_TTL);
+            let latency = recent.map_or(Duration::ZERO, |(_, took)| took);
             let targets: Vec<_> = self.iter().map(Master::target).collect();
             let (index, gone) = (index % self.len(), Arc::clone(&master.gone));
             // Task "probe": outlives a caller that gets its response, so that the next in line does
             // not start another. If it fails, the previous verdict stands.
             let probe = tokio::spawn(async move {
-                gone.store(probe::has_failed(&targets, index).await, Ordering::Relaxed);
-                *probed = Some(Instant::now());
+                let start = Instant::now();
+                gone.store(probe::has_failed(&targets, index, latency).await, Ordering::Relaxed);
+                *probed = Some((Instant::now(), start.elapsed()));
             });
             let _ = probe.await;
         }

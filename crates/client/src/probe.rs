@@ -49,7 +49,10 @@ impl Target {
 
 /// Whether `masters[index]` does not respond, and either its host or the leader confirms that it has
 /// failed. A single master never has: there is nowhere else to go.
-pub(crate) async fn has_failed(masters: &[Target], index: usize) -> bool {
+///
+/// `latency` is how long its previous probe took, if that was recent. The others are asked no more
+/// often than that, so that probes add little load to a cluster that is already slow.
+pub(crate) async fn has_failed(masters: &[Target], index: usize, latency: Duration) -> bool {
     if masters.len() < 2 {
         return false;
     }
@@ -65,7 +68,7 @@ pub(crate) async fn has_failed(masters: &[Target], index: usize) -> bool {
         tokio::select! {
             biased;
             failed = own_view => failed,
-            () = lost_by_leader(masters, index) => true,
+            () = lost_by_leader(masters, index, latency.max(MIN_POLL_DELAY)) => true,
         }
     };
     timeout(PROBE_TIMEOUT, verdict).await.unwrap_or(false)
@@ -88,13 +91,13 @@ async fn is_host_down(masters: &[Target], index: usize) -> bool {
 }
 
 /// Resolves when another master, as the leader, reports that it has lost this one.
-async fn lost_by_leader(masters: &[Target], index: usize) {
+async fn lost_by_leader(masters: &[Target], index: usize, first_delay: Duration) {
     sleep(HEAD_START).await;
     let url = &masters[index].url;
     let others = masters.iter().enumerate().filter(|(other, _)| *other != index);
     let polls = others.map(|(_, other)| {
         Box::pin(async move {
-            let mut delay = MIN_POLL_DELAY;
+            let mut delay = first_delay;
             while !other.members().await.is_ok_and(|members| is_lost(&members, url)) {
                 sleep(delay).await;
                 delay += delay / 2;
