@@ -3,16 +3,16 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_client::{Client, ClientError, ClientOptions, DeleteOptions, WriteOptions};
 use quorate_objects::Typed;
 use quorate_testkit::Options;
 use serde_json::json;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep_until};
 
 use crate::interrupt;
 use crate::target::Target;
@@ -22,6 +22,7 @@ const HOLLOW: u32 = 100;
 /// Pods of one client that exist at a time.
 const PODS_PER_CLIENT: u64 = 8;
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_PRINTED_FAILURES: u64 = 20;
 
 #[derive(Default)]
 struct Counts {
@@ -32,7 +33,12 @@ struct Counts {
 impl Counts {
     fn add<T>(&self, result: &Result<T, ClientError>) {
         let count = if result.is_ok() { &self.acknowledged } else { &self.failed };
-        count.fetch_add(1, Relaxed);
+        let earlier = count.fetch_add(1, Relaxed);
+        if let Err(error) = result
+            && earlier < MAX_PRINTED_FAILURES
+        {
+            eprintln!("  a write failed: {error}");
+        }
     }
 }
 
@@ -45,7 +51,7 @@ pub async fn run(binary: Option<PathBuf>, minutes: u32, clients: u32) -> Result<
     let interrupted = interrupt::token()?;
     let options = Options { nodes: 0, hollow: HOLLOW, binary, ..Options::default() };
     let target = Target::start(options, None).await?;
-    let first_term = term(&target).await?;
+    let first_term = settled_term(&target).await?;
     let (counts, mut load) = (Arc::new(Counts::default()), JoinSet::new());
     let mut file = target.cluster().file()?;
     for number in 0..clients {
@@ -54,29 +60,34 @@ pub async fn run(binary: Option<PathBuf>, minutes: u32, clients: u32) -> Result<
         // Task "churn": ends with `load`; its failures are counted.
         load.spawn(churn(client, number, Arc::clone(&counts)));
     }
-    let (start, mut elections) = (Instant::now(), 0);
-    for _ in (0..minutes).take_while(|_| !interrupted.is_cancelled()) {
-        interrupted.run_until_cancelled(sleep(REPORT_INTERVAL)).await;
-        elections = term(&target).await?.saturating_sub(first_term);
+    let (start, mut term) = (Instant::now(), first_term);
+    for minute in (1..=minutes).take_while(|_| !interrupted.is_cancelled()) {
+        interrupted.run_until_cancelled(sleep_until(start + REPORT_INTERVAL * minute)).await;
+        // Masters that are too busy to respond now are asked again at the end.
+        term = target.statuses().await?.iter().map(|status| status.term).fold(term, u64::max);
         println!(
-            "{} s: {elections} elections, {} writes acknowledged, {} failed",
+            "{} s: {} elections, {} writes acknowledged, {} failed",
             start.elapsed().as_secs(),
+            term - first_term,
             counts.acknowledged.load(Relaxed),
             counts.failed.load(Relaxed)
         );
     }
+    load.shutdown().await;
     ensure!(counts.acknowledged.load(Relaxed) > 0, "no write was acknowledged");
+    let elections = settled_term(&target).await?.saturating_sub(first_term);
+    println!("{elections} elections in total");
     Ok(elections)
 }
 
-/// The highest term; every master must respond.
-async fn term(target: &Target) -> Result<u64> {
-    let mut highest = 0;
-    for master in target.masters() {
-        let status = target.observer_of(&master)?.status().await;
-        highest = highest.max(status.with_context(|| format!("failed to query {master}"))?.term);
-    }
-    Ok(highest)
+/// The highest term, once all masters respond.
+async fn settled_term(target: &Target) -> Result<u64> {
+    let term = async || {
+        let statuses = target.statuses().await?;
+        ensure!(statuses.len() == target.masters().len(), "only {} do", statuses.len());
+        Ok(statuses.iter().map(|status| status.term).fold(0, u64::max))
+    };
+    target.cluster().wait("all masters respond", term).await
 }
 
 /// Creates pods without a pause, and deletes the oldest.
