@@ -15,7 +15,12 @@ pub fn never_sent(status: &Status) -> Option<&(dyn Error + 'static)> {
         // hyper calls only those requests cancelled that it has not begun to send.
         let given_back =
             || error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_canceled);
-        if error.is::<tonic::ConnectError>() || given_back() {
+        // h2 passes a server's GOAWAY only to the streams that it says were not processed
+        // (RFC 9113, section 6.8).
+        let excluded = error.downcast_ref::<h2::Error>().is_some_and(|error| {
+            error.is_go_away() && error.is_remote() && error.reason() == Some(h2::Reason::NO_ERROR)
+        });
+        if error.is::<tonic::ConnectError>() || given_back() || excluded {
             return Some(error);
         }
         source = error.source();

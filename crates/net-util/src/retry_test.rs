@@ -54,3 +54,27 @@ async fn a_request_that_was_sent_may_have_been_carried_out() {
     assert!(never_sent(&Status::from_error(error.into())).is_none());
     let _ = connection.await;
 }
+
+#[tokio::test]
+async fn a_goaway_separates_processed_requests_from_the_rest() {
+    let (ours, theirs) = tokio::io::duplex(1 << 16);
+    let client = http2::handshake(TokioExecutor::new(), TokioIo::new(ours));
+    let (client, server) = tokio::join!(client, h2::server::handshake(theirs));
+    let ((mut sender, connection), mut server) = (client.unwrap(), server.unwrap());
+    tokio::spawn(connection);
+    let processed = tokio::spawn(sender.send_request(request()));
+    let _call = server.accept().await.unwrap().unwrap();
+    // The client writes this request while the server is not reading.
+    let late = tokio::spawn(sender.send_request(request()));
+    for _ in 0..10 {
+        tokio::task::yield_now().await;
+    }
+    server.abrupt_shutdown(h2::Reason::NO_ERROR);
+    assert!(server.accept().await.is_none());
+    drop(server);
+
+    let late = Status::from_error(late.await.unwrap().unwrap_err().into());
+    assert!(never_sent(&late).is_some_and(<dyn std::error::Error>::is::<h2::Error>), "{late:?}");
+    let processed = Status::from_error(processed.await.unwrap().unwrap_err().into());
+    assert!(never_sent(&processed).is_none(), "{processed:?}");
+}
