@@ -62,6 +62,7 @@ async fn probe_while_in_use(
             let address = address(&master.url);
             let lives = alive.borrow().get(&address) == Some(&true);
             if lives && pool.is_unreachable(index).await {
+                tracing::warn!(address, "master is frozen or unreachable; closing its connections");
                 alive.send_modify(|alive| {
                     alive.entry(address).and_modify(|lives| *lives = false);
                 });
@@ -91,6 +92,15 @@ async fn check_health(
         });
         let lives: Alive = lives.collect();
         alive.send_if_modified(|old| {
+            for (address, now) in &lives {
+                match (old.get(address), now) {
+                    (Some(true), false) => {
+                        tracing::warn!(address, "master failed its health check")
+                    }
+                    (Some(false), true) => tracing::info!(address, "master is healthy again"),
+                    _ => {}
+                }
+            }
             let changed = *old != lives;
             *old = lives;
             changed

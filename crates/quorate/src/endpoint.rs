@@ -26,7 +26,7 @@ pub struct EndpointArgs {
     /// URLs of the masters
     #[arg(long, value_delimiter = ',', required = true)]
     masters: Vec<String>,
-    /// Directory with ca.crt, node.crt and node.key
+    /// Directory with ca.crt, and node.crt and node.key, or else admin.crt and admin.key
     #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
     tls_dir: Option<PathBuf>,
     /// The masters use plain HTTP
@@ -45,7 +45,7 @@ pub struct EndpointArgs {
 /// What keeps it from starting, in words for an operator.
 pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
     let cancel = shutdown::on_signal()?;
-    let tls = args.tls_dir.as_deref().map(|folder| LiveTls::load(folder, "node")).transpose()?;
+    let tls = args.tls_dir.as_deref().map(|dir| LiveTls::load(dir, identity(dir))).transpose()?;
     if let Some(data_dir) = &args.data_dir {
         std::fs::create_dir_all(data_dir).context("--data-dir")?;
         add_known_masters(&mut args.masters, data_dir);
@@ -60,6 +60,11 @@ pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
     tracing::info!(listen = %args.listen, "API load balancer started");
     cancel.run_until_cancelled(serve).await;
     Ok(())
+}
+
+/// The certificate for health checks. A workstation has only the administrator's.
+fn identity(dir: &Path) -> &'static str {
+    if !dir.join("node.crt").exists() && dir.join("admin.crt").exists() { "admin" } else { "node" }
 }
 
 /// Adds the masters that the last run has stored: all of `masters` may have been replaced since.
@@ -96,6 +101,15 @@ pub fn prepare(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_admin_certificate_is_used_only_without_a_node_certificate() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("admin.crt"), "").unwrap();
+        assert_eq!(identity(dir.path()), "admin");
+        std::fs::write(dir.path().join("node.crt"), "").unwrap();
+        assert_eq!(identity(dir.path()), "node");
+    }
 
     #[test]
     fn no_master_that_trusts_its_own_machine_is_opened_to_others() {
