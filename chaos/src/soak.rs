@@ -46,7 +46,7 @@ impl Counts {
 /// early.
 ///
 /// # Errors
-/// When the cluster does not come up, a master exits, or no write succeeds.
+/// When the cluster does not come up, a master exits, no write succeeds, or it is interrupted.
 pub async fn run(binary: Option<PathBuf>, minutes: u32, clients: u32) -> Result<u64> {
     let interrupted = interrupt::token()?;
     let options = Options { nodes: 0, hollow: HOLLOW, binary, ..Options::default() };
@@ -77,6 +77,7 @@ pub async fn run(binary: Option<PathBuf>, minutes: u32, clients: u32) -> Result<
     ensure!(counts.acknowledged.load(Relaxed) > 0, "no write was acknowledged");
     let elections = settled_term(&target).await?.saturating_sub(first_term);
     println!("{elections} elections in total");
+    ensure!(!interrupted.is_cancelled(), "interrupted before {minutes} minutes had passed");
     Ok(elections)
 }
 

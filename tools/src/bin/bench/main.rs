@@ -15,6 +15,7 @@ mod watchers;
 mod workload;
 
 use std::collections::BTreeMap;
+use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -40,8 +41,8 @@ const WRITERS: usize = 64;
 #[derive(Debug, Parser)]
 struct Args {
     /// Number of rounds; each starts every system afresh
-    #[arg(long, default_value_t = 3)]
-    rounds: usize,
+    #[arg(long, default_value = "3")]
+    rounds: NonZero<usize>,
     /// Duration of each load, in seconds
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
@@ -55,7 +56,7 @@ struct Args {
     loads: Vec<Workload>,
     /// Numbers of concurrent clients
     #[arg(long, value_delimiter = ',', default_value = "1,64,512")]
-    clients: Vec<usize>,
+    clients: Vec<NonZero<usize>>,
     /// Number of watchers on one key, spread over the servers
     #[arg(long, default_value_t = 1_000)]
     watchers: usize,
@@ -107,7 +108,7 @@ async fn main() -> Result<()> {
     let start = Instant::now();
     let mut report = Report::new(MachineBaseline::measure(&args.out).await?, versions);
     let rounds = async {
-        for (round, kind) in report.schedule(args.rounds) {
+        for (round, kind) in report.schedule(args.rounds.get()) {
             eprintln!("round {round} of {}: {kind}", args.rounds);
             let outcome = run(kind, &programs[&kind], &args, &mut report).await;
             outcome.with_context(|| format!("failed to measure {kind}"))?;
@@ -132,7 +133,7 @@ async fn run(kind: System, program: &Path, args: &Args, report: &mut Report) -> 
     let time = Duration::from_secs_f64(args.seconds);
     for workload in args.loads.iter().copied() {
         for clients in &args.clients {
-            let load = servers.load(workload, *clients, time).await?;
+            let load = servers.load(workload, clients.get(), time).await?;
             report.load(kind, &format!("{workload}, {clients} clients"), &load);
         }
     }
