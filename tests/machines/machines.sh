@@ -7,9 +7,15 @@
 #   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker
 #   machines.sh ID on mN COMMAND...    runs a command there, as root in /root
 #   machines.sh ID shutdown mN         powers it off in order
+#   machines.sh ID power-cut mN        kills all its processes; the disk keeps even unsynced writes
 #   machines.sh ID erase mN            cuts its power and empties its disk
+#   machines.sh ID disconnect mN       drops all its packets, also after a reboot; the link stays up
+#   machines.sh ID connect mN          ends that
 #
-# A lab is a PID, mount and network namespace with a bridge that leads nowhere. A machine is a set of
+# After `reboot` or `systemctl reboot`, a machine comes back by itself, with its disk and a new boot ID.
+#
+# A lab is a PID, mount and network namespace with a bridge that leads nowhere. Its ID is the PID of its
+# first process, and a client in its network namespace has the address 192.0.2.254. A machine is a set of
 # namespaces inside it, whose disk is a tmpfs with overlays of this system's /usr and /etc. So the kernel
 # removes everything with the lab's first process. Only empty cgroups can outlast a SIGKILL, and the
 # next lab removes them.
@@ -17,6 +23,8 @@ set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 self=$(realpath "$0")
 lab=/run/lab
+# How long a rebooting machine is off. As with real firmware, it exceeds the default node grace period.
+firmware_seconds=3
 
 die() { echo "machines.sh: $*" >&2; exit 1; }
 
@@ -63,7 +71,8 @@ hold() {
     mount -t tmpfs -o mode=755 lab /run
     mkdir -p $lab/shared/lib
     echo "quorate-lab-$1" >$lab/cgroup
-    ip link add bridge up type bridge
+    ip link add bridge up address 02:00:00:00:00:fe type bridge
+    ip address add 192.0.2.254/24 dev bridge
     echo "$id"
     cat >/dev/null
 }
@@ -79,10 +88,10 @@ libraries() {
 }
 
 make_disk() {
-    local disk=$lab/$1 root=$lab/$1/root dir units
+    local disk=$lab/$1 root=$lab/$1/root dir units program
     mkdir "$disk"
     mount -t tmpfs -o mode=755 disk "$disk"
-    mkdir -p "$root"/{dev,proc,root,run,srv/shared,sys,var/{cache,lib,log}}
+    mkdir -p "$root"/{dev,proc,root,run,srv/shared,sys,var/{cache,lib,log/journal}}
     install -d -m 1777 "$root/tmp" "$root/var/tmp"
     ln -s /run "$root/var/run"
     cp -P /bin /sbin /lib* "$root/"
@@ -97,7 +106,14 @@ make_disk() {
     rm -rf "$units"/*.wants "$units-generators" "$units"/quorate-* "$root"/usr/{,local/}bin/quorate \
         "$root"/etc/{systemd/system,quorate,docker,containerd,fstab,machine-id,hostname,hosts,resolv.conf}
     mkdir -p "$units/multi-user.target.wants" "$root"/etc/{systemd/system,docker,containerd}
-    ln -s ../{docker,systemd-journald}.service "$units/multi-user.target.wants/"
+    ln -s ../{docker,systemd-journald,systemd-journal-flush}.service "$units/multi-user.target.wants/"
+    rm -f "$root"/usr/sbin/{reboot,poweroff,shutdown}
+    for program in reboot poweroff; do ln -s /bin/systemctl "$root/usr/sbin/$program"; done
+    # Ansible runs `shutdown -r 0`. systemd's own accepts a time only with logind, which does not run here.
+    install /dev/stdin "$root/usr/sbin/shutdown" <<'SCRIPT'
+#!/bin/sh
+if [ "$1" = -r ]; then exec systemctl reboot; else exec systemctl poweroff; fi
+SCRIPT
     systemd-id128 new >"$root/etc/machine-id"
     echo "$1" >"$root/etc/hostname"
     echo "127.0.0.1 localhost $1" >"$root/etc/hosts"
@@ -118,6 +134,8 @@ start_systemd() {
 
     # Of the kernel's settings, only those of the machine's own network are writable.
     mount -t proc proc proc
+    cat proc/sys/kernel/random/uuid >run/boot_id
+    mount --bind run/boot_id proc/sys/kernel/random/boot_id
     mount --bind proc/sys/net proc/sys/net
     mount --rbind proc/sys proc/sys
     mount -o remount,bind,ro proc/sys
@@ -147,7 +165,7 @@ enter_cgroups() {
     local root group file
     while read -r root _; do
         group=$root/$(cat $lab/cgroup)-$1
-        remove_cgroup "$group"
+        within 5 remove_cgroup "$group"
         mkdir "$group"
         for file in cpuset.cpus cpuset.mems; do
             [ ! -e "$root/$file" ] || cat "$root/$file" >"$group/$file"
@@ -156,25 +174,58 @@ enter_cgroups() {
     done < <(hierarchies)
 }
 
-init_pid() { pgrep --parent "$(cat "$lab/$1.pid")"; }
+init_pid() { [ -s "$lab/$1.pid" ] && pgrep --parent "$(cat "$lab/$1.pid")"; }
 
-is_off() { [ ! -e "$lab/$1.pid" ] || [ ! -e "/proc/$(cat "$lab/$1.pid")" ]; }
+is_off() { [ ! -e "$lab/$1.on" ]; }
+
+add_network() {
+    ip netns add "$1"
+    # The same MAC address after every boot keeps the neighbours' ARP entries valid.
+    ip link add "$1" up type veth peer name eth0 address "$(printf '02:00:00:00:00:%02x' "${1#m}")" netns "$1"
+    [ -e "$lab/$1.disconnected" ] || ip link set "$1" master bridge
+    printf '%s\n' "address add 192.0.2.${1#m}/24 dev eth0" "link set eth0 up" "link set lo up" \
+        "route add default dev eth0" | ip -n "$1" -batch -
+}
+
+disconnect() {
+    touch "$lab/$1.disconnected"
+    [ ! -e "/run/netns/$1" ] || ip link set "$1" nomaster
+}
+
+connect() {
+    rm -f "$lab/$1.disconnected"
+    [ ! -e "/run/netns/$1" ] || ip link set "$1" master bridge
+}
+
+# Runs for as long as the machine has power. In a PID namespace, reboot(2) ends the first process with
+# SIGHUP for a restart, and with SIGINT for a power-off.
+firmware() {
+    local status
+    # shellcheck disable=SC2064 # The argument is gone when the trap runs.
+    trap "rm -f $lab/$1.on" EXIT
+    until [ -e "$lab/$1.stopping" ]; do
+        add_network "$1"
+        (
+            enter_cgroups "$1"
+            exec nsenter --net="/run/netns/$1" unshare --pid --fork --mount --uts --ipc --cgroup \
+                "$self" start-systemd "$1"
+        ) &
+        echo $! >"$lab/$1.pid"
+        wait $! && status=0 || status=$?
+        rm "$lab/$1.pid"
+        ip link delete "$1"
+        ip netns delete "$1"
+        [ "$status" = $((128 + $(kill -l HUP))) ] || break
+        sleep $firmware_seconds
+    done
+}
 
 boot() {
     is_off "$1" || die "$1 is already running"
     [ -d "$lab/$1" ] || make_disk "$1"
-    ip netns add "$1"
-    # The same MAC address after every boot keeps the neighbours' ARP entries valid.
-    ip link add "$1" type veth peer name eth0 address "$(printf '02:00:00:00:00:%02x' "${1#m}")" netns "$1"
-    ip link set "$1" master bridge up
-    printf '%s\n' "address add 192.0.2.${1#m}/24 dev eth0" "link set eth0 up" "link set lo up" \
-        "route add default dev eth0" | ip -n "$1" -batch -
-    (
-        enter_cgroups "$1"
-        exec setsid nsenter --net="/run/netns/$1" unshare --pid --fork --mount --uts --ipc --cgroup \
-            "$self" start-systemd "$1"
-    ) </dev/null &>"$lab/$1.log" &
-    echo $! >"$lab/$1.pid"
+    rm -f "$lab/$1.stopping"
+    touch "$lab/$1.on"
+    setsid "$self" inside firmware "$1" </dev/null &>"$lab/$1.log" &
     if ! within 60 "$self" inside on "$1" systemctl is-active docker; then
         cat "$lab/$1.log" >&2
         (on "$1" journalctl --no-pager --lines 30 >&2) || true
@@ -191,13 +242,13 @@ on() {
         PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin "${@:2}"
 }
 
+signal_init() { is_off "$1" || kill -s "$2" "$(init_pid "$1")"; }
+
 stop() { # stop MACHINE SIGNAL
-    ! is_off "$1" || return 0
-    kill -s "$2" "$(init_pid "$1")"
-    within 60 is_off "$1" || die "$1 did not stop"
-    ip link delete "$1"
-    ip netns delete "$1"
-    rm "$lab/$1.pid"
+    touch "$lab/$1.stopping"
+    # A machine that is rebooting has no first process for a while.
+    within 10 signal_init "$@" || die "failed to signal $1"
+    within 150 is_off "$1" || die "$1 did not stop"
 }
 
 erase() {
@@ -210,7 +261,8 @@ inside() {
     [ -e $lab/cgroup ] || die "not a lab"
     [[ $1 =~ share|libraries || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
     case $1 in
-        share | libraries | boot | on | erase) "$@" ;;
+        share | libraries | boot | firmware | on | erase | disconnect | connect) "$@" ;;
+        power-cut) stop "$2" KILL ;;
         shutdown) stop "$2" RTMIN+4 ;;
         *) die "unknown command $1" ;;
     esac
