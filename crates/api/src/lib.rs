@@ -13,7 +13,6 @@ mod middleware;
 mod nodes;
 mod offload;
 mod outbound;
-mod pod_references;
 mod prometheus;
 pub mod protobuf;
 mod response_body;

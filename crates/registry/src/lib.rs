@@ -15,6 +15,7 @@ mod options;
 mod patch;
 mod peer_query;
 mod placement;
+pub mod pod_references;
 mod registry;
 pub mod remote;
 mod sealer;
@@ -40,6 +41,7 @@ pub use placement::{NewPod, Placement};
 pub use registry::{List, Registry};
 pub use sealer::{ActiveKey, Sealer};
 pub use warnings::Warnings;
+pub use write::allocation::held_keys as service_allocations;
 pub use write::delete::Deleted;
 pub use write::revocation::Issuance;
 

@@ -3,10 +3,10 @@
 
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use quorate_objects::kinds;
+use quorate_registry::pod_references::references;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, ObjectKey, Registry};
 
 use super::Attributes;
-use crate::pod_references::references;
 
 const READ_VERBS: &[&str] = &["get", "list", "watch"];
 /// Resources that every agent may read, such as Services and EndpointSlices for its proxy.

@@ -61,4 +61,11 @@ impl Restore for RestoreService {
         let upload = tokio_stream::once(Ok(first)).chain(chunks).map(data).boxed();
         restorer.restore(upload, dry_run).await.map(Response::new).map_err(operations_status)
     }
+
+    async fn restore_selected(
+        &self,
+        _: Request<Streaming<v1::RestoreSelectedChunk>>,
+    ) -> Result<Response<v1::RestoreResponse>, Status> {
+        Err(Status::unimplemented("this master restores only whole snapshots"))
+    }
 }

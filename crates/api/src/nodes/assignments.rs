@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::{Kind, kinds, storage};
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message as ToAgent;
+use quorate_registry::pod_references::references;
 use quorate_registry::{Cache, Object, ObjectKey, View};
 use quorate_store::Term;
 use tonic::Status;
@@ -19,7 +20,6 @@ use super::policy::{self, PolicyView};
 use super::sync_permit::SyncPermit;
 use super::table::Session;
 use crate::grpc::convert;
-use crate::pod_references::references;
 
 /// How long the cache may take to reach the store's applied revision.
 const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(10);

@@ -353,8 +353,9 @@ fn node_ports(service: &Value) -> BTreeSet<u16> {
     service["spec"]["ports"].as_array().into_iter().flatten().filter_map(node_port).collect()
 }
 
-/// The allocation keys of a Service.
-fn held_keys(service: &Value) -> BTreeSet<Bytes> {
+/// The store keys of a Service's ClusterIP and NodePorts. Their value is the Service's store key.
+#[must_use]
+pub fn held_keys(service: &Value) -> BTreeSet<Bytes> {
     let mut keys = BTreeSet::new();
     let address = service["spec"]["clusterIP"].as_str().unwrap_or_default();
     if !address.is_empty() && address != "None" && !is_external(service) {

@@ -2,7 +2,7 @@
 //! same keys.
 
 mod admit;
-mod allocation;
+pub(crate) mod allocation;
 mod batch;
 mod create;
 pub(crate) mod delete;

@@ -44,6 +44,11 @@ pub(super) fn incarnation(view: &impl View) -> Result<Option<u64>, BackendError>
         .transpose()
 }
 
+/// The incarnation, if this record of [`Keyspace::Meta`] holds it.
+pub(super) fn incarnation_in(record_key: &[u8], value: &[u8]) -> Option<u64> {
+    if record_key == &key(RegisterRequest::CLUSTER)[..] { number(value).ok() } else { None }
+}
+
 pub(super) fn forget_incarnation<V: View>(state: &mut Overlay<'_, V>) {
     state.delete(Keyspace::Meta, key(RegisterRequest::CLUSTER));
 }

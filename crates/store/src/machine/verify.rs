@@ -6,18 +6,21 @@ use bytes::Bytes;
 
 use super::codec::{COUNTERS_KEY, Counters, decode_record};
 use super::hash::record_hash;
+use super::instances::incarnation_in;
 use crate::backend::Keyspace;
 use crate::snapshot_file::read_snapshot_file;
 use crate::types::{KeyValue, Revision};
 use crate::version::ClusterVersion;
 
-/// The revision and cluster version of a snapshot file.
+/// The revision, cluster version and origin of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotHeader {
     /// The revision of its state.
     pub revision: Revision,
     /// The cluster version of its state.
     pub cluster_version: ClusterVersion,
+    /// The incarnation of the cluster that it was taken from. Release 0.1 records none.
+    pub incarnation: Option<u64>,
 }
 
 /// Checks an image's checksum, its version and its content hash, and returns its revision. `meta`
@@ -54,7 +57,7 @@ fn scan(
     mut meta: impl FnMut(Bytes, Bytes),
     mut latest: impl FnMut(Bytes, Bytes) -> io::Result<()>,
 ) -> io::Result<SnapshotHeader> {
-    let (mut content, mut counters) = (0_u64, None);
+    let (mut content, mut counters, mut incarnation) = (0_u64, None, None);
     read_snapshot_file(from, |space, key, value| {
         match space {
             Keyspace::Latest => {
@@ -62,7 +65,10 @@ fn scan(
                 latest(key, value)?;
             }
             Keyspace::Meta if key == COUNTERS_KEY => counters = Some(value),
-            Keyspace::Meta => meta(key, value),
+            Keyspace::Meta => {
+                incarnation = incarnation_in(&key, &value).or(incarnation);
+                meta(key, value);
+            }
             _ => {}
         }
         Ok(())
@@ -75,5 +81,9 @@ fn scan(
     if counters.content != content {
         return Err(damaged("content hash mismatch"));
     }
-    Ok(SnapshotHeader { revision: counters.revision, cluster_version: counters.version() })
+    Ok(SnapshotHeader {
+        revision: counters.revision,
+        cluster_version: counters.version(),
+        incarnation,
+    })
 }

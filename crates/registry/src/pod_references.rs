@@ -1,12 +1,14 @@
 //! Pod dependencies: the ConfigMaps, Secrets and PVCs that a pod references. They determine what a
-//! node's agent is sent, and which ConfigMaps and Secrets the node authorizer lets it read.
+//! node's agent is sent, which ConfigMaps and Secrets the node authorizer lets it read, and what a
+//! restore keeps for running pods.
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, PodSpec};
 use quorate_objects::service_account::ROOT_CA;
 use quorate_objects::{Kind, kinds, storage};
-use quorate_registry::{Object, ObjectKey};
+
+use crate::object::{Object, ObjectKey};
 
 /// A pod whose JSON has none of these fields references only the CA certificate's ConfigMap.
 const REFERENCE_FIELDS: [&str; 5] =
@@ -14,7 +16,8 @@ const REFERENCE_FIELDS: [&str; 5] =
 
 /// The ConfigMaps, Secrets and claims that a pod needs on its node. `hollow`: on a node whose pods
 /// only pretend to run, nobody reaches the masters.
-pub(crate) fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
+#[must_use]
+pub fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
     let mut found = BTreeSet::new();
     let mut add = |kind: &'static Kind, name: Option<&String>| {
         if let Some(name) = name {

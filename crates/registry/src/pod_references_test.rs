@@ -1,4 +1,3 @@
-use quorate_registry::Object;
 use serde_json::{Value, json};
 
 use super::*;
