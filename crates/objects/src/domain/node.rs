@@ -6,6 +6,8 @@ use k8s_openapi::api::core::v1::{Node, NodeCondition};
 pub const READY: &str = "Ready";
 /// The condition by which an agent says that its container engine answers.
 pub const RUNTIME_READY: &str = "RuntimeReady";
+/// The reason of a false [`RUNTIME_READY`] while the agent stops the node's pods for a shutdown.
+pub const SHUTDOWN: &str = "NodeShutdown";
 /// The condition by which an agent says that it has no network for pods.
 pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 
@@ -37,4 +39,10 @@ pub fn is_ready(node: &Node) -> bool {
 pub fn is_lost(node: &Node) -> bool {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.key == UNREACHABLE && taint.effect == "NoExecute")
+}
+
+/// Whether the agent last reported that the machine, or its container runtime, is shutting down.
+#[must_use]
+pub fn is_shutting_down(node: &Node) -> bool {
+    condition(node, RUNTIME_READY).is_some_and(|ready| ready.reason.as_deref() == Some(SHUTDOWN))
 }

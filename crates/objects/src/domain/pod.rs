@@ -109,6 +109,34 @@ pub const AGENT_CONDITIONS: [&str; 7] = [
 /// The condition of a pod that goes for no fault of its own.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 
+/// The condition that says what will happen to a pod during an outage of its node, and when.
+pub const NODE_UNAVAILABLE: &str = "quorate.dev/NodeUnavailable";
+/// Reason of [`NODE_UNAVAILABLE`]: a replacement is starting on another node.
+pub const REPLACING: &str = "Replacing";
+/// Reason of [`NODE_UNAVAILABLE`]: the replacement cannot be created or scheduled.
+pub const REPLACEMENT_BLOCKED: &str = "ReplacementBlocked";
+/// Reason of a Ready condition that the leader set to false because the node is unreachable.
+pub const NODE_LOST: &str = "NodeLost";
+
+/// The reason of a condition.
+#[must_use]
+pub fn condition_reason<'a>(pod: &'a Pod, condition_type: &str) -> Option<&'a str> {
+    condition(pod, condition_type)?.reason.as_deref()
+}
+
+/// Whether the pod only remains until a replacement on another node is Ready.
+#[must_use]
+pub fn is_being_replaced(pod: &Pod) -> bool {
+    matches!(condition_reason(pod, NODE_UNAVAILABLE), Some(REPLACING | REPLACEMENT_BLOCKED))
+}
+
+/// Whether its agent last reported it Ready, and it counts as unready only because its node is
+/// unreachable.
+#[must_use]
+pub fn is_presumed_unready(pod: &Pod) -> bool {
+    condition_reason(pod, "Ready") == Some(NODE_LOST)
+}
+
 /// A condition by its type.
 #[must_use]
 pub fn condition<'a>(pod: &'a Pod, condition_type: &str) -> Option<&'a PodCondition> {

@@ -48,6 +48,9 @@ impl Summary {
                 reason = Some(if pod::is_ready(this) { "Running" } else { "NotReady" }.to_owned());
             }
         }
+        if pod::is_presumed_unready(this) {
+            (ready, reason) = (0, Some(pod::NODE_LOST.to_owned()));
+        }
         let total = this.spec.as_ref().map_or(0, |spec| spec.containers.len()) + sidecars().count();
         Self {
             ready: format!("{ready}/{total}"),
