@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds stand-ins for the official postgres, redis and python images, for the end-to-end test of
+# Builds stand-ins for the official postgres, redis, nginx and python images, for the tests that run
 # deploy/examples/guestbook, and prints the variables that make the example use them. They hold the
-# real programs (conda-forge's PostgreSQL and Redis, this machine's Python) and need no registry.
+# real programs (conda-forge's servers, this machine's Python) and need no registry.
 # Does nothing when they are up to date.
 set -euo pipefail
 export PIP_ROOT_USER_ACTION=ignore
@@ -66,6 +66,23 @@ fill_redis() {
     mkdir "$root/data"
 }
 
+fill_nginx() {
+    local prefix
+    prefix=$("$deploy/install-conda-package.sh" nginx 1.30.0)
+    add_programs "$prefix/sbin/nginx"
+    mkdir -p "$root/etc/nginx/conf.d" "$root$prefix/var/tmp/nginx"
+    cat >"$root/etc/nginx/nginx.conf" <<'CONFIG'
+daemon off;
+user nobody nogroup;
+pid /run/nginx.pid;
+events {}
+http {
+    access_log off;
+    include /etc/nginx/conf.d/*.conf;
+}
+CONFIG
+}
+
 # With pip and the example's requirements, so that its Dockerfile downloads nothing.
 fill_python() {
     local python=/usr/bin/python3 packages=$root/usr/lib/python3/dist-packages stdlib
@@ -95,4 +112,5 @@ image() {
 
 image postgres 'ENV PGDATA=/var/lib/postgresql/18/docker' 'CMD ["entrypoint"]'
 image redis 'WORKDIR /data' 'CMD ["redis-server", "--protected-mode", "no"]'
+image nginx 'CMD ["nginx", "-e", "stderr", "-c", "/etc/nginx/nginx.conf"]'
 image python 'ENV PIP_NO_INDEX=1' 'CMD ["python"]'
