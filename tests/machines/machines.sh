@@ -119,7 +119,6 @@ SCRIPT
     echo "127.0.0.1 localhost $1" >"$root/etc/hosts"
     touch "$root/etc/resolv.conf"
     echo 'disabled_plugins = ["cri"]' >"$root/etc/containerd/config.toml"
-    echo '{"storage-driver": "vfs"}' >"$root/etc/docker/daemon.json"
     echo /srv/shared/lib >"$root/etc/ld.so.conf.d/0-shared.conf"
 }
 

@@ -79,7 +79,9 @@ impl Daemon {
         loop {
             let ids: Vec<String> = self.run(&args).await?.lines().map(str::to_owned).collect();
             match self.inspect(&ids).await {
-                Err(error) if looks < MAX_LIST_ATTEMPTS && is_gone(&error) => looks += 1,
+                Err(error) if looks < MAX_LIST_ATTEMPTS && says_gone(&format!("{error:#}")) => {
+                    looks += 1
+                }
                 inspected => return inspected,
             }
         }
@@ -91,12 +93,7 @@ impl Daemon {
         }
         let mut args = vec!["inspect".to_owned(), "--type=container".to_owned()];
         args.extend_from_slice(ids);
-        let text = self.run(&args).await?;
-        let inspected: Vec<Inspected> =
-            serde_json::from_str(&text).context("failed to parse the output of docker inspect")?;
-        let mut containers: Vec<Container> = inspected.into_iter().map(container).collect();
-        containers.sort_by(|a, b| a.name.cmp(&b.name));
-        Ok(containers)
+        parse_inspected(&self.run(&args).await?)
     }
 
     /// Kills containers (SIGKILL) and leaves them there, as a power cut of their machine would.
@@ -134,9 +131,18 @@ impl Daemon {
 }
 
 /// Does Docker say that there is no such container (or object)?
-fn is_gone(error: &anyhow::Error) -> bool {
-    let text = format!("{error:#}").to_lowercase();
+pub(crate) fn says_gone(message: &str) -> bool {
+    let text = message.to_lowercase();
     text.contains("no such container") || text.contains("no such object")
+}
+
+/// The containers in the output of `docker inspect`, ordered by name.
+pub(crate) fn parse_inspected(text: &str) -> Result<Vec<Container>> {
+    let inspected: Vec<Inspected> =
+        serde_json::from_str(text).context("failed to parse the output of docker inspect")?;
+    let mut containers: Vec<Container> = inspected.into_iter().map(container).collect();
+    containers.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(containers)
 }
 
 fn container(inspected: Inspected) -> Container {

@@ -8,6 +8,7 @@ mod external;
 pub mod host;
 pub mod image;
 pub mod load;
+pub mod machines;
 pub mod net;
 pub mod process;
 pub mod wait;

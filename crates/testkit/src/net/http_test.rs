@@ -32,6 +32,6 @@ async fn a_refused_connection_is_told_apart() {
 
 #[test]
 fn only_a_whole_200_counts() {
-    assert!(matches!(body("HTTP/1.0 200 OK\r\n"), Err(HttpError::Answer(_))));
-    assert!(matches!(body("HTTP/1.0 502 Bad\r\n\r\nx"), Err(HttpError::Answer(_))));
+    assert!(matches!(body("HTTP/1.0 200 OK\r\n", "200"), Err(HttpError::Answer(_))));
+    assert!(matches!(body("HTTP/1.0 502 Bad\r\n\r\nx", "200"), Err(HttpError::Answer(_))));
 }

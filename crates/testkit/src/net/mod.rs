@@ -10,3 +10,4 @@ pub mod ports;
 mod sockets;
 
 pub use namespace::in_namespace;
+pub(crate) use namespace::in_namespace_at;

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::path::Path;
 
 use nix::sched::{CloneFlags, setns};
 
@@ -13,11 +14,19 @@ use nix::sched::{CloneFlags, setns};
 /// # Errors
 /// When the namespace cannot be entered, or `f` fails.
 pub fn in_namespace<T: Send>(pid: u32, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    in_namespace_at(Path::new(&format!("/proc/{pid}/ns/net")), f)
+}
+
+/// The same for the namespace that the file `path` refers to.
+pub(crate) fn in_namespace_at<T: Send>(
+    path: &Path,
+    f: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
     let failed = |error: io::Error| {
-        let text = format!("failed to enter the network namespace of process {pid}: {error}");
+        let text = format!("failed to enter the network namespace {}: {error}", path.display());
         io::Error::new(error.kind(), text)
     };
-    let namespace = File::open(format!("/proc/{pid}/ns/net")).map_err(failed)?;
+    let namespace = File::open(path).map_err(failed)?;
     std::thread::scope(|scope| {
         // Thread "netns": setns affects only this thread, which exits with `f`.
         let thread =

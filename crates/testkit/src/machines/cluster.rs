@@ -1,0 +1,76 @@
+//! A cluster on test machines: installation with `init` and `join`, health, and API access.
+
+use std::path::Path;
+
+use anyhow::{Result, ensure};
+use quorate_client::ClusterFile;
+use serde_json::json;
+
+use super::{Lab, TIMEOUT, address};
+use crate::wait_for;
+
+impl Lab {
+    /// Boots machines, and makes each a master and a node with all defaults.
+    pub async fn install(&self, binary: &Path, machines: &[&str]) -> Result<()> {
+        self.share(binary, "quorate").await?;
+        self.share_libraries(binary).await?;
+        self.boot(machines).await?;
+        let mut command = "init".to_owned();
+        for (position, machine) in machines.iter().enumerate() {
+            self.sh(machine, "install /srv/shared/quorate /usr/local/bin/").await?;
+            self.sh(machine, &format!("quorate {command} --address {}", address(machine)?)).await?;
+            if position == 0 {
+                let token = self.sh(machine, "quorate token create --role master").await?;
+                command = format!("join {token}");
+            }
+        }
+        self.healthy(machines).await
+    }
+
+    /// Checks that the cluster is healthy, with exactly these machines as its voters and its nodes.
+    pub async fn check_health(&self, machines: &[&str]) -> Result<()> {
+        let status = self.attempt(machines[0], "quorate status -o json").await?.json()?;
+        ensure!(status["health"] == "healthy", "problems: {}", status["problems"]);
+        for part in ["masters", "nodes"] {
+            let entries = status[part].as_array().into_iter().flatten();
+            let entries = entries.filter(|entry| entry["learner"] != true);
+            let mut names: Vec<_> = entries.filter_map(|entry| entry["name"].as_str()).collect();
+            names.sort_unstable();
+            ensure!(names == machines, "the {part} are {names:?}");
+        }
+        Ok(())
+    }
+
+    /// Waits until [`Lab::check_health`] passes.
+    pub async fn healthy(&self, machines: &[&str]) -> Result<()> {
+        let check = async || self.check_health(machines).await;
+        Box::pin(wait_for("a healthy cluster", TIMEOUT / 2, check)).await.map(drop)
+    }
+
+    /// Copies the administrator's credentials out of the first master. A client that uses them must
+    /// run [in the lab's network](Lab::in_network).
+    pub async fn cluster_file(&self, masters: &[&str]) -> Result<ClusterFile> {
+        let dir = self.scratch.path().join("admin");
+        std::fs::create_dir_all(dir.join("pki"))?;
+        for name in ["pki/ca.crt", "pki/admin.crt", "pki/admin.key"] {
+            let pem = self.sh(masters[0], &format!("cat /etc/quorate/{name}")).await?;
+            std::fs::write(dir.join(name), pem + "\n")?;
+        }
+        let entry = |name: &&str| {
+            Ok(json!({"name": name, "url": format!("https://{}:7001", address(name)?)}))
+        };
+        let masters = masters.iter().map(entry).collect::<Result<Vec<_>>>()?;
+        std::fs::write(dir.join(ClusterFile::FILE_NAME), json!({"masters": masters}).to_string())?;
+        Ok(ClusterFile::load(&dir)?)
+    }
+
+    /// Prints the end of the logs of the machines that are running.
+    pub async fn print_logs(&self) {
+        let line = "for unit in master agent; do journalctl -o cat -n 20 -u quorate-$unit; done";
+        for machine in (1..=6).map(|number| format!("m{number}")) {
+            if let Ok(log) = self.sh(&machine, line).await {
+                eprintln!("--- {machine}\n{log}");
+            }
+        }
+    }
+}
