@@ -13,8 +13,11 @@ use crate::evidence::Evidence;
 use crate::failover::{self, FailureMode};
 use crate::plan::{Capabilities, Capability, Plan, SCENARIOS, SHORTEST_STEP};
 use crate::report::verdict_lines;
-use crate::run::{Cluster, Config, run};
+use crate::run::{Cluster, Config, machines, run};
 use crate::{invariants, soak};
+
+const DEFAULT_CLIENTS: u32 = 9;
+const DEFAULT_WINDOW: usize = 25;
 
 /// Injects faults into a Quorate cluster and checks what its clients observed.
 #[derive(Debug, Parser)]
@@ -108,10 +111,10 @@ struct Run {
     #[arg(long, default_value_t = 0)]
     hollow: u32,
     /// Number of clients
-    #[arg(long, default_value_t = 9)]
+    #[arg(long, default_value_t = DEFAULT_CLIENTS)]
     clients: u32,
     /// Check and discard the history after this many steps, which bounds the memory of a long run
-    #[arg(long, default_value_t = 25)]
+    #[arg(long, default_value_t = DEFAULT_WINDOW)]
     window: usize,
     /// After a violation, save its history and logs and continue with a new cluster
     #[arg(long)]
@@ -234,20 +237,49 @@ impl Run {
         let needs = plan.needs();
         let default = || format!("quorate-chaos-{}", plan.seed).into();
         let out = self.out.clone().unwrap_or_else(default);
-        let config = Config {
-            cluster: self.cluster(&needs)?,
-            duration: self.duration(),
-            window: self.window,
-            keep_going: self.keep_going,
-            plan,
-            clients: self.clients,
-            keep_logs: self.keep_logs,
-            out: out.clone(),
+        let keep_logs = self.keep_logs;
+        let report = if needs.contains(&Capability::Machines) {
+            self.check_machine_flags()?;
+            let binary = self.binary;
+            machines::run(machines::Config { plan, binary, out: out.clone(), keep_logs }).await?
+        } else {
+            let config = Config {
+                cluster: self.cluster(&needs)?,
+                duration: self.duration(),
+                window: self.window,
+                keep_going: self.keep_going,
+                plan,
+                clients: self.clients,
+                keep_logs,
+                out: out.clone(),
+            };
+            run(config).await?
         };
-        let report = run(config).await?;
         println!("{}", report.summary());
         println!("{}", out.join("report.html").display());
         Ok(exit_code(!report.failed()))
+    }
+
+    /// Rejects the flags that a plan with machine faults cannot honour.
+    fn check_machine_flags(&self) -> Result<()> {
+        let flags = [
+            ("--cluster", self.cluster.is_some()),
+            ("--masters", self.masters != 3),
+            ("--nodes", !matches!(self.nodes, 0 | 3)),
+            ("--hollow", self.hollow > 0),
+            ("--clients", self.clients != DEFAULT_CLIENTS),
+            ("--window", self.window != DEFAULT_WINDOW),
+            ("--keep-going", self.keep_going),
+            ("--posix-disks", self.posix_disks),
+            ("--from-binary", self.from_binary.is_some()),
+        ];
+        match flags.iter().find(|(_, given)| *given) {
+            Some((flag, _)) => bail!(
+                "{flag} does not apply to machine faults, which always run the guestbook on three \
+                 new machines; omit it"
+            ),
+            None => Ok(()),
+        }
     }
 
     /// The cluster to break, with what its plan `needs`.
@@ -313,7 +345,7 @@ impl Run {
     /// What random faults may use.
     fn capabilities(&self) -> Capabilities {
         use Capability::{
-            Clock, Disks, Docker, Members, Network, Nodes, Operators, Pods, Processes,
+            Clock, Disks, Docker, Machines, Members, Network, Nodes, Operators, Pods, Processes,
         };
         let wanted: &[Capability] = match (self.faults.as_slice(), self.random) {
             ([], _) if self.cluster.is_some() => &self.allow,
@@ -332,6 +364,7 @@ impl Run {
             Operators => self.faults.contains(&Operators) || (self.installed && self.masters > 2),
             Clock => self.cluster.is_none(),
             Processes | Disks => true,
+            Machines => false,
         };
         wanted.iter().filter(possible).copied().collect()
     }

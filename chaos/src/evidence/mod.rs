@@ -2,6 +2,7 @@
 //! the invariant checkers, and is saved as `evidence.json` so that it can be checked again.
 
 mod flows;
+mod guestbook;
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,7 @@ use crate::linearizability::{
     TransactionOutput,
 };
 pub use flows::{FlowFailure, FlowHistory, FlowStep};
+pub use guestbook::{AcknowledgedRow, DataDirectory, GuestbookHistory, Outage, TableRead};
 
 /// Evidence of one run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -59,6 +61,9 @@ pub struct Evidence {
     /// TCP, UDP and DNS traffic from a pod, in plans with `service-flows`.
     #[serde(default)]
     pub flows: FlowHistory,
+    /// The guestbook's rows, data directories and containers, in plans with machine faults.
+    #[serde(default)]
+    pub guestbook: GuestbookHistory,
     /// Processes that did not run after a step that gave them no reason to end.
     #[serde(default)]
     pub ends: Vec<StepExits>,
@@ -332,7 +337,7 @@ pub struct Resources {
 }
 
 /// A pod at one revision.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PodObservation {
     /// Revision of the change.
     pub revision: u64,
@@ -348,6 +353,15 @@ pub struct PodObservation {
     pub finished: bool,
     /// Is the object gone?
     pub gone: bool,
+    /// The UID of its controller.
+    #[serde(default)]
+    pub owner: Option<String>,
+    /// Is it ready?
+    #[serde(default)]
+    pub ready: bool,
+    /// Has its deletion begun?
+    #[serde(default)]
+    pub deleting: bool,
 }
 
 /// A container of a pod.

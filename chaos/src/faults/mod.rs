@@ -178,6 +178,9 @@ pub async fn inject(
         | Fault::Distance { .. }
         | Fault::OtherOptions(_)
         | Fault::CutOffBackup(_) => Box::pin(operators::inject(target, fault, random, heals)).await,
+        Fault::CutMachine(_) | Fault::RebootMachine(_) | Fault::KillMachine(_) => {
+            bail!("this cluster does not run on test machines")
+        }
     }
 }
 

@@ -2,6 +2,7 @@
 //! its invariant held, and each has a test with a history that violates it.
 
 mod cluster;
+mod guestbook;
 mod pods;
 mod storage;
 mod watch;
@@ -180,6 +181,9 @@ const INVARIANTS: &[Invariant] = &[
     pods::traffic::INVARIANT,
     pods::flows::INVARIANT,
     pods::orphans::INVARIANT,
+    guestbook::rows::INVARIANT,
+    guestbook::directories::INVARIANT,
+    guestbook::outages::INVARIANT,
     cluster::exits::INVARIANT,
     cluster::panics::INVARIANT,
     cluster::convergence::INVARIANT,

@@ -25,6 +25,9 @@ pub enum Capability {
     Clock,
     /// Make operator mistakes on a cluster installed with `init` and `join`.
     Operators,
+    /// Cut off, reboot and kill whole machines. Random plans do not have these faults.
+    #[value(skip)]
+    Machines,
 }
 
 impl Capability {
@@ -40,6 +43,7 @@ impl Capability {
             Self::Docker => "--nodes with --own-docker",
             Self::Clock => "no --cluster, and a binary built with the feature fault-injection",
             Self::Operators => "--installed, with --masters 3 or more",
+            Self::Machines => "a plan with only machine faults",
         };
         format!("{} ({remedy})", format!("{self:?}").to_lowercase())
     }
@@ -269,6 +273,12 @@ pub enum Fault {
     OtherOptions(Selector),
     /// A master is cut off from the others, and asked for a snapshot.
     CutOffBackup(Selector),
+    /// All packets to and from a machine are dropped.
+    CutMachine(Selector),
+    /// `systemctl reboot`, with no command beforehand.
+    RebootMachine(Selector),
+    /// A machine loses power, and boots when the fault is over.
+    KillMachine(Selector),
 }
 
 /// The longest round trip between masters at which the default timers keep a leader.
@@ -282,6 +292,7 @@ impl Fault {
             Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) => who.is_master(),
             // Nothing on a node has a reason to notice.
             Self::Clock { .. } => true,
+            Self::CutMachine(_) | Self::RebootMachine(_) | Self::KillMachine(_) => false,
             _ => {
                 let needs = self.needs();
                 !needs.contains(&Capability::Nodes) && !needs.contains(&Capability::Pods)
@@ -364,6 +375,18 @@ impl Fault {
             | Self::Distance { .. }
             | Self::OtherOptions(_)
             | Self::CutOffBackup(_) => &[Capability::Operators],
+            Self::CutMachine(_) | Self::RebootMachine(_) | Self::KillMachine(_) => {
+                &[Capability::Machines]
+            }
+        }
+    }
+
+    /// The machine that a machine fault hits.
+    #[must_use]
+    pub fn machine(&self) -> Option<&Selector> {
+        match self {
+            Self::CutMachine(who) | Self::RebootMachine(who) | Self::KillMachine(who) => Some(who),
+            _ => None,
         }
     }
 
@@ -476,6 +499,9 @@ impl fmt::Display for Fault {
             Self::Distance { round_trip_ms } => write!(f, "{round_trip_ms} ms between masters"),
             Self::OtherOptions(who) => write!(f, "restart {who} with other CIDRs"),
             Self::CutOffBackup(who) => write!(f, "cut {who} off and take a backup from it"),
+            Self::CutMachine(who) => write!(f, "cut off the machine of {who}"),
+            Self::RebootMachine(who) => write!(f, "reboot the machine of {who}"),
+            Self::KillMachine(who) => write!(f, "cut the power of the machine of {who}"),
         }
     }
 }

@@ -16,6 +16,11 @@ pub use fault::{Capabilities, Capability, Direction, Fault, PartitionFrom, Selec
 pub use random::SHORTEST_STEP;
 pub use scenarios::SCENARIOS;
 
+/// The machines of a plan with machine faults. Each is a master and a node.
+pub const MACHINES: [&str; 3] = ["m1", "m2", "m3"];
+/// After the name of a guestbook project, it selects the machine that runs the project's database.
+pub const DATABASE_SUFFIX: &str = "-db";
+
 /// Faults that begin together, how long they last, and the quiet after them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -61,6 +66,32 @@ impl Step {
                 "steps: \"{fault}\" must target exactly one master"
             );
         }
+        Ok(())
+    }
+
+    /// Checks a step of a plan that has machine faults.
+    fn check_on_machines(&self) -> Result<()> {
+        let Some(who) =
+            self.faults.first().and_then(Fault::machine).filter(|_| self.faults.len() == 1)
+        else {
+            bail!(
+                "steps: in a plan with cut-machine, reboot-machine or kill-machine, every step \
+                 must have exactly one of them and no other fault"
+            );
+        };
+        let is_one = match who {
+            Selector::Named(name) => {
+                let project = name.strip_suffix(DATABASE_SUFFIX);
+                MACHINES.contains(&name.as_str()) || matches!(project, Some("bind" | "volume"))
+            }
+            Selector::Majority | Selector::All => false,
+            Selector::Leader | Selector::Follower | Selector::Any | Selector::Node => true,
+        };
+        ensure!(
+            is_one,
+            "steps: \"{who}\" is not one machine; use m1, m2, m3, leader, follower, any, bind-db or \
+             volume-db"
+        );
         Ok(())
     }
 
@@ -130,6 +161,9 @@ impl Plan {
         let plan: Self = serde_json::from_value(value)?;
         ensure!(!plan.steps.is_empty(), "steps: at least one step is required");
         plan.steps.iter().try_for_each(Step::check)?;
+        if plan.needs().contains(&Capability::Machines) {
+            plan.steps.iter().try_for_each(Step::check_on_machines)?;
+        }
         for fault in plan.steps.iter().flat_map(|step| &step.faults) {
             ensure!(
                 !plan.service_flows || spares_flows(fault),

@@ -42,6 +42,11 @@ fn names_of_processes_are_allowed_and_mistakes_are_named() {
         ("steps: [{faults: [{kill: m1}], hold: 3}]", "hold"),
         ("steps: [{faults: [{wipe: majority}]}]", "more than one"),
         ("steps: [{faults: [grow, {replace: m1}]}]", "more than one"),
+        ("steps: [{faults: [{cut-machine: m4}]}]", "not one machine"),
+        ("steps: [{faults: [{kill-machine: all}]}]", "not one machine"),
+        ("steps: [{faults: [{cut-machine: m1}, {cut-machine: m2}]}]", "exactly one"),
+        ("steps: [{faults: [{reboot-machine: bind-db}]}, {faults: [drain]}]", "exactly one"),
+        ("service-flows: true\nsteps: [{faults: [{cut-machine: m1}]}]", "service-flows"),
     ] {
         let error = format!("{:#}", Plan::parse(text).expect_err(text));
         assert!(error.contains(part), "{text}: {error}");

@@ -188,6 +188,24 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
          - {faults: [{old-disk: follower}], hold-ms: 2000}\n",
     ),
     (
+        // The rests exceed the node grace period, so that a late reaction belongs to its own step.
+        "outages",
+        "the guestbook on three machines with systemd: network outages of 1 to 60 s, a reboot of \
+         each machine, and power cuts",
+        "- {faults: [{cut-machine: volume-db}], hold-ms: 1000, rest-ms: 3000}\n\
+         - {faults: [{cut-machine: bind-db}], hold-ms: 3000, rest-ms: 3000}\n\
+         - {faults: [{cut-machine: m1}], hold-ms: 6000, rest-ms: 3000}\n\
+         - {faults: [{cut-machine: m2}], hold-ms: 10000, rest-ms: 3000}\n\
+         - {faults: [{cut-machine: m3}], hold-ms: 10000, rest-ms: 3000}\n\
+         - {faults: [{cut-machine: volume-db}], hold-ms: 20000, rest-ms: 3000}\n\
+         - {faults: [{cut-machine: bind-db}], hold-ms: 60000, rest-ms: 3000}\n\
+         - {faults: [{reboot-machine: m1}], hold-ms: 0, rest-ms: 3000}\n\
+         - {faults: [{reboot-machine: m2}], hold-ms: 0, rest-ms: 3000}\n\
+         - {faults: [{reboot-machine: m3}], hold-ms: 0, rest-ms: 3000}\n\
+         - {faults: [{kill-machine: bind-db}], hold-ms: 5000, rest-ms: 3000}\n\
+         - {faults: [{kill-machine: volume-db}], hold-ms: 5000, rest-ms: 3000}\n",
+    ),
+    (
         "short",
         "a short mix of process and network faults, for every build",
         "- {faults: [{kill: leader}], hold-ms: 1200, rest-ms: 800}\n\

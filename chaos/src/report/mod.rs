@@ -15,7 +15,6 @@ use crate::history::Nanos;
 use crate::invariants::{Outcome, Verdict, any_violation};
 use crate::meter::{Bucket, coarser};
 use crate::plan::Plan;
-use crate::target::Target;
 
 /// Maximum number of time buckets in a report.
 const MAX_BUCKETS: usize = 4_000;
@@ -106,13 +105,13 @@ pub fn remember(observations: &[MasterObservation]) -> Vec<MasterObservation> {
 impl Report {
     /// Of a run that has just begun.
     #[must_use]
-    pub fn new(plan: Plan, target: &Target) -> Self {
+    pub fn new(plan: Plan, masters: Vec<String>, nodes: Vec<String>) -> Self {
         Self {
             seed: plan.seed,
             plan,
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            masters: target.masters(),
-            nodes: target.nodes.clone(),
+            masters,
+            nodes,
             seconds: 0,
             faults: Vec::new(),
             buckets: Vec::new(),

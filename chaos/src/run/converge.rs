@@ -15,7 +15,7 @@ use quorate_testkit::wait_for;
 use super::observer;
 use super::{Window, pods};
 use crate::etcd::Etcd;
-use crate::evidence::{Convergence, MemberContents};
+use crate::evidence::{Convergence, Evidence, MemberContents};
 use crate::target::Target;
 use crate::workload::{LOCKS, RunningClients};
 
@@ -128,21 +128,33 @@ impl Window<'_> {
         Ok(())
     }
 
-    /// Waits for something that must come about, and records how long it took.
     async fn goal(&mut self, what: &str, check: impl AsyncFnMut() -> Result<()>) {
-        let start = Instant::now();
-        // The verdict is clear after one miss, and what follows depends on what is missing.
-        let missed = self.evidence.convergence.iter().any(|goal| goal.took_ms.is_none());
-        let limit = if missed { TIMEOUT_AFTER_MISS } else { CONVERGENCE_TIMEOUT };
-        let reached = wait_for(what, limit, check).await;
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        self.evidence.convergence.push(Convergence {
-            what: what.to_owned(),
-            took_ms: reached.is_ok().then(|| millis(start.elapsed())),
-            limit_ms: millis(limit),
-            missing: reached.err().map(|error| format!("{error:#}")).unwrap_or_default(),
-        });
+        goal(&mut self.evidence, what, CONVERGENCE_TIMEOUT, check).await;
     }
+}
+
+/// Waits for something that must come about, and records how long it took.
+pub(super) async fn goal(
+    evidence: &mut Evidence,
+    what: &str,
+    timeout: Duration,
+    check: impl AsyncFnMut() -> Result<()>,
+) {
+    let start = Instant::now();
+    // The verdict is clear after one miss, and what follows depends on what is missing.
+    let limit = if has_missed_goal(evidence) { TIMEOUT_AFTER_MISS } else { timeout };
+    let reached = wait_for(what, limit, check).await;
+    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+    evidence.convergence.push(Convergence {
+        what: what.to_owned(),
+        took_ms: reached.is_ok().then(|| millis(start.elapsed())),
+        limit_ms: millis(limit),
+        missing: reached.err().map(|error| format!("{error:#}")).unwrap_or_default(),
+    });
+}
+
+pub(super) fn has_missed_goal(evidence: &Evidence) -> bool {
+    evidence.convergence.iter().any(|goal| goal.took_ms.is_none())
 }
 
 /// A hash of all keys of every member, whoever wrote them, at one revision. Empty without a client

@@ -5,6 +5,7 @@ mod converge;
 mod cron;
 mod flows;
 pub mod logs;
+pub mod machines;
 pub mod observer;
 mod pods;
 pub mod progress;
@@ -91,7 +92,7 @@ pub async fn run(config: Config) -> Result<Report> {
     }
     let mut run = Run {
         random: StdRng::seed_from_u64(plan.seed),
-        report: Report::new(plan.clone(), &target),
+        report: Report::new(plan.clone(), target.masters(), target.nodes.clone()),
         started: Instant::now(),
         clock: Clock::start(),
         meter: Meter::shared(),

@@ -202,7 +202,7 @@ pub async fn all_containers(target: &Target) -> anyhow::Result<Vec<Container>> {
     Ok(containers.into_iter().map(container).collect())
 }
 
-fn container(container: docker::Container) -> Container {
+pub(super) fn container(container: docker::Container) -> Container {
     let label = |name: &str| {
         container.labels.get(&format!("quorate.dev/{name}")).cloned().unwrap_or_default()
     };

@@ -310,7 +310,7 @@ fn daemons_keep_containers(target: &Target, fault: &Fault, injected: &InjectedFa
     matches!(fault, Fault::KillDocker(_)) && injected.victims.iter().all(keeps)
 }
 
-async fn pause(millis: u64, interrupted: &CancellationToken) {
+pub(super) async fn pause(millis: u64, interrupted: &CancellationToken) {
     // Whether it was interrupted is asked where it matters.
     let _ = interrupted.run_until_cancelled(sleep(Duration::from_millis(millis))).await;
 }

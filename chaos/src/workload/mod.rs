@@ -40,6 +40,7 @@ use crate::linearizability::{
 use crate::meter::{CallKind, Meter};
 
 pub(crate) use locks::LOCKS;
+pub(crate) use pods::watch as watch_pods;
 pub use pods::{WITH_CONTAINERS, deployment, job, service, stateful_set};
 
 /// Label on every object of a run; its value is the kind of workload.

@@ -12,7 +12,7 @@ use super::{History, lock};
 use crate::evidence::{PodObservation, Resources};
 
 /// Watches all pods until cancelled.
-pub(super) async fn watch(client: Client, history: Arc<History>, cancel: CancellationToken) {
+pub(crate) async fn watch(client: Client, history: Arc<History>, cancel: CancellationToken) {
     let mut alive = BTreeMap::new();
     while !cancel.is_cancelled() {
         let mut watch = client.watch(<Pod as Typed>::kind(), WatchOptions::default());
@@ -74,6 +74,9 @@ fn observation(object: &Object, gone: bool) -> Option<PodObservation> {
         },
         finished: pod::is_terminal(&typed),
         gone,
+        owner: pod::controller_of(&typed.metadata).map(|owner| owner.uid.clone()),
+        ready: pod::is_ready(&typed),
+        deleting: pod::is_deleting(&typed),
     })
 }
 

@@ -8,7 +8,7 @@ fn pod(uid: &str, finished: bool) -> PodObservation {
         node: Some("n1".into()),
         requests: Resources::default(),
         finished,
-        gone: false,
+        ..PodObservation::default()
     }
 }
 

@@ -10,7 +10,7 @@ fn pod(uid: &str, node: Option<&str>) -> PodObservation {
         node: node.map(Into::into),
         requests: Resources::default(),
         finished: false,
-        gone: false,
+        ..PodObservation::default()
     }
 }
 

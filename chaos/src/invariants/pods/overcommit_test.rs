@@ -10,7 +10,7 @@ fn pod(uid: &str, cpu_milli: u64) -> PodObservation {
         node: Some("n1".into()),
         requests: Resources { cpu_milli, memory: 1, pods: 1 },
         finished: false,
-        gone: false,
+        ..PodObservation::default()
     }
 }
 
