@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade test-outages reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -80,6 +80,11 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 	$(CHAOS)/random --random --steps 12 --seed 8
 	$(CHAOS)/fresh --random --steps 12
 	$(BIN)/quorate chaos failover --kills 5
+
+test-outages: deps ## Outages, reboots and power cuts of three machines with real systemd, under an application
+	$(CARGO_BUILD)
+	$(CARGO) test --workspace --test reboot -- --ignored --nocapture
+	$(CHAOS)/outages --scenario outages --seed 1
 
 verify: lint test ## Everything that CI checks; changes no file of the checkout
 
