@@ -39,7 +39,7 @@ use crate::framework::queue::WorkQueue;
 use crate::garbage_collector::GarbageCollector;
 use crate::load_balancer::LoadBalancers;
 use crate::namespaces::Namespaces;
-use crate::nodes::{NodeCidrAllocator, NodeLifecycle, PodCollector, TaintEviction};
+use crate::nodes::{NodeCidrAllocator, NodeLifecycle, NodeRoles, PodCollector, TaintEviction};
 use crate::quotas::Quotas;
 use crate::rebalance::Rebalance;
 use crate::storage::{EphemeralClaims, PvcBinder, Volumes};
@@ -245,6 +245,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     if let Some(access) = &options.api {
         add("root-ca-publisher", &|c| Arc::new(RootCa::new(c, access)));
         add("api-service-controller", &|c| Arc::new(ApiService::new(c, access.clone())));
+        add("node-role-controller", &|c| Arc::new(NodeRoles::new(c, access.clone())));
         add("front-proxy-publisher", &|c| Arc::new(FrontProxy::new(c, access)));
         add("api-availability-controller", &|c| Arc::new(ApiAvailability::new(c)));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));

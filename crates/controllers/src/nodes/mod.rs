@@ -5,11 +5,13 @@ mod eviction;
 mod lifecycle;
 mod pod_cidr;
 mod pod_gc;
+mod roles;
 
 pub use eviction::TaintEviction;
 pub use lifecycle::NodeLifecycle;
 pub use pod_cidr::NodeCidrAllocator;
 pub use pod_gc::PodCollector;
+pub use roles::NodeRoles;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::{kinds, pod};

@@ -1,0 +1,106 @@
+//! Node role controller: labels the nodes that run on a master's machine as control plane.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::Node;
+use quorate_objects::kinds;
+use quorate_registry::{EventKind, ObjectEvent};
+
+use crate::api_access::ApiAccess;
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+
+const LABEL: &str = "node-role.kubernetes.io/control-plane";
+/// Annotation of a node whose label this controller has set. A label that a user set stays.
+const MANAGED: &str = "quorate.dev/managed-role";
+/// No watch event reports a change of the masters.
+const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The controller of the control-plane label. Its only key stands for all nodes.
+pub struct NodeRoles {
+    context: Arc<Context>,
+    access: ApiAccess,
+}
+
+impl NodeRoles {
+    /// The controller, over its context.
+    #[must_use]
+    pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
+        Self { context, access }
+    }
+}
+
+/// Whether one of the node's addresses or names is the host of a master's URL.
+fn is_on_master(node: &Node, urls: &[String]) -> bool {
+    let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    addresses.any(|own| {
+        let mut hosts =
+            urls.iter().filter_map(|url| Some(url.split_once("://")?.1.trim_end_matches('/')));
+        hosts.any(|host| match host.parse::<SocketAddr>() {
+            Ok(master) => own.address.parse::<IpAddr>() == Ok(master.ip()),
+            Err(_) => host.rsplit_once(':').map_or(host, |(name, _)| name) == own.address,
+        })
+    })
+}
+
+/// The node with the right label; none if it has that already.
+fn relabelled(node: &Node, urls: &[String]) -> Option<Node> {
+    let meta = &node.metadata;
+    let labelled = meta.labels.as_ref().is_some_and(|all| all.contains_key(LABEL));
+    let managed = meta.annotations.as_ref().is_some_and(|all| all.contains_key(MANAGED));
+    let wanted = is_on_master(node, urls);
+    let is_right = if wanted { labelled } else { !managed };
+    if is_right {
+        return None;
+    }
+    let mut node = node.clone();
+    let labels = node.metadata.labels.get_or_insert_default();
+    let annotations = node.metadata.annotations.get_or_insert_default();
+    if wanted {
+        labels.insert(LABEL.to_owned(), String::new());
+        annotations.insert(MANAGED.to_owned(), "true".to_owned());
+    } else {
+        labels.remove(LABEL);
+        annotations.remove(MANAGED);
+    }
+    Some(node)
+}
+
+#[async_trait]
+impl Controller for NodeRoles {
+    fn name(&self) -> &'static str {
+        "node-roles"
+    }
+
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        let is_node = event.object.as_ref().is_some_and(|object| *object.kind == kinds::NODE);
+        if is_node && event.kind == EventKind::Added { self.all_keys() } else { Vec::new() }
+    }
+
+    fn all_keys(&self) -> Vec<Key> {
+        vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
+    }
+
+    async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
+        let urls = (self.access.urls)();
+        let mut result = Ok(Requeue::After(MASTER_POLL_INTERVAL));
+        // An empty list says nothing about where the masters are.
+        for node in self.context.list::<Node>(None).iter().filter(|_| !urls.is_empty()) {
+            if let Some(node) = relabelled(node, &urls)
+                && let Err(error) = self.context.update(&node).await
+            {
+                result = Err(error);
+            }
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+#[path = "roles_test.rs"]
+mod tests;
