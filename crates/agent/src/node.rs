@@ -7,8 +7,8 @@ use std::path::Path;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeSpec, NodeStatus, NodeSystemInfo,
-    Taint,
+    AttachedVolume, Node, NodeAddress, NodeCondition, NodeDaemonEndpoints, NodeSpec, NodeStatus,
+    NodeSystemInfo, Taint,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -18,10 +18,12 @@ use crate::AgentOptions;
 use crate::error::AgentError;
 use crate::network::floating;
 use crate::resources::{Amounts, Budget, Cgroups, NodeResources, storage};
-use crate::runtime::RuntimeInfo;
+use crate::runtime::{ComposeVolumes, RuntimeInfo};
 
 /// Default pod capacity, as in Kubernetes.
 const DEFAULT_MAX_PODS: i64 = 110;
+/// Marks Docker Compose's volumes in `status.volumesAttached` and `status.volumesInUse`.
+const COMPOSE_VOLUME_PREFIX: &str = "compose.docker.com/";
 
 /// The Node as the agent registers it.
 #[must_use]
@@ -37,6 +39,9 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
         ("kubernetes.io/arch", architecture),
         // Earlier agents ignore `user.quorate.dev/*`, so a pod that relies on it selects this.
         ("quorate.dev/named-users", "true"),
+        // `compose up` uses these features only where agents have them.
+        ("quorate.dev/all-ports", "true"),
+        ("quorate.dev/image-volumes", "true"),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();
@@ -165,6 +170,23 @@ pub struct NodeProblems {
     pub disk_pressure: Option<String>,
     /// Free process IDs are below their eviction threshold.
     pub pid_pressure: Option<String>,
+    /// Docker Compose's data, which `compose up` must not overlook.
+    pub compose_volumes: ComposeVolumes,
+}
+
+/// The part of the node's status that changes while the agent runs.
+#[must_use]
+pub fn status(conditions: Vec<NodeCondition>, volumes: &ComposeVolumes) -> NodeStatus {
+    let name = |volume: &str| format!("{COMPOSE_VOLUME_PREFIX}{volume}");
+    let attached =
+        volumes.keys().map(|volume| AttachedVolume { name: name(volume), ..Default::default() });
+    let used = volumes.iter().filter(|(_, used)| **used).map(|(volume, _)| name(volume));
+    NodeStatus {
+        conditions: Some(conditions),
+        volumes_attached: Some(attached.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
+        volumes_in_use: Some(used.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
+        ..Default::default()
+    }
 }
 
 /// The node's conditions. One that stays keeps its time.

@@ -21,6 +21,8 @@ use crate::runtime::{Runtime, RuntimeError};
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Interval between health checks of the container runtime.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between searches for Docker Compose's volumes.
+const COMPOSE_VOLUMES_INTERVAL: Duration = Duration::from_secs(10);
 /// A runtime that does not respond within this time counts as hung; its events may be missing.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -72,6 +74,27 @@ pub(crate) fn events(
                 let _ = out.send(InternalEvent::Runtime(Some(error.to_string()))).await;
             }
             tokio::time::sleep(RETRY_DELAY).await;
+        }
+    };
+    tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+/// Looks for Docker Compose's volumes now and then.
+pub(crate) fn compose_volumes(
+    runtime: Arc<dyn Runtime>,
+    out: mpsc::Sender<InternalEvent>,
+    cancel: CancellationToken,
+) {
+    if !runtime.runs_processes() {
+        return;
+    }
+    let work = async move {
+        loop {
+            // After a failure the last result stays; `events` reports a runtime that is down.
+            if let Ok(found) = runtime.compose_volumes().await {
+                let _ = out.send(InternalEvent::ComposeVolumes(found)).await;
+            }
+            tokio::time::sleep(COMPOSE_VOLUMES_INTERVAL).await;
         }
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));

@@ -3,7 +3,7 @@
 use quorate_proto::v1;
 
 use crate::eviction::monitor::Notice;
-use crate::runtime::ContainerInfo;
+use crate::runtime::{ComposeVolumes, ContainerInfo};
 
 /// An event from a background task.
 pub(crate) enum InternalEvent {
@@ -13,6 +13,8 @@ pub(crate) enum InternalEvent {
     Resync,
     /// The runtime answers, or why not.
     Runtime(Option<String>),
+    /// Docker Compose's volumes on the node.
+    ComposeVolumes(ComposeVolumes),
     /// All containers of the node, to find orphans.
     Containers(Vec<ContainerInfo>),
     /// What the node and its containers use.

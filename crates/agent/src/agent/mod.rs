@@ -204,6 +204,7 @@ impl Agent {
         let tokens = TokenCache::new(channel_receiver);
         let context = pod_context(options, &machine, cluster, &runtime, &shared, &net, tokens);
         background::events(runtime.clone(), internal.clone(), cancel.clone());
+        background::compose_volumes(runtime.clone(), internal.clone(), cancel.clone());
         let stats =
             stats::start(context.clone(), internal.clone(), InternalEvent::Usage, cancel.clone());
         let out = internal.clone();
@@ -469,6 +470,7 @@ impl Agent {
                 self.manager.wake_all();
             }
             InternalEvent::Runtime(trouble) => self.problems.runtime = trouble,
+            InternalEvent::ComposeVolumes(found) => self.problems.compose_volumes = found,
             InternalEvent::Containers(records) => self.manager.remove_orphans(&records),
             InternalEvent::Usage(report) => {
                 for session in self.up.values() {

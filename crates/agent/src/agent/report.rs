@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::NodeStatus;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
 use tokio::time::Instant;
 use tracing::warn;
 
 use super::Agent;
-use crate::node::{NodeProblems, conditions};
+use crate::node::{self, NodeProblems, conditions};
 use crate::pods::outbox::Batch;
 
 /// A batch that is not acknowledged within this time is resent.
@@ -79,10 +78,7 @@ impl Agent {
         let node_status = problems.as_ref().map(|problems| {
             self.reported_conditions =
                 conditions(problems, &self.reported_conditions, quorate_objects::time::timestamp());
-            let status = NodeStatus {
-                conditions: Some(self.reported_conditions.clone()),
-                ..Default::default()
-            };
+            let status = node::status(self.reported_conditions.clone(), &problems.compose_volumes);
             serde_json::to_vec(&status).unwrap_or_default()
         });
         self.sequence += 1;

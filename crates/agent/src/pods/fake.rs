@@ -122,6 +122,7 @@ pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> Co
         pid: None,
         resources: Resources::default(),
         log_path: None,
+        image_volumes: Vec::new(),
     }
 }
 
@@ -179,7 +180,8 @@ impl Runtime for Fake {
         }
         let stored = state.images.iter().find(|i| i.names.iter().any(|name| name == image));
         let id = stored.map(|stored| stored.id.clone()).unwrap_or_default();
-        Ok((!state.missing_images.contains(image)).then(|| ImageInfo { id, user: String::new() }))
+        Ok((!state.missing_images.contains(image))
+            .then(|| ImageInfo { id, ..ImageInfo::default() }))
     }
 
     async fn pull_image(&self, image: &str, _by: &[Credentials]) -> Result<(), ImageError> {

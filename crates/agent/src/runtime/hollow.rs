@@ -222,6 +222,7 @@ fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> ContainerInfo {
         pid: None,
         resources: Resources::default(),
         log_path: None,
+        image_volumes: Vec::new(),
     }
 }
 

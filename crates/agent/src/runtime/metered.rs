@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 
 use super::{
-    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
-    LogQuery, Process, Resources, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec,
-    StoredImage, VolumeSpec,
+    Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError,
+    ImageInfo, Io, LogQuery, Process, Resources, Runtime, RuntimeError, RuntimeInfo, Sample,
+    SandboxSpec, StoredImage, VolumeSpec,
 };
 use crate::metrics::AgentMetrics;
 
@@ -90,6 +90,17 @@ impl Runtime for Metered {
 
     async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
         self.metrics.runtime.measure("remove_container", self.inner.remove(id)).await
+    }
+
+    async fn remove_keeping_volumes(&self, id: &str) -> Result<(), RuntimeError> {
+        self.metrics
+            .runtime
+            .measure("remove_container", self.inner.remove_keeping_volumes(id))
+            .await
+    }
+
+    async fn compose_volumes(&self) -> Result<ComposeVolumes, RuntimeError> {
+        self.inner.compose_volumes().await
     }
 
     async fn logs(

@@ -19,8 +19,8 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use self::spec::{
-    Bind, ContainerSpec, Cpu, Dns, HostPort, MountSource, PidNamespace, Propagation, Resources,
-    SandboxSpec, Security, VolumeSpec,
+    Bind, ComposeVolumes, ContainerSpec, Cpu, Dns, HostPort, ImageVolume, MountSource,
+    PidNamespace, Propagation, Resources, SandboxSpec, Security, VolumeSpec,
 };
 
 /// What went wrong in the container engine.
@@ -194,6 +194,8 @@ pub struct ContainerInfo {
     pub resources: Resources,
     /// The file with its output, if that is on this machine.
     pub log_path: Option<PathBuf>,
+    /// The volumes that its image declares, in order.
+    pub image_volumes: Vec<ImageVolume>,
 }
 
 impl ContainerInfo {
@@ -223,6 +225,8 @@ pub struct ImageInfo {
     pub id: String,
     /// As whom its program runs: a name or number, with or without a group; empty: as root.
     pub user: String,
+    /// The paths that it declares with `VOLUME`.
+    pub volumes: Vec<String>,
 }
 
 /// An image in the engine's store.
@@ -403,6 +407,16 @@ pub trait Runtime: Send + Sync + 'static {
 
     /// Removes it, running or not. Fine when it is gone already.
     async fn remove(&self, id: &str) -> Result<(), RuntimeError>;
+
+    /// Like [`Self::remove`], but leaves the anonymous volumes that the engine made for it.
+    async fn remove_keeping_volumes(&self, id: &str) -> Result<(), RuntimeError> {
+        self.remove(id).await
+    }
+
+    /// The volumes that Docker Compose has created in the engine.
+    async fn compose_volumes(&self) -> Result<ComposeVolumes, RuntimeError> {
+        Ok(ComposeVolumes::new())
+    }
 
     /// Its output, standard output and error in the order written.
     async fn logs(

@@ -63,7 +63,7 @@ pub struct Dns {
 }
 
 /// A volume of the engine, to be made when it is not there.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeSpec {
     /// Its name.
     pub name: String,
@@ -75,6 +75,36 @@ pub struct VolumeSpec {
     pub options: BTreeMap<String, String>,
     /// Uid of the pod that the volume exists for, if it has no claim.
     pub pod_uid: Option<String>,
+    /// It was not created for its claim, so it must exist, and Docker Compose must not be using it.
+    pub adopted: bool,
+}
+
+/// Docker Compose's volumes on a node, each with whether one of its running containers uses it.
+pub type ComposeVolumes = BTreeMap<String, bool>;
+
+/// A volume that a container has because its image declares it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageVolume {
+    /// In the container.
+    pub target: String,
+    /// The engine's name of the volume.
+    pub name: String,
+}
+
+impl ImageVolume {
+    /// The name of the volume at `target`, which is the same for every instance of a container.
+    #[must_use]
+    pub fn name_for(pod_uid: &str, container: &str, target: &str) -> String {
+        let hash = quorate_objects::fnv(format!("{container}:{target}").as_bytes());
+        format!("quorate-{pod_uid}-image-{hash:016x}")
+    }
+
+    /// Whether a volume has such a name, or that of one of Docker's anonymous volumes.
+    #[must_use]
+    pub fn is_name(name: &str, pod_uid: &str) -> bool {
+        name.starts_with(&format!("quorate-{pod_uid}-image-"))
+            || (name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    }
 }
 
 /// Source of a mount on the node.

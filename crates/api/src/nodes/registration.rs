@@ -163,6 +163,11 @@ fn merged(old: &NodeStatus, given: &NodeStatus) -> NodeStatus {
         }
     }
     new.conditions = (!conditions.is_empty()).then_some(conditions);
+    // A registration has neither conditions nor volumes; a report has all of both.
+    if given.conditions.is_none() {
+        new.volumes_attached.clone_from(&old.volumes_attached);
+        new.volumes_in_use.clone_from(&old.volumes_in_use);
+    }
     new.addresses = new.addresses.or_else(|| old.addresses.clone());
     new.capacity = new.capacity.or_else(|| old.capacity.clone());
     new.allocatable = new.allocatable.or_else(|| old.allocatable.clone());

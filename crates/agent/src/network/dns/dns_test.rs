@@ -52,7 +52,8 @@ fn question(name: &str, kind: RecordType) -> Vec<u8> {
 }
 
 async fn ask(resolver: &Resolver, name: &str, kind: RecordType) -> Message {
-    let response = resolver.answer(&question(name, kind), Transport::Udp).await.unwrap();
+    let response =
+        resolver.answer(&question(name, kind), Ipv4Addr::LOCALHOST, Transport::Udp).await.unwrap();
     Message::from_vec(&response).unwrap()
 }
 
@@ -100,8 +101,11 @@ async fn each_kind_of_record_is_answered() {
     let version = ask(&resolver, "dns-version.cluster.local.", RecordType::TXT).await;
     assert_eq!(version.answers[0].data, RData::TXT(TXT::new(vec!["1.1.0".into()])));
     assert_eq!(ask(&resolver, "cluster.local.", RecordType::SOA).await.answers.len(), 1);
-    assert_eq!(resolver.answer(b"nonsense", Transport::Udp).await, None);
-    assert_eq!(resolver.answer(&found.to_vec().unwrap(), Transport::Udp).await, None);
+    assert_eq!(resolver.answer(b"nonsense", Ipv4Addr::LOCALHOST, Transport::Udp).await, None);
+    assert_eq!(
+        resolver.answer(&found.to_vec().unwrap(), Ipv4Addr::LOCALHOST, Transport::Udp).await,
+        None
+    );
 }
 
 #[tokio::test]
@@ -123,11 +127,14 @@ async fn negative_answers_carry_the_soa_record() {
 async fn a_large_response_is_truncated_over_udp_only() {
     let (_dir, resolver) = resolver(None);
     let query = question("many.default.svc.cluster.local.", RecordType::A);
-    let udp = resolver.answer(&query, Transport::Udp).await.unwrap();
+    let udp = resolver.answer(&query, Ipv4Addr::LOCALHOST, Transport::Udp).await.unwrap();
     assert!(udp.len() <= 512);
     let udp = Message::from_vec(&udp).unwrap();
     assert!(udp.metadata.truncation && udp.answers.len() > 10, "{udp:?}");
-    let tcp = Message::from_vec(&resolver.answer(&query, Transport::Tcp).await.unwrap()).unwrap();
+    let tcp = Message::from_vec(
+        &resolver.answer(&query, Ipv4Addr::LOCALHOST, Transport::Tcp).await.unwrap(),
+    )
+    .unwrap();
     assert_eq!((tcp.metadata.truncation, tcp.answers.len()), (false, 200));
 }
 
@@ -168,7 +175,7 @@ async fn cluster_names_are_answered_while_the_upstream_limit_is_reached() {
     assert_eq!(Message::from_vec(&udp).unwrap().answers.len(), 1);
     assert_eq!(udp, tcp);
     let foreign = question("example.org.", RecordType::A);
-    assert_eq!(resolver.answer(&foreign, Transport::Udp).await, None);
+    assert_eq!(resolver.answer(&foreign, Ipv4Addr::LOCALHOST, Transport::Udp).await, None);
 }
 
 #[tokio::test]

@@ -39,19 +39,25 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    fn allows(&self, client: SocketAddr) -> bool {
-        let IpAddr::V4(ip) = client.ip() else { return false };
-        self.pod_cidr.contains(ip) || self.local.lock().contains(&ip)
+    /// The client's address, if it gets answers.
+    fn allowed(&self, client: SocketAddr) -> Option<Ipv4Addr> {
+        let IpAddr::V4(ip) = client.ip() else { return None };
+        (self.pod_cidr.contains(ip) || self.local.lock().contains(&ip)).then_some(ip)
     }
 
-    fn read(&self, bytes: &[u8]) -> Option<PendingQuery> {
+    fn read(&self, bytes: &[u8], client: Ipv4Addr) -> Option<PendingQuery> {
         let zone = self.zone.lock().current();
-        PendingQuery::read(bytes, &zone)
+        PendingQuery::read(bytes, client, &zone)
     }
 
     /// The response to a message; none if it is not a query, or exceeds the upstream limit.
-    pub async fn answer(&self, bytes: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        let query = self.read(bytes)?;
+    pub async fn answer(
+        &self,
+        bytes: &[u8],
+        client: Ipv4Addr,
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        let query = self.read(bytes, client)?;
         if !query.is_foreign() {
             return query.encode(transport);
         }
@@ -118,10 +124,8 @@ struct Listener {
 impl Listener {
     /// Cluster names are answered at once, whatever the state of the upstream servers.
     async fn datagram(&self, bytes: &[u8], from: SocketAddr) {
-        if !self.resolver.allows(from) {
-            return;
-        }
-        let Some(query) = self.resolver.read(bytes) else { return };
+        let Some(client) = self.resolver.allowed(from) else { return };
+        let Some(query) = self.resolver.read(bytes, client) else { return };
         if !query.is_foreign() {
             if let Some(response) = query.encode(Transport::Udp) {
                 let _ = self.udp.send_to(&response, from).await;
@@ -140,14 +144,12 @@ impl Listener {
     }
 
     fn connection(&self, stream: TcpStream, from: SocketAddr) {
-        if !self.resolver.allows(from) {
-            return;
-        }
+        let Some(client) = self.resolver.allowed(from) else { return };
         let Ok(permit) = Arc::clone(&self.connections).try_acquire_owned() else { return };
         let resolver = Arc::clone(&self.resolver);
         // Task "dns connection": ends when the connection is idle or broken.
         self.tasks.spawn(async move {
-            if let Err(error) = serve_tcp(stream, &resolver).await {
+            if let Err(error) = serve_tcp(stream, client, &resolver).await {
                 debug!(%error, "DNS connection closed");
             }
             drop(permit);
@@ -177,10 +179,12 @@ impl Listener {
     }
 }
 
-async fn serve_tcp(mut stream: TcpStream, resolver: &Resolver) -> io::Result<()> {
+async fn serve_tcp(mut stream: TcpStream, client: Ipv4Addr, resolver: &Resolver) -> io::Result<()> {
     loop {
         let query = timeout(IDLE_TIMEOUT, read_message(&mut stream)).await??;
-        let Some(response) = resolver.answer(&query, Transport::Tcp).await else { return Ok(()) };
+        let Some(response) = resolver.answer(&query, client, Transport::Tcp).await else {
+            return Ok(());
+        };
         timeout(IDLE_TIMEOUT, write_message(&mut stream, &response)).await??;
     }
 }

@@ -5,6 +5,7 @@
 //! server answers cluster names from that file, and forwards other queries to the node's upstream
 //! DNS servers.
 
+mod compose;
 mod files;
 mod listener;
 mod process;
@@ -19,8 +20,10 @@ use std::net::Ipv4Addr;
 
 use super::netlink::local_addresses;
 
+pub use self::compose::{sandbox_resolver, with_own_names};
 pub use self::files::prepare;
 pub use self::process::{DnsOptions, run_dns};
+pub use self::records::fittest;
 pub use self::supervisor::ClusterDns;
 
 /// The domain of every cluster.

@@ -1,6 +1,8 @@
 //! DNS query handling: parses a query, resolves it in the zone or upstream, and encodes the
 //! response.
 
+use std::net::Ipv4Addr;
+
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, CNAME, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -30,7 +32,7 @@ pub struct PendingQuery {
 
 impl PendingQuery {
     /// Resolves as much as the zone knows. Returns `None` for a message that is not a query.
-    pub fn read(bytes: &[u8], zone: &Zone) -> Option<Self> {
+    pub fn read(bytes: &[u8], client: Ipv4Addr, zone: &Zone) -> Option<Self> {
         let request = Message::from_vec(bytes).ok()?;
         if request.metadata.message_type != MessageType::Query {
             return None;
@@ -47,7 +49,7 @@ impl PendingQuery {
         }
         let foreign = if request.metadata.op_code == OpCode::Query {
             response.metadata.authoritative = true;
-            resolve(query, zone, &mut response)
+            resolve(query, client, zone, &mut response)
         } else {
             response.metadata.response_code = ResponseCode::NotImp;
             None
@@ -118,14 +120,14 @@ impl PendingQuery {
 }
 
 /// Adds the zone's records to the response. Returns the name that is left for the upstream servers.
-fn resolve(query: &Query, zone: &Zone, response: &mut Message) -> Option<Name> {
+fn resolve(query: &Query, client: Ipv4Addr, zone: &Zone, response: &mut Message) -> Option<Name> {
     let (mut name, kind) = (query.name().clone(), query.query_type());
     // Stub resolvers do not follow aliases themselves.
     let follows = ![RecordType::CNAME, RecordType::ANY].contains(&kind);
     for _ in 0..MAX_CNAME_CHAIN {
         let text = name.to_ascii().to_ascii_lowercase();
         let text = text.trim_end_matches('.');
-        let found = zone.look_up(text, kind);
+        let found = zone.look_up_for(client, text, kind);
         let mut next = None;
         match &found {
             Answer::OutOfZone => return Some(name),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// Annotation of a Service: further names in its namespace, separated by commas.
 const ALIASES_ANNOTATION: &str = "quorate.dev/dns-aliases";
-/// Annotation of a headless Service that publishes unready addresses: with "true", it does so only
+/// Annotation of a Service that publishes unready addresses: with "true", it does so only
 /// while it has no better ones.
 const PREFER_READY_ANNOTATION: &str = "quorate.dev/dns-prefer-ready";
 /// Limits on the aliases of one Service. Every node holds those of all Services.
@@ -34,6 +34,9 @@ pub struct Records {
     pub aliases: BTreeMap<String, Vec<String>>,
     /// Pod CIDRs of all nodes.
     pub pod_cidrs: BTreeSet<String>,
+    /// The namespace of each pod of the node that resolves names without search domains.
+    #[serde(default)]
+    pub bare_name_clients: BTreeMap<Ipv4Addr, String>,
 }
 
 /// One Service.
@@ -96,11 +99,11 @@ pub fn build(
     records
 }
 
-fn annotation<'a>(service: &'a Service, key: &str) -> Option<&'a str> {
+pub(super) fn annotation<'a>(service: &'a Service, key: &str) -> Option<&'a str> {
     service.metadata.annotations.as_ref()?.get(key).map(String::as_str)
 }
 
-fn aliases(service: &Service) -> impl Iterator<Item = String> {
+pub(super) fn aliases(service: &Service) -> impl Iterator<Item = String> {
     let listed = annotation(service, ALIASES_ANNOTATION).unwrap_or_default().split(',');
     let usable = |alias: &&str| {
         (1..=MAX_ALIAS_BYTES).contains(&alias.len()) && alias.split('.').count() <= MAX_ALIAS_LABELS
@@ -124,15 +127,21 @@ fn fitness(endpoint: &Endpoint) -> Fitness {
     }
 }
 
-/// The endpoints of a headless Service that have records.
-fn published(service: &Service, slices: &[&EndpointSlice], unready: bool) -> Vec<Slice> {
+/// Selects the endpoints that a Service prefers; all, unless its annotation says otherwise.
+pub fn fittest(service: &Service, slices: &[&EndpointSlice]) -> impl Fn(&Endpoint) -> bool + use<> {
     let mut best = None;
     if annotation(service, PREFER_READY_ANNOTATION) == Some("true") {
         best = slices.iter().flat_map(|one| one.endpoints.iter().flatten()).map(fitness).min();
     }
+    move |endpoint| best.is_none_or(|best| fitness(endpoint) == best)
+}
+
+/// The endpoints of a headless Service that have records.
+fn published(service: &Service, slices: &[&EndpointSlice], unready: bool) -> Vec<Slice> {
+    let is_fittest = fittest(service, slices);
     let wanted = |endpoint: &Endpoint| {
         let ready = endpoint.conditions.as_ref().and_then(|c| c.ready) != Some(false);
-        (ready || unready) && best.is_none_or(|best| fitness(endpoint) == best)
+        (ready || unready) && is_fittest(endpoint)
     };
     slices.iter().filter_map(|one| slice(one, wanted)).collect()
 }

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::{files, local_addresses, records};
+use super::{compose, files, local_addresses, records};
 use crate::AgentOptions;
 use crate::assignments::{Change, SharedAssignments};
 use crate::network::bridge::NetworkState;
@@ -74,7 +74,7 @@ impl ClusterDns {
 
     /// Schedules an update of the zone file if the change can affect it.
     pub fn apply_change(&self, change: &Change) {
-        if change.services || change.routes || change.node {
+        if change.services || change.pods || change.routes || change.node {
             self.dirty.notify_one();
         }
     }
@@ -147,12 +147,19 @@ impl Supervisor {
         let (assignments, data_dir) = (Arc::clone(&self.assignments), self.data_dir.clone());
         let written = self.written.take();
         let write = move || -> io::Result<Vec<u8>> {
-            let (services, slices, routes, own) = {
+            let (services, slices, routes, own, bare_name_clients) = {
                 let all = assignments.read();
-                (all.services(), all.slices(), all.routes(), all.pod_cidr())
+                (
+                    all.services(),
+                    all.slices(),
+                    all.routes(),
+                    all.pod_cidr(),
+                    compose::bare_name_clients(all.pods()),
+                )
             };
             let pod_cidrs = routes.into_values().map(|route| route.range).chain(own).collect();
-            let content = serde_json::to_vec(&records::build(&services, &slices, pod_cidrs))?;
+            let records = records::build(&services, &slices, pod_cidrs);
+            let content = serde_json::to_vec(&records::Records { bare_name_clients, ..records })?;
             if written.is_none() {
                 files::prepare(&data_dir)?;
             }

@@ -49,13 +49,14 @@ pub struct Zone {
     /// Pairs of an address and a name below `svc`.
     pointers: BTreeSet<(Ipv4Addr, String)>,
     pod_cidrs: Vec<Ipv4Net>,
+    bare_name_clients: BTreeMap<Ipv4Addr, String>,
 }
 
 impl Zone {
     /// Indexes the records.
     #[must_use]
     pub fn new(records: Records) -> Self {
-        let Records { services, aliases, pod_cidrs } = records;
+        let Records { services, aliases, pod_cidrs, bare_name_clients } = records;
         let (mut namespaces, mut pointers) = (BTreeSet::new(), BTreeSet::new());
         for (key, entry) in &services {
             namespaces.extend(key.split_once('.').map(|(_, namespace)| namespace.to_owned()));
@@ -70,7 +71,7 @@ impl Zone {
             pointers.extend(endpoints.map(|(host, ip)| (*ip, format!("{host}.{key}"))));
         }
         let pod_cidrs = pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
-        Self { services, aliases, namespaces, pointers, pod_cidrs }
+        Self { services, aliases, namespaces, pointers, pod_cidrs, bare_name_clients }
     }
 
     /// Looks up a name that has no trailing dot. `kind` matters only for a Service's own name,
@@ -103,6 +104,16 @@ impl Zone {
             },
             _ => Answer::NxDomain,
         }
+    }
+
+    /// Like [`Self::look_up`], but some clients also get the addresses of their namespace's Services
+    /// for names without a domain.
+    #[must_use]
+    pub fn look_up_for(&self, client: Ipv4Addr, name: &str, kind: RecordType) -> Answer {
+        let found = self.look_up(name, kind);
+        let namespace = self.bare_name_clients.get(&client).filter(|_| found == Answer::OutOfZone);
+        let own = namespace.map(|own| self.look_up(&qualified(&format!("{name}.{own}")), kind));
+        own.filter(|answer| matches!(answer, Answer::Addresses(_))).unwrap_or(found)
     }
 
     /// The addresses of all Services that have a name as an alias.

@@ -199,3 +199,15 @@ fn the_zone_file_of_an_earlier_release_is_read() {
     let zone = Zone::new(serde_json::from_value(file).unwrap());
     assert_eq!(zone.look_up(&in_default("web"), RecordType::A), answer(&["10.1.0.5"]));
 }
+
+#[test]
+fn only_listed_clients_resolve_bare_names_and_only_in_their_namespace() {
+    let [own, foreign, unlisted] = [2, 3, 4].map(|n| Ipv4Addr::new(10, 2, 0, n));
+    let bare_name_clients = [(own, "default".into()), (foreign, "other".into())].into();
+    let zone = Zone::new(Records { bare_name_clients, ..sample() });
+    let web = Answer::Addresses([Ipv4Addr::new(10, 1, 0, 5)].into());
+    assert_eq!(zone.look_up_for(own, "web", RecordType::A), web);
+    for (client, name) in [(foreign, "web"), (unlisted, "web"), (own, "example.org"), (own, "")] {
+        assert_eq!(zone.look_up_for(client, name, RecordType::A), Answer::OutOfZone, "{name}");
+    }
+}

@@ -21,7 +21,7 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 use netlink_sys::{Socket, SocketAddr};
 use socket2::SockRef;
 
-use super::table::{Key, Protocol, Table};
+use super::table::{Key, Protocol, Table, any_port};
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -37,7 +37,7 @@ pub fn delete_stale(table: &Table, changed: &BTreeSet<Key>) -> io::Result<usize>
     let mut stale = Vec::new();
     request(&socket, NLM_F_DUMP, ConntrackMessage::Get(Vec::new()), |mut attributes| {
         if Flow::parse(&attributes)
-            .is_some_and(|flow| changed.contains(&flow.key) && flow.is_stale(table))
+            .is_some_and(|flow| flow.is_affected_by(changed) && flow.is_stale(table))
         {
             attributes.retain(|attribute| matches!(attribute, ConntrackAttribute::CtaTupleOrig(_)));
             stale.push(attributes);
@@ -118,10 +118,17 @@ impl Flow {
         Some(Self { key: (destination, protocol), backend, answered })
     }
 
+    fn is_affected_by(&self, changed: &BTreeSet<Key>) -> bool {
+        changed.contains(&self.key) || changed.contains(&any_port(*self.key.0.ip()))
+    }
+
     fn is_stale(&self, table: &Table) -> bool {
-        let is_current = table.get(&self.key).map_or(self.backend == self.key.0, |frontend| {
+        let frontend = table.get(&self.key).or_else(|| table.get(&any_port(*self.key.0.ip())));
+        let is_current = frontend.map_or(self.backend == self.key.0, |frontend| {
             let mut all = frontend.backends.iter().chain(frontend.local_backends.iter().flatten());
-            all.any(|backend| *backend == self.backend)
+            all.any(|one| {
+                one.ip() == self.backend.ip() && [0, self.backend.port()].contains(&one.port())
+            })
         });
         !is_current && (self.key.1 == Protocol::Udp || !self.answered)
     }
@@ -181,6 +188,11 @@ mod tests {
             let table = Table::from([((service, protocol), frontend.clone())]);
             let flow = Flow { key: (service, protocol), backend, answered };
             assert_eq!(flow.is_stale(&table), stale, "{protocol} {backend} {answered}");
+            let backends = [any_port(*live.ip()).0].into();
+            let table =
+                Table::from([(any_port(*service.ip()), Frontend { backends, ..frontend.clone() })]);
+            assert!(flow.is_affected_by(&table.keys().copied().collect()));
+            assert_eq!(flow.is_stale(&table), stale, "all ports: {protocol} {backend} {answered}");
         }
     }
 }

@@ -161,6 +161,7 @@ impl Services {
         let bound = match protocol {
             Protocol::Tcp => TcpListener::bind(address).map(drop),
             Protocol::Udp => UdpSocket::bind(address).map(drop),
+            Protocol::Any => return false,
         };
         bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     }
@@ -168,6 +169,11 @@ impl Services {
     fn proxy_listeners(&self, table: Table, problems: &mut Vec<String>) -> proxy::table::Table {
         let mut listeners = proxy::table::Table::new();
         for (key, frontend) in table {
+            if key.1 == Protocol::Any {
+                let reason = "the userspace proxy has only the TCP ports that a Service lists";
+                problems.push(not_served(key, &frontend, reason));
+                continue;
+            }
             let cluster_address = frontend.exposure == Exposure::ClusterIp;
             let can_bind = cluster_address || *key.0.ip() == self.node_address;
             if key.1 != Protocol::Tcp || frontend.source_ranges.is_some() || !can_bind {

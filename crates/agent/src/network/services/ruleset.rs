@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use quorate_objects::net::Ipv4Net;
 
-use super::table::{Exposure, Frontend, Key, Table};
+use super::table::{Exposure, Frontend, Key, Protocol, Table};
 use crate::network::iptables::SERVICE_MARK;
 
 /// An empty chain that `prerouting` refers to, until somebody flushes the table.
@@ -70,11 +70,14 @@ impl Ruleset {
             txn.push("add map", &format!("{map} {{ type {DESTINATION_TYPE} : verdict; }}"));
         }
         txn.push("add set", &format!("no-endpoints {{ type {DESTINATION_TYPE}; }}"));
+        txn.push("add map", "all-ports { type ipv4_addr : verdict; }");
+        txn.push("add set", "all-ports-no-endpoints { type ipv4_addr; }");
         txn.chain(SENTINEL, "", &[]);
         // All of these hooks run before Docker's.
         let dispatch = [
             format!("ip saddr {} {DESTINATION} vmap @cluster-ips", self.pod_cidr),
             format!("{DESTINATION} vmap @external"),
+            format!("ip saddr {} ip daddr vmap @all-ports", self.pod_cidr),
             format!("jump {SENTINEL}"),
         ];
         txn.chain("prerouting", "nat hook prerouting priority -110", &dispatch);
@@ -86,11 +89,13 @@ impl Ruleset {
             &["meta l4proto tcp reject with tcp reset".into(), "reject".into()],
         );
         for hook in ["input", "forward", "output"] {
-            let rule = format!("ct state new {DESTINATION} @no-endpoints goto refuse");
+            let rules =
+                [format!("{DESTINATION} @no-endpoints"), "ip daddr @all-ports-no-endpoints".into()]
+                    .map(|unserved| format!("ct state new {unserved} goto refuse"));
             txn.chain(
                 &format!("filter-{hook}"),
                 &format!("filter hook {hook} priority -10"),
-                &[rule],
+                &rules,
             );
         }
         // A floating address is one of the host's, but must not lead to its programs or host ports.
@@ -161,10 +166,13 @@ impl Ruleset {
         new: Option<&Frontend>,
     ) {
         let chain = chain_name(key);
-        let element = format!("{} . {} . {}", key.0.ip(), key.1, key.0.port());
+        let element = match key.1 {
+            Protocol::Any => key.0.ip().to_string(),
+            protocol => format!("{} . {protocol} . {}", key.0.ip(), key.0.port()),
+        };
         let has_chain = |frontend: &&Frontend| !frontend.backends.is_empty();
         if let Some(old) = old {
-            txn.push("delete element", &format!("{} {{ {element} }}", collection(old)));
+            txn.push("delete element", &format!("{} {{ {element} }}", collection(key, old)));
         }
         if old.filter(has_chain).is_some() {
             txn.push("flush chain", &chain);
@@ -183,15 +191,21 @@ impl Ruleset {
             let options =
                 format!("flags dynamic,timeout; timeout {seconds}s; size {MAX_AFFINITY_CLIENTS};");
             txn.push("add set", &format!("{name} {{ type ipv4_addr; {options} }}"));
-            let dnat = format!("meta l4proto {} dnat to {backend}", key.1);
+            let dnat = match key.1 {
+                Protocol::Any => format!("dnat to {}", backend.ip()),
+                protocol => format!("meta l4proto {protocol} dnat to {backend}"),
+            };
             txn.chain(name, "", &[format!("update @{name} {{ ip saddr }}"), dnat]);
         }
         let Some(new) = new else { return };
         if has_chain(&new) {
             txn.chain(&chain, "", &self.frontend_rules(key, new));
-            txn.push("add element", &format!("{} {{ {element} : goto {chain} }}", collection(new)));
+            txn.push(
+                "add element",
+                &format!("{} {{ {element} : goto {chain} }}", collection(key, new)),
+            );
         } else {
-            txn.push("add element", &format!("{} {{ {element} }}", collection(new)));
+            txn.push("add element", &format!("{} {{ {element} }}", collection(key, new)));
         }
     }
 
@@ -216,7 +230,9 @@ impl Ruleset {
 }
 
 fn output_chain(txn: &mut Transaction<'_>) {
-    let rules = ["cluster-ips", "external"].map(|map| format!("{DESTINATION} vmap @{map}"));
+    let mut rules =
+        Vec::from(["cluster-ips", "external"].map(|map| format!("{DESTINATION} vmap @{map}")));
+    rules.push("ip daddr vmap @all-ports".to_owned());
     txn.chain("output", "nat hook output priority -110", &rules);
 }
 
@@ -235,8 +251,10 @@ fn change_floating(txn: &mut Transaction<'_>, old: &Table, new: &Table) {
 }
 
 /// The map or set that has a frontend's address.
-fn collection(frontend: &Frontend) -> &'static str {
+fn collection((_, protocol): Key, frontend: &Frontend) -> &'static str {
     match frontend.exposure {
+        _ if protocol == Protocol::Any && frontend.backends.is_empty() => "all-ports-no-endpoints",
+        _ if protocol == Protocol::Any => "all-ports",
         _ if frontend.backends.is_empty() => "no-endpoints",
         Exposure::ClusterIp => "cluster-ips",
         Exposure::NodePort | Exposure::Floating | Exposure::External => "external",
@@ -277,6 +295,10 @@ fn pick(key: Key, frontend: &Frontend, backends: &BTreeSet<SocketAddrV4>) -> Vec
         return vec!["drop".to_owned()];
     }
     let Some(seconds) = frontend.affinity_seconds else {
+        if key.1 == Protocol::Any {
+            let targets = backends.iter().map(|backend| backend.ip().to_string());
+            return vec![format!("dnat to {}", random("map", targets.collect()))];
+        }
         let targets =
             backends.iter().map(|backend| format!("{} . {}", backend.ip(), backend.port()));
         return vec![format!(

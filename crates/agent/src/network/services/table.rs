@@ -11,6 +11,11 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use quorate_objects::load_balancer::floating_address;
 use quorate_objects::net::Ipv4Net;
 
+use crate::network::dns::fittest;
+
+/// Annotation of a Service: with "true", its ClusterIP also leads to its endpoints on the ports that
+/// it does not list.
+const ALL_PORTS_ANNOTATION: &str = "quorate.dev/all-ports";
 /// Label of a slice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// Kubernetes' default and maximum for `sessionAffinityConfig.clientIP.timeoutSeconds`.
@@ -22,6 +27,8 @@ const MAX_AFFINITY_SECONDS: i32 = 86_400;
 pub enum Protocol {
     Tcp,
     Udp,
+    /// Every protocol and port of an address. The ports of its key and its backends are 0.
+    Any,
 }
 
 impl fmt::Display for Protocol {
@@ -29,6 +36,7 @@ impl fmt::Display for Protocol {
         f.write_str(match self {
             Self::Tcp => "tcp",
             Self::Udp => "udp",
+            Self::Any => "any",
         })
     }
 }
@@ -46,6 +54,12 @@ pub enum Exposure {
 
 /// Where clients connect.
 pub type Key = (SocketAddrV4, Protocol);
+
+/// The key of the ports of an address that have no key of their own.
+#[must_use]
+pub fn any_port(ip: Ipv4Addr) -> Key {
+    (SocketAddrV4::new(ip, 0), Protocol::Any)
+}
 
 /// What happens to connections to one address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +125,26 @@ fn frontends(
     let spec = service.spec.as_ref().filter(|spec| spec.type_.as_deref() != Some("ExternalName"));
     let Some(spec) = spec else { return all };
     let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
+    let wanted = fittest(service, slices);
+    let backends = |port: Option<&ServicePort>, node: Option<&str>| {
+        let on_node = |endpoint: &Endpoint| node.is_none() || endpoint.node_name.as_deref() == node;
+        backends(slices, port, |endpoint| wanted(endpoint) && on_node(endpoint))
+    };
+    let base = |backends| Frontend {
+        service: name.to_owned(),
+        exposure: Exposure::ClusterIp,
+        backends,
+        local_backends: None,
+        source_ranges: None,
+        affinity_seconds: affinity_seconds(spec),
+    };
+    let cluster_ip: Option<Ipv4Addr> = spec.cluster_ip.as_deref().and_then(|ip| ip.parse().ok());
+    let only_on = is_local(&spec.internal_traffic_policy).then_some(node.name);
+    let annotations = service.metadata.annotations.as_ref();
+    let all_ports = annotations.and_then(|all| all.get(ALL_PORTS_ANNOTATION));
+    if let Some(ip) = cluster_ip.filter(|_| all_ports.is_some_and(|value| value == "true")) {
+        all.push((any_port(ip), base(backends(None, only_on))));
+    }
     for port in spec.ports.iter().flatten() {
         let protocol = match port.protocol.as_deref().unwrap_or("TCP") {
             "TCP" => Protocol::Tcp,
@@ -122,22 +156,11 @@ fn frontends(
                 all.push(((SocketAddrV4::new(ip, number), protocol), frontend.clone()));
             }
         };
-        let local = || backends(slices, port, Some(node.name));
-        let mut frontend = Frontend {
-            service: name.to_owned(),
-            exposure: Exposure::ClusterIp,
-            backends: backends(slices, port, None),
-            local_backends: None,
-            source_ranges: None,
-            affinity_seconds: affinity_seconds(spec),
-        };
-        if let Some(ip) = spec.cluster_ip.as_deref().and_then(|ip| ip.parse().ok()) {
-            if is_local(&spec.internal_traffic_policy) {
-                add(ip, port.port, &Frontend { backends: local(), ..frontend.clone() });
-            } else {
-                add(ip, port.port, &frontend);
-            }
+        if let Some(ip) = cluster_ip {
+            add(ip, port.port, &base(backends(Some(port), only_on)));
         }
+        let local = || backends(Some(port), Some(node.name));
+        let mut frontend = base(backends(Some(port), None));
         frontend.local_backends = is_local(&spec.external_traffic_policy).then(local);
         frontend.exposure = Exposure::NodePort;
         if let (IpAddr::V4(own), Some(number)) = (node.address, port.node_port) {
@@ -190,18 +213,17 @@ fn affinity_seconds(spec: &ServiceSpec) -> Option<u32> {
     (spec.session_affinity.as_deref() == Some("ClientIP")).then_some(seconds.unsigned_abs())
 }
 
-/// The ready endpoints of a port, on one node or on all. Without any, the terminating ones that still
-/// serve.
+/// The `wanted` ready endpoints of a port, or of all ports. Without any, the terminating ones that
+/// still serve.
 fn backends(
     slices: &[&EndpointSlice],
-    port: &ServicePort,
-    node: Option<&str>,
+    port: Option<&ServicePort>,
+    wanted: impl Fn(&Endpoint) -> bool,
 ) -> BTreeSet<SocketAddrV4> {
     let (mut ready, mut terminating) = (BTreeSet::new(), BTreeSet::new());
-    let on_node = |endpoint: &&Endpoint| node.is_none() || endpoint.node_name.as_deref() == node;
     for slice in slices {
-        let Some(number) = target_port(slice, port) else { continue };
-        for endpoint in slice.endpoints.iter().flatten().filter(on_node) {
+        let Some(number) = port.map_or(Some(0), |port| target_port(slice, port)) else { continue };
+        for endpoint in slice.endpoints.iter().flatten().filter(|endpoint| wanted(endpoint)) {
             let conditions = endpoint.conditions.clone().unwrap_or_default();
             let set = if conditions.ready.unwrap_or(true) {
                 &mut ready

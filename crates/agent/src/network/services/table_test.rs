@@ -139,3 +139,24 @@ fn the_api_service_avoids_masters_that_are_down_unless_all_are() {
     prefer_connected_masters(&mut table, &set(&["10.1.2.3:8080"]));
     assert_eq!(table[&key].backends, set(&["10.1.2.3:8080"]));
 }
+
+#[test]
+fn all_ports_lead_to_the_fittest_endpoints() {
+    let mut web = Service::clone(&service(json!({"clusterIP": "10.9.0.1"}), json!([])));
+    let annotations = [ALL_PORTS_ANNOTATION, "quorate.dev/dns-prefer-ready"];
+    web.metadata.annotations = Some(annotations.map(|key| (key.into(), "true".into())).into());
+    let starting =
+        json!({"addresses": ["10.1.0.2"], "conditions": {"ready": true, "serving": false}});
+    let healthy =
+        json!({"addresses": ["10.1.0.3"], "conditions": {"ready": true, "serving": true}});
+    for (endpoints, expected) in [
+        (json!([starting, healthy]), &["10.1.0.3:0"][..]),
+        (json!([starting]), &["10.1.0.2:0"]),
+        (json!([]), &[]),
+    ] {
+        let endpoints = serde_json::from_value(endpoints).unwrap();
+        let slice = EndpointSlice { endpoints, ..EndpointSlice::clone(&slice()) };
+        let table = build(&[Arc::new(web.clone())], &[Arc::new(slice)], NODE);
+        assert_eq!(table[&any_port(Ipv4Addr::new(10, 9, 0, 1))].backends, set(expected));
+    }
+}

@@ -17,6 +17,7 @@ use super::env::{NodeValues, expand, variables};
 use super::volumes::{self, mounts, service_account};
 use super::{etc_files, termination};
 use crate::assignments::lookup::Lookup;
+use crate::network::dns;
 use crate::resources::qos;
 use crate::runtime::{
     Bind, ContainerSpec, Dns, HostInfo, HostPort, MountSource, PidNamespace, PodRef, PullPolicy,
@@ -110,7 +111,7 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
         address: None,
         ports,
         extra_hosts,
-        dns: etc_files::resolver(pod, server, &Dns::default()),
+        dns: dns::sandbox_resolver(pod, etc_files::resolver(pod, server, &Dns::default())),
         sysctls: spec
             .security_context
             .and_then(|s| s.sysctls)

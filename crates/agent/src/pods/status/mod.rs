@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
     Container, ContainerState, ContainerStateRunning, ContainerStateTerminated,
-    ContainerStateWaiting, ContainerStatus, HostIP, Pod, PodIP, PodStatus,
+    ContainerStateWaiting, ContainerStatus, HostIP, Pod, PodIP, PodStatus, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::pod::{is_terminal, qos_class};
@@ -180,6 +180,7 @@ fn container_status(
     status.restart_count = i32::try_from(record.attempt).unwrap_or(i32::MAX);
     status.container_id = Some(format!("docker://{}", record.id));
     status.image_id.clone_from(&record.image_id);
+    status.volume_mounts = image_volumes(container, record);
     let before = previous(input.records, role, name).filter(|p| p.ended());
     status.last_state = before.map(|record| terminated(input, record));
     if record.state == RunState::Running {
@@ -214,6 +215,20 @@ fn container_status(
             && !record.start_failed();
     }
     status
+}
+
+/// The mounts that the pod's spec does not show, each under the name of its Docker volume.
+fn image_volumes(container: &Container, record: &ContainerInfo) -> Option<Vec<VolumeMountStatus>> {
+    let in_spec = |target: &str| {
+        container.volume_mounts.iter().flatten().any(|mount| mount.mount_path == target)
+    };
+    let added = record.image_volumes.iter().filter(|volume| !in_spec(&volume.target));
+    let status = added.map(|volume| VolumeMountStatus {
+        name: volume.name.clone(),
+        mount_path: volume.target.clone(),
+        ..Default::default()
+    });
+    Some(status.collect::<Vec<_>>()).filter(|all| !all.is_empty())
 }
 
 fn waiting(reason: &str, message: Option<String>) -> ContainerState {

@@ -6,20 +6,20 @@ use crate::assignments::SharedLookup;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
 use crate::pods::{pull_secrets, resolve};
-use crate::runtime::{ImageError, PullPolicy, Role, RuntimeError};
+use crate::runtime::{ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
 
 const MAX_TAG_BYTES: usize = 128;
 const MAX_REPOSITORY_BYTES: usize = 255;
 const MIN_DIGEST_DIGITS: usize = 32;
 
-/// Makes a container's image present, as its policy has it.
+/// Makes a container's image present, as its policy has it, and describes it.
 pub(super) async fn ensure_image(
     context: &Context,
     pod: &Pod,
     container: &Container,
     role: Role,
     events: &Recorder,
-) -> Result<(), StepError> {
+) -> Result<ImageInfo, StepError> {
     let image = container.image.clone().unwrap_or_default();
     let part = Some((role, container.name.as_str()));
     let policy = resolve::pull_policy(container);
@@ -33,13 +33,13 @@ pub(super) async fn ensure_image(
     }
     let before = match context.runtime.image(&image).await {
         Err(RuntimeError::Failed(problem)) => return Err(invalid(&problem)),
-        other => other?.map(|found| found.id),
+        other => other?,
     };
     context.pulled.record_use(&image);
-    if policy != PullPolicy::Always && before.is_some() {
+    if let Some(found) = before.as_ref().filter(|_| policy != PullPolicy::Always) {
         let text = format!("Container image \"{image}\" already present on machine");
         events.normal(part, "Pulled", text);
-        return Ok(());
+        return Ok(found.clone());
     }
     let failed = |error: ImageError| {
         let reason = match &error {
@@ -59,12 +59,13 @@ pub(super) async fn ensure_image(
     let credentials = pull_secrets::find(pod, &image, &SharedLookup(context.objects.clone()));
     context.runtime.pull_image(&image, &credentials).await.map_err(failed)?;
     // A pull also adds an image when the tag has moved.
-    if before.is_none() || context.runtime.image(&image).await?.map(|found| found.id) != before {
+    let after = context.runtime.image(&image).await?.unwrap_or_default();
+    if before.is_none_or(|before| before.id != after.id) {
         context.pulled.record_pull(&image).await;
     }
     let took = begun.elapsed().as_secs_f64();
     events.normal(part, "Pulled", format!("Successfully pulled image \"{image}\" in {took:.3}s"));
-    Ok(())
+    Ok(after)
 }
 
 /// Checks a reference of the form `[registry/]repository[:tag][@digest]`.

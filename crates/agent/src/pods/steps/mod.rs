@@ -21,7 +21,7 @@ use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
 use super::probe;
 use super::resolve::{self, CreateParams, VolumeInputs};
-use super::volumes::{claims, service_account};
+use super::volumes::{self, claims, service_account};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup as _;
 use crate::network::bridge::NetworkState;
@@ -71,7 +71,7 @@ pub async fn execute(
         }
         Step::Remove(ids) => {
             for id in ids {
-                context.runtime.remove(id).await?;
+                volumes::image::remove_container(&*context.runtime, Some(pod), id).await?;
             }
             Ok(())
         }
@@ -166,12 +166,9 @@ async fn start_container(
         &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
     let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
     let events = Recorder::new(context, resolve::pod_ref(pod));
-    ensure_image(context, pod, &container, params.role, &events).await?;
-    let mut image_user = String::new();
-    if resolve::leaves_user_to_image(pod, &container) {
-        let image = container.image.as_deref().unwrap_or_default();
-        image_user = context.runtime.image(image).await?.unwrap_or_default().user;
-    }
+    let image = ensure_image(context, pod, &container, params.role, &events).await?;
+    let image_user =
+        if resolve::leaves_user_to_image(pod, &container) { image.user } else { String::new() };
     let admitted = context.policy.admit(&context.objects, pod).await;
     admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
@@ -185,7 +182,8 @@ async fn start_container(
     let dns_server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let begun = container.clone();
     let target_container = ephemeral_target(pod, &container.name);
-    let (shared, pod) = (context.clone(), pod.clone());
+    let services = context.objects.read().services();
+    let (shared, pod) = (context.clone(), dns::with_own_names(pod, &values.pod_ip, &services));
     let (role, attempt, failures) = (params.role, params.attempt, params.failures);
     let sandbox = params.sandbox.to_owned();
     // Volumes are written here: the disk may be slow.
@@ -210,6 +208,8 @@ async fn start_container(
         let missing = || config_error(format!("target container \"{name}\" is not running"));
         spec.pid = PidNamespace::Of(running.ok_or_else(missing)?.id.clone());
     }
+    let mounted = volumes::image::mount(&*context.runtime, &mut spec, &image.volumes).await;
+    mounted.map_err(claims::failed)?;
     spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(config_error)?;
     Box::pin(launch(context, begun, &spec, &events)).await
 }

@@ -17,6 +17,9 @@ use crate::pods::events::Recorder;
 use crate::pods::resolve::pod_ref;
 use crate::runtime::{MountSource, RuntimeError, VolumeSpec};
 
+/// Annotation of a PV whose Docker volume existed before it.
+const ADOPTED_ANNOTATION: &str = "quorate.dev/adopted";
+
 /// What a claim's volume is.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
@@ -107,10 +110,11 @@ fn for_pod(pod: &Pod, volume: &str, claim: String, driver: VolumeDriver) -> Volu
         driver: driver.name,
         options: driver.options,
         pod_uid: Some(uid.to_owned()),
+        adopted: false,
     }
 }
 
-fn failed(error: RuntimeError) -> StepError {
+pub fn failed(error: RuntimeError) -> StepError {
     match error {
         RuntimeError::Failed(message) | RuntimeError::NotFound(message) => {
             StepError::Failed { reason: CONFIG_ERROR, message }
@@ -182,7 +186,16 @@ fn of_volume(
             for_pod(pod, pod_volume, claim, driver)
         } else {
             let name = docker.name.to_owned();
-            VolumeSpec { name, claim, driver: driver.name, options: driver.options, pod_uid: None }
+            let annotations = volume.metadata.annotations.as_ref();
+            let adopted = annotations.is_some_and(|all| all.contains_key(ADOPTED_ANNOTATION));
+            VolumeSpec {
+                name,
+                claim,
+                driver: driver.name,
+                options: driver.options,
+                pod_uid: None,
+                adopted,
+            }
         })
     } else if let Some(nfs) = &spec.nfs {
         mounted = true;

@@ -85,6 +85,7 @@ fn a_claim_leads_to_its_data() {
         driver: None,
         options: BTreeMap::new(),
         pod_uid: None,
+        adopted: false,
     };
     assert_eq!(look(&[claim(Some("v")), docker("n1")]).unwrap(), Source::DockerVolume(spec));
     let (reason, message) = look(&[claim(Some("v")), docker("n2")]).unwrap_err();
@@ -110,6 +111,7 @@ fn an_nfs_volume_is_mounted_by_the_local_driver_for_each_pod() {
         driver: None,
         options: options.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
         pod_uid: Some("u".into()),
+        adopted: false,
     };
     assert_eq!(look(&[claim(Some("v")), nfs("s")]).unwrap(), Source::DockerVolume(spec));
     let (_, message) = look(&[claim(Some("v")), nfs("s,bind")]).unwrap_err();

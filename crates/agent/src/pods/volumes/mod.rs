@@ -7,6 +7,7 @@
 pub mod claims;
 mod disk;
 mod empty_dir;
+pub mod image;
 mod mount_points;
 pub mod mounts;
 pub mod paths;
@@ -42,13 +43,6 @@ pub fn has_files(volume: &Volume) -> bool {
         || volume.secret.is_some()
         || volume.projected.is_some()
         || volume.downward_api.is_some()
-}
-
-/// Whether the pod may have engine volumes that exist only for it: those of `nfs` volumes, and of
-/// claims that lead to a network file system.
-#[must_use]
-pub fn has_engine_volumes(pod: &Pod) -> bool {
-    volumes_of(pod).any(is_external)
 }
 
 /// Whether [`claims::mount_sources`] provides the volume, rather than [`prepare`].
@@ -159,7 +153,8 @@ pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
         "BlockDevice" => (found.is_some_and(|t| t.is_block_device()), "block device"),
         _ => return Err(format!("hostPath type \"{kind}\" is not supported")),
     };
-    if matches { Ok(path.to_owned()) } else { Err(format!("{shown} is not a {expected}")) }
+    let hint = if found.is_none() { ": it does not exist on this node" } else { "" };
+    if matches { Ok(path.to_owned()) } else { Err(format!("{shown} is not a {expected}{hint}")) }
 }
 
 /// Name in the volume, content, mode.

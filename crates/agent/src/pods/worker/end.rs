@@ -65,7 +65,7 @@ impl Worker {
             Step::Stop(ids) => self.stop_for_good(present, ids).await,
             Step::Remove(ids) => {
                 for id in ids {
-                    self.context.runtime.remove(&id).await?;
+                    self.remove_container(&id).await?;
                 }
                 Ok(None)
             }
@@ -127,7 +127,7 @@ impl Worker {
         let mut removed = false;
         if evicted || self.context.evictions.reclaims_containers() {
             for record in present.iter().filter(|record| record.ended()) {
-                self.context.runtime.remove(&record.id).await?;
+                self.remove_container(&record.id).await?;
                 removed = true;
             }
         }
@@ -144,10 +144,14 @@ impl Worker {
         error.kind() == io::ErrorKind::PermissionDenied
     }
 
+    async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
+        volumes::image::remove_container(&*self.context.runtime, self.object.as_deref(), id).await
+    }
+
     /// Nothing runs any more.
     async fn finish(&mut self, assigned: Option<&Arc<Pod>>) -> Synced {
         let mut removed = self.remove_volumes().await;
-        if self.object.as_deref().is_none_or(volumes::has_engine_volumes)
+        if !volumes::image::are_kept(self.object.as_deref())
             && let Err(error) = self.context.runtime.remove_pod_volumes(&self.pod.uid).await
         {
             warn!(pod = %self.pod, %error, "failed to remove the pod's volumes from the runtime");

@@ -211,6 +211,7 @@ impl Exit {
             pid: None,
             resources: Resources::default(),
             log_path: None,
+            image_volumes: Vec::new(),
         })
     }
 }

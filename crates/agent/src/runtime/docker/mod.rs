@@ -10,6 +10,7 @@ mod mounts;
 mod network;
 mod pause;
 pub mod spec;
+mod volumes;
 
 pub use adapter::Subnet;
 pub use engine::{Purged, purge, subnets};
@@ -33,9 +34,9 @@ use self::cache::Cache;
 use self::host::Host;
 use self::spec::{Owner, label};
 use super::{
-    Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
-    LogQuery, MountSource, Process, Propagation, Resources, Runtime, RuntimeError, RuntimeInfo,
-    Sample, SandboxSpec, StoredImage, VolumeSpec,
+    Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError,
+    ImageInfo, Io, LogQuery, MountSource, Process, Propagation, Resources, Runtime, RuntimeError,
+    RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 use crate::network::{bridge, netns};
 
@@ -273,8 +274,9 @@ impl Runtime for Docker {
         let id = found.id.unwrap_or_default();
         // Saves a call when the container that is about to start is listed.
         self.cache.store_digests(&id, found.repo_digests.unwrap_or_default());
-        let user = found.config.and_then(|config| config.user).unwrap_or_default();
-        Ok(Some(ImageInfo { id, user }))
+        let config = found.config.unwrap_or_default();
+        let (user, volumes) = (config.user.unwrap_or_default(), config.volumes.unwrap_or_default());
+        Ok(Some(ImageInfo { id, user, volumes }))
     }
 
     async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError> {
@@ -342,11 +344,11 @@ impl Runtime for Docker {
     }
 
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
-        let volume = match self.adapter.volume(&spec.name).await? {
-            Some(volume) => volume,
-            None => self.adapter.create_volume(spec::volume(&self.owner, spec)).await?,
-        };
-        Ok(PathBuf::from(volume.mountpoint))
+        self.provide_volume(spec).await
+    }
+
+    async fn compose_volumes(&self) -> Result<ComposeVolumes, RuntimeError> {
+        self.find_compose_volumes().await
     }
 
     async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError> {
@@ -369,6 +371,12 @@ impl Runtime for Docker {
 
     async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
         let removed = self.adapter.remove(id).await;
+        self.cache.invalidate(id);
+        removed
+    }
+
+    async fn remove_keeping_volumes(&self, id: &str) -> Result<(), RuntimeError> {
+        let removed = self.adapter.remove_with(id, false).await;
         self.cache.invalidate(id);
         removed
     }

@@ -1,10 +1,11 @@
 //! Converts a container's mounts to Docker's. No I/O.
 
 use bollard::models::{
-    Mount, MountBindOptions, MountBindOptionsPropagationEnum as Mode, MountType, MountVolumeOptions,
+    Mount, MountBindOptions, MountBindOptionsPropagationEnum as Mode, MountPoint, MountType,
+    MountVolumeOptions,
 };
 
-use crate::runtime::{Bind, HostInfo, MountSource, Propagation};
+use crate::runtime::{Bind, HostInfo, ImageVolume, MountSource, Propagation};
 
 /// A container's mounts, in the two forms that Docker takes.
 #[derive(Debug, Default)]
@@ -27,6 +28,19 @@ pub fn convert(binds: &[Bind], host: &HostInfo) -> Mounts {
         }
     }
     mounts
+}
+
+/// The image's volumes among the mounts of a container.
+#[must_use]
+pub fn image_volumes(mounts: Vec<MountPoint>, pod_uid: &str) -> Vec<ImageVolume> {
+    let named = mounts.into_iter().filter_map(|mount| {
+        let name = mount.name.filter(|name| ImageVolume::is_name(name, pod_uid))?;
+        Some(ImageVolume { target: mount.destination?, name })
+    });
+    let mut volumes: Vec<ImageVolume> = named.collect();
+    // Docker lists them in another order each time.
+    volumes.sort();
+    volumes
 }
 
 /// Kubernetes resolves a relative mount path against the root; Docker rejects it.

@@ -446,6 +446,10 @@ pub fn record(
             memory_limit: set(limits.memory),
         },
         log_path: inspected.log_path.filter(|path| local && !path.is_empty()).map(Into::into),
+        image_volumes: mounts::image_volumes(
+            inspected.mounts.unwrap_or_default(),
+            &text(label::UID),
+        ),
     })
 }
 

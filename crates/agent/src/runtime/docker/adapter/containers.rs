@@ -79,7 +79,12 @@ impl Adapter {
 
     /// Removes a container, running or not; fine when it does not exist.
     pub async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
-        let options = RemoveContainerOptions { v: true, force: true, link: false };
+        self.remove_with(id, true).await
+    }
+
+    /// The same, with or without its anonymous volumes.
+    pub async fn remove_with(&self, id: &str, volumes: bool) -> Result<(), RuntimeError> {
+        let options = RemoveContainerOptions { v: volumes, force: true, link: false };
         // A forced removal conflicts only with another removal of the same container.
         let call = unless_conflict(self.docker.remove_container(id, Some(options)));
         absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove container", call).await).map(drop)

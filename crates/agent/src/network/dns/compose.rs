@@ -1,0 +1,69 @@
+//! Name resolution that programs expect under Docker Compose. No I/O.
+//!
+//! Docker's embedded resolver listens at 127.0.0.11 in every sandbox, and forwards to cluster DNS
+//! from the pod's address. Clients such as nginx send it names without search domains, so the server
+//! has to know the pod's namespace. Neither server needs the agent.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{HostAlias, Pod, Service};
+use quorate_objects::{Selector, pod};
+
+use super::records::{aliases, annotation};
+use crate::runtime::Dns;
+
+/// The label of the pods of Compose projects.
+const PROJECT_LABEL: &str = "compose.quorate.dev/project";
+/// Annotation of a Service: with "true", its names resolve to the pod itself in each of its pods.
+const SELF_ANNOTATION: &str = "quorate.dev/dns-self";
+
+fn resolves_bare_names(pod: &Pod) -> bool {
+    pod.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(PROJECT_LABEL))
+        && pod.spec.as_ref().is_some_and(|spec| spec.host_network != Some(true))
+}
+
+/// The addresses of the pods that resolve names without search domains, with their namespaces.
+pub fn bare_name_clients<'a>(
+    pods: impl Iterator<Item = &'a Arc<Pod>>,
+) -> BTreeMap<Ipv4Addr, String> {
+    let clients = pods.filter(|one| resolves_bare_names(one) && !pod::is_terminal(one));
+    clients
+        .filter_map(|one| Some((pod::pod_ip(one)?.parse().ok()?, one.metadata.namespace.clone()?)))
+        .collect()
+}
+
+/// The configuration of the embedded resolver. With `ndots`, it forwards no name that lacks a dot.
+#[must_use]
+pub fn sandbox_resolver(pod: &Pod, mut dns: Dns) -> Dns {
+    if resolves_bare_names(pod) {
+        dns.options.retain(|option| !option.starts_with("ndots:"));
+    }
+    dns
+}
+
+/// The pod, with a host alias for the names of its Services that ask for one. Unlike a DNS record,
+/// that is there before the pod's first process starts.
+#[must_use]
+pub fn with_own_names(pod: &Arc<Pod>, ip: &str, services: &[Arc<Service>]) -> Arc<Pod> {
+    let own = services.iter().filter(|service| {
+        let selector = service.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+        service.metadata.namespace == pod.metadata.namespace
+            && annotation(service, SELF_ANNOTATION) == Some("true")
+            && selector.filter(|selector| !selector.is_empty()).is_some_and(|selector| {
+                Selector::from_map(selector).matches_labels(pod.metadata.labels.as_ref())
+            })
+    });
+    let names = own.flat_map(|one| one.metadata.name.clone().into_iter().chain(aliases(one)));
+    let is_name =
+        |name: &String| name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    let hostnames: Vec<String> = names.filter(is_name).collect();
+    let mut pod = Arc::clone(pod);
+    if !hostnames.is_empty() {
+        let spec = Arc::make_mut(&mut pod).spec.get_or_insert_default();
+        let alias = HostAlias { ip: ip.to_owned(), hostnames: Some(hostnames) };
+        spec.host_aliases.get_or_insert_default().push(alias);
+    }
+    pod
+}

@@ -1,0 +1,63 @@
+//! The volumes that an image declares with `VOLUME`. Docker would create new ones for each container;
+//! these belong to the pod, so their data outlasts a crash.
+
+use std::path::Path;
+
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::runtime::{
+    Bind, ContainerSpec, ImageVolume, MountSource, Runtime, RuntimeError, VolumeSpec,
+};
+
+/// Annotation of a pod: with "true", its image's volumes stay when it is deleted, because
+/// PersistentVolumes have taken them over.
+const KEEP_ANNOTATION: &str = "quorate.dev/keep-image-volumes";
+
+/// Mounts a volume of the pod at each of `paths` where the container has no mount.
+///
+/// # Errors
+/// When a volume cannot be created.
+pub async fn mount(
+    runtime: &dyn Runtime,
+    spec: &mut ContainerSpec,
+    paths: &[String],
+) -> Result<(), RuntimeError> {
+    for path in paths.iter().filter(|path| path.starts_with('/')) {
+        if spec.binds.iter().any(|bind| Path::new(&bind.target) == Path::new(path)) {
+            continue;
+        }
+        let volume = VolumeSpec {
+            name: ImageVolume::name_for(&spec.pod.uid, &spec.name, path),
+            pod_uid: Some(spec.pod.uid.clone()),
+            ..VolumeSpec::default()
+        };
+        let folder = runtime.ensure_volume(&volume).await?;
+        spec.binds.push(Bind {
+            source: MountSource::Volume { name: volume.name, folder: folder.clone() },
+            relabel: false,
+            populate: true,
+            ..Bind::of_path(folder, path, false)
+        });
+    }
+    Ok(())
+}
+
+/// Whether the volumes of the pod's images outlive it.
+#[must_use]
+pub fn are_kept(pod: Option<&Pod>) -> bool {
+    let annotations = pod.and_then(|pod| pod.metadata.annotations.as_ref());
+    annotations.and_then(|all| all.get(KEEP_ANNOTATION)).is_some_and(|value| value == "true")
+}
+
+/// Removes a container. One that an earlier release created has Docker's anonymous volumes, which
+/// go with it unless they are kept.
+///
+/// # Errors
+/// When the runtime fails.
+pub async fn remove_container(
+    runtime: &dyn Runtime,
+    pod: Option<&Pod>,
+    id: &str,
+) -> Result<(), RuntimeError> {
+    if are_kept(pod) { runtime.remove_keeping_volumes(id).await } else { runtime.remove(id).await }
+}
