@@ -1,11 +1,14 @@
 //! Errors and warnings about a Compose file.
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 
 /// How many diagnostics are printed; the rest are counted.
 const MAX_PRINTED: usize = 100;
+/// A warning that occurs more often than this is printed once, with a count.
+const MAX_REPEATS: usize = 3;
 
 /// Where a value was written.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,6 +46,8 @@ impl fmt::Display for Location {
 /// Whether a diagnostic stops the command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
+    /// The application runs, but its data may not be where its author expects, or may not last.
+    DataWarning,
     /// The application still runs as its author meant.
     Warning,
     /// The file is invalid, or the application would not run as its author meant.
@@ -77,11 +82,21 @@ impl Diagnostic {
     pub fn warning(at: &Location, message: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { severity: Severity::Warning, ..Self::error(at, message, remedy) }
     }
+
+    /// A warning about data.
+    pub fn data_warning(
+        at: &Location,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        Self { severity: Severity::DataWarning, ..Self::error(at, message, remedy) }
+    }
 }
 
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self.severity {
+            Severity::DataWarning => "warning: [DATA] ",
             Severity::Warning => "warning: ",
             Severity::Error => "error: ",
         })?;
@@ -100,7 +115,7 @@ impl fmt::Display for Diagnostic {
 }
 
 /// The problems of a project, without duplicates, in the order of file and line.
-/// Prints one per line.
+/// Prints one per line: warnings about data, the other warnings, and then errors.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Diagnostics(std::collections::BTreeSet<Diagnostic>);
 
@@ -169,13 +184,33 @@ impl IntoIterator for Diagnostics {
 
 impl fmt::Display for Diagnostics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Errors come last, where the reader looks first, and warnings never crowd them out.
-        let of = |severity| self.iter().filter(move |d| d.severity == severity).take(MAX_PRINTED);
-        let mut lines: Vec<_> =
-            of(Severity::Warning).chain(of(Severity::Error)).map(ToString::to_string).collect();
-        if self.len() > lines.len() {
-            lines.push(format!("and {} more", self.len() - lines.len()));
+        let of = |severity| self.iter().filter(move |d| d.severity == severity);
+        let mut repeats: BTreeMap<_, (usize, &Diagnostic)> = BTreeMap::new();
+        for warning in of(Severity::Warning) {
+            repeats.entry((&warning.message, &warning.remedy)).or_insert((0, warning)).0 += 1;
         }
+        let warnings = of(Severity::Warning).filter_map(|warning| {
+            let (count, first) = *repeats.get(&(&warning.message, &warning.remedy))?;
+            if count <= MAX_REPEATS {
+                return Some(warning.to_string());
+            }
+            (warning == first).then(|| format!("{warning} (and in {} other places)", count - 1))
+        });
+        let limited = |mut lines: Vec<String>| {
+            if lines.len() > MAX_PRINTED {
+                let more = lines.split_off(MAX_PRINTED).len();
+                lines.push(format!("and {more} more"));
+            }
+            lines
+        };
+        let mut lines = limited(of(Severity::DataWarning).map(ToString::to_string).collect());
+        let mut rest = limited(warnings.collect());
+        // Errors come last, where the reader looks first, and warnings never crowd them out.
+        rest.extend(limited(of(Severity::Error).map(ToString::to_string).collect()));
+        if !lines.is_empty() && !rest.is_empty() {
+            lines.push(String::new());
+        }
+        lines.extend(rest);
         f.write_str(&lines.join("\n"))
     }
 }

@@ -24,6 +24,18 @@ pub struct Deploy {
     pub update_config: UpdateConfig,
     /// When containers are restarted.
     pub restart_policy: Option<RestartPolicy>,
+    /// What the service's name resolves to.
+    pub endpoint_mode: EndpointMode,
+}
+
+/// The `deploy.endpoint_mode` key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EndpointMode {
+    /// `vip`: one address that outlives the replicas.
+    #[default]
+    VirtualIp,
+    /// `dnsrr`: the replicas' addresses.
+    DnsRoundRobin,
 }
 
 /// The `deploy.mode` key.

@@ -1,6 +1,6 @@
 //! What a translation takes and returns.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -25,6 +25,22 @@ pub const DEPENDS_ON_ANNOTATION: &str = "compose.quorate.dev/depends-on";
 /// stored Job with another hash must be deleted and created again.
 pub const SPEC_HASH_ANNOTATION: &str = "compose.quorate.dev/spec-hash";
 
+/// The annotation of a workload that holds its [`ImageVolumes`] as JSON, so that an unchanged image
+/// need not be inspected again.
+pub const IMAGE_VOLUMES_ANNOTATION: &str = "compose.quorate.dev/image-volumes";
+
+/// The annotation of a PVC that pins services to the node of a directory: the directory's path.
+pub const PIN_ANNOTATION: &str = "compose.quorate.dev/pinned-path";
+
+/// The annotation of an anonymous volume's PVC: its path in the container.
+pub const MOUNT_ANNOTATION: &str = "compose.quorate.dev/mount-path";
+
+/// The label of the nodes that run on a master's machine, which are Swarm's managers.
+pub const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
+/// The StorageClass that every cluster has. Its volumes are on one node.
+pub const LOCAL_CLASS: &str = "local";
+
 /// What a translation needs to know besides the project.
 #[derive(Debug, Clone, Default)]
 pub struct TranslateOptions {
@@ -33,6 +49,68 @@ pub struct TranslateOptions {
     /// The ids of locally built images, by [`Build::image`]. They go into the pod templates, so
     /// that a rebuild under the same name replaces the pods.
     pub image_ids: BTreeMap<String, String>,
+    /// What the services' images declare, by [`Workload::service`].
+    pub image_volumes: BTreeMap<String, ImageVolumes>,
+    /// Existing PVCs to use for anonymous volumes, by [`Workload::name`] and path in the container.
+    pub inherited_claims: BTreeMap<(String, String), String>,
+    /// The services that get no virtual IP because the nodes cannot serve one, by [`Workload::name`].
+    pub without_virtual_ip: BTreeSet<String>,
+    /// All masters and nodes are on one machine, so `node.role` cannot tell nodes apart.
+    pub single_machine: bool,
+}
+
+/// The `VOLUME`s of an image.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ImageVolumes {
+    /// The image's name or ID; empty if `paths` is only a guess.
+    pub image: String,
+    /// Absolute paths in the container.
+    pub paths: BTreeSet<String>,
+}
+
+/// Services that run on one node because their data is there.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DataGroup {
+    /// Each one's [`Workload::service`].
+    pub services: BTreeSet<String>,
+    /// The outermost host paths that they write to, each with the name of the PVC that pins it.
+    pub directories: BTreeMap<PathBuf, String>,
+    /// Their named volumes, except external ones.
+    pub volumes: Vec<DockerVolume>,
+    /// The anonymous volumes that outlive their pods.
+    pub anonymous: Vec<AnonymousVolume>,
+}
+
+impl DataGroup {
+    /// The PVCs that the pods of all of the services list, mounted or not.
+    pub fn shared_claims(&self) -> impl Iterator<Item = &String> {
+        self.volumes.iter().map(|volume| &volume.claim).chain(self.directories.values())
+    }
+
+    /// All of its PVCs.
+    pub fn claims(&self) -> impl Iterator<Item = &String> {
+        self.shared_claims().chain(self.anonymous.iter().map(|volume| &volume.claim))
+    }
+}
+
+/// A named volume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DockerVolume {
+    /// The name that Docker Compose gives it.
+    pub name: String,
+    /// The name of its PVC.
+    pub claim: String,
+}
+
+/// An anonymous volume of a service with one replica.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AnonymousVolume {
+    /// Its [`Workload::service`].
+    pub service: String,
+    /// Its path in the container.
+    pub target: String,
+    /// The name of its PVC.
+    pub claim: String,
 }
 
 /// A project as Kubernetes objects.
@@ -48,6 +126,8 @@ pub struct Application {
     pub workloads: Vec<Workload>,
     /// Objects that the file declares `external`, which must exist in the namespace.
     pub external: Vec<External>,
+    /// The services that have data on a node.
+    pub data: Vec<DataGroup>,
     /// Settings that have no effect, or another one than in Docker Compose.
     pub warnings: Vec<Diagnostic>,
 }
@@ -76,7 +156,8 @@ pub struct Workload {
     pub must_complete: bool,
     /// The object that runs the pods. Apply it once [`Self::dependencies`] are met.
     pub object: Value,
-    /// Its Services, ConfigMaps, Secrets and NetworkPolicy. They can be applied at any time before.
+    /// Its Services, ConfigMaps, Secrets, PVCs and NetworkPolicies. They can be applied at any time
+    /// before.
     pub supporting: Vec<Value>,
     /// Whether its pods have a readiness probe, so that "ready" means "healthy".
     pub has_healthcheck: bool,

@@ -5,9 +5,10 @@ use std::path::Path;
 
 use serde_json::json;
 
+use super::data::is_socket_name;
 use super::file_objects::{Content, File, MAX_BYTES, ObjectKind};
 use super::service::{Builder, VolumeMount};
-use crate::model::Mount;
+use crate::model::{Mode, Mount};
 use crate::{FileKind, Files, Location};
 
 /// Limits the size of the pod's spec, which lists every file, and ends cycles of symlinks.
@@ -87,11 +88,13 @@ impl Builder<'_, '_> {
             propagation.is_some() || is_system_path(path, &self.context.project.directory);
         let is_missing =
             || files.metadata(path).is_err_and(|error| error.kind() == io::ErrorKind::NotFound);
-        let why = if is_nodes {
+        let why = if let Some(shared) = self.shared(path, mount) {
+            Some(shared)
+        } else if is_nodes {
             None
         } else if !mount.read_only {
-            let remedy = "unless the cluster is on this machine, mount small files with :ro, put \
-                          the files in the image, or use a named volume";
+            let remedy = "unless each node should have its own, mount small files with :ro, or put \
+                          the files in the image";
             Some(NotCopied { reason: "it is writable".to_owned(), remedy })
         } else if is_missing() {
             let remedy = "unless the nodes have it, create it or correct the path";
@@ -106,13 +109,30 @@ impl Builder<'_, '_> {
         };
         // Without a type, the agent takes whatever is there and creates a directory if nothing is.
         let kind = match files.metadata(path).map(|found| found.kind) {
-            _ if create => None,
             Ok(FileKind::File) => Some("File"),
+            Ok(FileKind::Other) | Err(_) if is_socket_name(path) => Some("Socket"),
             Ok(FileKind::Other) => None,
-            Ok(FileKind::Directory) | Err(_) => Some("Directory"),
+            Ok(FileKind::Directory) | Err(_) => (!create).then_some("Directory"),
         };
         let volume = self.host_path(path, kind, why, at);
         self.mount(VolumeMount { volume: &volume, ..plain }, at);
+    }
+
+    /// Why the path is used where it is, if it holds data that a service writes.
+    pub fn shared(&self, path: &Path, mount: &Mount) -> Option<NotCopied> {
+        if !self.context.sharing.is_written(path) {
+            return None;
+        }
+        let reason = if mount.read_only { "a service writes there" } else { "it is writable" };
+        let remedy = if self.service.deploy.mode == Mode::Global {
+            "only one node has that data, so set deploy.placement to match"
+        } else if mount.read_only {
+            "the service stays on the node that has that data"
+        } else {
+            "the service stays on one node, which must have any existing data; mount small \
+             configuration files with :ro"
+        };
+        Some(NotCopied { reason: reason.to_owned(), remedy })
     }
 
     /// Adds a path on the node to the pod.
@@ -126,7 +146,7 @@ impl Builder<'_, '_> {
         let shown = path.display().to_string();
         let message = format!("{shown} is mounted from the node that runs the pod");
         if let Some(NotCopied { reason, remedy }) = why {
-            self.warn(at, format!("{message}, and not copied, because {reason}"), remedy);
+            self.warn_of_data(at, format!("{message}, and not copied, because {reason}"), remedy);
         } else {
             self.warn(at, message, "make sure that the nodes have it, or set deploy.placement");
         }

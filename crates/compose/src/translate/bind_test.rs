@@ -63,7 +63,10 @@ fn everything_else_is_the_nodes_path_with_a_warning() {
         ("/:/x:ro,rslave", "/", "make sure that the nodes have it"),
     ] {
         let app = mounting(mount, files.clone());
-        assert_eq!(app.pod("web")["volumes"][0]["hostPath"], json!({"path": path}));
+        let source = &app.pod("web")["volumes"][0]["hostPath"];
+        assert_eq!(source["path"], path);
+        // Without a type, a node that lacks the file would create a directory.
+        assert_eq!(source["type"] == "File", ["/app/small", "/etc/localtime"].contains(&path));
         app.assert_warns(warning);
         assert_eq!(app.warnings[0].to_string().contains("with :ro"), !mount.contains(":ro"));
     }

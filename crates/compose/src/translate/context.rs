@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::data::Sharing;
 use super::{External, PROJECT_LABEL, TranslateOptions, names};
 use crate::model::{Origin, Project};
 use crate::{Diagnostics, Files, Location};
@@ -19,6 +20,7 @@ pub(super) struct Context<'a> {
     pub namespace: String,
     pub diagnostics: Diagnostics,
     pub external: Vec<External>,
+    pub sharing: Sharing,
     /// A hash of the pod template of each service translated so far.
     pub template_hashes: BTreeMap<String, String>,
     /// Who has each load balancer port, by number and protocol.
@@ -37,6 +39,7 @@ impl<'a> Context<'a> {
             namespace: options.namespace.clone().unwrap_or_else(default_namespace),
             diagnostics: project.warnings.clone(),
             external: Vec::new(),
+            sharing: Sharing::new(project, files),
             template_hashes: BTreeMap::new(),
             published: BTreeMap::new(),
             objects: BTreeMap::new(),

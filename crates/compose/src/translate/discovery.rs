@@ -2,17 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::context::push;
 use super::names;
 use super::service::Builder;
 use crate::Location;
-use crate::model::{Attachment, ExtraHost, Link, NamespaceMode, Project, Service};
+use crate::model::{
+    Attachment, EndpointMode, ExtraHost, Link, Mode, NamespaceMode, Project, Service,
+};
 
 /// Annotations of a Service that the cluster's DNS honours.
 const ALIASES_ANNOTATION: &str = "quorate.dev/dns-aliases";
 const PREFER_READY_ANNOTATION: &str = "quorate.dev/dns-prefer-ready";
+/// Annotation of a Service: its ClusterIP leads to the pods on every port.
+const ALL_PORTS_ANNOTATION: &str = "quorate.dev/all-ports";
+/// Annotation of a Service: in its own pods, its names resolve to the pod.
+const RESOLVE_SELF_ANNOTATION: &str = "quorate.dev/dns-self";
+/// A Service with a ClusterIP must list a port. This one is the discard protocol's.
+const PLACEHOLDER_PORT: u16 = 9;
+/// Each listed port costs a rule on every node, and a range in `expose` may have a thousand.
+const MAX_LISTED_PORTS: usize = 32;
 /// The DNS server's limits for one Service.
 const MAX_ALIASES: usize = 64;
 const MAX_ALIAS_LABELS: usize = 2;
@@ -40,8 +50,13 @@ fn other_names<'a>(project: &'a Project, service: &'a Service) -> Vec<(&'a str, 
 }
 
 impl<'a> Builder<'a, '_> {
-    /// The Service that gives the pods their names. It is headless, so that every port works.
-    pub fn headless_service(&mut self, container_name: Option<&'a str>, links: &[Link]) {
+    /// The Service that gives the pods their names, and an address that outlives them.
+    pub fn name_service(
+        &mut self,
+        container_name: Option<&'a str>,
+        links: &[Link],
+        mode: EndpointMode,
+    ) {
         self.check_links(links);
         let project = self.context.project;
         let mut wanted = other_names(project, self.service);
@@ -71,13 +86,43 @@ impl<'a> Builder<'a, '_> {
         self.check_shared_aliases();
         let mut object = self.object("Service", "");
         // As in Docker, the name resolves before the container is healthy: its check may need it.
-        object["spec"] = json!({"clusterIP": "None", "publishNotReadyAddresses": true, "selector": self.selector()});
+        object["spec"] = json!({"publishNotReadyAddresses": true, "selector": self.selector()});
         object["metadata"]["annotations"][PREFER_READY_ANNOTATION] = json!("true");
+        self.address(&mut object, mode);
         if !aliases.is_empty() {
             let list = Vec::from_iter(aliases).join(",");
             object["metadata"]["annotations"][ALIASES_ANNOTATION] = json!(list);
         }
         self.supporting.push(object);
+    }
+
+    /// Gives the Service a virtual IP, or makes it headless.
+    fn address(&self, object: &mut Value, mode: EndpointMode) {
+        if mode == EndpointMode::DnsRoundRobin
+            || self.service.network_mode == Some(NamespaceMode::Host)
+            || self.context.options.without_virtual_ip.contains(&self.name)
+        {
+            object["spec"]["clusterIP"] = json!("None");
+            return;
+        }
+        let annotations = &mut object["metadata"]["annotations"];
+        annotations[ALL_PORTS_ANNOTATION] = json!("true");
+        // Servers such as Kafka and etcd listen on the address that their own name resolves to.
+        if self.service.deploy.mode != Mode::Global
+            && self.service.deploy.replicas.unwrap_or(1) <= 1
+        {
+            annotations[RESOLVE_SELF_ANNOTATION] = json!("true");
+        }
+        // A node that falls back to the userspace proxy still serves the listed ports.
+        let declared = self.container["ports"].as_array().into_iter().flatten();
+        let tcp = declared.filter(|port| port["protocol"] == "TCP");
+        let mut ports: BTreeSet<u64> =
+            tcp.filter_map(|port| port["containerPort"].as_u64()).collect();
+        if ports.is_empty() {
+            ports.insert(PLACEHOLDER_PORT.into());
+        }
+        let entry = |port| json!({"name": format!("tcp-{port}"), "protocol": "TCP", "port": port});
+        object["spec"]["ports"] = ports.into_iter().take(MAX_LISTED_PORTS).map(entry).collect();
     }
 
     /// Docker scopes a link's alias to the service that has the link; here the namespace shares it.

@@ -17,7 +17,6 @@ fn every_name_of_a_service_is_an_alias() {
     let service = app.find("Service", "my-db");
     let aliases = &service["metadata"]["annotations"][ALIASES_ANNOTATION];
     assert_eq!(aliases, "db.local,my_db,primary,sql,the_db");
-    assert_eq!(service["spec"]["clusterIP"], "None");
     assert_eq!(app.pod("my_db")["hostnameOverride"], "primary");
     app.assert_warns("\"web\" resolves only to the service web");
     app.assert_warns("\"db.example.com\" has more than one dot");
@@ -47,4 +46,26 @@ fn resolver_settings_are_kept_or_reported() {
     assert_eq!(app.pod("web")["hostAliases"], json!([{"ip": "192.0.2.2", "hostnames": ["db"]}]));
     app.assert_warns("services.web.dns: these servers are not used");
     app.assert_warns("host does not resolve");
+}
+
+#[test]
+fn a_service_has_a_virtual_ip_unless_it_asks_for_its_pods_addresses() {
+    for (keys, port, resolves_self) in [
+        ("", 9, true),
+        ("expose: [80, 53/udp], deploy: {replicas: 2, endpoint_mode: vip}", 80, false),
+    ] {
+        let app = web(keys);
+        let (spec, metadata) =
+            (&app.find("Service", "web")["spec"], &app.find("Service", "web")["metadata"]);
+        assert!(spec.get("clusterIP").is_none() && app.warnings.is_empty(), "{app:?}");
+        assert_eq!(
+            spec["ports"],
+            json!([{"name": format!("tcp-{port}"), "protocol": "TCP", "port": port}])
+        );
+        assert_eq!(metadata["annotations"][ALL_PORTS_ANNOTATION], "true");
+        assert_eq!(metadata["annotations"][RESOLVE_SELF_ANNOTATION] == "true", resolves_self);
+    }
+    for keys in ["deploy: {endpoint_mode: dnsrr}", "network_mode: host"] {
+        assert_eq!(web(keys).find("Service", "web")["spec"]["clusterIP"], "None");
+    }
 }

@@ -4,9 +4,11 @@
 //! model's structs are destructured without `..`, so a new field does not compile until it is
 //! honoured or reported.
 
+mod anonymous;
 mod application;
 mod bind;
 mod context;
+mod data;
 mod discovery;
 mod file_objects;
 mod health;
@@ -25,6 +27,7 @@ use std::collections::BTreeSet;
 
 pub use self::application::*;
 use self::context::Context;
+pub use self::data::{is_data_path, overlaps, pin};
 pub use self::names::{namespace_name, project_label, service_label};
 pub use self::volumes::{claim_name, named_volumes};
 use crate::model::{Project, Service};
@@ -46,21 +49,25 @@ pub fn translate(
         context.diagnostics.error(&Location::flag("--namespace"), message, remedy);
     }
     let mut shared = volumes::claims(&mut context);
+    let directories = context.sharing.groups.iter().flat_map(|group| group.directories.keys());
+    let label = project_label(&project.name);
+    shared.extend(directories.map(|path| pin(&label, &context.namespace, path)));
     shared.extend(networks::policies(&mut context));
     let workloads = in_dependency_order(project)
         .into_iter()
         .map(|service| service::translate(&mut context, service))
         .collect();
-    let Context { diagnostics, namespace, external, .. } = context;
+    let Context { diagnostics, namespace, external, sharing, .. } = context;
     if diagnostics.has_errors() {
         return Err(diagnostics);
     }
     Ok(Application {
-        project: project_label(&project.name),
+        project: label,
         namespace,
         shared,
         workloads,
         external,
+        data: sharing.groups.into_iter().filter(|group| group.claims().next().is_some()).collect(),
         warnings: diagnostics.into_iter().collect(),
     })
 }

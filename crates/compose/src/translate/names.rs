@@ -22,7 +22,7 @@ pub fn project_label(project: &str) -> String {
 }
 
 /// The value of [`SERVICE_LABEL`](super::SERVICE_LABEL), which is also the name of a service's
-/// workload, container and headless Service.
+/// workload, container and Service.
 #[must_use]
 pub fn service_label(service: &str) -> String {
     let name = sanitised(service, MAX_WORKLOAD_BYTES);

@@ -3,8 +3,9 @@
 use serde_json::{Value, json};
 
 use super::context::{bytes, push};
-use super::names;
 use super::service::Builder;
+use super::{CONTROL_PLANE_LABEL, names};
+use crate::Location;
 use crate::model::{Constraint, Located, Placement, Resources};
 
 const HOSTNAME_LABEL: &str = "kubernetes.io/hostname";
@@ -95,16 +96,10 @@ impl Builder<'_, '_> {
     fn constraint(&mut self, constraint: &Located<Constraint>) -> Option<Value> {
         let Located { value: Constraint { attribute, equal, value }, location } = constraint;
         if attribute == "node.role" {
-            // Every node is a worker.
-            if (value == "worker") != *equal {
-                let message = "masters run no pods, so the service may run on any node";
-                self.warn(location, message, "label a node and use node.labels.NAME");
-            }
-            return None;
+            return self.role(value, *equal, location);
         }
         let Some(label) = node_label(attribute) else {
-            let remedy =
-                "use node.hostname, node.labels.NAME, node.platform.os or node.platform.arch";
+            let remedy = "use node.hostname, node.role, node.labels.NAME, node.platform.os or node.platform.arch";
             self.refuse(location, format!("nodes have no attribute {attribute}"), remedy);
             return None;
         };
@@ -116,6 +111,21 @@ impl Builder<'_, '_> {
         Some(
             json!({"key": label, "operator": if *equal { "In" } else { "NotIn" }, "values": [value]}),
         )
+    }
+
+    fn role(&mut self, role: &str, equal: bool, at: &Location) -> Option<Value> {
+        if !["manager", "worker"].contains(&role) {
+            self.refuse(at, format!("no node has the role \"{role}\""), "use manager or worker");
+            return None;
+        }
+        if self.context.options.single_machine {
+            let message = "all nodes and masters of this cluster are on one machine, so the service \
+                           may run on any node";
+            self.warn(at, message, format!("label some nodes {CONTROL_PLANE_LABEL} to try roles"));
+            return None;
+        }
+        let operator = if (role == "manager") == equal { "Exists" } else { "DoesNotExist" };
+        Some(json!({"key": CONTROL_PLANE_LABEL, "operator": operator}))
     }
 
     pub fn resources(&mut self, limits: Resources, reservations: Resources) {

@@ -14,11 +14,12 @@ fn swarm_constraints_become_node_affinity() {
         {"key": HOSTNAME_LABEL, "operator": "NotIn", "values": ["n1"]},
         {"key": "disk", "operator": "In", "values": ["ssd"]},
         {"key": ARCH_LABEL, "operator": "In", "values": ["amd64"]},
+        {"key": CONTROL_PLANE_LABEL, "operator": "Exists"},
     ]}]);
     assert_eq!(affinity["nodeAffinity"][required]["nodeSelectorTerms"], expected);
     assert_eq!(affinity["podAntiAffinity"][required][0]["topologyKey"], HOSTNAME_LABEL);
     assert_eq!(app.pod("web")["topologySpreadConstraints"][0]["topologyKey"], "zone");
-    app.assert_warns("masters run no pods");
+    assert_eq!(app.warnings, []);
     assert_refused("deploy: {placement: {constraints: [node.id==1]}}", "no attribute node.id");
 }
 
@@ -36,4 +37,20 @@ fn a_limit_reserves_nothing() {
         "requests": {"cpu": "0", "memory": "100Mi"},
     });
     assert_eq!(app.container("web")["resources"], expected);
+}
+
+#[test]
+fn a_worker_is_a_node_that_is_not_on_a_masters_machine() {
+    let keys = |constraint| format!("deploy: {{placement: {{constraints: [{constraint}]}}}}");
+    for (constraint, operator) in [
+        ("node.role==worker", "DoesNotExist"),
+        ("node.role!=manager", "DoesNotExist"),
+        ("node.role!=worker", "Exists"),
+    ] {
+        let app = web(&keys(constraint));
+        let required = &app.pod("web")["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"];
+        let expected = json!([{"key": CONTROL_PLANE_LABEL, "operator": operator}]);
+        assert_eq!(required["nodeSelectorTerms"][0]["matchExpressions"], expected);
+    }
+    assert_refused(&keys("node.role==master"), "use manager or worker");
 }

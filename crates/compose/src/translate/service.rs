@@ -9,8 +9,8 @@ use super::workload::{self, Lifetime};
 use super::{
     Dependency, PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, WaitFor, Workload, names,
 };
-use crate::Location;
 use crate::model::{self, Condition, HealthTest, Service};
+use crate::{Diagnostic, Location};
 
 /// Annotation of a pod template: hashes of the dependencies whose update restarts it.
 const DEPENDENCIES_ANNOTATION: &str = "compose.quorate.dev/restart-with";
@@ -60,13 +60,15 @@ pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> 
     let reach = b.networks(networks, network_mode.as_ref());
     let ports = b.ports(ports, expose, reach);
     b.hostname(hostname.as_deref(), domainname.as_deref());
-    b.headless_service(container_name.as_deref(), links);
+    b.name_service(container_name.as_deref(), links, deploy.endpoint_mode);
     b.extra_hosts(extra_hosts);
     b.resolver(dns, dns_search, dns_opt);
 
-    b.volumes(volumes);
+    let mut populated = b.volumes(volumes);
     b.shared_memory(*shm_size);
     b.configs_and_secrets(configs, secrets);
+    populated.extend(b.image_volumes());
+    b.populate(populated);
 
     b.user(user.as_deref(), group_add);
     b.privileges(*privileged, *read_only, cap_add, cap_drop);
@@ -128,6 +130,10 @@ impl<'a, 'c> Builder<'a, 'c> {
 
     pub fn warn(&mut self, at: &Location, message: impl Into<String>, remedy: impl Into<String>) {
         self.context.diagnostics.warning(at, message, remedy);
+    }
+
+    pub fn warn_of_data(&mut self, at: &Location, message: String, remedy: &str) {
+        self.context.diagnostics.push(Diagnostic::data_warning(at, message, remedy));
     }
 
     pub fn refuse(&mut self, at: &Location, message: impl Into<String>, remedy: impl Into<String>) {

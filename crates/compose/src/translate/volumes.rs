@@ -1,4 +1,4 @@
-//! Named and anonymous volumes, and file systems in memory.
+//! Named volumes, the mounts of a service, and file systems in memory.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -12,11 +12,11 @@ use crate::model::{Mount, MountSource, Project, Service, Volume};
 
 /// Annotation of a pod: the volumes that the agent fills from the image while they are empty.
 const POPULATE_ANNOTATION: &str = "quorate.dev/populate-volumes";
-const CLAIM_KIND: &str = "PersistentVolumeClaim";
+pub(super) const CLAIM_KIND: &str = "PersistentVolumeClaim";
 const SHARED_MEMORY: &str = "/dev/shm";
 
 /// A PVC must request a size, although the default StorageClass does not enforce it.
-fn claim_spec() -> Value {
+pub(super) fn claim_spec() -> Value {
     json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}})
 }
 
@@ -30,7 +30,7 @@ pub fn claim_name(project: &Project, key: &str, volume: &Volume) -> String {
 }
 
 /// The directory of a volume that is a bind mount in disguise.
-fn bound_directory(volume: &Volume) -> Option<&Path> {
+pub(super) fn bound_directory(volume: &Volume) -> Option<&Path> {
     let flags = volume.driver_opts.get("o")?;
     let is_bind = flags.split(',').all(|flag| ["bind", "rbind", "rw"].contains(&flag));
     let device = Path::new(volume.driver_opts.get("device")?);
@@ -77,29 +77,9 @@ pub(super) fn claims(context: &mut Context<'_>) -> Vec<Value> {
     claims
 }
 
-/// The volumes that must be on the same node as those of a service, because some service mounts
-/// two of them. Includes its own.
-fn colocated<'a>(project: &'a Project, service: &'a Service) -> BTreeSet<&'a str> {
-    let owned = |key: &&str| {
-        let volume = project.volumes.get(*key);
-        volume.is_some_and(|volume| !volume.external && bound_directory(volume).is_none())
-    };
-    let mut group: BTreeSet<&str> = named_volumes(service).filter(owned).collect();
-    loop {
-        let before = group.len();
-        for other in project.services.values() {
-            if named_volumes(other).any(|key| group.contains(key)) {
-                group.extend(named_volumes(other).filter(owned));
-            }
-        }
-        if group.len() == before {
-            return group;
-        }
-    }
-}
-
 impl Builder<'_, '_> {
-    pub fn volumes(&mut self, mounts: &[Mount]) {
+    /// Adds the file's mounts, and returns the volumes that are filled from the image.
+    pub fn volumes(&mut self, mounts: &[Mount]) -> BTreeSet<String> {
         let mut populated = BTreeSet::new();
         for mount in mounts {
             let Mount { source, target, read_only, location } = mount;
@@ -128,17 +108,21 @@ impl Builder<'_, '_> {
                 }
             }
         }
-        if !populated.is_empty() {
-            let list = Vec::from_iter(populated).join(",");
-            self.metadata["annotations"][POPULATE_ANNOTATION] = json!(list);
-        }
         // A PVC is placed with the first pod that lists it, mounted or not. Otherwise two services
         // could place theirs on different nodes, and a third that needs both would never start.
-        let project = self.context.project;
-        for key in colocated(project, self.service) {
-            if let Some(volume) = project.volumes.get(key) {
-                self.claim_volume(&claim_name(project, key, volume));
-            }
+        let group = self.context.sharing.group_of(&self.service.name);
+        let claims = group.map(|group| Vec::from_iter(group.shared_claims().cloned()));
+        for claim in claims.unwrap_or_default() {
+            self.claim_volume(&claim);
+        }
+        populated
+    }
+
+    /// Has the agent fill these volumes from the image while they are empty.
+    pub fn populate(&mut self, volumes: BTreeSet<String>) {
+        if !volumes.is_empty() {
+            let list = Vec::from_iter(volumes).join(",");
+            self.metadata["annotations"][POPULATE_ANNOTATION] = json!(list);
         }
     }
 
@@ -146,17 +130,17 @@ impl Builder<'_, '_> {
     fn docker_volume(&mut self, key: Option<&str>, mount: &Mount) -> String {
         let project = self.context.project;
         let Some((key, volume)) = key.and_then(|key| project.volumes.get_key_value(key)) else {
-            // Unlike an emptyDir, this is a Docker volume, and so can be filled from the image.
-            let template = json!({"volumeClaimTemplate": {"spec": claim_spec()}});
-            return self.add_volume("ephemeral", template);
+            return self.anonymous_volume(&mount.target, &mount.location);
         };
         match bound_directory(volume) {
-            Some(path) => self.host_path(path, Some("Directory"), None, &mount.location),
+            Some(path) => {
+                self.host_path(path, Some("Directory"), self.shared(path, mount), &mount.location)
+            }
             None => self.claim_volume(&claim_name(project, key, volume)),
         }
     }
 
-    fn claim_volume(&mut self, claim: &str) -> String {
+    pub fn claim_volume(&mut self, claim: &str) -> String {
         self.add_volume("persistentVolumeClaim", json!({"claimName": claim}))
     }
 

@@ -16,11 +16,12 @@ fn volumes_are_populated_unless_nocopy() {
         web_file(mounts)
     ));
     let claims = app.of_kind(CLAIM_KIND);
-    assert_eq!(claims.len(), 1);
+    assert_eq!(claims.len(), 2);
     assert_eq!(claims[0]["metadata"]["name"], "app-my-data");
     assert_eq!(app.external[0].name, "one-data");
     assert_eq!(app.pod("web")["volumes"].as_array().unwrap().len(), 3);
-    assert!(app.pod("web")["volumes"][2]["ephemeral"].is_object());
+    let anonymous = &app.pod("web")["volumes"][2]["persistentVolumeClaim"]["claimName"];
+    assert_eq!(*anonymous, claims[1]["metadata"]["name"]);
     let annotations = &app.template("web")["metadata"]["annotations"];
     assert_eq!(annotations[POPULATE_ANNOTATION], "volume-0,volume-2");
     let second = json!({"name": "volume-0", "mountPath": "/b", "readOnly": true});
@@ -51,7 +52,9 @@ fn of_driver_options_only_a_bind_is_translated() {
     };
     let app = application(&file("{type: none, o: bind, device: /srv/v}"));
     assert_eq!(app.pod("web")["volumes"][0]["hostPath"]["path"], "/srv/v");
-    assert!(app.shared.is_empty());
+    assert!(
+        app.data[0].volumes.is_empty() && app.data[0].directories.contains_key(Path::new("/srv/v"))
+    );
     let found = errors(&file("{type: nfs, o: addr=192.0.2.1, device: ':/v'}"));
     assert!(found.contains("compose.yaml:3: volumes.v.driver_opts"), "{found}");
 }

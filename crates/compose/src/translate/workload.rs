@@ -4,7 +4,10 @@ use serde_json::{Value, json};
 
 use super::context::{count, seconds};
 use super::service::Builder;
-use super::{DEPENDS_ON_ANNOTATION, SPEC_HASH_ANNOTATION, WorkloadKind, names, volumes};
+use super::{
+    DEPENDS_ON_ANNOTATION, IMAGE_VOLUMES_ANNOTATION, ImageVolumes, SPEC_HASH_ANNOTATION,
+    WorkloadKind, names, volumes,
+};
 use crate::Location;
 use crate::model::{
     Condition, Deploy, Mode, Restart, RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder,
@@ -29,6 +32,7 @@ pub(super) fn finish(
     #[rustfmt::skip]
     let Deploy {
         mode, replicas, labels, limits, reservations, placement, update_config, restart_policy,
+        endpoint_mode: _in_the_service,
     } = deploy;
     let replicas = replicas.unwrap_or(1);
     b.resources(*limits, *reservations);
@@ -69,6 +73,12 @@ pub(super) fn finish(
     let dependencies: Vec<&str> = b.service.depends_on.keys().map(String::as_str).collect();
     if !dependencies.is_empty() {
         object["metadata"]["annotations"][DEPENDS_ON_ANNOTATION] = json!(dependencies.join(","));
+    }
+    if let Some(ImageVolumes { image, paths }) =
+        b.context.options.image_volumes.get(&b.service.name)
+    {
+        let record = json!({"image": image, "paths": paths}).to_string();
+        object["metadata"]["annotations"][IMAGE_VOLUMES_ANNOTATION] = json!(record);
     }
     object["spec"] = spec;
     Lifetime { kind, must_complete, object }
@@ -148,7 +158,16 @@ impl Builder<'_, '_> {
             self.warn(
                 self.at(key),
                 "a named volume is on one node, so replicas on other nodes do not start",
-                "use an anonymous volume, a bind mount, or an external volume on shared storage",
+                "use an anonymous volume, or an external volume on shared storage",
+            );
+        } else if (self.context.sharing.group_of(&self.service.name))
+            .is_some_and(|group| !group.directories.is_empty())
+        {
+            self.warn(
+                self.at(key),
+                "a writable bind mount is on one node, so replicas on other nodes do not start",
+                "use deploy.mode global for a directory on each node, or an external volume on \
+                 shared storage",
             );
         }
     }
@@ -220,14 +239,21 @@ impl Builder<'_, '_> {
 
     /// Falls back to stop-first where a new pod could not start beside the old one.
     fn possible_update(&mut self, update: &UpdateConfig) -> UpdateConfig {
-        if update.order != Some(UpdateOrder::StartFirst) || !self.has_host_port() {
+        if update.order != Some(UpdateOrder::StartFirst) {
             return *update;
         }
-        self.warn(
-            self.at("deploy.update_config.order"),
-            "the old container stops first, because the new one needs its port on the node",
-            "publish the port without a host address and without mode host",
-        );
+        let (needs, remedy) = if self.has_host_port() {
+            (
+                "its port on the node",
+                "publish the port without a host address and without mode host",
+            )
+        } else if self.keeps_anonymous_volume() {
+            ("its anonymous volume", "mount a tmpfs or a named volume at that path")
+        } else {
+            return *update;
+        };
+        let message = format!("the old container stops first, because the new one needs {needs}");
+        self.warn(self.at("deploy.update_config.order"), message, remedy);
         UpdateConfig { order: Some(UpdateOrder::StopFirst), ..*update }
     }
 }

@@ -1,8 +1,9 @@
 //! The `compose config` command: prints a project's manifests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
+use quorate_compose::translate::TranslateOptions;
 use serde_json::{Value, json};
 
 use super::deployed::namespace_object;
@@ -41,8 +42,8 @@ enum Format {
 impl Config {
     pub fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
         let project = args.load(&self.selected)?;
-        let mut application = args.translate(context, &project, BTreeMap::new())?;
-        print_warnings(&application);
+        let mut application = args.translate(context, &project, &TranslateOptions::default())?;
+        print_warnings(&application.warnings);
         application.workloads.retain(|workload| project.selected.contains(&workload.service));
         let workloads = &application.workloads;
         if self.quiet {

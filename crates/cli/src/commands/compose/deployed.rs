@@ -5,12 +5,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::try_join_all;
-use quorate_client::{Applied, Change, Client, DeleteOptions, ListOptions, Object, WriteOptions};
+use quorate_client::{
+    Applied, Change, Client, DeleteOptions, ListOptions, Object, PatchOptions, PatchType,
+    WriteOptions,
+};
 use quorate_compose::translate::{
     PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, namespace_name, project_label,
 };
+use quorate_objects::Kind;
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
@@ -20,6 +24,11 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Each attempt already tries all masters until the request timeout.
 const MAX_ATTEMPTS: usize = 3;
 
+/// How long an object that is being deleted may keep its successor waiting.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The label of the pods that inspect a project's images; its value is that of the project label.
+pub const PROBE_LABEL: &str = "compose.quorate.dev/image-probe";
 pub const VOLUME: &str = "PersistentVolumeClaim";
 pub const WORKLOAD_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "Job"];
 /// Every kind that a translation yields.
@@ -60,17 +69,19 @@ impl Deployed {
         Ok(try_join_all(lists).await?.into_iter().flat_map(|(_, objects)| objects).collect())
     }
 
-    /// The pods of the namespace, whoever owns them.
-    pub async fn all_pods(&self) -> Result<Vec<Object>> {
-        let kind = resource::by_name("Pod")?;
-        let options = ListOptions { namespace: self.namespace.clone(), ..ListOptions::default() };
-        Ok(retry(|| list_all(&self.client, kind, options.clone())).await?.1)
+    /// The objects of a kind in the namespace or the cluster, whoever owns them.
+    pub async fn list_all(&self, kind: &str) -> Result<Vec<Object>> {
+        self.list_in(self.scope(resource::by_name(kind)?), &[kind], "").await
+    }
+
+    fn scope(&self, kind: &Kind) -> &str {
+        if kind.namespaced { &self.namespace } else { "" }
     }
 
     /// An object of the namespace, whoever owns it.
     pub async fn get(&self, kind: &str, name: &str) -> Result<Option<Object>> {
         let kind = resource::by_name(kind)?;
-        let namespace = if kind.namespaced { self.namespace.as_str() } else { "" };
+        let namespace = self.scope(kind);
         match retry(|| async { Ok(self.client.get(kind, namespace, name).await?) }).await {
             Err(error) if error.is_not_found() => Ok(None),
             result => result.map(Some),
@@ -89,13 +100,27 @@ impl Deployed {
         })
     }
 
+    /// Creates an object unless it exists.
+    pub async fn create(&self, value: &Value) -> Result<()> {
+        let options = WriteOptions::default();
+        retry(|| self.create_once(value, &options)).await.map(drop)
+    }
+
+    /// Applies a JSON merge patch.
+    pub async fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<()> {
+        let (kind, options) = (resource::by_name(kind)?, PatchOptions::default());
+        let call =
+            || self.client.patch(kind, self.scope(kind), name, PatchType::Merge, patch, &options);
+        retry(|| async { Ok(call().await?) }).await.map(drop)
+    }
+
     /// For ConfigMaps and Secrets that are named after their content. An apply would copy that into
     /// an annotation, which has a lower size limit.
     async fn create_once(&self, value: &Value, options: &WriteOptions) -> Result<Applied> {
         match self.client.create(value, options).await {
             Err(error) if error.is_already_exists() => {
                 let kind = resource::kind_of(value)?;
-                let object = self.client.get(kind, &self.namespace, json::name(value)).await?;
+                let object = self.client.get(kind, self.scope(kind), json::name(value)).await?;
                 Ok(Applied { object, change: Change::Unchanged })
             }
             result => Ok(Applied { object: result?, change: Change::Created }),
@@ -117,7 +142,7 @@ impl Deployed {
         let kind = resource::kind_of(&object.value)?;
         let options = DeleteOptions { uid: object.uid.clone(), ..options };
         let delete = || async {
-            Ok(self.client.delete(kind, &self.namespace, &object.name, &options).await?)
+            Ok(self.client.delete(kind, self.scope(kind), &object.name, &options).await?)
         };
         match retry(delete).await {
             Err(error) if !error.is_not_found() && !error.is("Conflict") => {
@@ -131,6 +156,29 @@ impl Deployed {
     /// Whether this object has been deleted completely.
     pub async fn is_gone(&self, object: &Object) -> Result<bool> {
         Ok(self.get(&object.kind, &object.name).await?.is_none_or(|found| found.uid != object.uid))
+    }
+
+    pub async fn wait_until_gone(&self, object: &Object) -> Result<()> {
+        let deadline = Instant::now() + DELETION_TIMEOUT;
+        while !self.is_gone(object).await? {
+            if Instant::now() >= deadline {
+                return Err(CliError::local(format!(
+                    "the old {} is still being deleted; run the command again when it is gone",
+                    reference(&object.value)
+                )));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Deletes the image probes that an interrupted `up` has left.
+    pub async fn delete_probes(&self) -> Result<()> {
+        let labels = format!("{PROBE_LABEL}={}", self.project);
+        for pod in self.list_in(&self.namespace, &["Pod"], &labels).await? {
+            self.delete(&pod).await?;
+        }
+        Ok(())
     }
 
     /// The cluster's nodes, for hints; `None` if they cannot be read.

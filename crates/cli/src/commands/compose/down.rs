@@ -11,6 +11,7 @@ use quorate_compose::translate::{
 };
 use tokio::time::{Instant, sleep};
 
+use super::claims;
 use super::deployed::{
     Deployed, KINDS, POLL_INTERVAL, VOLUME, annotation, check_services, has_owner, is_terminating,
     is_workload, label, reference, service_name, service_of,
@@ -32,7 +33,7 @@ pub struct Down {
     /// Delete only these services
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
-    /// Also delete the named volumes and their data
+    /// Also delete the named and anonymous volumes and their data
     #[arg(long, short)]
     volumes: bool,
     /// Also delete the project's services, and with -v its volumes, that the Compose file does not define
@@ -68,6 +69,7 @@ pub async fn delete(context: &Context, args: &ProjectArgs, dry_run: bool) -> Res
     let down = Down::default();
     let plan = down.plan(Some(&project), &objects, &[]);
     if !dry_run {
+        claims::pin_running(&deployed, &objects).await?;
         down.execute(&deployed, &plan).await?;
     }
     let suffix = if dry_run { " (dry run)" } else { "" };
@@ -90,8 +92,9 @@ impl Down {
         if project.is_none() {
             check_services(&objects, &self.services)?;
         }
-        let pods = if self.volumes { deployed.all_pods().await? } else { Vec::new() };
+        let pods = if self.volumes { deployed.list_all("Pod").await? } else { Vec::new() };
         let plan = self.plan(project.as_ref(), &objects, &pods);
+        claims::pin_running(&deployed, &objects).await?;
         self.execute(&deployed, &plan).await?;
         self.report_rest(&deployed, project.as_ref(), &plan).await;
         Ok(())
@@ -133,10 +136,10 @@ impl Down {
                 continue;
             }
             let is_mounted = workloads.iter().any(|one| volumes::mounts(one, &object.name));
-            if !self.services.is_empty() && !is_mounted {
+            if !goes(object).unwrap_or(self.services.is_empty() || is_mounted) {
                 continue;
             }
-            match self.keeps(project, &object.name, &users) {
+            match self.keeps(project, object, &users) {
                 Some(why) => plan.kept_volumes.push((object, why)),
                 None => plan.volumes.push(object),
             }
@@ -145,14 +148,20 @@ impl Down {
     }
 
     /// Why this claim stays, if it does. `users` are the workloads and pods that stay.
-    fn keeps(&self, project: Option<&Project>, claim: &str, users: &[&Object]) -> Option<Kept> {
+    fn keeps(&self, project: Option<&Project>, claim: &Object, users: &[&Object]) -> Option<Kept> {
+        if let Some(pin) = volumes::kept_as_pin(claim) {
+            return Some(pin);
+        }
         if !self.volumes {
             return Some(Kept::NotRequested);
         }
+        // Only a named volume has a definition in the file.
+        let is_named = service_of(claim).is_none() && claims::pinned_path(claim).is_none();
         project
-            .and_then(|project| volumes::kept_by_file(project, claim))
+            .filter(|_| is_named)
+            .and_then(|project| volumes::kept_by_file(project, &claim.name))
             .filter(|why| !(self.remove_orphans && *why == Kept::Orphan))
-            .or_else(|| volumes::kept_by_user(users, claim))
+            .or_else(|| volumes::kept_by_user(users, &claim.name))
     }
 
     async fn execute(&self, deployed: &Deployed, plan: &Plan<'_>) -> Result<()> {
@@ -187,8 +196,11 @@ impl Down {
                 sleep(POLL_INTERVAL).await;
             }
             progress.step(&format!("volume {} deleted", volume.name));
+            if let Some(rest) = claims::release_adopted(deployed, volume).await {
+                progress.note(&rest);
+            }
         }
-        Ok(())
+        deployed.delete_probes().await
     }
 
     /// Waits until the services with these labels have no pods.

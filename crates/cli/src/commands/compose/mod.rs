@@ -2,6 +2,7 @@
 //! Compose files. `quorate-compose` does the translation; this module talks to Docker and the
 //! cluster.
 
+mod claims;
 mod config;
 mod deployed;
 mod down;
@@ -40,7 +41,7 @@ enum Verb {
     /// Builds missing images with the local Docker, and starts each service once its `depends_on`
     /// conditions hold. Deletes the objects that a service no longer needs, but never a volume.
     Up(WithProject<up::Up>),
-    /// Delete the services, keeping their named volumes
+    /// Delete the services, keeping their volumes
     Down(WithProject<down::Down>),
     /// List the pods of the services
     Ps(WithProject<ps::Ps>),

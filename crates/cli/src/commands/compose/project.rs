@@ -1,6 +1,5 @@
 //! The flags that select a project, and loading it from the disk.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -8,7 +7,7 @@ use std::{env, fs};
 
 use clap::Args;
 use quorate_compose::translate::{Application, TranslateOptions, translate};
-use quorate_compose::{Diagnostics, FileKind, Files, Metadata, Options, Project};
+use quorate_compose::{Diagnostic, Diagnostics, FileKind, Files, Metadata, Options, Project};
 
 use super::File;
 use crate::context::Context;
@@ -91,9 +90,10 @@ impl ProjectArgs {
         &self,
         context: &Context,
         project: &Project,
-        image_ids: BTreeMap<String, String>,
+        options: &TranslateOptions,
     ) -> Result<Application> {
-        let options = TranslateOptions { namespace: context.globals.namespace.clone(), image_ids };
+        let options =
+            TranslateOptions { namespace: context.globals.namespace.clone(), ..options.clone() };
         translate(project, &options, self).map_err(|mut problems| {
             problems.extend(project.warnings.iter().cloned());
             invalid(problems)
@@ -161,9 +161,9 @@ impl Files for ProjectArgs {
 }
 
 /// Prints the warnings of loading and translating.
-pub fn print_warnings(application: &Application) {
+pub fn print_warnings<'a>(all: impl IntoIterator<Item = &'a Diagnostic>) {
     let mut warnings = Diagnostics::default();
-    warnings.extend(application.warnings.iter().cloned());
+    warnings.extend(all.into_iter().cloned());
     if !warnings.is_empty() {
         eprintln!("{warnings}");
     }

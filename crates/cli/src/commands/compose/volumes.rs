@@ -1,4 +1,4 @@
-//! The reasons for which `compose down` keeps a named volume.
+//! The reasons for which `compose down` keeps a volume.
 
 use std::fmt;
 
@@ -7,6 +7,7 @@ use quorate_compose::Project;
 use quorate_compose::translate::{claim_name, named_volumes};
 use serde_json::Value;
 
+use super::claims::{node_of, pinned_path};
 use crate::json;
 
 /// Why a volume is not deleted.
@@ -16,6 +17,11 @@ pub enum Kept {
     External,
     InactiveProfile,
     Orphan,
+    /// It pins a directory, which `down` never deletes.
+    Pin {
+        path: String,
+        node: String,
+    },
     /// The kind and name of a pod or workload that stays.
     InUse(String),
 }
@@ -31,9 +37,16 @@ impl fmt::Display for Kept {
             Self::Orphan => {
                 f.write_str("no service of the file uses it; --remove-orphans deletes it")
             }
+            Self::Pin { path, node } => write!(f, "it records that {path} is on node {node}"),
             Self::InUse(user) => write!(f, "{user} uses it"),
         }
     }
+}
+
+/// A pin stays once it has a node.
+pub fn kept_as_pin(claim: &Object) -> Option<Kept> {
+    let (path, node) = pinned_path(claim).zip(node_of(claim))?;
+    Some(Kept::Pin { path: path.display().to_string(), node: node.to_owned() })
 }
 
 /// `None` if the claim is the project's own volume of an enabled service.

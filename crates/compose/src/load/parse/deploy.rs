@@ -6,8 +6,8 @@ use crate::load::Result;
 use crate::load::syntax::units;
 use crate::load::tree::Tree;
 use crate::model::{
-    Constraint, Deploy, Located, Mode, Placement, Resources, RestartCondition, RestartPolicy,
-    UpdateConfig, UpdateOrder,
+    Constraint, Deploy, EndpointMode, Located, Mode, Placement, Resources, RestartCondition,
+    RestartPolicy, UpdateConfig, UpdateOrder,
 };
 
 /// Reads `deploy`, `scale`, `cpus`, `mem_limit` and `mem_reservation` from a service.
@@ -47,6 +47,7 @@ fn section(fields: &Fields<'_>) -> Deploy {
         ("replicated-job", Mode::ReplicatedJob),
         ("global-job", Mode::GlobalJob),
     ];
+    let endpoint_modes = [("vip", EndpointMode::VirtualIp), ("dnsrr", EndpointMode::DnsRoundRobin)];
     let amounts = fields.section("resources", |fields| {
         let limits = resources(fields, "limits", unsupported::LIMITS);
         (limits, resources(fields, "reservations", unsupported::RESERVATIONS))
@@ -62,6 +63,7 @@ fn section(fields: &Fields<'_>) -> Deploy {
         placement: fields.section("placement", placement).unwrap_or_default(),
         update_config: fields.section("update_config", update_config).unwrap_or_default(),
         restart_policy: fields.section("restart_policy", restart_policy),
+        endpoint_mode: fields.choice("endpoint_mode", &endpoint_modes).unwrap_or_default(),
     }
 }
 

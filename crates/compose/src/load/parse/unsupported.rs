@@ -28,7 +28,7 @@ impl Unsupported {
         };
         let Self { reason, remedy, .. } = *self;
         (!harmless).then(|| match self.severity {
-            Severity::Warning => {
+            Severity::DataWarning | Severity::Warning => {
                 Diagnostic::warning(&tree.at, format!("ignored: {reason}"), remedy)
             }
             Severity::Error => tree.error(format!("not supported: {reason}"), remedy),
@@ -192,11 +192,8 @@ pub const BUILD: &[Unsupported] = &[
 
 const ROLL_BACK: &str = "to roll back, run `up` with the previous file";
 
-pub const DEPLOY: &[Unsupported] = &[
-    ignored(&["endpoint_mode"], "a service's name resolves to its replicas' addresses", REMOVE)
-        .unless(&["dnsrr"]),
-    ignored(&["rollback_config"], "a rollback follows `update_config`", REMOVE),
-];
+pub const DEPLOY: &[Unsupported] =
+    &[ignored(&["rollback_config"], "a rollback follows `update_config`", REMOVE)];
 
 pub const UPDATE_CONFIG: &[Unsupported] = &[
     ignored(&["failure_action"], "an update that fails pauses", ROLL_BACK).unless(&["pause"]),

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, UdpSocket};
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -12,13 +11,12 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tokio::time::timeout;
 
+use super::host::docker;
+use super::nodes::{enumerate, is_local};
 use crate::commands::compose::deployed::Deployed;
 use crate::error::{CliError, Result};
-use crate::json;
 
 const BUILD_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
-const INSPECT_TIMEOUT: Duration = Duration::from_secs(30);
-const MAX_NODES_NAMED: usize = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BuildPolicy {
@@ -60,11 +58,7 @@ pub async fn images(
 
 /// `None` also if there is no Docker, which a build then reports.
 async fn image_id(image: &str) -> Option<String> {
-    let mut command = Command::new("docker");
-    command.args(["image", "inspect", "--format", "{{.Id}}", "--", image]).kill_on_drop(true);
-    let output =
-        timeout(INSPECT_TIMEOUT, command.stdin(Stdio::null()).output()).await.ok()?.ok()?;
-    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    docker(&["image", "inspect", "--format", "{{.Id}}", "--", image]).await
 }
 
 async fn run(build: &Build) -> Result<(), String> {
@@ -106,7 +100,7 @@ fn distribution_note(images: &[&str], nodes: Option<&[Object]>) -> String {
     let who = match nodes {
         None => "Nodes on other machines".to_owned(),
         Some(nodes) => {
-            let mut remote: Vec<&str> = nodes
+            let remote: Vec<&str> = nodes
                 .iter()
                 .filter(|node| !is_local(node))
                 .map(|node| node.name.as_str())
@@ -117,11 +111,7 @@ fn distribution_note(images: &[&str], nodes: Option<&[Object]>) -> String {
                      machines would need a registry, or `docker save | docker load`."
                 );
             }
-            if remote.len() > MAX_NODES_NAMED {
-                remote.truncate(MAX_NODES_NAMED);
-                remote.push("...");
-            }
-            format!("Nodes on other machines ({})", remote.join(", "))
+            format!("Nodes on other machines ({})", enumerate(remote))
         }
     };
     format!(
@@ -132,14 +122,6 @@ fn distribution_note(images: &[&str], nodes: Option<&[Object]>) -> String {
          - copy it to each node: docker save {images} | ssh NODE docker load\n\
          and run `quorate compose up` again."
     )
-}
-
-/// Whether the node's address is one of this machine's, which only then can be bound.
-fn is_local(node: &Object) -> bool {
-    json::list(&node.value, "/status/addresses")
-        .iter()
-        .filter_map(|entry| json::text(entry, "/address").parse::<IpAddr>().ok())
-        .any(|address| UdpSocket::bind((address, 0)).is_ok())
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The writes of `compose up`: what it may touch, what it applies, and what it prunes.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_client::{Change, Object};
@@ -10,23 +9,26 @@ use quorate_compose::translate::{
     Application, PROJECT_LABEL, SPEC_HASH_ANNOTATION, Workload, WorkloadKind, service_label,
 };
 use serde_json::Value;
-use tokio::time::{Instant, sleep};
 
 use crate::commands::compose::deployed::{
-    Deployed, POLL_INTERVAL, VOLUME, annotation, has_owner, is_terminating, is_workload, label,
-    namespace_object, reference, service_name, service_of,
+    Deployed, VOLUME, annotation, has_owner, is_terminating, is_workload, label, namespace_object,
+    reference, service_name, service_of,
 };
 use crate::error::{CliError, Result};
 use crate::json;
 use crate::output::print;
 
 const CONCURRENT_READS: usize = 16;
-/// How long an object that is being deleted may keep its successor waiting.
-const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Whether `object` is the stored form of `wanted`.
 fn is_same(object: &Object, wanted: &Value) -> bool {
     object.kind == json::text(wanted, "/kind") && object.name == json::name(wanted)
+}
+
+/// A Service cannot gain or lose its ClusterIP; it has to be created again.
+fn can_become(object: &Object, wanted: &Value) -> bool {
+    let is_headless = |value: &Value| json::text(value, "/spec/clusterIP") == "None";
+    is_headless(&object.value) == is_headless(wanted)
 }
 
 /// Whether a part of a pod's spec names this ConfigMap or Secret.
@@ -124,7 +126,8 @@ impl<'a> Stale<'a> {
         let manages_all = workloads.filter_map(service_of).all(is_managed);
         let mut stale = Self::default();
         for object in existing {
-            let wanted = application.objects().any(|wanted| is_same(object, wanted));
+            let is_wanted = |wanted: &Value| is_same(object, wanted) && can_become(object, wanted);
+            let wanted = application.objects().any(is_wanted);
             if wanted || object.kind == VOLUME || has_owner(object) {
                 continue;
             }
@@ -184,6 +187,11 @@ impl<'a> Changes<'a> {
     ) -> Result<()> {
         self.prune(&stale.first).await?;
         for value in prerequisites(application, selected) {
+            let is_replaced = stale.first.iter().any(|old| is_same(old, value));
+            if is_replaced && self.dry_run {
+                self.print(value, "created")?;
+                continue;
+            }
             self.apply(value).await?;
         }
         self.prune(&stale.policies).await
@@ -211,7 +219,7 @@ impl<'a> Changes<'a> {
                 replaced = true;
                 if !self.dry_run {
                     self.deployed.delete_with_pods(old).await?;
-                    self.wait_until_gone(old).await?;
+                    self.deployed.wait_until_gone(old).await?;
                 }
                 self.print(&old.value, "deleted")?;
             }
@@ -261,27 +269,13 @@ impl<'a> Changes<'a> {
             let mut applied = self.deployed.apply(value, self.dry_run).await?;
             // An interrupted `down` may have left it half deleted.
             if is_terminating(&applied.object) && !self.dry_run {
-                self.wait_until_gone(&applied.object).await?;
+                self.deployed.wait_until_gone(&applied.object).await?;
                 applied = self.deployed.apply(value, false).await?;
             }
             change = applied.change;
         }
         self.print(value, &change.to_string())?;
         Ok(change)
-    }
-
-    async fn wait_until_gone(&self, object: &Object) -> Result<()> {
-        let deadline = Instant::now() + DELETION_TIMEOUT;
-        while !self.deployed.is_gone(object).await? {
-            if Instant::now() >= deadline {
-                return Err(CliError::local(format!(
-                    "the old {} is still being deleted; run the command again when it is gone",
-                    reference(&object.value)
-                )));
-            }
-            sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
     }
 
     fn print(&self, value: &Value, verb: &str) -> Result<()> {

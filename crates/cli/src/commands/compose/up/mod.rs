@@ -3,16 +3,22 @@
 
 mod build;
 mod changes;
+mod data;
 mod explain;
 mod health;
+mod host;
+mod image_volumes;
+mod locate;
+mod nodes;
 mod startup;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_client::Object;
 use quorate_compose::Project;
-use quorate_compose::translate::{Application, Workload};
+use quorate_compose::translate::{Application, TranslateOptions, Workload};
 
 use super::deployed::{Deployed, KINDS, pods_of};
 use super::ports::{Unserved, reachable, unserved};
@@ -24,6 +30,8 @@ use crate::error::Result;
 use crate::output::{print, table};
 use build::BuildPolicy;
 use changes::{Changes, Stale};
+use data::{Data, State};
+use image_volumes::Inspector;
 use startup::{Goal, Startup};
 
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -59,6 +67,12 @@ pub struct Up {
     /// Delete the project's services that the Compose file does not define
     #[arg(long)]
     remove_orphans: bool,
+    /// The node that has the data of a service and of those that share it; moves their pin
+    #[arg(long, value_name = "SERVICE=NODE", value_parser = parse_data_node)]
+    data_node: Vec<(String, String)>,
+    /// Start new named volumes empty, even if Docker Compose has left volumes of their names
+    #[arg(long)]
+    no_adopt: bool,
 }
 
 /// `apply -f` of Compose files.
@@ -81,23 +95,35 @@ impl Up {
         dry_run: bool,
     ) -> Result<()> {
         let project = args.load(&self.services)?;
-        let mut application = args.translate(context, &project, BTreeMap::new())?;
-        print_warnings(&application);
+        let plain = args.translate(context, &project, &TranslateOptions::default())?;
         let deployed = Deployed::new(context, &project.name)?;
-        let selected = self.selected(&project, &application);
-        changes::check(&deployed, &application, &selected).await?;
-        let policy = match (self.build, self.no_build || dry_run) {
-            (_, true) => BuildPolicy::Never,
-            (true, _) => BuildPolicy::Always,
-            _ => BuildPolicy::IfMissing,
+        let (existing, state) = (deployed.list(&KINDS).await?, State::read(&deployed).await?);
+        let (mut options, limits) = options_for(&plain, &existing, &state);
+        let first = args.translate(context, &project, &options)?;
+        print_warnings(&first.warnings);
+        limits.iter().for_each(|limit| eprintln!("{limit}"));
+        let selected = self.selected(&project, &first);
+        changes::check(&deployed, &first, &selected).await?;
+        nodes::check_roles(&selected, state.nodes())?;
+        options.image_ids = build::images(&deployed, &selected, self.build_policy(dry_run)).await?;
+        let changes = Changes::begin(&deployed, goal == Goal::Applied, dry_run).await?;
+        let inspector = Inspector {
+            deployed: &deployed,
+            state: &state,
+            existing: &existing,
+            image_ids: &options.image_ids,
+            probe_timeout: (!dry_run).then(|| self.wait_timeout()),
         };
-        let image_ids = build::images(&deployed, &selected, policy).await?;
-        if !image_ids.is_empty() {
-            application = args.translate(context, &project, image_ids)?;
-        }
+        options.image_volumes = inspector.run(&selected).await?;
+        let application = args.translate(context, &project, &options)?;
+        print_warnings(application.warnings.iter().filter(|one| !first.warnings.contains(one)));
         let selected = self.selected(&project, &application);
 
-        let existing = deployed.list(&KINDS).await?;
+        // A build or a pull may have taken long.
+        let (existing, state) = (deployed.list(&KINDS).await?, State::read(&deployed).await?);
+        let data = Data::new(&deployed, &application, &selected, &state);
+        let stated = self.data_node.iter().cloned().collect();
+        data.secure(&project.name, &stated, !self.no_adopt, dry_run).await?;
         let stale = Stale::find(&project, &application, &selected, &existing, self.remove_orphans);
         if !stale.kept_orphans.is_empty() {
             eprintln!(
@@ -106,14 +132,15 @@ impl Up {
                 Vec::from_iter(stale.kept_orphans.iter().copied()).join(", ")
             );
         }
-        let changes = Changes::begin(&deployed, goal == Goal::Applied, dry_run).await?;
         changes.prepare(&application, &selected, &stale).await?;
         if dry_run {
             for workload in &selected {
                 changes.start(workload, &existing, &[]).await?;
             }
         } else {
-            Startup::new(&changes, &selected, goal).run(self.wait_timeout()).await?;
+            let started = Startup::new(&changes, &selected, goal).run(self.wait_timeout()).await;
+            data.report().await;
+            started?;
         }
         changes.prune_unused(&stale.last).await?;
         if goal == Goal::Applied { Ok(()) } else { print_urls(&deployed, &selected).await }
@@ -125,6 +152,14 @@ impl Up {
         application.workloads.iter().filter(|one| names.contains(&one.service)).collect()
     }
 
+    fn build_policy(&self, dry_run: bool) -> BuildPolicy {
+        match (self.build, self.no_build || dry_run) {
+            (_, true) => BuildPolicy::Never,
+            (true, _) => BuildPolicy::Always,
+            _ => BuildPolicy::IfMissing,
+        }
+    }
+
     fn wait_timeout(&self) -> Duration {
         match self.wait_timeout {
             None => DEFAULT_WAIT_TIMEOUT,
@@ -132,6 +167,46 @@ impl Up {
             Some(limit) => limit.min(MAX_WAIT_TIMEOUT),
         }
     }
+}
+
+fn parse_data_node(text: &str) -> Result<(String, String), String> {
+    let pair =
+        text.split_once('=').filter(|(service, node)| !service.is_empty() && !node.is_empty());
+    let (service, node) = pair.ok_or("expected SERVICE=NODE")?;
+    Ok((service.to_owned(), node.to_owned()))
+}
+
+/// What the translation has to know about the cluster, and warnings about what its nodes cannot do.
+fn options_for(
+    application: &Application,
+    existing: &[Object],
+    state: &State,
+) -> (TranslateOptions, Vec<String>) {
+    let mut options = TranslateOptions {
+        inherited_claims: state.inherited_claims(&application.project),
+        single_machine: nodes::is_single_machine(state.nodes()),
+        ..TranslateOptions::default()
+    };
+    let mut warnings = Vec::new();
+    let earlier = nodes::without_image_volumes(state.nodes());
+    if !earlier.is_empty() {
+        warnings.push(format!(
+            "warning: [DATA] on the nodes {}, an image's VOLUME may not outlast its container; \
+             upgrade them, or mount a named volume there",
+            nodes::enumerate(earlier)
+        ));
+    }
+    let unable = nodes::without_virtual_ips(state.nodes());
+    if !unable.is_empty() {
+        options.without_virtual_ip = nodes::lacking_virtual_ip(&application.workloads, existing);
+        warnings.push(format!(
+            "warning: the nodes {} cannot serve virtual IPs, so services that have none yet resolve \
+             to their pods' addresses, which change with every update; upgrade the nodes, and run \
+             their agents as root with nftables",
+            nodes::enumerate(unable)
+        ));
+    }
+    (options, warnings)
 }
 
 async fn print_urls(deployed: &Deployed, workloads: &[&Workload]) -> Result<()> {

@@ -1,0 +1,200 @@
+//! End-to-end tests of what outlives a Compose service's pods: its data and its address.
+
+use std::fs;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use quorate_testkit::image::{WEB_IMAGE, build_web_image};
+use quorate_testkit::process::{Output, has};
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
+use tempfile::TempDir;
+
+fn main() -> ExitCode {
+    let cases = cases![
+        a_directory_keeps_its_services_on_one_node,
+        anonymous_volumes_outlive_crashes_and_updates,
+        a_volume_of_docker_compose_is_adopted_and_never_deleted,
+        an_address_outlives_the_pods,
+    ];
+    suite::main(Options::default(), cases)
+}
+
+struct Project<'a> {
+    cluster: &'a TestCluster,
+    name: &'static str,
+    dir: TempDir,
+}
+
+impl<'a> Project<'a> {
+    /// In `services`, `*app` stands for the keys of a web server that stops at once.
+    async fn new(cluster: &'a TestCluster, name: &'static str, services: &str) -> Result<Self> {
+        build_web_image(WEB_IMAGE).await?;
+        let project = Self { cluster, name, dir: tempfile::tempdir()? };
+        project.write(services).map(|()| project)
+    }
+
+    fn write(&self, services: &str) -> Result<()> {
+        let app =
+            format!("x-app: &app {{image: '{WEB_IMAGE}', init: true, stop_grace_period: 1s}}");
+        Ok(fs::write(self.dir.path().join("compose.yaml"), format!("{app}\nservices:{services}"))?)
+    }
+
+    async fn compose(&self, args: &[&str]) -> Result<Output> {
+        let file = self.dir.path().join("compose.yaml").display().to_string();
+        self.cluster.quorate(&[&["compose", "-p", self.name, "-f", &file], args].concat()).await
+    }
+
+    /// Runs a command that must succeed, and returns its messages.
+    async fn run(&self, args: &[&str]) -> Result<String> {
+        let output = self.compose(args).await?;
+        let messages = output.stderr.clone();
+        output.ok().map(|_| messages)
+    }
+
+    async fn quorate(&self, args: &[&str]) -> Result<String> {
+        self.cluster.quorate(&[&["-n", self.name], args].concat()).await?.ok()
+    }
+
+    async fn shell(&self, service: &str, script: &str) -> Result<String> {
+        self.quorate(&["exec", &format!("deploy/{service}"), "--", "sh", "-c", script]).await
+    }
+
+    async fn wait_for(&self, service: &str, script: &str, expected: &str) -> Result<()> {
+        self.cluster
+            .wait(script, async || has(&self.shell(service, script).await?, &[expected]))
+            .await
+    }
+
+    async fn pods(&self, field: &str) -> Result<String> {
+        self.quorate(&["get", "pods", "-o", &format!("jsonpath={{.items[*].{field}}}")]).await
+    }
+}
+
+async fn docker(args: &[&str]) -> Result<String> {
+    quorate_testkit::docker::docker(&Vec::from_iter(args.iter().map(|&a| a.to_owned()))).await
+}
+
+async fn a_directory_keeps_its_services_on_one_node(cluster: Arc<TestCluster>) -> Result<()> {
+    let services = "
+  db: {<<: *app, volumes: ['./data:/data']}
+  backup: {<<: *app, volumes: ['./data/dump:/dump:ro']}";
+    let project = Project::new(&cluster, "pinned", services).await?;
+    let runs_on = async |node: &str, args: &[&str]| {
+        has(&project.run(args).await?, &[&format!("Node {node} has the data of backup, db")])?;
+        let nodes = project.pods("spec.nodeName").await?;
+        ensure!(nodes.trim() == format!("{node} {node}"), "{nodes}");
+        Ok(())
+    };
+    runs_on("n2", &["up", "-d", "--data-node", "db=n2"]).await?;
+    let move_it = ["up", "-d", "--data-node", "db=n1"];
+    project.compose(&move_it).await?.fails_with(&["cannot move while it is in use"])?;
+    has(&project.run(&["down", "-v"]).await?, &["/data is on node n2"])?;
+    runs_on("n2", &["up", "-d"]).await?;
+    project.run(&["down"]).await?;
+    runs_on("n1", &move_it).await?;
+    project.run(&["down"]).await.map(drop)
+}
+
+async fn anonymous_volumes_outlive_crashes_and_updates(cluster: Arc<TestCluster>) -> Result<()> {
+    let image = "quorate-test-volume:1";
+    let services = |replicas: u32, release: u32| {
+        format!(
+            "
+  db:
+    <<: *app
+    image: {image}
+    command: [sh, -c, 'echo start >>/declared/log; until rm /tmp/crash 2>&-; do sleep 0.2; done']
+    environment: {{RELEASE: {release}}}
+    volumes: [/listed]
+    deploy: {{replicas: {replicas}}}"
+        )
+    };
+    let project = Project::new(&cluster, "anonymous", &services(2, 1)).await?;
+    fs::write(
+        project.dir.path().join("Dockerfile"),
+        format!("FROM {WEB_IMAGE}\nVOLUME /declared"),
+    )?;
+    docker(&["build", "--quiet", "-t", image, &project.dir.path().display().to_string()]).await?;
+
+    // With two replicas the volumes belong to the pods, as in a project of release 0.2.
+    has(&project.run(&["up", "-d"]).await?, &["[DATA]", "its own volume at /declared"])?;
+    project.quorate(&["scale", "deploy/db", "--replicas", "1"]).await?;
+    let one_pod = async || {
+        let names = project.pods("metadata.name").await?;
+        ensure!(names.split_whitespace().count() == 1, "{names}");
+        Ok(())
+    };
+    cluster.wait("one pod is left", one_pod).await?;
+    project.shell("db", "echo row >/listed/log; touch /tmp/crash").await?;
+    let logs = "cat /declared/log /listed/log";
+    project.wait_for("db", logs, "start\nstart\nrow").await?;
+    for release in [2, 3] {
+        project.write(&services(1, release))?;
+        project.run(&["up", "-d"]).await?;
+        project.wait_for("db", logs, &("start\n".repeat(release as usize + 1) + "row")).await?;
+    }
+
+    let handles = ["get", "pv", "-o", "jsonpath={.items[*].spec.csi.volumeHandle}"];
+    has(&project.quorate(&handles).await?, &["-image-"])?;
+    let pod = project.pods("metadata.uid").await?;
+    let filter = format!("label=quorate.dev/pod-uid={}", pod.trim());
+    let mounted =
+        docker(&["ps", "--no-trunc", "--filter", &filter, "--format", "{{.Mounts}}"]).await?;
+    project.run(&["down", "-v"]).await?;
+    let removed = async || {
+        let all = docker(&["volume", "ls", "--quiet"]).await?;
+        ensure!(!all.lines().any(|volume| mounted.contains(volume)), "{mounted} in {all}");
+        Ok(())
+    };
+    cluster.wait("the Docker volumes are removed", removed).await?;
+    docker(&["rmi", "--force", image]).await.map(drop)
+}
+
+async fn a_volume_of_docker_compose_is_adopted_and_never_deleted(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    let volume = format!("quorate-test-adopted-{}", std::process::id());
+    let services = format!(
+        "\n  db: {{<<: *app, volumes: ['data:/data']}}\nvolumes: {{data: {{name: {volume}}}}}"
+    );
+    let project = Project::new(&cluster, "adopted", &services).await?;
+    let (mount, label) = (format!("{volume}:/data"), "com.docker.compose.project=adopted");
+    let old = ["run", "-d", "--network=none", "--label", label, "-v", &mount, WEB_IMAGE];
+    let old = docker(&old).await?;
+    docker(&["exec", old.trim(), "touch", "/data/orders"]).await?;
+    let refused = project.compose(&["up", "-d"]).await?;
+    docker(&["rm", "--force", old.trim()]).await?;
+    refused.fails_with(&["still uses the Docker volume", "docker compose down"])?;
+    for _ in 0..2 {
+        has(&project.run(&["up", "-d"]).await?, &["Adopted the Docker volume"])?;
+        project.wait_for("db", "ls /data", "orders").await?;
+        has(&project.run(&["down", "-v"]).await?, &["Kept the adopted Docker volume"])?;
+    }
+    docker(&["volume", "rm", &volume]).await.map(drop)
+}
+
+async fn an_address_outlives_the_pods(cluster: Arc<TestCluster>) -> Result<()> {
+    let services = |keys: &str| format!("\n  my_api: {{<<: *app, {keys}}}\n  proxy: *app");
+    let project =
+        Project::new(&cluster, "address", &services("deploy: {endpoint_mode: dnsrr}")).await?;
+    project.run(&["up", "-d"]).await?;
+    // The Service is headless, as in release 0.2, and has to be replaced.
+    project.write(&services(""))?;
+    project.run(&["up", "-d"]).await?;
+    let address = ["get", "service", "my-api", "-o", "jsonpath={.spec.clusterIP}"];
+    let address = project.quorate(&address).await?.trim().to_owned();
+    // As nginx asks: without search domains.
+    project.wait_for("proxy", "nslookup -type=a my_api. 127.0.0.11", &address).await?;
+
+    project.write(&services("environment: {RELEASE: 2}"))?;
+    project.run(&["up", "-d"]).await?;
+    let fetch = format!("wget -T 2 -qO- http://{address}:8080/");
+    project.wait_for("proxy", &fetch, "it works").await?;
+    project.wait_for("my-api", &fetch, "it works").await?;
+    // A server can listen on its own name.
+    project.shell("my-api", "httpd -p my_api:8081 -h /www").await?;
+    project.wait_for("proxy", "wget -T 2 -qO- http://my_api:8081/", "it works").await?;
+    project.run(&["down"]).await.map(drop)
+}
