@@ -30,6 +30,16 @@ fn deployment(name: &str) -> String {
     )
 }
 
+/// A Deployment that mounts the ConfigMap `config`. Pods of `conf-1` take an hour to count as
+/// available, so a rollback to it stays in progress.
+fn rolling(config: &str) -> String {
+    let delay = if config == "conf-1" { 3600 } else { 0 };
+    let settings = format!("\nspec:\n  minReadySeconds: {delay}\n");
+    let volume = format!("      volumes: [{{name: v, configMap: {{name: {config}}}}}]\n---\n");
+    deployment("rolling").replace("\nspec:\n", &settings).replace("---\n", &volume)
+        + &format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: {config}}}\n---\n")
+}
+
 fn secret(password: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Secret\nmetadata: {{name: login}}\ndata: {{password: {password}}}\n---\n"
@@ -60,6 +70,11 @@ async fn a_running_cluster_is_rolled_back(cluster: Arc<TestCluster>) -> Result<(
     // The quorate CLI does not support custom resources.
     let kubectl = Kubectl::newest(&cluster).await?;
     let before = [deployment("stays"), deployment("returns"), secret("b2xk"), service("old")];
+    cluster
+        .apply(&(rolling("conf-1") + "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n"))
+        .await?;
+    kubectl.ok(&["create", "configmap", "prices", "-n", "shop"]).await?;
+    container(&cluster, "rolling").await?;
     cluster.apply(&(before.concat() + CRD)).await?;
     cluster.wait("the CRD is served", async || kubectl.apply(ANT).await).await?;
     let running = container(&cluster, "stays").await?;
@@ -77,6 +92,8 @@ async fn a_running_cluster_is_rolled_back(cluster: Arc<TestCluster>) -> Result<(
     has(&preview, &["default/returns", "default/login", "default/goes", "nothing was changed"])?;
     ensure!(field(&kubectl, "secret/login", ".data.password").await? == "bmV3");
 
+    parts_are_restored_alone(&cluster, &kubectl, &file).await?;
+    let serving = roll_out_second_version(&cluster, &kubectl).await?;
     has(&cluster.quorate(&["restore", &file]).await?.ok()?, &["the previous state is in"])?;
     ensure!(field(&kubectl, "secret/login", ".data.password").await? == "b2xk");
     ensure!(field(&kubectl, "service/old", ".spec.ports[0].nodePort").await? == "31977");
@@ -91,5 +108,56 @@ async fn a_running_cluster_is_rolled_back(cluster: Arc<TestCluster>) -> Result<(
         })
         .await?;
     ensure!(running.is_some() && container(&cluster, "stays").await? == running);
-    Ok(())
+    the_newer_pod_serves_until_the_rollback_is_ready(&cluster, &kubectl, serving).await
+}
+
+async fn parts_are_restored_alone(
+    cluster: &TestCluster,
+    kubectl: &Kubectl,
+    file: &str,
+) -> Result<()> {
+    kubectl.ok(&["delete", "namespace", "shop"]).await?;
+    cluster.quorate(&["restore", file, "-n", ""]).await?.fails_with(&["--namespace is empty"])?;
+    cluster.quorate(&["restore", file, "svc/old"]).await?.fails_with(&["31977", "default/new"])?;
+    has(
+        &cluster.quorate(&["-n", "shop", "restore", file]).await?.stderr,
+        &["Only namespace shop"],
+    )?;
+    kubectl.ok(&["get", "configmap", "prices", "-n", "shop"]).await?;
+    cluster.quorate(&["restore", file, "deploy/returns"]).await?.ok()?;
+    container(cluster, "returns").await?;
+    ensure!(field(kubectl, "secret/login", ".data.password").await? == "bmV3");
+    kubectl.ok(&["delete", "deployment/returns"]).await.map(drop)
+}
+
+/// Returns the container of the second version.
+async fn roll_out_second_version(
+    cluster: &TestCluster,
+    kubectl: &Kubectl,
+) -> Result<Option<String>> {
+    cluster.apply(&rolling("conf-2")).await?;
+    kubectl.ok(&["rollout", "status", "deployment/rolling"]).await?;
+    kubectl.ok(&["delete", "configmap", "conf-1"]).await?;
+    container(cluster, "rolling").await
+}
+
+async fn the_newer_pod_serves_until_the_rollback_is_ready(
+    cluster: &TestCluster,
+    kubectl: &Kubectl,
+    serving: Option<String>,
+) -> Result<()> {
+    let pods = cluster
+        .wait("the rollback has created a pod", async || {
+            let pods = cluster.pods("app=rolling").await?;
+            ensure!(pods.len() == 2);
+            Ok(pods)
+        })
+        .await?;
+    ensure!(pods.iter().all(|pod| pod.metadata.deletion_timestamp.is_none()), "{pods:?}");
+    let statuses = pods.iter().filter_map(|pod| pod.status.as_ref()?.container_statuses.as_ref());
+    ensure!(statuses.flatten().any(|status| status.ready && status.container_id == serving));
+    kubectl.ok(&["get", "configmap", "conf-1", "conf-2"]).await?;
+    let ready = r#"{"spec": {"minReadySeconds": 0}}"#;
+    kubectl.ok(&["patch", "deployment/rolling", "-p", ready]).await?;
+    kubectl.ok(&["rollout", "status", "deployment/rolling"]).await.map(drop)
 }

@@ -169,6 +169,8 @@ pub struct Context {
     pub hooks: Hooks,
     /// The whole command line, for completion.
     pub root: clap::Command,
+    /// Whether `--namespace` was given with an empty value, which `globals` no longer shows.
+    pub empty_namespace: bool,
     /// The cluster file, once the command has read it.
     file: OnceLock<ClusterFile>,
     /// The first client that the command has made.
@@ -180,9 +182,17 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 impl Context {
     pub fn new(mut globals: Globals, hooks: Hooks, root: clap::Command) -> Self {
+        let empty_namespace = globals.namespace.as_deref() == Some("");
         // To a master "" is all namespaces; `-n "$NS"` without an NS must not mean that.
         globals.namespace = globals.namespace.filter(|name| !name.is_empty());
-        Self { globals, hooks, root, file: OnceLock::new(), client: OnceLock::new() }
+        Self {
+            globals,
+            hooks,
+            root,
+            empty_namespace,
+            file: OnceLock::new(),
+            client: OnceLock::new(),
+        }
     }
 
     /// Finds the cluster.

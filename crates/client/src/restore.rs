@@ -8,6 +8,7 @@ use quorate_proto::v1::restore_client::RestoreClient;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::call::{RetryPolicy, call};
@@ -32,6 +33,37 @@ impl Client {
             let request = request.map(|path| chunks(path, dry_run));
             async move { RestoreClient::new(channel).restore(request).await }
         })
+        .await
+    }
+
+    /// Like [`Self::restore`], but only for one namespace or some objects.
+    ///
+    /// # Errors
+    /// Also [`crate::Code::Unimplemented`], and no change, if the leader is older than release 0.3.
+    pub async fn restore_selected(
+        &self,
+        file: &Path,
+        selection: v1::RestoreSelection,
+        dry_run: bool,
+    ) -> Result<v1::RestoreResponse, ClientError> {
+        let (what, input) = ("restore from the snapshot", (file.to_owned(), selection));
+        call(
+            &self.pool,
+            &self.options,
+            what,
+            RetryPolicy::Unsafe,
+            input,
+            move |channel, request| {
+                let request = request.map(|(path, selection)| {
+                    let mut selection = Some(selection);
+                    chunks(path, dry_run).map(move |chunk| v1::RestoreSelectedChunk {
+                        selection: selection.take(),
+                        chunk: Some(chunk),
+                    })
+                });
+                async move { RestoreClient::new(channel).restore_selected(request).await }
+            },
+        )
         .await
     }
 }

@@ -37,8 +37,15 @@ pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, String>
 /// # Errors
 /// What is wrong with it.
 pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, String> {
-    let SnapshotContents { revision, cluster_version, pod_cidr, service_cidr, key_ids, active_key } =
-        read(&file, None)?;
+    let SnapshotContents {
+        revision,
+        cluster_version,
+        pod_cidr,
+        service_cidr,
+        key_ids,
+        active_key,
+        ..
+    } = read(&file, None)?;
     let key_ids = key_ids.into_iter().collect();
     Ok(SnapshotSummary { revision, pod_cidr, service_cidr, key_ids, active_key, cluster_version })
 }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use futures::{Stream, StreamExt as _};
 use quorate_operations::OperationsError;
-use quorate_operations::restore::Restorer;
+use quorate_operations::restore::{Restorer, Selection};
 use quorate_proto::v1;
 use quorate_proto::v1::restore_client::RestoreClient;
 use quorate_proto::v1::restore_server::Restore;
@@ -29,24 +29,54 @@ impl Restore for RestoreService {
         &self,
         request: Request<Streaming<v1::RestoreChunk>>,
     ) -> Result<Response<v1::RestoreResponse>, Status> {
+        let (metadata, _, mut chunks) = request.into_parts();
+        let first = first_message(&mut chunks).await?;
+        if !self.leader.is_local() {
+            let send =
+                |channel, request| async { RestoreClient::new(channel).restore(request).await };
+            let forward = self.leader.forward(&metadata, Effect::Write, relay(first, chunks), send);
+            let restored = within_limit(&metadata, FORWARD_TIMEOUT, Effect::Write, forward);
+            return restored.await.map(Response::new);
+        }
+        self.execute(Selection::Cluster, first, chunks).await
+    }
+
+    async fn restore_selected(
+        &self,
+        request: Request<Streaming<v1::RestoreSelectedChunk>>,
+    ) -> Result<Response<v1::RestoreResponse>, Status> {
+        let (metadata, _, mut chunks) = request.into_parts();
+        let first = first_message(&mut chunks).await?;
+        if !self.leader.is_local() {
+            let send = |channel, request| async {
+                RestoreClient::new(channel).restore_selected(request).await
+            };
+            let forward = self.leader.forward(&metadata, Effect::Write, relay(first, chunks), send);
+            let restored = within_limit(&metadata, FORWARD_TIMEOUT, Effect::Write, forward);
+            return restored.await.map(Response::new);
+        }
+        let selection = Selection::try_from(first.selection.unwrap_or_default());
+        let selection = selection.map_err(operations_status)?;
+        let rest = chunks.map(|message| match message? {
+            v1::RestoreSelectedChunk { selection: None, chunk: Some(chunk) } => Ok(chunk),
+            _ => Err(bad_request("every later message must have a chunk and no selection")),
+        });
+        let first = first.chunk.ok_or_else(|| bad_request("the first message has no chunk"))?;
+        self.execute(selection, first, rest).await
+    }
+}
+
+impl RestoreService {
+    async fn execute(
+        &self,
+        selection: Selection,
+        first: v1::RestoreChunk,
+        rest: impl Stream<Item = Result<v1::RestoreChunk, Status>> + Send + 'static,
+    ) -> Result<Response<v1::RestoreResponse>, Status> {
         let Some(restorer) = self.restorer.clone() else {
             let text = "this server cannot restore snapshots";
             return Err(status(Code::FailedPrecondition, "Conflict", text));
         };
-        let (metadata, _, mut chunks) = request.into_parts();
-        let first = tokio::time::timeout(REQUEST_TIMEOUT, chunks.message()).await;
-        let first = first.map_err(|_| bad_request("the snapshot upload timed out"))??;
-        let first = first.ok_or_else(|| bad_request("the snapshot file is empty"))?;
-        if !self.leader.is_local() {
-            // If the upload breaks off, the leader finds the file incomplete.
-            let rest = tokio_stream::StreamExt::map_while(chunks, Result::ok);
-            let upload = tokio_stream::once(first).chain(rest);
-            let send =
-                |channel, request| async { RestoreClient::new(channel).restore(request).await };
-            let forward = self.leader.forward(&metadata, Effect::Write, upload, send);
-            let restored = within_limit(&metadata, FORWARD_TIMEOUT, Effect::Write, forward);
-            return restored.await.map(Response::new);
-        }
         let dry_run = first.dry_run;
         let data = move |chunk: Result<v1::RestoreChunk, Status>| match chunk {
             Ok(chunk) if chunk.dry_run == dry_run => Ok(chunk.data),
@@ -58,14 +88,22 @@ impl Restore for RestoreService {
                 error.message()
             ))),
         };
-        let upload = tokio_stream::once(Ok(first)).chain(chunks).map(data).boxed();
-        restorer.restore(upload, dry_run).await.map(Response::new).map_err(operations_status)
+        let upload = tokio_stream::once(Ok(first)).chain(rest).map(data).boxed();
+        let restored = restorer.restore(upload, selection, dry_run).await;
+        restored.map(Response::new).map_err(operations_status)
     }
+}
 
-    async fn restore_selected(
-        &self,
-        _: Request<Streaming<v1::RestoreSelectedChunk>>,
-    ) -> Result<Response<v1::RestoreResponse>, Status> {
-        Err(Status::unimplemented("this master restores only whole snapshots"))
-    }
+async fn first_message<T>(chunks: &mut Streaming<T>) -> Result<T, Status> {
+    let first = tokio::time::timeout(REQUEST_TIMEOUT, chunks.message()).await;
+    let first = first.map_err(|_| bad_request("the snapshot upload timed out"))??;
+    first.ok_or_else(|| bad_request("the snapshot file is empty"))
+}
+
+/// The upload for the leader. If it breaks off, the leader finds the file incomplete.
+fn relay<T: Send + 'static>(
+    first: T,
+    rest: Streaming<T>,
+) -> impl Stream<Item = T> + Send + 'static {
+    tokio_stream::once(first).chain(tokio_stream::StreamExt::map_while(rest, Result::ok))
 }

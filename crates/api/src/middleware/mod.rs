@@ -45,6 +45,7 @@ const STREAMS: &[&str] = &[
     "/quorate.v1.Cluster/Snapshot",
     "/quorate.v1.Credentials/WatchTrust",
     "/quorate.v1.Restore/Restore",
+    "/quorate.v1.Restore/RestoreSelected",
     "/grpc.health.v1.Health/Watch",
     "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",

@@ -57,10 +57,12 @@ pub enum Command {
     Encryption(cluster::encryption::Encryption),
     /// List the masters' verified backups, or make one now
     Backup(cluster::backup::Backup),
-    /// Roll the running cluster back to a backup or snapshot
+    /// Roll the running cluster, a namespace or single objects back to a backup or snapshot
     ///
-    /// Containers whose pods are in the snapshot keep running. Masters, nodes and credentials stay
-    /// as they are. To rebuild on new machines, use `quorate init --from-snapshot`.
+    /// With --namespace and no objects, only that namespace is restored. Workloads roll back by their
+    /// own update strategy. Masters, nodes and credentials stay as they are. On a terminal, the
+    /// command shows the changes and asks first. To rebuild on new machines, use `quorate init
+    /// --from-snapshot`.
     Restore(cluster::restore::Restore),
     /// Manage join tokens
     Token(cluster::token::Token),

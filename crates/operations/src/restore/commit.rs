@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use super::plan::{Current, Plan, plan};
 use super::snapshot::Snapshot;
-use super::{scope, task_failed};
+use super::{Selection, task_failed};
 use crate::{OperationsError, Result};
 
 /// How often the plan is computed when other writes conflict with it.
@@ -37,12 +37,13 @@ pub(super) struct Restore {
     pub keys: Keys,
     pub term: Term,
     pub snapshot: Arc<Snapshot>,
+    pub selection: Selection,
 }
 
 impl Restore {
     /// What a restore would change now.
     pub async fn preview(&self) -> Result<RestoreResponse> {
-        Ok(self.prepare().await.map_err(nothing_restored)?.1.summary)
+        Ok(self.prepare().await.map_err(nothing_restored)?.summary)
     }
 
     /// Restores the snapshot. The controllers must be stopped.
@@ -58,9 +59,9 @@ impl Restore {
 
     async fn commit_with_retries(&self) -> Result<RestoreResponse> {
         for _ in 0..MAX_ATTEMPTS {
-            let (base, Plan { changes, summary }) = self.prepare().await?;
-            let checksum = self.stage(StagedChanges { changes }, base).await?;
-            match self.propose(scope::request(base, checksum)).await {
+            let Plan { changes, mut request, summary } = self.prepare().await?;
+            request.checksum = self.stage(StagedChanges { changes }, request.base_revision).await?;
+            match self.propose(request).await {
                 Ok(done) if done.succeeded => {
                     return Ok(RestoreResponse { revision: done.revision, ..summary });
                 }
@@ -69,19 +70,20 @@ impl Restore {
             }
         }
         Err(OperationsError::Precondition(
-            "nothing was restored, because CRDs, role bindings, PVs or restored pods kept changing; \
-             stop the clients that write them and try again"
+            "nothing was restored, because CRDs, role bindings, PVs, namespaces or restored objects \
+             kept changing; stop the clients that write them and try again"
                 .into(),
         ))
     }
 
-    /// The plan, with sealed values, and the revision that it was computed from.
-    async fn prepare(&self) -> Result<(Revision, Plan)> {
+    /// The plan, with sealed values.
+    async fn prepare(&self) -> Result<Plan> {
         let mut current = read_current(&*self.store).await?;
         let (snapshot, keys) = (Arc::clone(&self.snapshot), self.keys.clone());
-        let compute = move || -> Result<(Revision, Plan)> {
+        let selection = self.selection.clone();
+        let compute = move || -> Result<Plan> {
             decrypt(&mut current, &keys).map_err(key_failed)?;
-            let mut plan = plan(&snapshot, &current)?;
+            let mut plan = plan(&snapshot, &current, &selection)?;
             let mut bytes = 0;
             for change in &mut plan.changes {
                 if let (Some(id), Some(value)) = (&current.active_key, &mut change.value)
@@ -99,7 +101,7 @@ impl Restore {
                     MAX_CHANGE_BYTES >> 20
                 )));
             }
-            Ok((current.revision, plan))
+            Ok(plan)
         };
         tokio::task::spawn_blocking(compute).await.map_err(task_failed)?
     }
@@ -174,7 +176,8 @@ pub(super) async fn discard_staged(store: &dyn Store, term: Term) -> Result<(), 
 async fn read_current(store: &dyn Store) -> Result<Current, StoreError> {
     let active = store.range(RangeRequest::key(ACTIVE_KEY), Consistency::Linearizable).await?;
     let active_key = active.kvs.first().map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
-    let mut current = Current { revision: active.revision, active_key, ..Current::default() };
+    let (revision, incarnation) = (active.revision, store.incarnation());
+    let mut current = Current { revision, incarnation, active_key, ..Current::default() };
     let range = KeyRange { key: Bytes::from_static(&[1]), ..KeyRange::all() };
     let mut request = RangeRequest {
         revision: active.revision,

@@ -9,11 +9,13 @@ use quorate_store::Revision;
 use serde_json::Value;
 
 use super::pods;
-use super::scope::{self, CLUSTER_ROLE_BINDINGS, LEASES, PODS, ROLE_BINDINGS, VOLUMES, Values};
+use super::scope::{
+    self, CLAIMS, CLUSTER_ROLE_BINDINGS, LEASES, NAMESPACES, PODS, ROLE_BINDINGS, VOLUMES, Values,
+};
 
 /// Label of the bindings that `quorate user add` creates.
 const USER_LABEL: &str = "quorate.dev/user";
-const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
+pub(super) const RECLAIM_POLICY: &str = "persistentVolumeReclaimPolicy";
 
 /// What a key becomes.
 pub(super) enum Target {
@@ -29,6 +31,7 @@ pub(super) enum Target {
 
 /// Applies the rules, and collects what the operator should know about their results.
 pub(super) struct Merger<'a> {
+    /// The state to restore: see [`super::draft`].
     pub saved: &'a Values,
     /// Includes the Nodes.
     pub current: &'a Values,
@@ -48,7 +51,7 @@ impl Merger<'_> {
         current: Option<&Value>,
     ) -> Target {
         let namespace = name.split_once('/').map(|(namespace, _)| namespace);
-        if saved.is_none() && namespace.is_some_and(|name| !self.is_saved("namespaces", name)) {
+        if saved.is_none() && namespace.is_some_and(|name| !self.is_saved(NAMESPACES, name)) {
             return Target::Absent;
         }
         let of_user = |object: &Value| object["metadata"]["labels"][USER_LABEL].is_string();
@@ -85,7 +88,11 @@ impl Merger<'_> {
             }
             let text = "PVs deleted since the snapshot are back, but their data may be gone";
             self.warnings.push((text, name.to_owned()));
-            return Target::Saved;
+            let is_released = |saved: &&Value| {
+                let claim = &saved["spec"]["claimRef"];
+                !claim["uid"].is_null() && !self.has_claim(claim)
+            };
+            return saved.filter(is_released).map_or(Target::Saved, retained);
         };
         let claim = &now["spec"]["claimRef"];
         let keeps_claim = self.has_claim(claim);
@@ -119,13 +126,17 @@ impl Merger<'_> {
 
     /// Whether the PVC that `reference` names exists after the restore, and is not being deleted.
     fn has_claim(&self, reference: &Value) -> bool {
-        let name = format!("{}/{}", text(&reference["namespace"]), text(&reference["name"]));
-        let claim = self.saved.get(scope::key("persistentvolumeclaims", &name).as_bytes());
+        let claim = self.saved.get(claim_key(reference).as_bytes());
         let claim = claim.map(|claim| parse(claim));
         claim.is_some_and(|claim| {
             claim["metadata"]["uid"] == reference["uid"] && !is_deleting(&claim)
         })
     }
+}
+
+/// The key of the PVC that a PV's `claimRef` names.
+pub(super) fn claim_key(reference: &Value) -> String {
+    scope::key(CLAIMS, &format!("{}/{}", text(&reference["namespace"]), text(&reference["name"])))
 }
 
 fn retained(volume: &Value) -> Target {

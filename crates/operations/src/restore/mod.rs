@@ -1,15 +1,24 @@
 //! Restore in place: rolls a running cluster back to a snapshot, in one revision.
 //!
-//! The leader reads the snapshot (`snapshot`), takes a backup and stops its controllers. It decides
-//! what each key becomes (`scope`, `merge`, `pods`), orders the changes (`plan`), and stages and
-//! commits them (`commit`).
+//! The leader reads the snapshot (`snapshot`), takes a backup and stops its controllers. It drafts
+//! the state to restore (`selection`, `draft` and its rules), decides what each key becomes (`scope`,
+//! `merge`, `pods`), orders the changes (`plan`), and stages and commits them (`commit`).
 
 mod commit;
+mod dependencies;
+mod draft;
 mod merge;
+mod owners;
+mod partial;
 mod plan;
 mod pods;
 mod scope;
+mod selection;
+mod services;
 mod snapshot;
+#[cfg(test)]
+mod testing;
+mod workloads;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,6 +34,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::commit::Restore;
+pub use self::selection::Selection;
 pub use self::snapshot::{SnapshotContents, inspect};
 use crate::backup::Backups;
 use crate::{OperationsError, Result, require_feature};
@@ -66,8 +76,8 @@ impl Restorer {
         Self { store, keys, backups, pause, busy: Mutex::new(()) }
     }
 
-    /// Restores the uploaded snapshot, or with `dry_run` reports what that would change. Once the
-    /// upload is complete, the restore runs to its end even if the caller goes away.
+    /// Restores the `selection` from the uploaded snapshot, or with `dry_run` reports what that would
+    /// change. Once the upload is complete, the restore runs to its end even if the caller leaves.
     ///
     /// # Errors
     /// When this master is not the leader, the file is invalid, a key is missing, or the backup or
@@ -75,11 +85,12 @@ impl Restorer {
     pub async fn restore(
         self: Arc<Self>,
         upload: Upload,
+        selection: Selection,
         dry_run: bool,
     ) -> Result<RestoreResponse> {
         // Task "restore": its result goes to the caller and to the log.
         let task = tokio::spawn(async move {
-            let result = Box::pin(self.execute(upload, dry_run)).await;
+            let result = Box::pin(self.execute(upload, selection, dry_run)).await;
             if let Err(error) = &result {
                 tracing::warn!(%error, dry_run, "failed to restore a snapshot");
             }
@@ -88,7 +99,12 @@ impl Restorer {
         task.await.map_err(task_failed)?
     }
 
-    async fn execute(&self, upload: Upload, dry_run: bool) -> Result<RestoreResponse> {
+    async fn execute(
+        &self,
+        upload: Upload,
+        selection: Selection,
+        dry_run: bool,
+    ) -> Result<RestoreResponse> {
         require_feature(&*self.store, Feature::LiveRestore, "restore in place")?;
         self.term()?;
         let Ok(_busy) = timeout(BUSY_TIMEOUT, self.busy.lock()).await else {
@@ -97,7 +113,7 @@ impl Restorer {
         };
         let snapshot = Arc::new(snapshot::receive(upload, &self.keys).await?);
         let (store, keys, term) = (Arc::clone(&self.store), self.keys.clone(), self.term()?);
-        let restore = Restore { store, keys, term, snapshot };
+        let restore = Restore { store, keys, term, snapshot, selection };
         let preview = restore.preview().await?;
         if dry_run {
             return Ok(preview);
@@ -116,6 +132,8 @@ impl Restorer {
         tracing::info!(
             snapshot_revision = response.snapshot_revision,
             revision = response.revision,
+            partial = restore.selection != Selection::Cluster,
+            other_cluster = response.other_cluster,
             safety_backup = %backup.display(),
             "restored a snapshot"
         );

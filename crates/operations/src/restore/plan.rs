@@ -4,21 +4,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_proto::v1::{RestoreResponse, RestoredNames, RestoredResource};
-use quorate_store::{Revision, StagedChange};
+use quorate_store::{RestoreRequest, Revision, StagedChange};
 use serde_json::Value;
 
+use super::draft::{Draft, object};
 use super::merge::{Merger, Target, is_deleting, is_same, parse};
-use super::scope::{self, CRDS, POD_CIDR, PODS, SERVICE_CIDR, Values};
+use super::scope::{self, ALLOCATIONS, CRDS, NAMESPACES, POD_CIDR, PODS, SERVICE_CIDR, Values};
+use super::selection::Selection;
 use super::snapshot::Snapshot;
 use crate::{OperationsError, Result};
 
 /// How many names the summary gives for each count.
 const NAMES_SHOWN: usize = 5;
+const OTHER_CLUSTER: &str = "this snapshot was taken from another cluster";
 
 /// The cluster's state at one revision.
 #[derive(Default)]
 pub(super) struct Current {
     pub revision: Revision,
+    pub incarnation: Option<u64>,
     /// All values that have no lease, except the internal ones.
     pub values: Values,
     /// Keys that are attached to a lease.
@@ -34,36 +38,50 @@ pub(super) struct Current {
 pub(super) struct Plan {
     /// With plaintext values.
     pub changes: Vec<StagedChange>,
+    /// The command that commits them, without their checksum.
+    pub request: RestoreRequest,
     pub summary: RestoreResponse,
 }
 
 /// Computes the changes. Keys that are already as they should be are not written.
-pub(super) fn plan(snapshot: &Snapshot, current: &Current) -> Result<Plan> {
+pub(super) fn plan(snapshot: &Snapshot, current: &Current, selection: &Selection) -> Result<Plan> {
     check_cidr("pod", snapshot.contents.pod_cidr.as_deref(), current, POD_CIDR)?;
     check_cidr("Service", snapshot.contents.service_cidr.as_deref(), current, SERVICE_CIDR)?;
-    let (kept, revision) = (scope::kept(), current.revision);
-    let merger = Merger {
-        saved: &snapshot.values,
-        current: &current.values,
-        revision,
-        warnings: Vec::new(),
-    };
+    let Draft { selected, wanted, warnings, .. } =
+        Draft::build(&snapshot.values, current, selection)?;
+    let revision = current.revision;
+    let merger = Merger { saved: &wanted, current: &current.values, revision, warnings };
     let mut planner = Planner { merger, changes: Vec::new(), resources: BTreeMap::new() };
-    let keys: BTreeSet<&Bytes> = snapshot.values.keys().chain(current.values.keys()).collect();
-    for key in keys {
-        if scope::is_restored(&kept, key) && !current.leased.contains(key) {
-            planner.add(key, current.unsealed.contains(key));
-        }
+    for key in &selected {
+        planner.add(key, current.unsealed.contains(key));
     }
     let Planner { merger, mut changes, resources } = planner;
     changes.sort_by_key(phase);
+    let request = match selection {
+        Selection::Cluster => scope::request(revision),
+        _ => scope::partial_request(revision, &changes),
+    };
+    let other_cluster = is_of_other_cluster(snapshot, current);
+    let origin = other_cluster.then(|| OTHER_CLUSTER.to_owned());
     let summary = RestoreResponse {
         snapshot_revision: snapshot.contents.revision,
         resources: resources.into_values().collect(),
-        warnings: describe(merger.warnings),
+        warnings: origin.into_iter().chain(describe(merger.warnings)).collect(),
+        other_cluster: Some(other_cluster),
         ..RestoreResponse::default()
     };
-    Ok(Plan { changes, summary })
+    Ok(Plan { changes, request, summary })
+}
+
+/// Release 0.1 has no incarnations. The UID of `kube-system` also identifies a cluster, except that
+/// one that is rebuilt from a snapshot inherits it.
+fn is_of_other_cluster(snapshot: &Snapshot, current: &Current) -> bool {
+    if let Some((theirs, ours)) = snapshot.contents.incarnation.zip(current.incarnation) {
+        return theirs != ours;
+    }
+    let key = scope::key(NAMESPACES, "kube-system");
+    let [theirs, ours] = [&snapshot.values, &current.values].map(|all| object(all, key.as_bytes()));
+    theirs.is_some() && ours.is_some() && !is_same(theirs.as_ref(), ours.as_ref())
 }
 
 fn check_cidr(what: &str, saved: Option<&str>, current: &Current, key: &str) -> Result<()> {
@@ -156,7 +174,7 @@ struct Wanted {
 
 /// The resource and the name under which the summary lists a key.
 fn label(key: &[u8]) -> (&str, String) {
-    match (scope::split(key), key.strip_prefix(b"/registry-alloc/")) {
+    match (scope::split(key), key.strip_prefix(ALLOCATIONS.as_bytes())) {
         (Some((resource, name)), _) => (resource, name.to_owned()),
         (None, Some(name)) => ("Service allocations", name.escape_ascii().to_string()),
         (None, None) => ("etcd keys", key.escape_ascii().take(200).map(char::from).collect()),

@@ -88,7 +88,7 @@ fn terminating(now: &Value) -> Value {
     pod
 }
 
-fn has_ended(pod: &Value) -> bool {
+pub(super) fn has_ended(pod: &Value) -> bool {
     matches!(text(&pod["status"]["phase"]), "Succeeded" | "Failed")
 }
 
@@ -100,7 +100,7 @@ fn has_containers(merger: &Merger<'_>, pod: &Value) -> bool {
     has_node(merger, pod) && !has_ended(pod)
 }
 
-fn is_controlled(pod: &Value) -> bool {
+pub(super) fn is_controlled(pod: &Value) -> bool {
     let mut owners = pod["metadata"]["ownerReferences"].as_array().into_iter().flatten();
     owners.any(|owner| owner["controller"] == true)
 }

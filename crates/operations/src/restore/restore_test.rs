@@ -1,89 +1,11 @@
 #![allow(clippy::unwrap_used)]
 
-use futures::StreamExt as _;
 use quorate_encryption::{ACTIVE_KEY, sealed_with};
-use quorate_store::{
-    Consistency, KeyRange, MemoryStore, RangeRequest, STAGING_PREFIX, Store as _, TxnRequest,
-    WatchRequest,
-};
+use quorate_store::{CommandKind, KeyRange, RegisterRequest, Store as _, WatchRequest};
 use serde_json::{Value, json};
 
+use super::testing::{Cluster, object, pod};
 use super::*;
-
-struct Cluster {
-    store: Arc<MemoryStore>,
-    keys: Keys,
-}
-
-impl Cluster {
-    async fn new() -> Self {
-        let cluster = Self { store: MemoryStore::new(), keys: Keys::default() };
-        cluster.put("namespaces/a", object("a")).await;
-        cluster.put("nodes/n1", object("n1")).await;
-        cluster
-    }
-
-    async fn write(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) {
-        self.store.txn(TxnRequest::put(key, value)).await.unwrap();
-    }
-
-    async fn read(&self, key: impl Into<Bytes>) -> Option<Bytes> {
-        let found = self.store.range(RangeRequest::key(key), Consistency::Linearizable).await;
-        found.unwrap().kvs.pop().map(|kv| kv.value)
-    }
-
-    async fn put(&self, path: &str, object: Value) {
-        self.write(format!("/registry/{path}"), object.to_string()).await;
-    }
-
-    async fn get(&self, path: &str) -> Value {
-        merge::parse(&self.read(format!("/registry/{path}")).await.unwrap_or_default())
-    }
-
-    async fn delete(&self, path: &str) {
-        let range = KeyRange::single(format!("/registry/{path}"));
-        self.store.txn(TxnRequest::delete(range)).await.unwrap();
-    }
-
-    fn save(&self) -> Vec<Bytes> {
-        let mut chunks = Vec::new();
-        let collect = |chunk| {
-            chunks.push(chunk);
-            true
-        };
-        self.store.machine().image(|_| {}, collect).unwrap();
-        chunks
-    }
-
-    async fn restore(&self, file: &[Bytes]) -> Result<RestoreResponse> {
-        let upload = futures::stream::iter(Vec::from(file)).map(Ok).boxed();
-        let snapshot = Arc::new(snapshot::receive(upload, &self.keys).await?);
-        let store: SharedStore = self.store.clone();
-        let restore = Restore { store, keys: self.keys.clone(), term: self.term(), snapshot };
-        Box::pin(restore.commit()).await
-    }
-
-    fn term(&self) -> Term {
-        self.store.leadership().borrow().term
-    }
-
-    async fn staged(&self) -> u64 {
-        let all = RangeRequest::new(KeyRange::prefix(STAGING_PREFIX));
-        self.store.range(all, Consistency::Linearizable).await.unwrap().count
-    }
-}
-
-fn object(uid: &str) -> Value {
-    json!({"metadata": {"uid": uid}})
-}
-
-fn pod(uid: &str, controlled: bool) -> Value {
-    json!({
-        "metadata": {"uid": uid, "ownerReferences": [{"controller": controlled}]},
-        "spec": {"nodeName": "n1", "containers": [{"image": "web:1"}]},
-        "status": {"phase": "Running", "podIP": "10.0.0.2"},
-    })
-}
 
 #[tokio::test]
 async fn objects_roll_back_and_machines_and_credentials_do_not() {
@@ -266,4 +188,30 @@ async fn a_truncated_file_and_other_cidrs_are_refused() {
     cluster.write(scope::POD_CIDR, "10.2.0.0/16").await;
     let error = cluster.restore(&file).await.unwrap_err().to_string();
     assert!(error.contains("pod CIDR 10.1.0.0/16"), "{error}");
+}
+
+#[tokio::test]
+async fn a_snapshot_of_another_cluster_is_named_as_such() {
+    let (ours, theirs) = (Cluster::new().await, Cluster::new().await);
+    ours.put("namespaces/kube-system", object("ours")).await;
+    theirs.put("namespaces/kube-system", object("theirs")).await;
+    let own = ours.save();
+    let response = ours.restore(&theirs.save()).await.unwrap();
+    assert_eq!(response.other_cluster, Some(true));
+    assert!(response.warnings[0].contains("another cluster"), "{:?}", response.warnings);
+    assert_eq!(ours.restore(&own).await.unwrap().other_cluster, Some(false));
+
+    // A cluster that was rebuilt from a snapshot differs only in its incarnation.
+    ours.store
+        .propose(CommandKind::Register(RegisterRequest::incarnation(7)).into())
+        .await
+        .unwrap();
+    let snapshot = ours.prepare(&ours.save(), Selection::Cluster).await.unwrap().snapshot;
+    for (incarnation, other) in [(7, false), (8, true)] {
+        let values = snapshot.values.clone();
+        let current =
+            plan::Current { incarnation: Some(incarnation), values, ..Default::default() };
+        let plan = plan::plan(&snapshot, &current, &Selection::Cluster).unwrap();
+        assert_eq!(plan.summary.other_cluster, Some(other));
+    }
 }

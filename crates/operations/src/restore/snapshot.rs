@@ -29,6 +29,8 @@ pub struct SnapshotContents {
     pub revision: Revision,
     /// Its cluster version.
     pub cluster_version: ClusterVersion,
+    /// The incarnation of the cluster, if it is recorded.
+    pub incarnation: Option<u64>,
     /// The pod CIDR, if it is recorded.
     pub pod_cidr: Option<String>,
     /// The Service CIDR, if it is recorded.
@@ -86,6 +88,7 @@ fn scan(
     Ok(SnapshotContents {
         revision: header.revision,
         cluster_version: header.cluster_version,
+        incarnation: header.incarnation,
         ..contents
     })
 }

@@ -1,63 +1,161 @@
-//! The `restore` command: rolls the running cluster back to a snapshot.
+//! The `restore` command: rolls the running cluster, or a part of it, back to a snapshot.
 
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::v1::RestoreResponse;
+use quorate_client::v1::{RestoreObject, RestoreResponse, RestoreSelection};
 use quorate_client::{Client, ClientOptions, Code};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::{print, table};
+use crate::resource::{self, Target};
 
 /// Limit on the upload, the safety backup and the restore together.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(3_600);
+const MAX_ANSWER_BYTES: u64 = 4096;
 
 /// Arguments of `quorate restore`.
 #[derive(Args, Debug)]
 pub struct Restore {
     /// Snapshot or backup file to roll back to
     file: PathBuf,
+    /// Restore only these objects, with what they own
+    #[arg(value_name = "KIND/NAME")]
+    objects: Vec<String>,
     /// Print what would change, and change nothing
     #[arg(long)]
     dry_run: bool,
+    /// Do not ask for confirmation on a terminal
+    #[arg(long, short = 'y')]
+    yes: bool,
 }
 
 impl Restore {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let (selection, what) = Box::pin(self.selection(context)).await?;
         (context.hooks.verify_snapshot)(self.file.clone(), None).await.map_err(CliError::local)?;
         let (leader, client) = Box::pin(connect_to_leader(context)).await?;
-        let response = match Box::pin(client.restore(&self.file, self.dry_run)).await {
-            Err(error) if error.code == Code::Unimplemented => {
-                return Err(CliError::local(format!(
-                    "the leader {leader} runs an older release: upgrade all masters, then run \
-                     `quorate upgrade finalize`"
-                )));
-            }
-            response => response?,
-        };
-        if !response.resources.is_empty() {
-            print::line(render(&response).trim_end())?;
+        if selection.is_some() {
+            eprintln!("Only {what} will be restored; the rest of the cluster stays as it is.");
         }
-        for warning in &response.warnings {
-            eprintln!("Warning: {warning}");
+        let preview = Box::pin(self.send(&client, &leader, selection.as_ref(), true)).await?;
+        let asks = !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
+        let shows_preview = self.dry_run || asks;
+        if shows_preview {
+            print_changes(&preview)?;
         }
-        let RestoreResponse { snapshot_revision, revision, safety_backup, resources, .. } =
-            response;
-        if resources.is_empty() {
-            print::line("the cluster already matches the snapshot")?;
+        preview.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
+        if preview.other_cluster.is_none() {
+            eprintln!(
+                "Warning: the leader {leader} runs an older release: it does not check which \
+                 cluster the file is from, and stops the pods of later rollouts all at once"
+            );
         }
         if self.dry_run {
             print::line("dry run: nothing was changed")?;
-        } else {
-            print::line(&format!(
-                "restored the snapshot of revision {snapshot_revision} as revision {revision}\n\
-                 the previous state is in {safety_backup} on {leader}"
-            ))?;
+            return Ok(ExitCode::SUCCESS);
         }
+        if asks && preview.resources.is_empty() {
+            return Ok(ExitCode::SUCCESS);
+        }
+        if asks {
+            confirm(&what, preview.other_cluster == Some(true)).await?;
+        }
+        let done = Box::pin(self.send(&client, &leader, selection.as_ref(), false)).await?;
+        if !shows_preview || done.resources != preview.resources {
+            print_changes(&done)?;
+        }
+        let new = done.warnings.iter().filter(|warning| !preview.warnings.contains(warning));
+        new.for_each(|warning| eprintln!("Warning: {warning}"));
+        let RestoreResponse { snapshot_revision, revision, safety_backup, .. } = done;
+        let part = if selection.is_some() { format!("{what} from ") } else { String::new() };
+        print::line(&format!(
+            "restored {part}the snapshot of revision {snapshot_revision} as revision {revision}\n\
+             the previous state is in {safety_backup} on {leader}"
+        ))?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// What to restore, `None` for everything, and its description. Only the command line selects
+    /// a namespace: no default narrows a restore.
+    async fn selection(&self, context: &Context) -> Result<(Option<RestoreSelection>, String)> {
+        if context.empty_namespace {
+            return Err(CliError::local(
+                "--namespace is empty; name a namespace, or omit the flag to restore the whole cluster",
+            ));
+        }
+        if self.objects.is_empty() {
+            let Some(namespace) = context.globals.namespace.clone() else {
+                return Ok((None, "the whole cluster".to_owned()));
+            };
+            let what = format!("namespace {namespace}");
+            return Ok((Some(RestoreSelection { namespace, objects: Vec::new() }), what));
+        }
+        let (mut selection, mut names) = (RestoreSelection::default(), Vec::new());
+        for Target { kind, name } in resource::resolve(&context.client()?, &self.objects).await? {
+            let name = name.ok_or_else(|| {
+                CliError::local(format!("name the object to restore, as {}/NAME", kind.singular))
+            })?;
+            names.push(resource::reference(kind, name));
+            let namespace = context.namespace_for(kind).to_owned();
+            let object = RestoreObject { resource: kind.resource(), namespace, name: name.into() };
+            selection.objects.push(object);
+        }
+        let mut what = names.join(", ");
+        if selection.objects.iter().any(|object| !object.namespace.is_empty()) {
+            what = format!("{what} in namespace {}", context.namespace());
+        }
+        Ok((Some(selection), what))
+    }
+
+    async fn send(
+        &self,
+        client: &Client,
+        leader: &str,
+        selection: Option<&RestoreSelection>,
+        dry_run: bool,
+    ) -> Result<RestoreResponse> {
+        let (result, remedy) = match selection {
+            Some(selection) => (
+                Box::pin(client.restore_selected(&self.file, selection.clone(), dry_run)).await,
+                "nothing was restored; upgrade all masters to restore a namespace or single objects",
+            ),
+            None => (
+                Box::pin(client.restore(&self.file, dry_run)).await,
+                "upgrade all masters, then run `quorate upgrade finalize`",
+            ),
+        };
+        match result {
+            Err(error) if error.code == Code::Unimplemented => {
+                Err(CliError::local(format!("the leader {leader} runs an older release: {remedy}")))
+            }
+            result => Ok(result?),
+        }
+    }
+}
+
+fn print_changes(response: &RestoreResponse) -> Result<()> {
+    if response.resources.is_empty() {
+        return print::line("the cluster already matches the snapshot");
+    }
+    print::line(render(response).trim_end())
+}
+
+/// Asks on the terminal, and fails unless the answer is yes.
+async fn confirm(what: &str, other_cluster: bool) -> Result<()> {
+    let origin = if other_cluster { "a snapshot of ANOTHER CLUSTER" } else { "this snapshot" };
+    eprint!("Roll {what} back to {origin}? [y/N] ");
+    let read = tokio::task::spawn_blocking(|| {
+        let mut line = String::new();
+        io::stdin().lock().take(MAX_ANSWER_BYTES).read_line(&mut line).map(|_| line)
+    });
+    match read.await {
+        Ok(Ok(line)) if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),
+        _ => Err(CliError::local("not confirmed; nothing was restored")),
     }
 }
 
