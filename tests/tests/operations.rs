@@ -27,31 +27,53 @@ async fn the_manual_works_as_written() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_ansible_role_builds_a_cluster_and_then_changes_nothing() -> Result<()> {
+async fn the_ansible_role_builds_a_cluster_changes_nothing_and_reboots() -> Result<()> {
     let lab = Box::pin(Lab::start()).await?;
     lab.boot(&MACHINES).await?;
-    let first = playbook(&lab).await?;
+    let first = playbook(&lab, "site.yml").await?.ok()?;
     ensure!(!first.contains("quorate-join-"), "a join token was logged:\n{first}");
     lab.healthy(&MACHINES).await?;
 
-    let second = playbook(&lab).await?;
+    let second = playbook(&lab, "site.yml").await?.ok()?;
     ensure!(second.matches(" changed=0 ").count() == MACHINES.len(), "{second}");
+    Box::pin(only_a_healthy_cluster_reboots_the_machine_that_is_due(&lab)).await
+}
+
+async fn only_a_healthy_cluster_reboots_the_machine_that_is_due(lab: &Lab) -> Result<()> {
+    let boot_ids = async || {
+        let read = |machine| lab.sh(machine, "cat /proc/sys/kernel/random/boot_id");
+        futures::future::try_join_all(MACHINES.map(read)).await
+    };
+    let before = boot_ids().await?;
+    lab.sh("m1", "touch /var/run/reboot-required").await?;
+    lab.sh("m3", "systemctl stop quorate-master").await?;
+    let refused = playbook(lab, "reboot.yml").await?;
+    ensure!(refused.code != Some(0) && refused.stdout.contains("m1 was not rebooted"), "{refused}");
+    ensure!(boot_ids().await? == before);
+
+    lab.sh("m3", "systemctl start quorate-master").await?;
+    lab.healthy(&MACHINES).await?;
+    playbook(lab, "reboot.yml").await?.ok()?;
+    let status = lab.attempt("m1", "quorate status -o json").await?.json()?;
+    ensure!(status["health"] == "healthy", "the playbook did not wait: {status}");
+    let after = boot_ids().await?;
+    ensure!(after[0] != before[0] && after[1..] == before[1..], "{before:?}, then {after:?}");
     Ok(())
 }
 
-/// Runs the example playbook, and returns its log with the results of all tasks.
-async fn playbook(lab: &Lab) -> Result<String> {
+/// Runs an example playbook. Its output has the results of all tasks.
+async fn playbook(lab: &Lab, name: &str) -> Result<process::Output> {
     let program = lab::tool("install-ansible.sh").await?;
     let args = [
         "--verbose".to_owned(),
         format!("--inventory={}", source("tests/tests/operations/inventory.yml").display()),
         format!("--extra-vars=quorate_package={}", lab.tarball().display()),
-        source("deploy/ansible/site.yml").display().to_string(),
+        source("deploy/ansible").join(name).display().to_string(),
     ];
     let env = [
         ("QUORATE_LAB", OsStr::new(&lab.id)),
         ("ANSIBLE_HOME", lab.scratch.path().as_os_str()),
         ("LC_ALL", OsStr::new("C.UTF-8")),
     ];
-    Box::pin(process::run_within(TIMEOUT, program, &args, &env, None)).await?.ok()
+    Box::pin(process::run_within(TIMEOUT, program, &args, &env, None)).await
 }
