@@ -39,11 +39,11 @@ fn shape(slices: &[EndpointSlice]) -> Vec<(Option<i32>, usize)> {
 #[test]
 fn ports_by_number_and_by_name() {
     let pods = [pod("a", 1, true), pod("b", 2, true), pod("c", 2, false)];
-    let by_number = slices(&service(json!(8080)), &pods, |_| false);
+    let by_number = slices(&service(json!(8080)), &pods, |_| NodeState::Up);
     assert_eq!(shape(&by_number), [(Some(8080), 2)]);
-    let by_name = slices(&service(json!("web")), &pods, |_| false);
+    let by_name = slices(&service(json!("web")), &pods, |_| NodeState::Up);
     assert_eq!(shape(&by_name), [(Some(1), 1), (Some(2), 1)]);
-    assert_eq!(shape(&slices(&service(json!(80)), &[], |_| false)), [(None, 0)]);
+    assert_eq!(shape(&slices(&service(json!(80)), &[], |_| NodeState::Up)), [(None, 0)]);
 }
 
 #[test]
@@ -51,14 +51,44 @@ fn pods_of_lost_nodes_and_pods_that_go_are_not_ready() {
     let mut going = Pod::clone(&pod("a", 1, true));
     going.metadata.deletion_timestamp = Some(quorate_objects::time::now());
     let pods = [Arc::new(going), pod("b", 2, true)];
-    assert_eq!(shape(&slices(&service(json!(80)), &pods, |_| false)), [(Some(80), 1)]);
-    assert_eq!(shape(&slices(&service(json!(80)), &pods, |node| node == "n1")), [(Some(80), 0)]);
+    assert_eq!(shape(&slices(&service(json!(80)), &pods, |_| NodeState::Up)), [(Some(80), 1)]);
+    assert_eq!(shape(&slices(&service(json!(80)), &pods, |_| NodeState::Deleted)), [(Some(80), 0)]);
+}
+
+/// `ready`, `serving` and `terminating` of each pod's endpoint, as in "rs-".
+fn flags(pods: &[(bool, NodeState)]) -> Vec<String> {
+    let objects: Vec<_> = pods.iter().map(|(ready, _)| pod("p", 1, *ready)).collect();
+    let pods: Vec<_> = objects.iter().zip(pods).map(|(one, (_, node))| (&**one, *node)).collect();
+    let flag = |set: Option<bool>, letter| if set.unwrap() { letter } else { '-' };
+    let all = readiness::conditions(&pods, false).into_iter();
+    all.map(|c| {
+        [flag(c.ready, 'r'), flag(c.serving, 's'), flag(c.terminating, 't')].iter().collect()
+    })
+    .collect()
+}
+
+#[test]
+fn traffic_leaves_a_node_only_if_it_has_somewhere_to_go() {
+    use NodeState::{ShuttingDown, Unreachable, Up};
+    assert_eq!(flags(&[(true, Up), (true, Unreachable)]), ["rs-", "---"]);
+    assert_eq!(flags(&[(false, Up), (true, Unreachable)]), ["---", "rs-"]);
+    assert_eq!(flags(&[(false, Unreachable)]), ["---"]);
+    assert_eq!(flags(&[(true, Up), (true, ShuttingDown)]), ["rs-", "-st"]);
+    assert_eq!(flags(&[(true, Unreachable), (true, ShuttingDown)]), ["---", "rs-"]);
+}
+
+#[test]
+fn a_pod_marked_node_lost_remains_the_last_endpoint() {
+    let mut marked = Pod::clone(&pod("a", 1, true));
+    pod::set_condition(&mut marked, "Ready", "False", Some(pod::NODE_LOST), None);
+    let slices = slices(&service(json!(80)), &[Arc::new(marked)], |_| NodeState::Unreachable);
+    assert_eq!(shape(&slices), [(Some(80), 1)]);
 }
 
 #[test]
 fn many_endpoints_are_cut_into_slices_with_different_names() {
     let pods: Vec<_> = (0..250).map(|n| pod(&format!("p{n}"), n, true)).collect();
-    let slices = slices(&service(json!(80)), &pods, |_| false);
+    let slices = slices(&service(json!(80)), &pods, |_| NodeState::Up);
     assert_eq!(shape(&slices).iter().map(|(_, n)| *n).collect::<Vec<_>>(), [100, 100, 50]);
     let names: HashSet<_> = slices.iter().map(|slice| slice.metadata.name.clone()).collect();
     assert_eq!(names.len(), 3);

@@ -3,6 +3,7 @@
 //! Endpoints into slices.
 
 mod mirror;
+mod readiness;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::Ipv4Addr;
@@ -16,9 +17,10 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
-use quorate_objects::{Selector, kinds, names, node, pod};
+use quorate_objects::{Selector, kinds, names, pod};
 use quorate_registry::{ObjectEvent, Propagation};
 
+use self::readiness::NodeState;
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -119,28 +121,27 @@ fn same(old: &EndpointSlice, new: &EndpointSlice) -> bool {
     list(old) == list(new) && ports(old) == ports(new) && old.metadata.labels == new.metadata.labels
 }
 
-/// The slices of a Service; `unreachable` says whether a node is known to be lost.
-#[must_use]
-pub fn slices(
+/// The slices of a Service; `node_state` is called with the names of the pods' nodes.
+fn slices(
     service: &Service,
     pods: &[Arc<Pod>],
-    unreachable: impl Fn(&str) -> bool,
+    node_state: impl Fn(&str) -> NodeState,
 ) -> Vec<EndpointSlice> {
     let spec = service.spec.clone().unwrap_or_default();
     let ports = spec.ports.unwrap_or_default();
     let early = spec.publish_not_ready_addresses.unwrap_or_default();
     // Pods may give one named port different numbers: each set of numbers has its own slices.
     let mut groups: BTreeMap<Vec<i32>, (Vec<EndpointPort>, Vec<Endpoint>)> = BTreeMap::new();
-    for object in pods {
-        if pod::is_terminal(object) || pod::pod_ip(object).is_none() {
-            continue;
-        }
-        let lost = pod::node_name(object).is_some_and(&unreachable);
+    let listed = pods.iter().filter(|one| !pod::is_terminal(one) && pod::pod_ip(one).is_some());
+    let listed: Vec<(&Pod, NodeState)> = listed
+        .map(|one| (&**one, pod::node_name(one).map_or(NodeState::Up, &node_state)))
+        .collect();
+    for ((object, _), conditions) in listed.iter().zip(readiness::conditions(&listed, early)) {
         let resolved: Vec<EndpointPort> =
             ports.iter().filter_map(|port| resolve(port, object)).collect();
         let numbers = resolved.iter().filter_map(|port| port.port).collect();
         let group = groups.entry(numbers).or_insert_with(|| (resolved, Vec::new()));
-        group.1.push(endpoint(service, object, lost, early));
+        group.1.push(endpoint(service, object, conditions));
     }
     let mut slices = Vec::new();
     for (ports, mut endpoints) in groups.into_values() {
@@ -211,18 +212,12 @@ fn slice(
     }
 }
 
-fn endpoint(service: &Service, object: &Pod, lost: bool, early: bool) -> Endpoint {
-    let deleting = pod::is_deleting(object);
-    let serving = pod::is_ready(object) && !lost;
+fn endpoint(service: &Service, object: &Pod, conditions: EndpointConditions) -> Endpoint {
     let spec = object.spec.as_ref();
     let in_domain = spec.is_some_and(|s| s.subdomain == service.metadata.name);
     Endpoint {
         addresses: pod::pod_ip(object).map(str::to_owned).into_iter().collect(),
-        conditions: Some(EndpointConditions {
-            ready: Some((serving && !deleting) || early),
-            serving: Some(serving),
-            terminating: Some(deleting),
-        }),
+        conditions: Some(conditions),
         hostname: spec.and_then(|s| s.hostname.clone()).filter(|_| in_domain),
         node_name: pod::node_name(object).map(str::to_owned),
         target_ref: Some(ObjectReference {
@@ -335,11 +330,8 @@ impl Controller for Endpoints {
         let pods: Vec<Arc<Pod>> = matching.filter_map(|object| object.typed().ok()).collect();
         let names = pods.iter().filter_map(|object| object.metadata.name.clone()).collect();
         self.behind.lock().insert(key.clone(), names);
-        let lost = |name: &str| {
-            let node = self.context.get::<Node>("", name);
-            node.is_none_or(|node| node::is_lost(&node))
-        };
-        let wanted = slices(&service, &pods, lost);
+        let node_state = |name: &str| NodeState::of(self.context.get::<Node>("", name).as_deref());
+        let wanted = slices(&service, &pods, node_state);
         let addresses = mirror::addresses(&service, &wanted);
         self.write(wanted, present).await?;
         self.write_addresses(addresses).await?;

@@ -82,6 +82,14 @@ fn has_label(node: &Node, label: &str) -> bool {
     node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label))
 }
 
+/// Whether a node's own address stays published. A node that is shutting down still forwards to
+/// the other nodes' pods, and would close the port if it were removed.
+fn forwards(this: &Node) -> bool {
+    node::condition(this, node::READY).is_some_and(|ready| {
+        ready.status == "True" || ready.reason.as_deref() == Some(node::SHUTDOWN)
+    })
+}
+
 struct Planner<'a> {
     inputs: &'a Inputs<'a>,
     /// The UIDs of the Services that have each address. An address that this plan takes from a
@@ -152,7 +160,7 @@ impl<'a> Planner<'a> {
             return Outcome { addresses: Addresses::Pending, problem: Some(conflict) };
         }
         let ips = self
-            .serving_nodes(service, spec)
+            .serving_nodes(service, spec, forwards)
             .into_iter()
             .filter_map(|this| node::address(this, "InternalIP"));
         let ips: BTreeSet<String> = ips.map(str::to_owned).collect();
@@ -215,12 +223,17 @@ impl<'a> Planner<'a> {
         })
     }
 
-    /// The ready nodes that may receive a Service's traffic.
-    fn serving_nodes(&self, service: &Service, spec: &ServiceSpec) -> Vec<&'a Node> {
+    /// The `usable` nodes that may receive a Service's traffic.
+    fn serving_nodes(
+        &self,
+        service: &Service,
+        spec: &ServiceSpec,
+        usable: fn(&Node) -> bool,
+    ) -> Vec<&'a Node> {
         let with_endpoints = is_local(spec).then(|| (self.inputs.endpoint_nodes)(service));
         let nodes: &'a [Arc<Node>] = self.inputs.nodes;
         let serving = nodes.iter().map(|this| &**this).filter(|this| {
-            node::is_ready(this)
+            usable(this)
                 && !has_label(this, EXCLUDED)
                 && with_endpoints.as_ref().is_none_or(|names| names.contains(name(this)))
         });
@@ -236,7 +249,7 @@ impl<'a> Planner<'a> {
         let is_able = |this: &Node| {
             can_announce(this) && !has_label(this, HOLLOW) && !has_label(this, EXCLUDED)
         };
-        let serving = self.serving_nodes(service, spec);
+        let serving = self.serving_nodes(service, spec, node::is_ready);
         let candidates: Vec<&'a str> =
             serving.into_iter().filter(|this| is_able(this)).map(name).collect();
         let present = announcer(service);

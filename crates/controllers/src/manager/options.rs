@@ -17,9 +17,9 @@ use crate::rebalance::RebalanceOptions;
 pub struct LeaderOptions {
     /// A node that is silent for this long is NotReady. Agents send a heartbeat every 500 ms.
     pub node_grace: Duration,
-    /// Seconds that pods without a toleration of their own stay on a node that does not answer;
-    /// those of StatefulSets stay for 300 at least.
-    pub default_unreachable_seconds: u64,
+    /// Seconds after which all pods without a toleration of their own are evicted from an
+    /// unreachable node, but at least 300 for those of StatefulSets. `None`: it depends on the pod.
+    pub default_unreachable_seconds: Option<u64>,
     /// Pods that are being deleted are removed from the store, without the agent's word, when
     /// their node has not answered for this long.
     pub force_delete_after: Duration,
@@ -59,7 +59,7 @@ impl Default for LeaderOptions {
     fn default() -> Self {
         Self {
             node_grace: Duration::from_secs(2),
-            default_unreachable_seconds: 0,
+            default_unreachable_seconds: None,
             force_delete_after: Duration::from_secs(300),
             missing_node_grace: Duration::from_secs(10),
             pod_cidr: Ipv4Net::new(std::net::Ipv4Addr::new(10, 144, 0, 0), 16),

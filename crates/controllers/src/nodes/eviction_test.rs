@@ -1,78 +1,158 @@
 #![allow(clippy::unwrap_used)]
 
-use serde_json::json;
+use std::collections::BTreeMap;
+
+use quorate_objects::node::{self, UNREACHABLE};
+use quorate_registry::WriteOptions;
+use serde_json::{Value, json};
 
 use super::*;
+use crate::fake::{Cluster, deployment, job, options, stateful_set, template};
+use crate::manager::ControllerManager;
 
 const NOW: i64 = 1_000_000;
 
-fn left(tolerations: serde_json::Value, taint: serde_json::Value, default: u64) -> Option<u64> {
-    left_after(10, tolerations, taint, default)
-}
-
-/// So many seconds after the taint was added.
-fn left_after(
-    passed: i64,
-    tolerations: serde_json::Value,
-    taint: serde_json::Value,
-    default: u64,
-) -> Option<u64> {
-    left_for(&pod("ReplicaSet", tolerations), passed, taint, default)
-}
-
-/// A pod of a controller of this kind.
-fn pod(owner: &str, tolerations: serde_json::Value) -> Pod {
-    let owner = json!({"apiVersion": "apps/v1", "kind": owner, "name": "o", "uid": "1",
-        "controller": true});
-    serde_json::from_value(json!({
-        "metadata": {"name": "p", "ownerReferences": [owner]},
-        "spec": {"containers": [], "tolerations": tolerations},
-    }))
-    .unwrap()
-}
-
-fn left_for(pod: &Pod, passed: i64, taint: serde_json::Value, default: u64) -> Option<u64> {
-    let mut taint: Taint = serde_json::from_value(taint).unwrap();
-    let added = Timestamp::from_second(NOW - passed).unwrap();
-    taint.time_added = Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(added));
+/// Seconds left for a pod without tolerations, `passed` seconds after the taint was added.
+fn left(key: &str, effect: &str, passed: i64, verdict: Option<Option<i64>>) -> Option<u64> {
+    let added = Timestamp::from_second(NOW - passed).unwrap().to_string();
+    let taint = json!({"key": key, "effect": effect, "timeAdded": added});
+    let taints = [serde_json::from_value::<Taint>(taint).unwrap()];
+    let covered = verdict.map(|seconds| (&taints[0], seconds));
     let now = Timestamp::from_second(NOW).unwrap();
-    stays(pod, &[taint], default, now).map(|left| left.as_secs())
+    stays(&Pod::default(), &taints, covered, now).map(|left| left.as_secs())
 }
 
 #[test]
-fn who_may_stay_and_how_long() {
-    let lost = json!({"key": UNREACHABLE, "effect": "NoExecute"});
-    let other = json!({"key": "gpu", "effect": "NoExecute"});
-    let tolerates = |seconds: serde_json::Value| json!([{"key": UNREACHABLE, "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}]);
-    assert_eq!(left(json!([]), lost.clone(), 0), Some(0));
-    assert_eq!(left(json!([]), lost.clone(), 300), Some(290), "the time counts from the taint");
-    assert_eq!(left(json!([]), other, 300), Some(0), "the default is for silent nodes only");
-    assert_eq!(left(tolerates(json!(30)), lost.clone(), 0), Some(20));
-    assert_eq!(left(tolerates(json!(5)), lost.clone(), 0), Some(0));
-    assert_eq!(left(tolerates(json!(null)), lost, 0), None);
-    assert_eq!(left(json!([]), json!({"key": "gpu", "effect": "NoSchedule"}), 0), None);
-    let broken = json!({"key": NOT_READY, "effect": "NoExecute"});
-    assert_eq!(left(json!([]), broken, 0), Some(290), "an engine may be restarted");
+fn time_counts_from_the_taint() {
+    assert_eq!(left(UNREACHABLE, "NoExecute", 10, Some(Some(300))), Some(290));
+    assert_eq!(left(UNREACHABLE, "NoExecute", 301, Some(Some(300))), Some(0));
+    assert_eq!(left(UNREACHABLE, "NoExecute", 1_000, Some(None)), None);
+    assert_eq!(left(crate::nodes::OUT_OF_SERVICE, "NoExecute", 0, None), Some(0));
+    assert_eq!(left("gpu", "NoSchedule", 0, None), None);
 }
 
 #[test]
-fn a_clock_that_was_turned_back_keeps_no_pod_on_a_silent_node() {
-    let lost = json!({"key": UNREACHABLE, "effect": "NoExecute"});
-    assert_eq!(left_after(-3600, json!([]), lost.clone(), 0), Some(0));
-    assert_eq!(left_after(-3600, json!([]), lost, 300), Some(300), "no longer than was asked for");
+fn a_clock_set_back_does_not_extend_a_wait() {
+    assert_eq!(left(UNREACHABLE, "NoExecute", -3600, Some(Some(0))), Some(0));
+    assert_eq!(left(UNREACHABLE, "NoExecute", -3600, Some(Some(300))), Some(300));
 }
 
-/// Nobody can take its place before the node answers, and then it may be as healthy as ever.
-#[test]
-fn a_short_silence_costs_no_pod_that_holds_its_name() {
-    let left = |tolerations: serde_json::Value, key: &str, default: u64| {
-        let taint = json!({"key": key, "effect": "NoExecute"});
-        left_for(&pod("StatefulSet", tolerations), 10, taint, default)
+/// Runs the workloads on n1, and then adds n2.
+async fn cluster_with(workloads: Vec<Value>, pods: usize) -> (Cluster, ControllerManager) {
+    let cluster = Cluster::new(1).await;
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    for workload in workloads {
+        cluster.create(workload).await;
+    }
+    cluster.until("all pods are ready", |c| c.ready() == pods).await;
+    cluster.add_node("n2").await;
+    (cluster, leader)
+}
+
+/// The verdicts on the pods of n1, by the label `app`.
+fn verdicts(cluster: &Cluster) -> BTreeMap<String, String> {
+    let pods = cluster.active().into_iter().filter(|one| pod::node_name(one) == Some("n1"));
+    pods.filter_map(|one| {
+        let reason = pod::condition_reason(&one, pod::NODE_UNAVAILABLE)?.to_owned();
+        Some((one.metadata.labels.as_ref()?["app"].clone(), reason))
+    })
+    .collect()
+}
+
+fn names(cluster: &Cluster) -> Vec<Option<String>> {
+    cluster.active().iter().map(|one| one.metadata.name.clone()).collect()
+}
+
+fn with(name: &str, change: impl FnOnce(&mut Value)) -> Value {
+    let mut object = deployment(name, 1, "slow");
+    change(&mut object["spec"]);
+    object
+}
+
+fn mount_host_path(spec: &mut Value, path: &str, read_only: bool) {
+    let spec = &mut spec["template"]["spec"];
+    spec["volumes"] = json!([{"name": "v", "hostPath": {"path": path}}]);
+    spec["containers"][0]["volumeMounts"] =
+        json!([{"name": "v", "mountPath": "/v", "readOnly": read_only}]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_short_outage_costs_no_pod() {
+    let mut bare = template("bare", "slow");
+    (bare["apiVersion"], bare["kind"]) = (json!("v1"), json!("Pod"));
+    (bare["metadata"]["name"], bare["metadata"]["namespace"]) = (json!("bare"), json!("default"));
+    let compose = |path| {
+        move |spec: &mut Value| {
+            mount_host_path(spec, path, false);
+            spec["template"]["metadata"]["labels"]["compose.quorate.dev/project"] = json!("p");
+        }
     };
-    assert_eq!(left(json!([]), UNREACHABLE, 0), Some(290));
-    assert_eq!(left(json!([]), UNREACHABLE, 600), Some(590));
-    let own = json!([{"key": UNREACHABLE, "operator": "Exists", "tolerationSeconds": 0}]);
-    assert_eq!(left(own, UNREACHABLE, 0), Some(0), "it says so itself");
-    let off = crate::nodes::OUT_OF_SERVICE;
-    assert_eq!(left(json!([]), off, 0), Some(0), "an administrator vouches for it");
+    let expected = [
+        (with("web", |_| ()), "web", "Replacing"),
+        (with("reader", |spec| mount_host_path(spec, "/srv", true)), "reader", "Replacing"),
+        (with("writer", |spec| mount_host_path(spec, "/srv", false)), "writer", "Waiting"),
+        (with("once", |spec| spec["strategy"] = json!({"type": "Recreate"})), "once", "Waiting"),
+        (bare, "bare", "Waiting"),
+        (job("job", "slow", &json!({})), "job", "Waiting"),
+        (with("socket", compose("/var/run/docker.sock")), "socket", "Waiting"),
+        (with("compose", compose("/srv/db")), "compose", "Pinned"),
+        (stateful_set("db", 1, "slow"), "db", "Pinned"),
+        (
+            with("named", |spec| spec["template"]["spec"]["nodeName"] = json!("n1")),
+            "named",
+            "Pinned",
+        ),
+        (
+            with("chosen", |spec| {
+                spec["template"]["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": "n1"});
+            }),
+            "chosen",
+            "Pinned",
+        ),
+    ];
+    let workloads = expected.iter().map(|(object, ..)| object.clone()).collect();
+    let (cluster, leader) = cluster_with(workloads, expected.len()).await;
+    let expected: BTreeMap<String, String> =
+        expected.map(|(_, app, reason)| (app.to_owned(), reason.to_owned())).into();
+    let before = names(&cluster);
+    cluster.broken.lock().insert("slow".into());
+    cluster.dead.lock().insert("n1".into());
+    cluster.until("every pod has its verdict", |c| verdicts(c) == expected).await;
+    cluster.until("two replacements exist", |c| c.active().len() == before.len() + 2).await;
+    assert_eq!(cluster.ready(), 0);
+
+    // The next leader finds the marks, and removes them.
+    leader.stop().await.unwrap();
+    cluster.silence(&["n1"], false);
+    cluster.store.set_term(cluster.term() + 1);
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let restored = |c: &Cluster| names(c) == before && c.ready() == before.len();
+    cluster.until("only the old pods remain, and are ready", restored).await;
+    assert!(verdicts(&cluster).is_empty());
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shutdown_replaces_replicas_and_reports_those_that_fit_nowhere() {
+    let crowded = with("crowded", |spec| {
+        let term =
+            json!({"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "other"}}});
+        spec["template"]["spec"]["affinity"] =
+            json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    });
+    let (cluster, leader) = cluster_with(vec![with("web", |_| ()), crowded], 2).await;
+    cluster.create(with("other", |spec| spec["template"]["spec"]["nodeName"] = json!("n2"))).await;
+    cluster.until("n2 is occupied", |c| c.ready() == 3).await;
+    let report = |object: &mut Node| {
+        let condition =
+            json!({"type": node::RUNTIME_READY, "status": "False", "reason": node::SHUTDOWN});
+        let conditions = object.status.get_or_insert_default().conditions.get_or_insert_default();
+        conditions.push(serde_json::from_value(condition).unwrap());
+        true
+    };
+    let write = WriteOptions::default();
+    cluster.registry.modify_status(&kinds::NODE, "", "n1", &write, report).await.unwrap();
+    let blocked = BTreeMap::from([("crowded".to_owned(), pod::REPLACEMENT_BLOCKED.to_owned())]);
+    cluster.until("web has moved", |c| verdicts(c) == blocked && c.ready() == 3).await;
+    leader.stop().await.unwrap();
 }

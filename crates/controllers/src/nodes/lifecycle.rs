@@ -50,6 +50,8 @@ pub(crate) enum NodeHealth {
     Ready,
     /// Heartbeats arrive, but the container runtime does not respond: pods run unsupervised.
     RuntimeDown,
+    /// The agent is stopping the pods, because the machine or the container runtime is going down.
+    ShuttingDown,
     /// No master received a heartbeat within the grace period.
     Unreachable,
     /// Unreachable, but so are most other nodes, or the eviction rate limit is reached.
@@ -237,7 +239,11 @@ fn classify(
     situation: impl FnOnce() -> ClusterHealth,
 ) -> NodeHealth {
     let works = node::condition(node, RUNTIME_READY).is_none_or(|c| c.status != "False");
-    let as_reported = if works { NodeHealth::Ready } else { NodeHealth::RuntimeDown };
+    let as_reported = match (works, node::is_shutting_down(node)) {
+        (true, _) => NodeHealth::Ready,
+        (false, true) => NodeHealth::ShuttingDown,
+        (false, false) => NodeHealth::RuntimeDown,
+    };
     if heartbeat_age.here < grace {
         return as_reported;
     }
@@ -285,6 +291,7 @@ pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeConditio
         NodeHealth::RuntimeDown => {
             ("False", "RuntimeNotReady", "the agent cannot reach its container runtime")
         }
+        NodeHealth::ShuttingDown => ("False", node::SHUTDOWN, "the node is shutting down"),
         NodeHealth::Unreachable
         | NodeHealth::EvictionDeferred
         | NodeHealth::UnreachableFromLeader => {
@@ -292,7 +299,9 @@ pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeConditio
         }
     };
     let present = node::condition(node, node::READY);
-    if present.is_some_and(|condition| condition.status == status) {
+    let same_cause =
+        |old: &NodeCondition| status != "False" || old.reason.as_deref() == Some(reason);
+    if present.is_some_and(|old| old.status == status && same_cause(old)) {
         return None;
     }
     Some(NodeCondition {
@@ -315,7 +324,9 @@ fn is_undated(taint: &Taint) -> bool {
 pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
     let mut wanted: Vec<(&str, &str)> = match verdict {
         NodeHealth::Ready => vec![],
-        NodeHealth::RuntimeDown => vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")],
+        NodeHealth::RuntimeDown | NodeHealth::ShuttingDown => {
+            vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")]
+        }
         NodeHealth::Unreachable => vec![(UNREACHABLE, "NoSchedule"), (UNREACHABLE, "NoExecute")],
         NodeHealth::EvictionDeferred | NodeHealth::UnreachableFromLeader => {
             vec![(UNREACHABLE, "NoSchedule")]
@@ -416,6 +427,7 @@ impl Controller for NodeLifecycle {
             let word = match verdict {
                 NodeHealth::Ready => "ready",
                 NodeHealth::RuntimeDown => "not ready: its container runtime is not responding",
+                NodeHealth::ShuttingDown => "NotReady: it is shutting down",
                 NodeHealth::Unreachable | NodeHealth::EvictionDeferred => {
                     "NotReady: its agent is unreachable"
                 }

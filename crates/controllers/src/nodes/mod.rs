@@ -3,6 +3,8 @@
 
 mod eviction;
 mod lifecycle;
+mod mobility;
+mod outage;
 mod pod_cidr;
 mod pod_gc;
 mod roles;
@@ -13,7 +15,7 @@ pub use pod_cidr::NodeCidrAllocator;
 pub use pod_gc::PodCollector;
 pub use roles::NodeRoles;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use quorate_objects::{kinds, pod};
 use quorate_registry::{Propagation, WriteOptions};
 
@@ -35,8 +37,11 @@ pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// Does the node have this taint with this effect?
 pub(crate) fn has_taint(node: &Node, key: &str, effect: &str) -> bool {
-    let taints = node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default();
-    taints.iter().any(|taint| taint.key == key && taint.effect == effect)
+    taints_of(node).iter().any(|taint| taint.key == key && taint.effect == effect)
+}
+
+fn taints_of(node: &Node) -> &[Taint] {
+    node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
 
 /// Deletes a pod because of its node, and first says so on the pod (`why`: reason and message):

@@ -1,5 +1,6 @@
 //! ReplicaSet and ReplicationController controller: creates and deletes pods to match
-//! `spec.replicas`.
+//! `spec.replicas`. A pod that is being replaced during an outage of its node does not count, but
+//! is kept until enough others are Ready.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -24,6 +25,7 @@ use crate::workloads::replicated::Replicated;
 
 /// The condition of a set whose pods cannot be made or deleted.
 pub(crate) const REPLICA_FAILURE: &str = "ReplicaFailure";
+const FAILED_CREATE: &str = "FailedCreate";
 
 /// The controller of ReplicaSets or of ReplicationControllers.
 pub struct Replicas<T> {
@@ -46,14 +48,15 @@ pub struct Plan {
     pub create: usize,
     /// Which pods are too many, worst first.
     pub delete: Vec<Arc<Pod>>,
-    /// Pods that count: ours, matching, neither ended nor being deleted.
+    /// Pods that count: ours, matching, and not ended, being deleted or being replaced.
     pub active: Vec<Arc<Pod>>,
 }
 
 /// Works out what has to be done with the set's pods.
 #[must_use]
 pub fn plan<T: Replicated>(set: &T, owned: Vec<Arc<Pod>>) -> Plan {
-    let active: Vec<_> = owned.into_iter().filter(|object| pod::is_active(object)).collect();
+    let alive = owned.into_iter().filter(|object| pod::is_active(object));
+    let (replaced, active): (Vec<_>, _) = alive.partition(|object| pod::is_being_replaced(object));
     let mut plan = Plan { active, ..Plan::default() };
     if set.metadata().deletion_timestamp.is_some() {
         return plan;
@@ -65,6 +68,9 @@ pub fn plan<T: Replicated>(set: &T, owned: Vec<Arc<Pod>>) -> Plan {
         ranked.truncate(plan.active.len() - wanted);
         plan.delete = ranked;
     }
+    let ready = plan.active.iter().filter(|object| pod::is_ready(object)).count();
+    let superseded = replaced.len().saturating_sub(wanted.saturating_sub(ready));
+    plan.delete.extend(rank(&replaced).into_iter().take(superseded));
     plan
 }
 
@@ -145,13 +151,20 @@ fn set_failure(
         Err(error) if !present && !error.is_benign() => conditions.push(ReplicaSetCondition {
             type_: Some(REPLICA_FAILURE.to_owned()),
             status: Some("True".to_owned()),
-            reason: Some(if creating { "FailedCreate" } else { "FailedDelete" }.to_owned()),
+            reason: Some(if creating { FAILED_CREATE } else { "FailedDelete" }.to_owned()),
             message: Some(error.to_string()),
             last_transition_time: Some(Time(now)),
         }),
         Err(_) => {}
     }
     status.conditions = Some(conditions).filter(|all| !all.is_empty());
+}
+
+/// Whether the set reports that its pods are refused, for instance by a quota.
+pub(crate) fn cannot_create<T: Replicated>(set: &T) -> bool {
+    set.status().is_some_and(|status| {
+        status.conditions.iter().flatten().any(|one| one.reason.as_deref() == Some(FAILED_CREATE))
+    })
 }
 
 /// A new pod of a set.
@@ -211,12 +224,13 @@ async fn scale<T: Replicated>(
     workload: &Workload<'_, T>,
     plan: &Plan,
 ) -> Result<(), ControllerError> {
-    if plan.create > 0 {
-        workload.check_size(workload.owner.replicas())?;
-        let Some(template) = new_pod(workload.owner) else { return Ok(()) };
-        return workload.create(&vec![template; plan.create.min(BURST)]).await;
+    workload.delete(&plan.delete[..plan.delete.len().min(BURST)]).await?;
+    if plan.create == 0 {
+        return Ok(());
     }
-    workload.delete(&plan.delete[..plan.delete.len().min(BURST)]).await
+    workload.check_size(workload.owner.replicas())?;
+    let Some(template) = new_pod(workload.owner) else { return Ok(()) };
+    workload.create(&vec![template; plan.create.min(BURST)]).await
 }
 
 #[cfg(test)]

@@ -114,3 +114,23 @@ fn a_failure_is_told_once_and_taken_back() {
     let reason = status.conditions.unwrap()[0].reason.clone();
     assert_eq!(reason.as_deref(), Some("FailedDelete"));
 }
+
+#[test]
+fn a_replaced_pod_goes_only_when_its_replacement_is_ready() {
+    let old = || {
+        pod("old", "mine", |value| {
+            let mark =
+                json!({"type": pod::NODE_UNAVAILABLE, "status": "True", "reason": pod::REPLACING});
+            value["status"]["conditions"] = json!([mark]);
+        })
+    };
+    let other = || pod("other", "mine", |_| ());
+    let starting = pod("new", "mine", |value| value["status"]["conditions"] = json!([]));
+    let plan = planned(2, vec![old(), other()]);
+    assert_eq!((plan.create, names(&plan.delete)), (1, vec![]));
+    let plan = planned(2, vec![old(), other(), starting]);
+    assert_eq!((plan.create, names(&plan.delete)), (0, vec![]));
+    let plan = planned(2, vec![old(), other(), pod("new", "mine", |_| ())]);
+    assert_eq!((plan.create, names(&plan.delete)), (0, vec!["old"]));
+    assert_eq!(names(&planned(0, vec![old()]).delete), ["old"]);
+}

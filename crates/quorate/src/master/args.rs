@@ -98,11 +98,11 @@ pub struct MasterArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().node_grace.as_secs(),
           value_parser = clap::value_parser!(u64).range(2..=3_600))]
     pub(super) node_grace_seconds: u64,
-    /// Seconds that a pod without a toleration of its own stays on an unreachable node before it is
-    /// evicted; at least 300 for pods of StatefulSets
-    #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().default_unreachable_seconds,
-          value_parser = clap::value_parser!(u64).range(..=86_400))]
-    pub(super) default_unreachable_toleration_seconds: u64,
+    /// Evict every pod without a toleration of its own after this many seconds on an unreachable
+    /// node; at least 300 for pods of StatefulSets [default: replace stateless replicas at once, keep
+    /// pods that can run nowhere else, and evict others after 300]
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=86_400))]
+    pub(super) default_unreachable_toleration_seconds: Option<u64>,
     /// Pod Security level (privileged, baseline or restricted) that is enforced in namespaces without
     /// an enforce label, except kube-system; the same on all masters
     #[arg(long, value_name = "LEVEL", default_value = "privileged")]
@@ -204,8 +204,7 @@ pub(super) fn common_options(args: &MasterArgs) -> Vec<String> {
     if args.node_grace_seconds != defaults.node_grace.as_secs() {
         options.push(format!("--node-grace-seconds={}", args.node_grace_seconds));
     }
-    let seconds = args.default_unreachable_toleration_seconds;
-    if seconds != defaults.default_unreachable_seconds {
+    if let Some(seconds) = args.default_unreachable_toleration_seconds {
         options.push(format!("--default-unreachable-toleration-seconds={seconds}"));
     }
     if !args.autopilot_remove_after.is_zero() {
@@ -238,7 +237,10 @@ mod tests {
         let first = parse("--node-grace-seconds 40 --default-unreachable-toleration-seconds 300");
         let joined = parse(&common_options(&first).join(" "));
         let options = leader_options(&joined, Explainer::default(), None);
-        assert_eq!((options.node_grace.as_secs(), options.default_unreachable_seconds), (40, 300));
+        assert_eq!(
+            (options.node_grace.as_secs(), options.default_unreachable_seconds),
+            (40, Some(300))
+        );
         assert!(!common_options(&parse("")).join(" ").contains("seconds"));
     }
 }

@@ -1,11 +1,12 @@
 //! The `why` command: explains a pod's scheduling decision, with filters, scores, preemption and
-//! events.
+//! events, and what will happen to the pod during an outage of its node.
 
 use std::process::ExitCode;
 
 use clap::Args;
 use jiff::Timestamp;
 use quorate_client::{Client, ListOptions};
+use quorate_objects::pod::NODE_UNAVAILABLE;
 use quorate_proto::v1;
 use serde_json::{Value, json};
 
@@ -37,6 +38,8 @@ struct Explanation {
     /// `None`: the scheduler does not know it.
     response: Option<v1::ExplainResponse>,
     events: Vec<Value>,
+    /// The pod's Node, if the user may read it.
+    node_object: Option<Value>,
 }
 
 impl Why {
@@ -83,7 +86,12 @@ impl Explanation {
             let message = format!("pods \"{name}\" not found");
             return Err(CliError::Server { reason: "NotFound".into(), message });
         }
-        Ok(Self { namespace: namespace.to_owned(), name: name.to_owned(), pod, response, events })
+        let node_object = match pod.as_ref().map_or("", |pod| text(pod, "/spec/nodeName")) {
+            "" => None,
+            node => client.get(resource::by_name("nodes")?, "", node).await.ok().map(|n| n.value),
+        };
+        let (namespace, name) = (namespace.to_owned(), name.to_owned());
+        Ok(Self { namespace, name, pod, response, events, node_object })
     }
 
     fn decision(&self) -> Option<&v1::SchedulingDecision> {
@@ -110,6 +118,25 @@ impl Explanation {
         all.iter().filter(|condition| {
             let relevant = ["PodScheduled", "DisruptionTarget"].contains(&text(condition, "/type"));
             relevant && !text(condition, "/reason").is_empty()
+        })
+    }
+
+    /// The reason and the text of what happens to the pod because its node is unavailable.
+    fn outage(&self) -> Option<(&str, String)> {
+        let pod = self.pod.as_ref()?;
+        if let Some(verdict) = condition(pod, NODE_UNAVAILABLE) {
+            return Some((text(verdict, "/reason"), text(verdict, "/message").to_owned()));
+        }
+        let ready = condition(self.node_object.as_ref()?, "Ready")?;
+        let ended = ["Succeeded", "Failed"].contains(&text(pod, "/status/phase"));
+        (text(ready, "/status") == "Unknown" && !ended).then(|| {
+            let message = format!(
+                "Node {} is unreachable from the leader. The pod stays, also in its Services, \
+                 while other masters reach the node, most nodes are unreachable, or many have \
+                 just failed.",
+                self.node()
+            );
+            ("Deferred", message)
         })
     }
 
@@ -143,6 +170,7 @@ impl Explanation {
             "node": self.node(), "term": self.response.as_ref().map(|response| response.term),
             "recorded": decided.is_some(), "decidedAt": decided.map(time), "decision": decision,
             "conditions": self.conditions().collect::<Vec<_>>(),
+            "outage": self.outage().map(|(reason, text)| json!({"reason": reason, "message": text})),
             "history": history.collect::<Vec<_>>(), "events": self.events,
         })
     }
@@ -152,6 +180,9 @@ impl Explanation {
         w.field("Pod", &format!("{}/{}", self.namespace, self.name));
         w.field("Status", self.status());
         w.field("Node", self.node());
+        if let Some((_, message)) = self.outage() {
+            w.field("Outage", &message);
+        }
         for condition in self.conditions() {
             w.field(
                 text(condition, "/type"),
@@ -188,6 +219,10 @@ impl Explanation {
         }
         w.finish()
     }
+}
+
+fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
+    list(object, "/status/conditions").iter().find(|one| text(one, "/type") == kind)
 }
 
 fn show_decision(decision: &v1::SchedulingDecision, w: &mut Writer) {

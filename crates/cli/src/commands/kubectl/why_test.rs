@@ -44,6 +44,7 @@ fn known(pod: Option<Value>, response: Option<v1::ExplainResponse>) -> Explanati
         pod,
         response,
         events: vec![event],
+        node_object: None,
     }
 }
 
@@ -77,4 +78,20 @@ fn a_pod_that_is_gone_and_whose_record_is_gone() {
     assert!(known.render(Timestamp::UNIX_EPOCH).contains("no record of the decision"));
     assert_eq!(known.json()["recorded"], json!(false));
     assert_eq!(known.json()["decision"]["scores"][0]["parts"]["ReplicaSpread"], json!(1_000));
+}
+
+#[test]
+fn an_outage_of_the_node_is_explained() {
+    let verdict =
+        json!({"type": NODE_UNAVAILABLE, "reason": "Pinned", "message": "The pod waits."});
+    let pod = json!({"spec": {"nodeName": "n2"}, "status": {"conditions": [verdict]}});
+    let pinned = known(Some(pod), None);
+    assert!(pinned.render(Timestamp::UNIX_EPOCH).contains("The pod waits."));
+    assert_eq!(pinned.json()["outage"]["reason"], "Pinned");
+
+    let mut unmarked = known(Some(json!({"spec": {"nodeName": "n2"}})), None);
+    assert!(unmarked.json()["outage"].is_null());
+    unmarked.node_object =
+        Some(json!({"status": {"conditions": [{"type": "Ready", "status": "Unknown"}]}}));
+    assert_eq!(unmarked.json()["outage"]["reason"], "Deferred");
 }

@@ -1,0 +1,179 @@
+//! Pod mobility: whether a pod may run twice, and whether it can run on another node at all.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
+use k8s_openapi::api::batch::v1::Job;
+use k8s_openapi::api::core::v1::{
+    Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, PodTemplateSpec,
+    ReplicationController, Volume,
+};
+use quorate_objects::{Typed, affinity, pod, storage};
+
+use crate::framework::context::Context;
+use crate::workloads::replicated::Replicated;
+
+/// The label of everything that `quorate compose` deploys.
+const COMPOSE_PROJECT: &str = "compose.quorate.dev/project";
+/// Host directories that every node has its own copy of, and that hold no application's data.
+const SYSTEM_DIRS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
+/// The prefix of the taints that follow from a node's current state.
+const STATE_TAINTS: &str = "node.kubernetes.io/";
+
+/// How freely a pod can leave its node. The texts complete "because …".
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Mobility {
+    /// A replacement may start elsewhere while this pod still runs.
+    Replaceable,
+    /// It can run elsewhere, but a second copy or a move may do harm.
+    Exclusive(String),
+    /// It can run nowhere else.
+    Pinned(String),
+}
+
+/// A PVC of a pod, with its volume if it is bound.
+struct Claim {
+    object: Arc<PersistentVolumeClaim>,
+    volume: Option<Arc<PersistentVolume>>,
+    written: bool,
+}
+
+impl Claim {
+    fn name(&self) -> &str {
+        self.object.metadata.name.as_deref().unwrap_or_default()
+    }
+
+    fn reaches(&self, node: &Node) -> bool {
+        let name = node.metadata.name.as_deref().unwrap_or_default();
+        let labels = node.metadata.labels.clone().unwrap_or_default();
+        self.volume.as_ref().is_none_or(|volume| storage::reaches(volume, name, &labels))
+    }
+
+    /// Whether pods on two nodes can use it at the same time, and see the same data.
+    fn is_shared(&self) -> bool {
+        let spec = self.volume.as_ref().and_then(|volume| volume.spec.as_ref());
+        let local = spec.is_none_or(|spec| spec.host_path.is_some() || spec.local.is_some());
+        let mut modes = self.object.spec.iter().flat_map(|s| s.access_modes.iter().flatten());
+        let many = |mode: &String| mode == "ReadWriteMany" || mode == "ReadOnlyMany";
+        !local && !storage::is_for_one_pod(&self.object) && (!self.written || modes.any(many))
+    }
+}
+
+/// Classifies a pod that is bound to a node.
+pub(super) fn of(context: &Context, object: &Pod) -> Mobility {
+    let Some(spec) = &object.spec else { return Mobility::Replaceable };
+    let claims = claims(context, object, spec);
+    if let Some(why) = pinned(context, object, spec, &claims) {
+        return Mobility::Pinned(why);
+    }
+    if let Some(path) = written_host_paths(spec).next() {
+        return Mobility::Exclusive(format!("it can write to the hostPath {path}"));
+    }
+    if let Some(claim) = claims.iter().find(|claim| !claim.is_shared()) {
+        let name = claim.name();
+        return Mobility::Exclusive(format!("two nodes cannot share the PVC {name}"));
+    }
+    exclusive_by_owner(context, object).map_or(Mobility::Replaceable, Mobility::Exclusive)
+}
+
+fn pinned(context: &Context, object: &Pod, spec: &PodSpec, claims: &[Claim]) -> Option<String> {
+    // `compose up` pins these by affinity, but release 0.2 deployed them without one.
+    let labels = object.metadata.labels.as_ref();
+    if labels.is_some_and(|labels| labels.contains_key(COMPOSE_PROJECT))
+        && let Some(path) = written_host_paths(spec).find(|path| !is_system_path(path))
+    {
+        return Some(format!("its data is in {path} on that node"));
+    }
+    if template_names_node(context, object) {
+        return Some("its template sets nodeName".to_owned());
+    }
+    let mut others = context.list::<Node>(None);
+    others.retain(|node| node.metadata.name != spec.node_name);
+    if others.is_empty() {
+        return Some("the cluster has no other node".to_owned());
+    }
+    others.retain(|node| affinity::allows(spec, node) && tolerates_reservations(object, node));
+    if others.is_empty() {
+        return Some("no other node matches its node selector, affinity and tolerations".into());
+    }
+    claims.iter().find_map(|claim| {
+        others.retain(|node| claim.reaches(node));
+        others.is_empty().then(|| format!("the data of the PVC {} is on that node", claim.name()))
+    })
+}
+
+/// Whether the pod tolerates the taints that operators have put on the node.
+fn tolerates_reservations(object: &Pod, node: &Node) -> bool {
+    let taints = super::taints_of(node).iter();
+    let taints: Vec<_> = taints.filter(|t| !t.key.starts_with(STATE_TAINTS)).cloned().collect();
+    pod::untolerated(object, &taints, &["NoSchedule", "NoExecute"]).is_none()
+}
+
+/// Generic ephemeral volumes are left out: a replacement gets its own, as with an emptyDir.
+fn claims(context: &Context, object: &Pod, spec: &PodSpec) -> Vec<Claim> {
+    let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
+    let claim = |volume: &Volume| {
+        let source = volume.persistent_volume_claim.as_ref()?;
+        let object = context.get::<PersistentVolumeClaim>(namespace, &source.claim_name)?;
+        Some(Claim {
+            volume: storage::volume_of(&object).and_then(|name| context.get("", name)),
+            written: source.read_only != Some(true) && is_written(spec, volume),
+            object,
+        })
+    };
+    spec.volumes.iter().flatten().filter_map(claim).collect()
+}
+
+fn written_host_paths(spec: &PodSpec) -> impl Iterator<Item = &str> {
+    spec.volumes.iter().flatten().filter_map(|volume| {
+        let source = volume.host_path.as_ref()?;
+        is_written(spec, volume).then_some(source.path.as_str())
+    })
+}
+
+fn is_written(spec: &PodSpec, volume: &Volume) -> bool {
+    spec.containers.iter().chain(spec.init_containers.iter().flatten()).any(|container| {
+        let mut mounts = container.volume_mounts.iter().flatten();
+        mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
+            || container.volume_devices.iter().flatten().any(|device| device.name == volume.name)
+    })
+}
+
+fn is_system_path(path: &str) -> bool {
+    SYSTEM_DIRS.iter().any(|dir| std::path::Path::new(path).starts_with(dir))
+}
+
+/// The controller of an object, if it exists and is a `T`.
+pub(super) fn owner<T: Typed>(context: &Context, of: &impl Typed) -> Option<Arc<T>> {
+    let meta = of.metadata();
+    let reference = pod::controller_of(meta).filter(|owner| owner.kind == T::kind().kind)?;
+    let found = context.get::<T>(meta.namespace.as_deref().unwrap_or_default(), &reference.name)?;
+    (found.metadata().uid.as_ref() == Some(&reference.uid)).then_some(found)
+}
+
+fn template_names_node(context: &Context, object: &Pod) -> bool {
+    let names = |template: Option<&PodTemplateSpec>| {
+        template.and_then(|t| t.spec.as_ref()?.node_name.as_ref()).is_some_and(|n| !n.is_empty())
+    };
+    owner::<ReplicaSet>(context, object).is_some_and(|set| names(set.template()))
+        || owner::<ReplicationController>(context, object).is_some_and(|set| names(set.template()))
+        || owner::<StatefulSet>(context, object).is_some_and(|set| names(Some(&set.spec.template)))
+        || owner::<Job>(context, object)
+            .is_some_and(|job| names(job.spec.as_ref().map(|spec| &spec.template)))
+}
+
+/// Why the pod's controller does not allow a second copy of it.
+fn exclusive_by_owner(context: &Context, object: &Pod) -> Option<String> {
+    if owner::<ReplicationController>(context, object).is_some() {
+        return None;
+    }
+    let Some(set) = owner::<ReplicaSet>(context, object) else {
+        return Some(pod::controller_of(&object.metadata).map_or_else(
+            || "no controller would recreate it".to_owned(),
+            |owner| format!("its {} must not run it twice", owner.kind),
+        ));
+    };
+    let deployment = owner::<Deployment>(context, &*set)?;
+    let strategy = deployment.spec.strategy.as_ref()?.type_.as_deref();
+    (strategy == Some("Recreate")).then(|| "its Deployment has the strategy Recreate".to_owned())
+}

@@ -1,0 +1,111 @@
+#![allow(clippy::unwrap_used)]
+
+use serde_json::{Value, json};
+
+use super::*;
+
+fn node(taint: &str, runtime_reason: &str) -> Node {
+    serde_json::from_value(json!({
+        "metadata": {"name": "n1"},
+        "spec": {"taints": [{"key": taint, "effect": "NoExecute", "timeAdded": "2026-01-01T00:00:00Z"}]},
+        "status": {"conditions": [{"type": "RuntimeReady", "status": "False", "reason": runtime_reason}]},
+    }))
+    .unwrap()
+}
+
+fn unreachable() -> Node {
+    node(UNREACHABLE, "")
+}
+
+fn pod(owner: &str, tolerations: &Value) -> Pod {
+    let owner = json!({"apiVersion": "apps/v1", "kind": owner, "name": "o", "uid": "1", "controller": true});
+    serde_json::from_value(json!({
+        "metadata": {"name": "p", "ownerReferences": [owner]},
+        "spec": {"containers": [], "tolerations": tolerations},
+    }))
+    .unwrap()
+}
+
+fn facts(pod: &Pod, mobility: Mobility) -> Facts<'_> {
+    Facts { pod, mobility, obstacle: None, configured_seconds: None }
+}
+
+fn decided(node: &Node, facts: &Facts<'_>) -> (&'static str, Option<i64>) {
+    let verdict = decide(&Outage::of(node).unwrap(), facts);
+    (verdict.reason, verdict.evict_after)
+}
+
+fn exclusive() -> Mobility {
+    Mobility::Exclusive("of its data".into())
+}
+
+fn pinned() -> Mobility {
+    Mobility::Pinned("of its data".into())
+}
+
+#[test]
+fn the_default_depends_on_mobility() {
+    let pod = pod("ReplicaSet", &json!([]));
+    for node in [unreachable(), node(NOT_READY, node::SHUTDOWN)] {
+        assert_eq!(decided(&node, &facts(&pod, Mobility::Replaceable)), ("Replacing", None));
+        assert_eq!(decided(&node, &facts(&pod, exclusive())), ("Waiting", Some(300)));
+        assert_eq!(decided(&node, &facts(&pod, pinned())), ("Pinned", None));
+    }
+    let down = node(NOT_READY, "DockerUnreachable");
+    assert_eq!(decided(&down, &facts(&pod, Mobility::Replaceable)), ("Waiting", Some(300)));
+}
+
+#[test]
+fn the_message_says_what_happens_and_when() {
+    let (node, pod) = (unreachable(), pod("Job", &json!([])));
+    assert_eq!(
+        decide(&Outage::of(&node).unwrap(), &facts(&pod, exclusive())).message,
+        "Node n1 is unreachable. The pod is not replaced yet, because of its data. Unless the node \
+         recovers, the pod is evicted after 300 s, at 2026-01-01T00:05:00Z."
+    );
+}
+
+#[test]
+fn tolerations_override_everything() {
+    for seconds in [Some(0), Some(i64::MAX), None] {
+        let own = json!([{"key": UNREACHABLE, "operator": "Exists", "tolerationSeconds": seconds}]);
+        let pod = pod("StatefulSet", &own);
+        for mobility in [Mobility::Replaceable, pinned()] {
+            let facts = Facts { configured_seconds: Some(7), ..facts(&pod, mobility) };
+            assert_eq!(decided(&unreachable(), &facts), ("Tolerated", seconds));
+        }
+    }
+}
+
+#[test]
+fn the_flag_applies_to_all_pods() {
+    let with = |node: &Node, owner, seconds| {
+        let pod = pod(owner, &json!([]));
+        decided(node, &Facts { configured_seconds: Some(seconds), ..facts(&pod, pinned()) }).1
+    };
+    assert_eq!(with(&unreachable(), "ReplicaSet", 0), Some(0));
+    assert_eq!(with(&unreachable(), "StatefulSet", 0), Some(300));
+    assert_eq!(with(&unreachable(), "StatefulSet", 600), Some(600));
+    assert_eq!(with(&node(NOT_READY, "DockerUnreachable"), "ReplicaSet", 0), Some(300));
+}
+
+#[test]
+fn no_replacement_that_could_land_on_the_same_node() {
+    let own = json!([{"operator": "Exists", "effect": "NoSchedule"}]);
+    let pod = pod("ReplicaSet", &own);
+    assert_eq!(
+        decided(&unreachable(), &facts(&pod, Mobility::Replaceable)),
+        ("Waiting", Some(300))
+    );
+}
+
+#[test]
+fn a_pod_that_may_block_its_replacement_is_evicted_in_the_end() {
+    let pod = pod("ReplicaSet", &json!([]));
+    let with = |obstacle| {
+        let facts = Facts { obstacle: Some(obstacle), ..facts(&pod, Mobility::Replaceable) };
+        decided(&unreachable(), &facts)
+    };
+    assert_eq!(with(Obstacle::Unschedulable), ("ReplacementBlocked", None));
+    assert_eq!(with(Obstacle::OldPod), ("ReplacementBlocked", Some(300)));
+}
