@@ -45,4 +45,7 @@ pub enum AgentError {
     /// A newer agent of the same node has registered.
     #[error("another agent of node {0} has started and took over; stop one of the two")]
     Replaced(String),
+    /// The agent could not carry out a shutdown request.
+    #[error("node shutdown failed: {0}")]
+    Shutdown(String),
 }

@@ -18,6 +18,7 @@ mod pods;
 mod resources;
 pub mod runtime;
 mod session;
+mod shutdown;
 mod stats;
 
 use std::collections::BTreeMap;
@@ -43,6 +44,7 @@ pub use pods::volumes::remove_all as remove_pod_files;
 pub use pods::volumes::safe_path::remove as remove_tree;
 pub use resources::Reservation;
 pub use runtime::docker::{Purged, Subnet, purge, subnets};
+pub use shutdown::{DEFAULT_SHUTDOWN_GRACE_PERIOD, ShutdownRequest, request_shutdown};
 
 use agent::{Agent, Machine};
 use data_dir::DataDir;
@@ -101,6 +103,8 @@ pub struct AgentOptions {
     pub cgroup_root: Option<String>,
     /// Thresholds for eviction and garbage collection.
     pub eviction: EvictionOptions,
+    /// Limit for a graceful node shutdown.
+    pub shutdown_grace_period: Duration,
     /// See [`DEFAULT_LOG_DIR`].
     pub log_dir: PathBuf,
     /// Id of the cluster; none: what the data directory or the first master says.
@@ -134,6 +138,7 @@ impl AgentOptions {
             pod_max_pids: None,
             cgroup_root: None,
             eviction: EvictionOptions::default(),
+            shutdown_grace_period: DEFAULT_SHUTDOWN_GRACE_PERIOD,
             log_dir: DEFAULT_LOG_DIR.into(),
             cluster_id: None,
             tls: None,
@@ -360,8 +365,8 @@ async fn serve_node(
         serving.cancel();
         result
     };
-    // The proxy waits for connections, and the next agent can start only after this one. A node that
-    // is not heard for so long loses its pods, so the sessions end last.
+    // The proxy waits for its connections, and the next agent can start only after this one. The
+    // node would count as unreachable meanwhile, so the sessions end last.
     let serve = async {
         serving.cancelled().await;
         if let Some(proxy) = proxy {

@@ -158,6 +158,8 @@ fn info(architecture: &str, runtime: &RuntimeInfo, address: IpAddr) -> NodeSyste
 pub struct NodeProblems {
     /// The container engine does not answer.
     pub runtime: Option<String>,
+    /// The pods are stopped for a node shutdown.
+    pub shutdown: bool,
     /// There is no pod network.
     pub network: Option<String>,
     /// Service addresses, DNS or the pods of other machines cannot be reached.
@@ -197,15 +199,14 @@ pub fn conditions(
     now: Timestamp,
 ) -> Vec<NodeCondition> {
     let services = (!problems.services.is_empty()).then(|| problems.services.join("; "));
+    // Agents of all releases report this condition, so a shutdown never outlasts a rollback.
+    let (runtime_reason, runtime) = if problems.shutdown {
+        (node::SHUTDOWN, Some("the node is shutting down".to_owned()))
+    } else {
+        ("DockerUnreachable", problems.runtime.clone())
+    };
     let rows = [
-        (
-            node::RUNTIME_READY,
-            "True",
-            "False",
-            "DockerReachable",
-            "DockerUnreachable",
-            &problems.runtime,
-        ),
+        (node::RUNTIME_READY, "True", "False", "DockerReachable", runtime_reason, &runtime),
         (
             node::NETWORK_UNAVAILABLE,
             "False",

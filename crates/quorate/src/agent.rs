@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 use k8s_openapi::api::core::v1::Taint;
 use quorate_agent::{
-    AgentOptions, DEFAULT_DOCKER, DEFAULT_LOG_DIR, EvictionOptions, Reservation, Thresholds,
-    parse_taint,
+    AgentOptions, DEFAULT_DOCKER, DEFAULT_LOG_DIR, DEFAULT_SHUTDOWN_GRACE_PERIOD, EvictionOptions,
+    Reservation, Thresholds, parse_taint,
 };
 use quorate_objects::quantity::Quantity;
 use quorate_pki::LiveTls;
@@ -85,6 +86,10 @@ pub struct AgentArgs {
     /// Disk usage at which the removal of images stops
     #[arg(long, value_name = "PERCENT", default_value_t = EvictionOptions::default().image_gc_low_percent)]
     image_gc_low_threshold: u8,
+    /// Limit for a graceful node shutdown, including the wait for replacements; at most 20m
+    /// [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = parse_shutdown_grace_period)]
+    shutdown_grace_period: Option<Duration>,
     /// Directory in which containers/ and pods/ link to the containers' logs
     #[arg(long, value_name = "DIR", default_value = DEFAULT_LOG_DIR)]
     log_dir: PathBuf,
@@ -115,6 +120,14 @@ enum RuntimeName {
 /// What a hollow node offers unless told otherwise: like a small server.
 const HOLLOW_CPU_MILLIS: i64 = 8_000;
 const HOLLOW_MEMORY_BYTES: i64 = 32 << 30;
+
+fn parse_shutdown_grace_period(text: &str) -> Result<Duration, String> {
+    let period = quorate_cli::parse_duration(text)?;
+    if period < Duration::from_secs(1) || period > Duration::from_mins(20) {
+        return Err("must be between 1s and 20m; systemd forces a reboot after 30m".to_owned());
+    }
+    Ok(period)
+}
 
 fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) =
@@ -176,6 +189,7 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
             image_gc_high_percent: args.image_gc_high_threshold,
             image_gc_low_percent: args.image_gc_low_threshold,
         },
+        shutdown_grace_period: args.shutdown_grace_period.unwrap_or(DEFAULT_SHUTDOWN_GRACE_PERIOD),
         log_dir: args.log_dir,
         cluster_id: args.cluster_id,
         tls,

@@ -11,6 +11,7 @@ mod listen;
 mod logging;
 mod master;
 mod members;
+mod node_shutdown;
 mod recover;
 mod rlimit;
 mod shutdown;
@@ -49,6 +50,9 @@ enum Command {
     Dns(dns::DnsArgs),
     /// Run a local API load balancer in the foreground
     Endpoint(Box<endpoint::EndpointArgs>),
+    /// Stop this machine's pods gracefully, as happens by itself before a reboot; they stay stopped
+    /// until --cancel or a restart of the agent or Docker
+    Shutdown(node_shutdown::ShutdownArgs),
     /// Recover from a permanent loss of quorum by making this master the cluster's only one
     Recover(recover::RecoverArgs),
     #[command(flatten)]
@@ -81,13 +85,10 @@ fn main() -> ExitCode {
             Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
             Command::Dns(_) => unreachable!("it has its own runtime"),
             Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,
-            Command::Recover(args) => match recover::run(args).await {
-                Ok(()) => ExitCode::SUCCESS,
-                Err(error) => {
-                    eprintln!("error: {error:#}");
-                    ExitCode::FAILURE
-                }
-            },
+            Command::Shutdown(args) => {
+                exit_code(node_shutdown::run(args).await.map(|report| println!("{report}")))
+            }
+            Command::Recover(args) => exit_code(recover::run(args).await),
             Command::User(command) => quorate_cli::run::<Cli>(*command, cli.globals, hooks()).await,
         }
     });
@@ -111,6 +112,16 @@ fn check_cpu() -> Result<(), &'static str> {
                     CPU type, or build quorate without the flag in .cargo/config.toml");
     }
     Ok(())
+}
+
+fn exit_code(result: anyhow::Result<()>) -> ExitCode {
+    result.map_or_else(
+        |error| {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        },
+        |()| ExitCode::SUCCESS,
+    )
 }
 
 /// Runs a daemon; the one place where its failure is reported.

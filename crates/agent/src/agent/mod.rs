@@ -43,6 +43,7 @@ use crate::pods::volumes::service_account::TokenCache;
 use crate::resources::{NodeResources, PodCgroups};
 use crate::runtime::{HostInfo, Runtime};
 use crate::session::{SessionEvent, Sessions, streams};
+use crate::shutdown::{self, Phase, Shutdown};
 use crate::stats::{self, Stats};
 use crate::{AgentOptions, credentials};
 
@@ -155,6 +156,7 @@ fn pod_context(
         resources: machine.resources,
         cgroups: Arc::clone(&machine.cgroups),
         evictions: Arc::default(),
+        shutdown: Shutdown::default(),
         log_links,
         pulled,
         metrics: Arc::clone(&machine.metrics),
@@ -213,6 +215,12 @@ impl Agent {
         background::remove_data(context.clone(), volume_deletions.clone(), cancel.clone());
         if let Some(file) = file {
             background::save(shared.clone(), dirty.clone(), file, cancel.clone());
+        }
+        if let Some(folder) = &machine.data_dir {
+            let grace = options.shutdown_grace_period;
+            if let Err(error) = shutdown::serve(folder, context.clone(), grace, cancel.clone()) {
+                error!(%error, "failed to open the shutdown socket; pods will not stop gracefully");
+            }
         }
         let channels =
             credentials::start(options, &internal, || InternalEvent::TokenKeyChanged, &cancel);
@@ -274,6 +282,7 @@ impl Agent {
         let mut round = tokio::time::interval(ORPHAN_SCAN_INTERVAL);
         let (cancel, outbox) = (self.cancel.clone(), self.outbox.clone());
         let (mut network, mut problems) = (self.net.state.clone(), self.net.problems.clone());
+        let mut phase = self.context.shutdown.subscribe();
         loop {
             let due = self.due();
             tokio::select! {
@@ -294,12 +303,22 @@ impl Agent {
                     };
                     self.manager.wake_all();
                 }
+                Ok(()) = phase.changed() => self.manager.wake_all(),
                 () = problems.changed() => problems.copy_to(&mut self.problems),
                 _ = round.tick() => self.scan_for_orphans(),
                 () = tokio::time::sleep_until(due) => {}
             }
+            self.track_shutdown();
             self.send();
         }
+    }
+
+    /// A shutdown is reported until the runtime is back, so that the node does not appear to fail.
+    fn track_shutdown(&mut self) {
+        let active = self.context.shutdown.phase() != Phase::Running;
+        self.problems.shutdown =
+            active || (self.problems.shutdown && self.problems.runtime.is_some());
+        self.context.shutdown.set_has_leader(self.leader.is_some());
     }
 
     fn event(&mut self, event: SessionEvent) -> Result<(), AgentError> {
@@ -469,8 +488,14 @@ impl Agent {
                 self.context.tokens.renew_all();
                 self.manager.wake_all();
             }
-            InternalEvent::Runtime(trouble) => self.problems.runtime = trouble,
             InternalEvent::ComposeVolumes(found) => self.problems.compose_volumes = found,
+            InternalEvent::Runtime(trouble) => {
+                // The agent has reconnected to the runtime, so a restart of that is over.
+                if trouble.is_none() {
+                    self.context.shutdown.resume();
+                }
+                self.problems.runtime = trouble;
+            }
             InternalEvent::Containers(records) => self.manager.remove_orphans(&records),
             InternalEvent::Usage(report) => {
                 for session in self.up.values() {

@@ -18,6 +18,7 @@ use crate::network::ipam::IpAllocator;
 use crate::network::policy::PolicyEnforcer;
 use crate::resources::{NodeResources, PodCgroups};
 use crate::runtime::{HostInfo, Runtime, RuntimeError};
+use crate::shutdown::Shutdown;
 
 /// A reference of the container leads nowhere.
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
@@ -59,6 +60,8 @@ pub struct Context {
     pub cgroups: Arc<PodCgroups>,
     /// Which pods must be evicted or refused.
     pub evictions: Arc<Evictions>,
+    /// How far a node shutdown has come.
+    pub shutdown: Shutdown,
     /// Links to the containers' logs, for log shippers.
     pub log_links: LogLinks,
     /// The images that this agent pulled and may therefore remove.

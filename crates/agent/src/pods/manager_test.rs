@@ -23,6 +23,9 @@ use crate::runtime::{HostInfo, Role, RunState};
 #[path = "worker/worker_test.rs"]
 mod worker;
 
+#[path = "worker/suspend_test.rs"]
+mod suspend;
+
 struct Fixture {
     fake: Arc<Fake>,
     outbox: Arc<Outbox>,
@@ -57,6 +60,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         resources: NodeResources { capacity: amounts, allocatable: amounts },
         cgroups: Arc::new(PodCgroups::disabled()),
         evictions: Arc::default(),
+        shutdown: crate::shutdown::Shutdown::default(),
         log_links: LogLinks::default(),
         pulled: PulledImages::default(),
         metrics: Arc::default(),

@@ -32,6 +32,10 @@ impl Runtime for Metered {
         self.metrics.runtime.measure("status", self.inner.info()).await
     }
 
+    async fn stops_containers_on_exit(&self) -> Result<bool, RuntimeError> {
+        self.metrics.runtime.measure("status", self.inner.stops_containers_on_exit()).await
+    }
+
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError> {
         self.metrics.runtime.measure("ensure_network", self.inner.ensure_network(cidr)).await
     }

@@ -361,6 +361,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Is it there? Cheap; used at start and to report the node's condition.
     async fn info(&self) -> Result<RuntimeInfo, RuntimeError>;
 
+    /// Whether containers stop when the engine does.
+    async fn stops_containers_on_exit(&self) -> Result<bool, RuntimeError> {
+        Ok(true)
+    }
+
     /// Makes the network from which pods get their addresses. Idempotent.
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError>;
 

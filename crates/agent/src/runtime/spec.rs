@@ -45,6 +45,8 @@ pub struct SandboxSpec {
     /// For the runtime's /etc/resolv.conf. Containers mount the agent's files instead, except those
     /// that an agent of release 0.1 starts in this sandbox after a rollback.
     pub dns: Dns,
+    /// The pod's grace period in seconds, for which the sandbox outlasts a shutdown of the engine.
+    pub grace: u32,
     /// Kernel parameters of the pod's network.
     pub sysctls: BTreeMap<String, String>,
     /// Of the pod.

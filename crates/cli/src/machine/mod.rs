@@ -29,7 +29,7 @@ pub use data::{
 };
 pub use installed::{Directories, Installed, LEFT_MARKER};
 pub use settings::{KEY_COMMAND, Settings};
-pub use systemd::Unit;
+pub use systemd::{SHUTDOWN_UNIT, Unit};
 
 /// The default directory for certificates and settings, as written in the systemd units.
 pub(crate) const CONFIG_DIR: &str = "/etc/quorate";

@@ -31,6 +31,10 @@ const SYSTEMD_RUNTIME_DIR: &str = "/run/systemd/system";
 /// Whose process a master is.
 const MASTER_USER: &str = "quorate";
 
+/// Accompanies the agent, whose unit enables, starts and disables it.
+pub const SHUTDOWN_UNIT: &str = "quorate-shutdown.service";
+const SHUTDOWN_UNIT_TEXT: &str = include_str!("../../../../deploy/quorate-shutdown.service");
+
 /// What runs on a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
@@ -156,6 +160,10 @@ pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
             eprintln!("warning: {} overrides the package's unit", path.display());
         }
     }
+    if !packaged && units.contains(&Unit::Agent) {
+        let path = Path::new(UNIT_DIR).join(SHUTDOWN_UNIT);
+        write_atomically(&path, SHUTDOWN_UNIT_TEXT.as_bytes(), 0o644)?;
+    }
     if units.contains(&Unit::Master) {
         share_pki(pki)?;
     }
@@ -264,10 +272,13 @@ pub fn stop(unit: Unit) -> Result<()> {
 /// # Errors
 /// When systemd or the disk refuses.
 pub fn uninstall() -> Result<()> {
+    // A machine that was set up by release 0.2 may lack it.
+    let _ = run(&["systemctl", "stop", SHUTDOWN_UNIT]);
     for unit in [Unit::Agent, Unit::Master].into_iter().filter(|unit| unit.is_installed()) {
         run(&["systemctl", "disable", unit.name()])?;
         super::remove_file(&unit.file(UNIT_DIR))?;
     }
+    super::remove_file(&Path::new(UNIT_DIR).join(SHUTDOWN_UNIT))?;
     run(&["systemctl", "daemon-reload"])
 }
 

@@ -12,7 +12,8 @@ pub use quorate_objects::pod::is_sidecar;
 use quorate_objects::pod::is_terminal;
 use serde::{Deserialize, Serialize};
 
-pub use self::restart::{Kill, outcome, restart_delay, restarts};
+use self::restart::recent_failures;
+pub use self::restart::{Kill, outcome, restart_delay, restart_policy, restarts};
 use super::backoff;
 use super::probe::results::ProbeResults;
 use crate::runtime::{ContainerInfo, Role, RunState};
@@ -60,6 +61,8 @@ pub const TERMINATION_BY_NODE: &str = "TerminationByKubelet";
 pub enum Termination {
     /// `activeDeadlineSeconds` has passed.
     DeadlineExceeded,
+    /// A node shutdown interrupted a container that must not run again.
+    Shutdown,
     /// The pod is evicted, or was not admitted.
     Evicted {
         /// For the pod's status.
@@ -68,6 +71,9 @@ pub enum Termination {
         node_pressure: bool,
     },
 }
+
+/// Kubernetes' message for [`Termination::Shutdown`].
+pub const SHUTDOWN_MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
 
 /// Worker state that cannot be recovered from the containers.
 #[derive(Debug, Default)]
@@ -202,9 +208,9 @@ pub fn plan(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Tim
     plan
 }
 
-/// What of a pod that has come to its end is stopped next: first the containers, then those
-/// that ran beside them, the last one first, then the network.
-fn next_to_stop(records: &[ContainerInfo]) -> Option<Vec<String>> {
+/// The containers to stop next: app containers, then sidecars in reverse order, then the sandbox.
+#[must_use]
+pub fn next_to_stop(records: &[ContainerInfo]) -> Option<Vec<String>> {
     let running = |role| move |r: &&ContainerInfo| r.state == RunState::Running && r.role == role;
     let work = ids(records, |r| running(Role::App)(&r) || running(Role::Ephemeral)(&r));
     if !work.is_empty() {
@@ -396,9 +402,12 @@ fn step_for(
     // A new network is no reason to do work again that is done.
     let lost_sandbox = record.sandbox != sandbox.id && (again || role != Role::App);
     let changed = container.image.as_deref().is_some_and(|image| image != record.image);
-    let resized = memory.kills.get(&record.id) == Some(&Kill::Resize);
-    if lost_sandbox || changed || resized {
-        return Ok(start(record.attempt + 1, record.failures));
+    let kill = memory.kills.get(&record.id);
+    if kill == Some(&Kill::Shutdown) {
+        return Ok(start(record.attempt + 1, 0));
+    }
+    if lost_sandbox || changed || kill == Some(&Kill::Resize) {
+        return Ok(start(record.attempt + 1, recent_failures(record)));
     }
     if !again {
         return Err(None);

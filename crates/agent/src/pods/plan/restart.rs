@@ -16,6 +16,8 @@ pub enum Kill {
     Unhealthy,
     /// Its `resizePolicy` asks for a restart, which has no backoff.
     Resize,
+    /// The node shuts down. It starts again afterwards, with no backoff, whatever the exit code is.
+    Shutdown,
 }
 
 /// Whether a container that ended starts again.
@@ -30,7 +32,7 @@ pub fn restarts(pod: &Pod, record: &ContainerInfo, memory: &WorkerState) -> bool
     let list: &[Container] = if init { inits } else { &spec.containers };
     let Some(container) = list.iter().find(|c| c.name == record.container) else { return false };
     let kill = memory.kills.get(&record.id);
-    if (init && is_sidecar(container)) || kill == Some(&Kill::Resize) {
+    if (init && is_sidecar(container)) || matches!(kill, Some(Kill::Resize | Kill::Shutdown)) {
         return true;
     }
     if init && !failed(record) {
@@ -67,10 +69,23 @@ fn asks_restart(rule: &ContainerRestartRule, code: i32) -> bool {
 /// makes.
 #[must_use]
 pub fn restart_delay(record: &ContainerInfo) -> (SignedDuration, u32) {
-    let ended = record.end_time();
-    let failures =
-        if backoff::resets_backoff(record.started_at, ended) { 0 } else { record.failures };
+    let failures = recent_failures(record);
     (backoff::delay(failures), failures + 1)
+}
+
+/// The failures before a container that ended, unless it ran long enough to reset the backoff.
+pub(super) fn recent_failures(record: &ContainerInfo) -> u32 {
+    if backoff::resets_backoff(record.started_at, record.end_time()) { 0 } else { record.failures }
+}
+
+/// The restart policy that applies to an app container.
+#[must_use]
+pub fn restart_policy<'a>(pod: &'a Pod, name: &str) -> &'a str {
+    let policy = pod.spec.as_ref().and_then(|spec| {
+        let container = spec.containers.iter().find(|container| container.name == name)?;
+        container.restart_policy.as_deref().or(spec.restart_policy.as_deref())
+    });
+    policy.unwrap_or("Always")
 }
 
 /// Did the pod come to its end, by what its containers show? Some(true): all succeeded.

@@ -112,6 +112,7 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
         ports,
         extra_hosts,
         dns: dns::sandbox_resolver(pod, etc_files::resolver(pod, server, &Dns::default())),
+        grace: grace(pod),
         sysctls: spec
             .security_context
             .and_then(|s| s.sysctls)

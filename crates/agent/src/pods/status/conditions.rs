@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::pod::{AGENT_CONDITIONS, DISRUPTION_TARGET};
 
 use super::{Input, seconds};
-use crate::pods::plan::{TERMINATION_BY_NODE, Termination};
+use crate::pods::plan::{SHUTDOWN_MESSAGE, TERMINATION_BY_NODE, Termination};
 
 /// Sets the conditions that follow from the state of the containers.
 pub(super) fn update(
@@ -31,11 +31,16 @@ pub(super) fn update(
     set(&mut list, "ContainersReady", not_ready.clone(), input.now);
     let not_ready = not_ready.or_else(|| gate(input.pod));
     set(&mut list, "Ready", not_ready, input.now);
-    if let Some(Termination::Evicted { message, node_pressure: true }) = &input.memory.termination {
+    let disruption = match &input.memory.termination {
+        Some(Termination::Evicted { message, node_pressure: true }) => Some(message.as_str()),
+        Some(Termination::Shutdown) => Some(SHUTDOWN_MESSAGE),
+        _ => None,
+    };
+    if let Some(message) = disruption {
         // It was dropped from the list above, but keeps its time.
         let before = input.previous.conditions.iter().flatten();
         list.extend(before.filter(|one| one.type_ == DISRUPTION_TARGET).cloned());
-        let cause = Some((TERMINATION_BY_NODE, message.clone()));
+        let cause = Some((TERMINATION_BY_NODE, message.to_owned()));
         put(&mut list, DISRUPTION_TARGET, "True", cause, input.now);
     }
     status.conditions = Some(list);

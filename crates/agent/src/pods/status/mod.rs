@@ -11,12 +11,13 @@ use k8s_openapi::api::core::v1::{
     ContainerStateWaiting, ContainerStatus, HostIP, Pod, PodIP, PodStatus, VolumeMountStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_objects::node;
 use quorate_objects::pod::{is_terminal, qos_class};
 
 use super::cut;
 use super::plan::{
-    Kill, StepFailure, Termination, WorkerState, ephemeral, has_started, is_over, is_sidecar,
-    newest, outcome, previous, restart_delay, restarts, sandbox_ip,
+    Kill, SHUTDOWN_MESSAGE, StepFailure, Termination, WorkerState, ephemeral, has_started, is_over,
+    is_sidecar, newest, outcome, previous, restart_delay, restarts, sandbox_ip,
 };
 use crate::runtime::{ContainerInfo, Role, RunState};
 
@@ -132,6 +133,7 @@ fn set_phase(
                     "DeadlineExceeded",
                     "Pod was active on the node longer than the specified deadline",
                 ),
+                Termination::Shutdown => ("Terminated", SHUTDOWN_MESSAGE),
                 Termination::Evicted { message, .. } => ("Evicted", message.as_str()),
             };
             status.reason = Some(reason.to_owned());
@@ -267,7 +269,17 @@ fn waiting_for(failure: &StepFailure, container: &Container, now: Timestamp) -> 
 }
 
 fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) -> ContainerState {
-    if input.memory.kills.get(&record.id) == Some(&Kill::Resize) {
+    let kill = input.memory.kills.get(&record.id);
+    let has_sandbox = |id: &str| input.records.iter().any(|r| r.id == id && !r.ended());
+    if kill == Some(&Kill::Shutdown) && input.memory.sandbox.is_none() {
+        let message = "stopped for a node shutdown; starts again afterwards";
+        return waiting(node::SHUTDOWN, Some(message.to_owned()));
+    }
+    // It starts as soon as there is a new sandbox.
+    if !record.sandbox.is_empty() && !has_sandbox(&record.sandbox) {
+        return not_begun(input, true);
+    }
+    if kill == Some(&Kill::Resize) {
         return waiting("ContainerCreating", None);
     }
     if record.start_failed() && record.failures == 0 {

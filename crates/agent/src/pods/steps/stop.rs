@@ -47,8 +47,11 @@ async fn stop_one(
     let mut grace = why.get(id).and_then(|failure| failure.grace).unwrap_or(grace);
     let begun = tokio::time::Instant::now();
     let record = records.iter().find(|record| record.id == *id);
-    let of = record.filter(|record| record.role != Role::Sandbox);
-    let of = of.map(|record| (Recorder::new(context, record.pod.clone()), record));
+    if record.is_some_and(|record| record.role == Role::Sandbox) {
+        // A sandbox ignores its stop signal, and has nothing to finish.
+        return context.runtime.stop(id, Duration::ZERO).await;
+    }
+    let of = record.map(|record| (Recorder::new(context, record.pod.clone()), record));
     if let Some((events, record)) = &of {
         let text = why.get(id).map_or_else(
             || format!("Stopping container {}", record.container),

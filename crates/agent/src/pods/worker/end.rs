@@ -82,7 +82,13 @@ impl Worker {
     ) -> Synced {
         let begun = *self.ending.get_or_insert_with(Instant::now);
         let all = self.grace(records);
-        let grace = all.saturating_sub(begun.elapsed()).max(MIN_GRACE.min(all));
+        let mut left = all.saturating_sub(begun.elapsed());
+        if let Some(deadline) = self.shutdown_deadline() {
+            left = left.min(deadline.saturating_duration_since(Instant::now()));
+        }
+        // The runtime counts whole seconds, and would round down.
+        let left = Duration::from_secs(left.as_secs() + u64::from(left.subsec_millis() >= 500));
+        let grace = left.max(MIN_GRACE.min(all));
         info!(pod = %self.pod, grace_seconds = grace.as_secs(), "stopping pod");
         let (context, pod, none) = (self.context.clone(), self.object.clone(), FailedProbes::new());
         let step = Step::Stop(ids.clone());

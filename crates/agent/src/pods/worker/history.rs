@@ -19,7 +19,7 @@ use tracing::warn;
 
 use crate::data_dir::PRIVATE_FILE_MODE;
 use crate::pods::context::Context;
-use crate::pods::plan::{Kill, TERMINATION_BY_NODE, Termination, WorkerState};
+use crate::pods::plan::{Kill, SHUTDOWN_MESSAGE, TERMINATION_BY_NODE, Termination, WorkerState};
 use crate::pods::resolve::pod_ref;
 use crate::pods::status::{UNKNOWN_EXIT_CODE, VANISHED};
 use crate::pods::volumes::paths::pod_dir;
@@ -236,12 +236,15 @@ fn write(folder: &Path, content: &Saved) -> io::Result<()> {
     fs::rename(temporary, path)
 }
 
-/// An eviction that the stored status shows. A full disk may have kept it out of the file.
+/// A termination that the stored status shows. A full disk may have kept it out of the file.
 fn reported_eviction(pod: &Pod) -> Option<Termination> {
     let mark = condition(pod, DISRUPTION_TARGET)?;
     let ours = mark.status == "True" && mark.reason.as_deref() == Some(TERMINATION_BY_NODE);
     let message = mark.message.clone().unwrap_or_default();
-    ours.then_some(Termination::Evicted { message, node_pressure: true })
+    ours.then_some(match message.as_str() {
+        SHUTDOWN_MESSAGE => Termination::Shutdown,
+        _ => Termination::Evicted { message, node_pressure: true },
+    })
 }
 
 /// The containers that the stored status shows, and whether each was running.

@@ -6,6 +6,7 @@ mod end;
 mod history;
 mod observe;
 mod resize;
+mod suspend;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use crate::assignments::SharedLookup;
 use crate::eviction::Eviction;
 use crate::network::bridge::NetworkState;
 use crate::runtime::{ContainerInfo, PodRef, RuntimeError};
+use crate::shutdown::Phase;
 
 /// Interval of syncs without a trigger, in case an event was lost.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -145,7 +147,13 @@ impl Worker {
             self.memory.sandbox = None;
         }
         let now = quorate_objects::time::timestamp();
+        let shutting_down = self.context.shutdown.phase() != Phase::Running;
+        let its_turn = self.shutdown_deadline().is_some();
         let Some(pod) = assigned.filter(|pod| !is_deleting(pod)) else {
+            // A pod that was replaced serves until traffic has left the node, like all others.
+            if shutting_down && !its_turn && self.ending.is_none() {
+                return Ok(Some(RESYNC_INTERVAL));
+            }
             return self.end(assigned, &present, now).await;
         };
         if std::mem::take(&mut self.gone) {
@@ -155,6 +163,9 @@ impl Worker {
         }
         let (pod, records) = self.observe(pod, &present, now).await;
         self.decide_termination(&pod, &records, now);
+        if its_turn {
+            return self.suspend(&pod, &records, now).await;
+        }
         let over = is_over(&pod, &records, &self.memory);
         if !over {
             self.ending = None;
@@ -167,6 +178,9 @@ impl Worker {
             && needs_leader_confirmation(&self.context, &pod)
         {
             info!(pod = %self.pod, "deferring pod start until the leader confirms the assignment");
+            step = Step::Idle;
+        }
+        if shutting_down && matches!(step, Step::StartSandbox { .. }) {
             step = Step::Idle;
         }
         match step {
@@ -234,7 +248,7 @@ impl Worker {
     }
 
     /// Runs a step, and keeps the status current meanwhile. `None`: the step was abandoned because
-    /// of an eviction, the pod's end, or a change that `interrupts` it.
+    /// of an eviction, a node shutdown, the pod's end, or a change that `interrupts` it.
     async fn supervise<T>(
         &mut self,
         step: &Step,
@@ -250,11 +264,14 @@ impl Worker {
             }
         };
         let evicted = self.verdict.is_some();
+        // Stopping again would run the preStop hooks twice.
+        let (stops, priority) = (matches!(step, Step::Stop(_)), self.priority());
         tokio::select! {
             biased;
             result = work => Some(result),
             () = interrupted => None,
             () = context.evictions.until_evicted(&uid), if !evicted => None,
+            () = context.shutdown.turn(priority), if !stops => None,
             () = Box::pin(self.report_during(step)) => None,
         }
     }

@@ -178,6 +178,11 @@ async fn systemd_gets_slices_with_limits_as_unit_properties() {
     assert_eq!(driver.name(&cgroup), "podx-y");
     cgroups.ensure(&guaranteed("g", "1Mi")).await.unwrap();
     let commands = || fs::read_to_string(&log).unwrap();
+    assert!(commands().starts_with("daemon-reload\n"));
+    for slices in [format!("{stem}.slice"), format!("{stem}-.slice")] {
+        let exemption = fs::read_to_string(drop_ins.join(format!("{slices}.d/10-shutdown.conf")));
+        assert!(exemption.unwrap().contains("DefaultDependencies=no"));
+    }
     let expected = format!(
         "start {stem}-podg.slice\nset-property --runtime {stem}-podg.slice CPUWeight=20 \
          MemoryMax=1048576 MemorySwapMax=0 CPUQuota=51% TasksMax=100\n"

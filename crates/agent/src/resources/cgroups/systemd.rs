@@ -37,6 +37,27 @@ impl Systemd {
         self.run(&["start", slice.name()], &[])
     }
 
+    /// Exempts a slice and those below it from systemd's shutdown, which would otherwise signal
+    /// all their containers at its very start.
+    pub(super) fn exempt_from_shutdown(&self, top: &Cgroup) -> io::Result<()> {
+        let mut changed = false;
+        for dir in self.drop_in_dirs(top) {
+            let file = dir.join("10-shutdown.conf");
+            if !file.exists() {
+                std::fs::create_dir_all(&dir)?;
+                std::fs::write(file, "[Unit]\nDefaultDependencies=no\n")?;
+                changed = true;
+            }
+        }
+        if changed { self.run(&["daemon-reload"], &[]) } else { Ok(()) }
+    }
+
+    /// The drop-in directories of a slice, and of all slices below it.
+    fn drop_in_dirs(&self, slice: &Cgroup) -> [PathBuf; 2] {
+        let stem = slice.name().trim_end_matches(SLICE);
+        ["", "-"].map(|below| self.drop_ins.join(format!("{stem}{below}{SLICE}.d")))
+    }
+
     pub(super) fn set_limits(&self, slice: &Cgroup, limits: Limits) -> io::Result<()> {
         let properties = properties(limits, slice.is_unified());
         self.run(&["set-property", "--runtime", slice.name()], &properties)
@@ -52,10 +73,10 @@ impl Systemd {
         }
         self.run(&["stop", slice.name()], &[])?;
         // `systemctl revert` would do the same, and then reload all units.
-        match std::fs::remove_dir_all(self.drop_ins.join(format!("{}.d", slice.name()))) {
+        self.drop_in_dirs(slice).iter().try_for_each(|dir| match std::fs::remove_dir_all(dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
-        }
+        })
     }
 
     fn run(&self, command: &[&str], properties: &[String]) -> io::Result<()> {

@@ -88,6 +88,11 @@ impl Tree {
             memory: Some(budget.memory_limit),
             pids: budget.pids,
         };
+        if let Driver::Systemd(systemd) = &driver
+            && let Err(error) = systemd.exempt_from_shutdown(&top)
+        {
+            warn!(%error, "failed to configure the pods' slices; a reboot will not stop pods in order");
+        }
         driver.create(&top)?;
         let top_is_limited = set_limits_without_killing(&driver, &top, top_limits)?;
         if !top_is_limited {

@@ -217,6 +217,10 @@ impl Runtime for Docker {
         Ok(self.description.clone())
     }
 
+    async fn stops_containers_on_exit(&self) -> Result<bool, RuntimeError> {
+        Ok(self.adapter.system().await?.live_restore_enabled != Some(true))
+    }
+
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError> {
         self.reconcile_network(cidr).await
     }

@@ -58,6 +58,8 @@ const HUB_NAMES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "regist
 pub const PAUSE_IMAGE: &str = "quorate/pause:2";
 /// The kernel should kill a sandbox last: it frees nothing, and takes the pod's network with it.
 const SANDBOX_OOM_SCORE_ADJ: i64 = -998;
+/// Docker waits for a sandbox when it exits, and systemd kills it after 90 s by default.
+const MAX_SANDBOX_STOP_SECONDS: u32 = 80;
 /// The lowest CPU weight.
 const SANDBOX_CPU_SHARES: i64 = 2;
 /// Each log file of a container, and how many of them.
@@ -281,7 +283,10 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
         hostname: (!spec.host_network).then(|| spec.hostname.clone()),
         exposed_ports: none_if_empty(bindings.into_keys().collect()),
         labels: Some(owner.labels(&spec.pod, Role::Sandbox, spec.attempt)),
-        stop_timeout: Some(2),
+        // When Docker exits it signals all containers at once. The sandbox must keep the network up
+        // while the others use their grace period, so it gets a signal that it ignores.
+        stop_signal: Some("SIGCONT".into()),
+        stop_timeout: Some(i64::from(spec.grace.saturating_add(1).min(MAX_SANDBOX_STOP_SECONDS))),
         host_config: Some(host),
         networking_config: spec.address.map(|address| NetworkingConfig {
             endpoints_config: Some(HashMap::from([(owner.network(), endpoint(address))])),

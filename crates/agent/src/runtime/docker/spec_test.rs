@@ -62,6 +62,7 @@ pub(crate) fn sandbox_spec() -> SandboxSpec {
         protocol: "tcp".into(),
     };
     SandboxSpec {
+        grace: 30,
         pod: pod(),
         attempt: 0,
         handler: None,

@@ -136,7 +136,7 @@ impl Bundle {
 
     async fn add_journals(&mut self) {
         let lines = format!("--lines={MAX_LOG_LINES}");
-        for unit in ["quorate-master", "quorate-agent"] {
+        for unit in ["quorate-master", "quorate-agent", "quorate-shutdown"] {
             let args = ["--no-pager", "--output=short-iso", lines.as_str(), "--unit", unit];
             let log = system::output("journalctl", &args, SOURCE_TIMEOUT).await;
             let log = log.as_deref().unwrap_or("not collected: journalctl failed\n");

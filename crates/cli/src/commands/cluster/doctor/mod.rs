@@ -154,6 +154,9 @@ async fn check_membership(
     }
     if installed.has(Unit::Agent) {
         findings.push(membership::node(context, installed).await);
+        if Unit::Agent.is_installed() {
+            findings.push(system::graceful_shutdown().await);
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::finding::{Finding, Level};
 use crate::local::docker;
+use crate::machine::SHUTDOWN_UNIT;
 
 /// Keeps the preflight checks under a second.
 const TIMEDATECTL_TIMEOUT: Duration = Duration::from_millis(700);
@@ -28,6 +29,25 @@ pub async fn output(program: &str, args: &[&str], limit: Duration) -> Option<Str
     command.args(args).stdin(Stdio::null()).kill_on_drop(true);
     let output = timeout(limit, command.output()).await.ok()?.ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// Checks that systemd will let the agent stop the pods before a reboot.
+pub async fn graceful_shutdown() -> Finding {
+    for query in ["is-active", "is-enabled"] {
+        if output("systemctl", &[query, SHUTDOWN_UNIT], Duration::from_secs(5)).await.is_none() {
+            return Finding::warning(
+                "shutdown",
+                format!(
+                    "{SHUTDOWN_UNIT} is off, so a reboot may fail requests and skip preStop hooks"
+                ),
+                format!(
+                    "install this release's units (\"Upgrade\" in docs/operations.md), and run \
+                     `systemctl enable --now {SHUTDOWN_UNIT}`"
+                ),
+            );
+        }
+    }
+    Finding::ok("shutdown", "pods stop gracefully before a reboot or a restart of Docker")
 }
 
 /// Checks that the Docker daemon answers; it is a failure if the daemon is `required` now.

@@ -1,0 +1,50 @@
+//! A pod's part in a node shutdown: its containers stop like those of a deleted pod, but the pod
+//! stays, and starts again afterwards unless its restart policy forbids that.
+
+use std::sync::Arc;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use tokio::time::Instant;
+
+use super::{RESYNC_INTERVAL, Synced, Worker};
+use crate::pods::plan::{Kill, Termination, is_over, next_to_stop, restart_policy};
+use crate::runtime::{ContainerInfo, Role, RunState};
+use crate::shutdown;
+
+impl Worker {
+    /// Orphaned containers, whose pod is unknown, stop first.
+    pub(super) fn priority(&self) -> i32 {
+        self.object.as_deref().map_or(i32::MIN, shutdown::priority)
+    }
+
+    /// By when the pod must have stopped, once a node shutdown has reached its priority.
+    pub(super) fn shutdown_deadline(&self) -> Option<Instant> {
+        self.context.shutdown.phase().deadline(self.priority())
+    }
+
+    /// Takes the next step towards a stopped pod.
+    pub(super) async fn suspend(
+        &mut self,
+        pod: &Arc<Pod>,
+        records: &[ContainerInfo],
+        now: Timestamp,
+    ) -> Synced {
+        if !is_over(pod, records, &self.memory) {
+            // A container that exits with 0 on SIGTERM has not completed its work.
+            let running = records.iter().filter(|r| r.state == RunState::Running);
+            for record in running.filter(|record| record.role != Role::Sandbox) {
+                if record.role == Role::App && restart_policy(pod, &record.container) == "Never" {
+                    self.memory.termination = Some(Termination::Shutdown);
+                }
+                self.memory.kills.insert(record.id.clone(), Kill::Shutdown);
+            }
+        }
+        self.history.save(&self.context, &self.pod, &self.memory).await;
+        self.report_status(pod, records, now);
+        match next_to_stop(records) {
+            Some(ids) => self.stop_for_good(records, ids).await,
+            None => Ok(Some(RESYNC_INTERVAL)),
+        }
+    }
+}
