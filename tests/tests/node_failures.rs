@@ -1,5 +1,6 @@
 //! End-to-end tests of node and agent failures: pods are rescheduled, and unaffected ones stay.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
@@ -18,6 +19,8 @@ fn main() -> ExitCode {
         a_clone_of_a_node_is_refused,
         an_agent_that_is_told_to_end_and_started_again_loses_no_pod,
         what_is_deleted_while_the_agent_is_dead_is_removed_afterwards,
+        a_short_outage_deletes_no_pod,
+        a_shutdown_replaces_and_stops_pods_in_order,
         a_dead_nodes_pods_come_back_elsewhere,
     ];
     suite::main(Options::default(), cases)
@@ -147,6 +150,80 @@ async fn an_agent_that_is_told_to_end_and_started_again_loses_no_pod(
         no_containers(&cluster, name(pod)).await?;
     }
     Ok(())
+}
+
+/// A bare pod that prefers n2, and appends to `log` what happens to it.
+fn logging_pod(pod: &str, log: &Path, more: &str) -> String {
+    let log = log.display();
+    format!(
+        r#"apiVersion: v1
+kind: Pod
+metadata: {{name: {pod}, labels: {{app: logging}}}}
+spec:
+  nodeName: n2
+  {more}
+  volumes: [{{name: log, hostPath: {{path: "{log}"}}}}]
+  containers:
+  - name: web
+    image: {WEB_IMAGE}
+    volumeMounts: [{{name: log, mountPath: /log}}]
+    lifecycle: {{preStop: {{exec: {{command: [sh, -c, "echo {pod} hook >>/log/log"]}}}}}}
+    command: [sh, -c, "trap 'echo {pod} stop $(ls /sys/class/net) >>/log/log; exit' TERM; sleep 999 & wait"]
+"#
+    )
+}
+
+async fn a_short_outage_deletes_no_pod(cluster: Arc<TestCluster>) -> Result<()> {
+    let log = tempfile::tempdir()?;
+    cluster.apply(&logging_pod("bare", log.path(), "")).await?;
+    cluster.wait_pods_ready("app=logging", 1).await?;
+    cluster.signal("n2", Signal::SIGSTOP)?;
+    let shown = cluster
+        .wait("the pod is shown as lost", async || {
+            let table = cluster.quorate(&["get", "pod", "bare"]).await?.ok()?;
+            process::has(&table, &["0/1", "NodeLost"])?;
+            let why = cluster.quorate(&["why", "pod/bare"]).await?.ok()?;
+            process::has(&why, &["Node n2 is unreachable", "evicted after 300 s"])
+        })
+        .await;
+    cluster.signal("n2", Signal::SIGCONT)?;
+    shown?;
+    cluster.wait_pods_ready("app=logging", 1).await?;
+    ensure!(!log.path().join("log").exists(), "the pod was stopped");
+    cluster.quorate(&["delete", "pod", "bare"]).await?.ok()?;
+    no_containers(&cluster, "bare").await
+}
+
+async fn a_shutdown_replaces_and_stops_pods_in_order(cluster: Arc<TestCluster>) -> Result<()> {
+    let log = tempfile::tempdir()?;
+    let class =
+        "apiVersion: scheduling.k8s.io/v1\nkind: PriorityClass\nmetadata: {name: high}\nvalue: 9\n";
+    cluster.apply(class).await?;
+    cluster.apply(&logging_pod("high", log.path(), "priorityClassName: high")).await?;
+    cluster.apply(&logging_pod("low", log.path(), "")).await?;
+    deploy(&cluster, "replaced", 2, "").await?;
+    cluster.wait_pods_ready("app=logging", 2).await?;
+    let data_dir = cluster.file()?.nodes[1].data_dir.display().to_string();
+    let shutdown = async |more: &[&str]| {
+        let args = [&["shutdown", "--data-dir", &data_dir], more].concat();
+        process::run(cluster.binary(), &args, &[], None).await?.ok()
+    };
+
+    shutdown(&[]).await?;
+    let pods = cluster.pods("app=replaced").await?;
+    let moved = pods.iter().filter(|pod| is_serving(pod) && node_of(pod) == "n1").count();
+    let events = std::fs::read_to_string(log.path().join("log"));
+    shutdown(&["--cancel"]).await?;
+    ensure!(moved == 2, "{moved} replicas were ready on n1 when n2 had stopped");
+    let events = events?;
+    ensure!(events == "low hook\nlow stop eth0 lo\nhigh hook\nhigh stop eth0 lo\n", "{events}");
+    cluster.wait_pods_ready("app=logging", 2).await?;
+    cluster.quorate(&["delete", "deployment", "replaced"]).await?.ok()?;
+    cluster.quorate(&["delete", "pod", "low", "high"]).await?.ok()?;
+    for pod in pods.iter().map(name).chain(["low", "high"]) {
+        no_containers(&cluster, pod).await?;
+    }
+    agent_works(&cluster, "n2").await
 }
 
 async fn what_is_deleted_while_the_agent_is_dead_is_removed_afterwards(
