@@ -42,6 +42,7 @@ pub async fn run(args: ShutdownArgs) -> anyhow::Result<String> {
     let absent = format!("no agent of release 0.3 or later runs in {}", args.data_dir.display());
     match request_shutdown(&args.data_dir, request).await? {
         Some(report) => Ok(report),
+        None if args.systemd && args.cancel => Ok("no shutdown is in progress".to_owned()),
         None if args.systemd => Ok(absent),
         None => bail!("{absent}; start it, or name its directory with --data-dir"),
     }

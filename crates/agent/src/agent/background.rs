@@ -16,9 +16,11 @@ use tracing::{error, info, warn};
 use super::event::InternalEvent;
 use crate::assignments::SharedAssignments;
 use crate::pods::context::Context;
+use crate::resources::PodCgroups;
 use crate::runtime::{Runtime, RuntimeError};
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+const RELEASE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between health checks of the container runtime.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between searches for Docker Compose's volumes.
@@ -50,13 +52,18 @@ pub(crate) fn save_masters(
 /// ended end, too; one that hangs just sends none, so it is asked now and then.
 pub(crate) fn events(
     runtime: Arc<dyn Runtime>,
+    cgroups: Arc<PodCgroups>,
     out: mpsc::Sender<InternalEvent>,
     cancel: CancellationToken,
 ) {
     let work = async move {
-        let mut down = false;
+        let (mut down, mut delay) = (false, Duration::ZERO);
         while !out.is_closed() {
-            let trouble = match with_timeout(runtime.events()).await {
+            let connect = async {
+                tokio::time::sleep(std::mem::replace(&mut delay, RETRY_DELAY)).await;
+                with_timeout(runtime.events()).await
+            };
+            let trouble = match releasing_sandboxes(&cgroups, connect).await {
                 Ok(stream) => {
                     if std::mem::take(&mut down) {
                         info!("container runtime recovered");
@@ -73,10 +80,20 @@ pub(crate) fn events(
                 }
                 let _ = out.send(InternalEvent::Runtime(Some(error.to_string()))).await;
             }
-            tokio::time::sleep(RETRY_DELAY).await;
         }
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+/// Waits for the runtime, which may itself be waiting for sandboxes to end.
+async fn releasing_sandboxes<T>(cgroups: &PodCgroups, connect: impl Future<Output = T>) -> T {
+    let mut connect = std::pin::pin!(connect);
+    loop {
+        match tokio::time::timeout(RELEASE_INTERVAL, &mut connect).await {
+            Ok(connected) => return connected,
+            Err(_) => cgroups.release_sandboxes().await,
+        }
+    }
 }
 
 /// Looks for Docker Compose's volumes now and then.

@@ -8,7 +8,7 @@ async fn a_runtime_that_hangs_is_told_and_that_it_answers_again() {
     let fake = Arc::new(Fake::default());
     let (sender, mut heard) = mpsc::channel(64);
     let cancel = CancellationToken::new();
-    events(fake.clone(), sender, cancel.clone());
+    events(fake.clone(), Arc::new(PodCgroups::disabled()), sender, cancel.clone());
     let mut next = async || {
         let event = tokio::time::timeout(Duration::from_secs(60), heard.recv()).await;
         event.expect("nothing is told").unwrap()

@@ -205,7 +205,12 @@ impl Agent {
         let dirty = Arc::new(Notify::new());
         let tokens = TokenCache::new(channel_receiver);
         let context = pod_context(options, &machine, cluster, &runtime, &shared, &net, tokens);
-        background::events(runtime.clone(), internal.clone(), cancel.clone());
+        background::events(
+            runtime.clone(),
+            machine.cgroups.clone(),
+            internal.clone(),
+            cancel.clone(),
+        );
         background::compose_volumes(runtime.clone(), internal.clone(), cancel.clone());
         let stats =
             stats::start(context.clone(), internal.clone(), InternalEvent::Usage, cancel.clone());

@@ -48,7 +48,7 @@ async fn stop_one(
     let begun = tokio::time::Instant::now();
     let record = records.iter().find(|record| record.id == *id);
     if record.is_some_and(|record| record.role == Role::Sandbox) {
-        // A sandbox ignores its stop signal, and has nothing to finish.
+        // A sandbox survives its stop signal, and has nothing to finish.
         return context.runtime.stop(id, Duration::ZERO).await;
     }
     let of = record.map(|record| (Recorder::new(context, record.pod.clone()), record));

@@ -7,6 +7,7 @@ mod cgroup;
 mod driver;
 mod machine;
 mod pods;
+mod sandboxes;
 mod systemd;
 mod tree;
 

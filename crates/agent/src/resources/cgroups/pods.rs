@@ -134,6 +134,12 @@ impl PodCgroups {
         self.tree()?.pod(uid)
     }
 
+    /// Kills the sandboxes that the engine is waiting for, and that no container needs any more.
+    pub async fn release_sandboxes(&self) {
+        let Some(pods) = self.tree().map(|tree| tree.pods()) else { return };
+        let _ = spawn_blocking(move || pods.iter().for_each(super::sandboxes::release)).await;
+    }
+
     /// The cgroup that contains all pods. Its memory limit leaves the reservations free.
     #[must_use]
     pub fn all_pods(&self) -> Option<Cgroup> {

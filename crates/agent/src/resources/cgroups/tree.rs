@@ -124,6 +124,10 @@ impl Tree {
         self.pods.lock().get(uid).map(|entry| entry.cgroup.clone())
     }
 
+    pub(super) fn pods(&self) -> Vec<Cgroup> {
+        self.pods.lock().values().map(|entry| entry.cgroup.clone()).collect()
+    }
+
     /// The engine's name for the pod's cgroup, if that already has these limits. Does not block.
     pub(super) fn up_to_date(&self, uid: &str, limits: Limits) -> Option<String> {
         let pods = self.pods.lock();

@@ -284,8 +284,8 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
         exposed_ports: none_if_empty(bindings.into_keys().collect()),
         labels: Some(owner.labels(&spec.pod, Role::Sandbox, spec.attempt)),
         // When Docker exits it signals all containers at once. The sandbox must keep the network up
-        // while the others use their grace period, so it gets a signal that it ignores.
-        stop_signal: Some("SIGCONT".into()),
+        // while the others use their grace period, so it is only suspended. The agent kills it.
+        stop_signal: Some("SIGSTOP".into()),
         stop_timeout: Some(i64::from(spec.grace.saturating_add(1).min(MAX_SANDBOX_STOP_SECONDS))),
         host_config: Some(host),
         networking_config: spec.address.map(|address| NetworkingConfig {
