@@ -117,6 +117,7 @@ impl<'a> Data<'a> {
     pub async fn secure(
         &self,
         project: &str,
+        existing: &[Object],
         stated: &BTreeMap<String, String>,
         adopt: bool,
         dry_run: bool,
@@ -124,8 +125,16 @@ impl<'a> Data<'a> {
         self.check_stated(stated)?;
         let State { claims, pods, nodes } = self.state;
         let (workloads, none) = (&self.application.workloads, Host::default());
-        let mut facts =
-            Facts { claims, pods, nodes: nodes.as_deref(), host: &none, workloads, stated, adopt };
+        let mut facts = Facts {
+            claims,
+            pods,
+            nodes: nodes.as_deref(),
+            existing,
+            host: &none,
+            workloads,
+            stated,
+            adopt,
+        };
         let host;
         if self.groups.iter().flat_map(|group| group.shared_claims()).any(|c| !facts.has_placed(c))
         {

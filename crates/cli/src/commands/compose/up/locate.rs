@@ -25,6 +25,8 @@ pub struct Facts<'a> {
     pub claims: &'a [Object],
     /// The project's pods.
     pub pods: &'a [Object],
+    /// The project's stored workloads, among its other objects.
+    pub existing: &'a [Object],
     /// None if the user may not list them.
     pub nodes: Option<&'a [Object]>,
     pub host: &'a Host,
@@ -270,6 +272,13 @@ impl<'a> Search<'a, '_> {
         let workloads = self.workloads();
         let is_allowed = |node: &&Object| workloads.iter().all(|one| admits(one, node));
         let Some(first) = self.clues.first() else {
+            if let Some(directory) = self.unpinned_directory() {
+                return Err(format!(
+                    "the project is deployed but has no pod that shows which node has {}; name it with {}",
+                    directory.display(),
+                    self.flag()
+                ));
+            }
             let here = self.facts.host.nodes.iter().filter(|_| self.prefers_host);
             let allowed = here.filter_map(|name| self.facts.node(name)).filter(is_allowed);
             return Ok(self.pick(allowed.collect()));
@@ -309,6 +318,25 @@ impl<'a> Search<'a, '_> {
             ));
         }
         Ok(self.pick(allowed))
+    }
+
+    /// A directory that a stored workload mounts without a pin, as those of release 0.2 do.
+    fn unpinned_directory(&self) -> Option<&Path> {
+        let facts = self.facts;
+        let is_one_machine =
+            facts.nodes.is_some_and(|all| all.len() <= facts.host.nodes.len().max(1));
+        let own =
+            facts.existing.iter().filter(|one| self.group.services.contains(service_name(one)));
+        let volumes = own.flat_map(|one| list(&one.value, "/spec/template/spec/volumes"));
+        let mounted: Vec<&str> =
+            volumes.filter_map(|one| one["hostPath"]["path"].as_str()).collect();
+        let mut directories = self.group.directories.iter().filter(|_| !is_one_machine);
+        let found = directories.find(|(directory, pin)| {
+            facts.claim(pin).is_none()
+                && facts.host.paths.get(*directory) != Some(&Content::File)
+                && mounted.iter().any(|path| overlaps(Path::new(path), directory))
+        });
+        found.map(|(directory, _)| directory.as_path())
     }
 
     /// One of the nodes of a machine. If that has all nodes, the scheduler knows better.

@@ -5,7 +5,7 @@ use quorate_objects::storage::SELECTED_NODE;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::commands::compose::testing::{project, stored};
+use crate::commands::compose::testing::{deployed, project, stored};
 
 const SHARED: &str = "services:
   db: {image: i, volumes: ['./data:/d']}
@@ -16,6 +16,7 @@ volumes: {v: {}}";
 struct World {
     claims: Vec<Object>,
     pods: Vec<Object>,
+    existing: Vec<Object>,
     nodes: Vec<Object>,
     host: Host,
     stated: BTreeMap<String, String>,
@@ -30,6 +31,7 @@ impl World {
         Self {
             claims: Vec::new(),
             pods: Vec::new(),
+            existing: Vec::new(),
             nodes: vec![node("n1", json!({CONTROL_PLANE_LABEL: ""})), node("n2", json!({}))],
             host: Host::default(),
             stated: BTreeMap::new(),
@@ -55,10 +57,18 @@ impl World {
     /// The node, the adopted volumes and the number of overruled pins.
     fn locate(&self, file: &str) -> Result<(Option<String>, Vec<String>, usize), String> {
         let (_, application) = project(file, &[]);
-        let Self { claims, pods, nodes, host, stated, adopt } = self;
+        let Self { claims, pods, existing, nodes, host, stated, adopt } = self;
         let workloads = &application.workloads;
-        let facts =
-            Facts { claims, pods, nodes: Some(nodes), host, workloads, stated, adopt: *adopt };
+        let facts = Facts {
+            claims,
+            pods,
+            existing,
+            nodes: Some(nodes),
+            host,
+            workloads,
+            stated,
+            adopt: *adopt,
+        };
         let found = locate(&application.data[0], &facts)?;
         let adopted = found.adoptions.into_iter().map(|one| one.volume).collect();
         Ok((found.node, adopted, found.overruled.len()))
@@ -90,6 +100,8 @@ fn files_on_this_machine_count_only_until_the_cluster_knows_better() {
 #[test]
 fn an_existing_project_stays_where_it_runs_unless_that_is_ambiguous() {
     let mut world = World::new();
+    world.existing = deployed(SHARED);
+    world.assert_stops(SHARED, "no pod that shows which node has /app/data");
     world.writer("db", "n2");
     world.assert_on("n2");
     world.writer("backup", "n1");

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::Object;
-use quorate_compose::Project;
 use quorate_compose::translate::{Application, TranslateOptions, Workload};
+use quorate_compose::{Diagnostic, Location, Project};
 
 use super::deployed::{Deployed, KINDS, pods_of};
 use super::ports::{Unserved, reachable, unserved};
@@ -100,8 +100,7 @@ impl Up {
         let (existing, state) = (deployed.list(&KINDS).await?, State::read(&deployed).await?);
         let (mut options, limits) = options_for(&plain, &existing, &state);
         let first = args.translate(context, &project, &options)?;
-        print_warnings(&first.warnings);
-        limits.iter().for_each(|limit| eprintln!("{limit}"));
+        print_warnings(first.warnings.iter().chain(&limits));
         let selected = self.selected(&project, &first);
         changes::check(&deployed, &first, &selected).await?;
         nodes::check_roles(&selected, state.nodes())?;
@@ -123,7 +122,7 @@ impl Up {
         let (existing, state) = (deployed.list(&KINDS).await?, State::read(&deployed).await?);
         let data = Data::new(&deployed, &application, &selected, &state);
         let stated = self.data_node.iter().cloned().collect();
-        data.secure(&project.name, &stated, !self.no_adopt, dry_run).await?;
+        data.secure(&project.name, &existing, &stated, !self.no_adopt, dry_run).await?;
         let stale = Stale::find(&project, &application, &selected, &existing, self.remove_orphans);
         if !stale.kept_orphans.is_empty() {
             eprintln!(
@@ -181,30 +180,31 @@ fn options_for(
     application: &Application,
     existing: &[Object],
     state: &State,
-) -> (TranslateOptions, Vec<String>) {
+) -> (TranslateOptions, Vec<Diagnostic>) {
     let mut options = TranslateOptions {
         inherited_claims: state.inherited_claims(&application.project),
         single_machine: nodes::is_single_machine(state.nodes()),
         ..TranslateOptions::default()
     };
-    let mut warnings = Vec::new();
+    let (mut warnings, cluster) = (Vec::new(), Location::default());
     let earlier = nodes::without_image_volumes(state.nodes());
     if !earlier.is_empty() {
-        warnings.push(format!(
-            "warning: [DATA] on the nodes {}, an image's VOLUME may not outlast its container; \
-             upgrade them, or mount a named volume there",
-            nodes::enumerate(earlier)
-        ));
+        let names = nodes::enumerate(earlier);
+        let message =
+            format!("on the nodes {names}, an image's VOLUME may not outlast its container");
+        let remedy = "upgrade them, or mount a named volume there";
+        warnings.push(Diagnostic::data_warning(&cluster, message, remedy));
     }
     let unable = nodes::without_virtual_ips(state.nodes());
     if !unable.is_empty() {
         options.without_virtual_ip = nodes::lacking_virtual_ip(&application.workloads, existing);
-        warnings.push(format!(
-            "warning: the nodes {} cannot serve virtual IPs, so services that have none yet resolve \
-             to their pods' addresses, which change with every update; upgrade the nodes, and run \
-             their agents as root with nftables",
+        let message = format!(
+            "the nodes {} cannot serve virtual IPs, so services that have none yet resolve to their \
+             pods' addresses, which change with every update",
             nodes::enumerate(unable)
-        ));
+        );
+        let remedy = "upgrade the nodes, and run their agents as root with nftables";
+        warnings.push(Diagnostic::warning(&cluster, message, remedy));
     }
     (options, warnings)
 }
