@@ -30,10 +30,10 @@ fn deployment(name: &str) -> String {
     )
 }
 
-/// A Deployment that mounts the ConfigMap `config`. Pods of `conf-1` take an hour to count as
+/// A Deployment that mounts the ConfigMap `config`. Pods of `conf-1` take minutes to count as
 /// available, so a rollback to it stays in progress.
 fn rolling(config: &str) -> String {
-    let delay = if config == "conf-1" { 3600 } else { 0 };
+    let delay = if config == "conf-1" { 500 } else { 0 };
     let settings = format!("\nspec:\n  minReadySeconds: {delay}\n");
     let volume = format!("      volumes: [{{name: v, configMap: {{name: {config}}}}}]\n---\n");
     deployment("rolling").replace("\nspec:\n", &settings).replace("---\n", &volume)

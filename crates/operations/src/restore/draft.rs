@@ -11,7 +11,7 @@ use super::owners::Owners;
 use super::plan::Current;
 use super::scope::{self, CRDS, NAMESPACES, QUOTAS, Values};
 use super::selection::Selection;
-use super::{dependencies, partial, services, workloads};
+use super::{dependencies, partial, pins, services, workloads};
 use crate::Result;
 
 /// The state to restore, between the snapshot and the cluster.
@@ -56,6 +56,7 @@ impl<'a> Draft<'a> {
         }
         draft.update_in_place(NAMESPACES, &[]);
         draft.update_in_place(QUOTAS, &["status"]);
+        pins::keep(&mut draft);
         workloads::roll_back(&mut draft);
         services::roll_back(&mut draft);
         dependencies::keep(&mut draft);

@@ -10,6 +10,7 @@ mod draft;
 mod merge;
 mod owners;
 mod partial;
+mod pins;
 mod plan;
 mod pods;
 mod scope;
