@@ -403,6 +403,9 @@ pub struct SteadyWindow {
     pub before: Vec<Container>,
     /// And after.
     pub after: Vec<Container>,
+    /// Pods that were created meanwhile to replace theirs, as `namespace/name`.
+    #[serde(default)]
+    pub replacements: Vec<String>,
     /// How late a sleeper was woken in this step or the one before, in milliseconds.
     #[serde(default)]
     pub late_ms: u64,

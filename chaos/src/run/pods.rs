@@ -110,8 +110,13 @@ pub(super) async fn steady(target: &Target) -> Option<Vec<Container>> {
         return None;
     }
     let mut containers = observer::all_containers(target).await.ok()?;
-    containers.retain(|container| container.pod.contains(&format!("/{}-", STEADY.0)));
+    containers.retain(|container| is_steady(&container.pod));
     Some(containers)
+}
+
+/// Whether nobody changes the pod `namespace/name`.
+pub(super) fn is_steady(pod: &str) -> bool {
+    pod.contains(&format!("/{}-", STEADY.0))
 }
 
 /// Changes the number of pods of a Deployment, to one more than there is `room` for at most, deletes

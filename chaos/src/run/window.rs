@@ -1,5 +1,6 @@
 //! Run window: a group of consecutive steps with its own clients, watchers, observer and history.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -186,7 +187,8 @@ impl<'a> Window<'a> {
         self.load.iter().for_each(Load::forget_messages);
         let asked = self.load.as_ref().map(Load::counts);
         let first = self.injected.len();
-        let mut before = StepBaseline { containers, asked, term: observer.leadership().0 };
+        let pods = self.history.pod_names();
+        let mut before = StepBaseline { containers, pods, asked, term: observer.leadership().0 };
         let heals = self.inject(step).await;
         self.flows.iter().for_each(Flows::reset_counts);
         let spares = step.faults.iter().zip(&self.injected[first..]).all(|(fault, injected)| {
@@ -288,8 +290,21 @@ impl<'a> Window<'a> {
             let window = TrafficWindow { faults, sent, failed, messages, late_ms };
             self.evidence.traffic.push(window);
         }
+        let known = before.pods;
         if let (Some(before), Some(after)) = (before.containers, after) {
-            self.evidence.steady.push(SteadyWindow { faults, before, after, late_ms });
+            // The watcher may not have listed the old pods yet when the first step begins.
+            let is_old =
+                |uid: &String| known.contains_key(uid) || before.iter().any(|c| c.pod_uid == *uid);
+            let mut new = self.history.pod_names();
+            new.retain(|uid, name| pods::is_steady(name) && !is_old(uid));
+            let replacements = new.into_values().collect();
+            self.evidence.steady.push(SteadyWindow {
+                faults,
+                before,
+                after,
+                replacements,
+                late_ms,
+            });
         }
     }
 }
@@ -298,6 +313,8 @@ impl<'a> Window<'a> {
 struct StepBaseline {
     /// Those that nobody changes, unless an earlier fault may have touched them.
     containers: Option<Vec<Container>>,
+    /// The names of all pods so far, by UID.
+    pods: BTreeMap<String, String>,
     /// Requests to the service so far.
     asked: Option<Counts>,
     /// The newest one.

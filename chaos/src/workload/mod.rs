@@ -159,6 +159,11 @@ impl History {
         lock(&self.reached).iter().min().copied()
     }
 
+    /// The names of all pods that the watcher has seen so far, by UID.
+    pub(crate) fn pod_names(&self) -> BTreeMap<String, String> {
+        lock(&self.pods).iter().map(|pod| (pod.uid.clone(), pod.name.clone())).collect()
+    }
+
     /// Writes one key and one object more, and returns the revision that every watcher must
     /// have seen in the end.
     ///

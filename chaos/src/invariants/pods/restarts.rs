@@ -8,8 +8,9 @@ use crate::invariants::{Findings, Invariant};
 
 pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     name: "no container notices a master's death",
-    description: "containers of unchanged pods keep their ids and start times during master \
-                  faults, and during agent and Docker faults that leave containers running",
+    description: "containers of unchanged pods keep their ids and start times, and get no \
+                  replacement, during master faults, and during agent and Docker faults that leave \
+                  containers running",
     check,
 };
 
@@ -18,6 +19,11 @@ fn check(evidence: &Evidence) -> Findings {
     for window in &evidence.steady {
         if !findings.counts_step(window.late_ms) {
             continue;
+        }
+        // A node that is wrongly taken for unreachable keeps its containers until these are ready.
+        for pod in &window.replacements {
+            findings
+                .violation(format!("the replacement {pod} was created during: {}", window.faults));
         }
         let after: BTreeMap<&str, _> =
             window.after.iter().map(|container| (container.id.as_str(), container)).collect();

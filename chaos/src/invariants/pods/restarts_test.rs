@@ -17,7 +17,8 @@ fn container(id: &str, started_at: &str, running: bool) -> Container {
 
 fn window(after: Vec<Container>) -> Evidence {
     let before = vec![container("a", "t1", true)];
-    let window = SteadyWindow { faults: "kill the leader".into(), before, after, late_ms: 0 };
+    let window =
+        SteadyWindow { faults: "kill the leader".into(), before, after, ..SteadyWindow::default() };
     Evidence { steady: vec![window], ..Evidence::default() }
 }
 
@@ -29,6 +30,13 @@ fn every_kind_of_notice_is_found() {
     for bad in [new, container("a", "t2", true), container("a", "t1", false)] {
         assert_eq!(violations(&INVARIANT, &window(vec![bad.clone()])).len(), 1, "{bad:?}");
     }
+}
+
+#[test]
+fn a_replacement_is_a_violation_even_if_the_old_container_stays() {
+    let mut evidence = window(vec![container("a", "t1", true)]);
+    evidence.steady[0].replacements.push("default/web-2".into());
+    assert_eq!(violations(&INVARIANT, &evidence).len(), 1);
 }
 
 #[test]
