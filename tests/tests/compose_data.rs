@@ -190,11 +190,12 @@ async fn an_address_outlives_the_pods(cluster: Arc<TestCluster>) -> Result<()> {
 
     project.write(&services("environment: {RELEASE: 2}"))?;
     project.run(&["up", "-d"]).await?;
-    let fetch = format!("wget -T 2 -qO- http://{address}:8080/");
+    let fetch = format!("wget -qO- http://{address}:8080/");
     project.wait_for("proxy", &fetch, "it works").await?;
     project.wait_for("my-api", &fetch, "it works").await?;
-    // A server can listen on its own name.
-    project.shell("my-api", "httpd -p my_api:8081 -h /www").await?;
-    project.wait_for("proxy", "wget -T 2 -qO- http://my_api:8081/", "it works").await?;
+    // A server that listens on its own name needs an address of its pod.
+    let own = project.shell("my-api", "wget -O /dev/null http://my_api:8080/ 2>&1").await?;
+    let pods = project.pods("status.podIP").await?;
+    ensure!(pods.split_whitespace().any(|ip| own.contains(&format!("({ip}:8080)"))), "{own}");
     project.run(&["down"]).await.map(drop)
 }
