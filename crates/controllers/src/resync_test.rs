@@ -61,7 +61,7 @@ async fn of_pods_only_those_are_looked_at_for_which_something_is_to_be_done() {
     let context = || Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
     let collector = PodCollector::new(context(), Duration::from_secs(60), Duration::from_secs(60));
     assert_eq!(all(&collector), ["leaves", "lost"]);
-    assert_eq!(all(&TaintEviction::new(context(), 300)), ["out"]);
+    assert_eq!(all(&TaintEviction::new(context(), Some(300))), ["out"]);
     assert_eq!(all(&EphemeralClaims::new(context())), ["waits"]);
 }
 
