@@ -276,7 +276,7 @@ fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) ->
         return waiting(node::SHUTDOWN, Some(message.to_owned()));
     }
     // It starts as soon as there is a new sandbox.
-    if !record.sandbox.is_empty() && !has_sandbox(&record.sandbox) {
+    if !record.start_failed() && !record.sandbox.is_empty() && !has_sandbox(&record.sandbox) {
         return not_begun(input, true);
     }
     if kill == Some(&Kill::Resize) {
