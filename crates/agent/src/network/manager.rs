@@ -168,7 +168,9 @@ impl NetworkManager {
         };
         tokio::spawn(services.run(cancel.clone()));
         let assigned = self.floating.subscribe();
-        tokio::spawn(Floating { node_address, assigned, problems: problems() }.run(cancel.clone()));
+        let table_name = table_name(cluster, &self.node);
+        let floating = Floating { node_address, table_name, assigned, problems: problems() };
+        tokio::spawn(floating.run(cancel.clone()));
         let checks = self.health_checks.subscribe();
         let checks = HealthChecks { node_address, checks, problems: problems() };
         tokio::spawn(checks.run(cancel.clone()));

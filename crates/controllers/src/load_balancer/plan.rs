@@ -12,7 +12,7 @@ use quorate_objects::load_balancer::{announcer, can_announce, condition, floatin
 use quorate_objects::node;
 
 use super::pool::{NAME, NAMESPACE, Pool, quoted};
-use super::status::{Addresses, NO_NODES, Outcome, Problem, READY, ingress, managed};
+use super::status::{Addresses, DRAINING, NO_NODES, Outcome, Problem, READY, ingress, managed};
 
 /// Kubernetes' label for nodes that load balancers leave out.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -85,9 +85,12 @@ fn has_label(node: &Node, label: &str) -> bool {
 /// Whether a node's own address stays published. A node that is shutting down still forwards to
 /// the other nodes' pods, and would close the port if it were removed.
 fn forwards(this: &Node) -> bool {
-    node::condition(this, node::READY).is_some_and(|ready| {
-        ready.status == "True" || ready.reason.as_deref() == Some(node::SHUTDOWN)
-    })
+    node::is_ready(this) || is_draining(this)
+}
+
+/// Whether a node is shutting down, and still reachable.
+fn is_draining(this: &Node) -> bool {
+    node::condition(this, node::READY).is_some_and(|c| c.reason.as_deref() == Some(node::SHUTDOWN))
 }
 
 struct Planner<'a> {
@@ -148,8 +151,9 @@ impl<'a> Planner<'a> {
         if let Some(ip) = ip {
             self.users.entry(ip).or_default().insert(uid(service));
             let (node, unserved) = self.choose_announcer(service, spec);
+            let draining = self.draining(service, node.as_deref());
             return Outcome {
-                addresses: Addresses::Floating { ip, node },
+                addresses: Addresses::Floating { ip, node, draining },
                 problem: unserved.or(problem),
             };
         }
@@ -267,6 +271,17 @@ impl<'a> Planner<'a> {
         let message = "no ready node can announce the address; that takes an up-to-date agent that runs \
                        as root on a LAN address and, with externalTrafficPolicy Local, an endpoint";
         (present.filter(|_| stays).map(str::to_owned), Some(Problem::new(NO_NODES, message)))
+    }
+
+    /// The address of the node that announced before `next`, while it still serves its connections.
+    fn draining(&self, service: &Service, next: Option<&str>) -> Option<String> {
+        let recorded = condition(service, DRAINING).map(|draining| draining.message.as_str());
+        let others = self.inputs.nodes.iter().filter(|this| Some(name(this)) != next);
+        others.filter(|this| is_draining(this)).find_map(|this| {
+            let address = node::address(this, "InternalIP")?;
+            let previous = announcer(service) == Some(name(this)) || recorded == Some(address);
+            previous.then(|| address.to_owned())
+        })
     }
 
     /// Services on the nodes' addresses cannot share a port.

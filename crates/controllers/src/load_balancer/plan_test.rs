@@ -192,3 +192,23 @@ fn a_machine_that_joins_with_a_floating_address_gets_it() {
     cluster.pool = Some(Err("overlaps a node".to_owned()));
     assert_eq!(cluster.step(), ["InvalidPool"]);
 }
+
+#[test]
+fn a_node_that_shuts_down_keeps_its_open_connections() {
+    let mut cluster = Cluster::new(Some("192.0.2.100-192.0.2.101"));
+    cluster.add(json!({}));
+    cluster.step();
+    assert_eq!(announcer(&cluster.services[0]), Some("n1"));
+    let mut stopping = Node::clone(&test_node(1, "False"));
+    let conditions = stopping.status.as_mut().unwrap().conditions.as_mut().unwrap();
+    conditions[0].reason = Some(node::SHUTDOWN.to_owned());
+    cluster.nodes[0] = Arc::new(stopping);
+    for _ in 0..2 {
+        cluster.step();
+        assert_eq!(announcer(&cluster.services[0]), Some("n2"));
+        assert_eq!(condition(&cluster.services[0], DRAINING).unwrap().message, "192.0.2.1");
+    }
+    cluster.nodes[0] = test_node(1, "Unknown");
+    cluster.step();
+    assert!(condition(&cluster.services[0], DRAINING).is_none());
+}

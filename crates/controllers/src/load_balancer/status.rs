@@ -10,6 +10,9 @@ use quorate_objects::time;
 
 /// The condition that marks a Service's status as this controller's.
 pub const READY: &str = "quorate.dev/LoadBalancerReady";
+/// The condition whose message is the address of the previous announcer, while that node is
+/// shutting down. The new announcer passes it the packets of connections that were open at the move.
+pub const DRAINING: &str = "quorate.dev/Draining";
 /// Reason: the Service has its address or its ports, but no node serves them.
 pub const NO_NODES: &str = "NoNodes";
 
@@ -18,7 +21,7 @@ pub const NO_NODES: &str = "NoNodes";
 pub enum Addresses {
     Pending,
     Nodes { ips: BTreeSet<String>, has_pool: bool },
-    Floating { ip: Ipv4Addr, node: Option<String> },
+    Floating { ip: Ipv4Addr, node: Option<String>, draining: Option<String> },
 }
 
 /// Why a Service is not served, or not as its spec and the pool say.
@@ -61,7 +64,8 @@ pub fn with_outcome(service: &Service, outcome: Option<&Outcome>) -> Service {
     let mut new = service.clone();
     let status = new.status.get_or_insert_default();
     let conditions = status.conditions.get_or_insert_default();
-    conditions.retain(|condition| condition.type_ != READY && condition.type_ != ANNOUNCED);
+    conditions
+        .retain(|condition| ![READY, ANNOUNCED, DRAINING].contains(&condition.type_.as_str()));
     conditions.extend(outcome.map(|outcome| ready_condition(service, outcome)));
     let entry = |ip: String, mode: &str| LoadBalancerIngress {
         ip: Some(ip),
@@ -74,7 +78,7 @@ pub fn with_outcome(service: &Service, outcome: Option<&Outcome>) -> Service {
         Some(Addresses::Nodes { ips, .. }) => {
             ips.iter().map(|ip| entry(ip.clone(), "Proxy")).collect()
         }
-        Some(Addresses::Floating { ip, node }) => {
+        Some(Addresses::Floating { ip, node, draining }) => {
             conditions.push(match node {
                 Some(node) => next_condition(service, ANNOUNCED, true, "AnnouncedByNode", node),
                 None => next_condition(
@@ -85,6 +89,9 @@ pub fn with_outcome(service: &Service, outcome: Option<&Outcome>) -> Service {
                     "no node announces the address",
                 ),
             });
+            let drains =
+                |node: &String| next_condition(service, DRAINING, true, "NodeShutdown", node);
+            conditions.extend(draining.as_ref().map(drains));
             vec![entry(ip.to_string(), "VIP")]
         }
     };
@@ -98,7 +105,7 @@ fn ready_condition(service: &Service, outcome: &Outcome) -> Condition {
     if let Some(problem) = &outcome.problem {
         return next_condition(service, READY, false, problem.reason, &problem.message);
     }
-    if let Addresses::Floating { ip, node: Some(node) } = &outcome.addresses {
+    if let Addresses::Floating { ip, node: Some(node), .. } = &outcome.addresses {
         let message = format!("{ip} is announced by node {node}");
         return next_condition(service, READY, true, "FloatingAddress", &message);
     }

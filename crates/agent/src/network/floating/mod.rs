@@ -4,6 +4,7 @@
 //! Each address has a short lifetime that the agent renews. It outlasts a restart of the agent, and
 //! expires when the agent stays down.
 
+mod handover;
 mod link;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
+use self::handover::{Handover, Predecessors, predecessor};
 use self::link::{ArpSender, HostAddress};
 use super::netlink;
 
@@ -40,6 +42,7 @@ pub fn is_supported(node_address: IpAddr) -> bool {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assigned {
     addresses: BTreeSet<Ipv4Addr>,
+    predecessors: Predecessors,
     /// They are from a leader. Stored ones may have moved to another node meanwhile, so those are
     /// only kept if they are still on an interface, and are not announced.
     confirmed: bool,
@@ -50,7 +53,13 @@ impl Assigned {
     #[must_use]
     pub fn new(services: &[Arc<Service>], node: &str, confirmed: bool) -> Self {
         let own = services.iter().filter(|service| announcer(service) == Some(node));
-        Self { addresses: own.filter_map(|service| floating_address(service)).collect(), confirmed }
+        let own =
+            own.filter_map(|service| Some((floating_address(service)?, predecessor(service))));
+        Self {
+            addresses: own.clone().map(|(ip, _)| ip).collect(),
+            predecessors: own.filter_map(|(ip, previous)| Some((ip, previous?))).collect(),
+            confirmed,
+        }
     }
 
     /// The addresses to add, renew or announce now.
@@ -66,6 +75,8 @@ impl Assigned {
 /// The task's inputs and outputs.
 pub struct Floating {
     pub node_address: IpAddr,
+    /// The name of the node's nftables table for Services.
+    pub table_name: String,
     /// `None` until the stored assignments are loaded.
     pub assigned: watch::Receiver<Option<Assigned>>,
     /// Addresses that are not announced.
@@ -83,9 +94,12 @@ impl Floating {
         if let Err(error) = leases.adopt().await {
             warn!(error, "failed to adopt floating addresses; they will expire and be added again");
         }
+        let mut handover = Handover::new(&self.table_name);
         loop {
             let assigned = self.assigned.borrow_and_update().clone();
             if let Some(assigned) = assigned {
+                // Before the announcement, which brings the packets here.
+                handover.apply(&assigned.predecessors).await;
                 let mut problems = leases.sync(&assigned).await;
                 problems.truncate(MAX_PROBLEMS);
                 for problem in problems.iter().filter(|p| !self.problems.borrow().contains(p)) {
@@ -218,7 +232,11 @@ mod tests {
     fn stored_assignments_only_renew_what_is_still_on_the_interface() {
         let (kept, gone) = (Ipv4Addr::new(192, 0, 2, 10), Ipv4Addr::new(192, 0, 2, 11));
         let now = Instant::now();
-        let mut assigned = Assigned { addresses: [kept, gone].into(), confirmed: false };
+        let mut assigned = Assigned {
+            addresses: [kept, gone].into(),
+            predecessors: Predecessors::new(),
+            confirmed: false,
+        };
         let mut leases = BTreeMap::from([(kept, Lease::new(2, now))]);
         assert_eq!(assigned.due(&leases, now), [kept]);
         leases.insert(kept, Lease { renew_at: now + RENEW_INTERVAL, ..Lease::new(2, now) });
