@@ -39,6 +39,12 @@ pub async fn run(args: ShutdownArgs) -> anyhow::Result<String> {
     } else {
         return Ok("neither the machine nor Docker is being stopped; pods keep running".to_owned());
     };
+    if request == ShutdownRequest::Stop && !args.systemd {
+        eprintln!(
+            "Replacing and stopping this node's pods, which continues even after Ctrl-C. They stay \
+             stopped until `quorate shutdown --cancel`."
+        );
+    }
     let absent = format!("no agent of release 0.3 or later runs in {}", args.data_dir.display());
     match request_shutdown(&args.data_dir, request).await? {
         Some(report) => Ok(report),

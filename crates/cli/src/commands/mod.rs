@@ -116,7 +116,7 @@ pub enum Command {
     Set(kubectl::set::Set),
     /// Print a container's logs
     Logs(kubectl::logs::Logs),
-    /// Explain why a pod was scheduled to its node, or why it is unschedulable
+    /// Explain why a pod is on its node or unschedulable, and what an outage of its node will do to it
     Why(kubectl::why::Why),
     /// Run a command in a container
     Exec(kubectl::exec::Exec),

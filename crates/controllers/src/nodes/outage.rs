@@ -109,6 +109,10 @@ fn choose(outage: &Outage<'_>, facts: &Facts<'_>) -> (&'static str, Option<i64>,
     if pod::is_deleting(facts.pod) {
         let text = if holds_name && outage.fault == Fault::Unreachable {
             format!("The pod keeps its name until the node confirms that it has stopped. {fenced}")
+        } else if outage.fault == Fault::Unreachable {
+            "The pod is deleted. It is listed until the node confirms that, or has been unreachable \
+             for 5 minutes."
+                .to_owned()
         } else {
             "The pod is being deleted.".to_owned()
         };

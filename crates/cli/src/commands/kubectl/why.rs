@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use jiff::Timestamp;
 use quorate_client::{Client, ListOptions};
-use quorate_objects::pod::NODE_UNAVAILABLE;
+use quorate_objects::pod::{NODE_LOST, NODE_UNAVAILABLE};
 use quorate_proto::v1;
 use serde_json::{Value, json};
 
@@ -178,7 +178,12 @@ impl Explanation {
     fn render(&self, now: Timestamp) -> String {
         let mut w = Writer::new(now);
         w.field("Pod", &format!("{}/{}", self.namespace, self.name));
-        w.field("Status", self.status());
+        let ready = self.pod.as_ref().and_then(|pod| condition(pod, "Ready"));
+        let lost = ready.is_some_and(|ready| text(ready, "/reason") == NODE_LOST);
+        w.field(
+            "Status",
+            if lost && self.status() == "Running" { NODE_LOST } else { self.status() },
+        );
         w.field("Node", self.node());
         if let Some((_, message)) = self.outage() {
             w.field("Outage", &message);

@@ -33,8 +33,14 @@ pub async fn output(program: &str, args: &[&str], limit: Duration) -> Option<Str
 
 /// Checks that systemd will let the agent stop the pods before a reboot.
 pub async fn graceful_shutdown() -> Finding {
+    let holds = async |query, unit| {
+        output("systemctl", &[query, unit], Duration::from_secs(5)).await.is_some()
+    };
+    if !holds("is-active", "docker.service").await {
+        return Finding::skipped("shutdown", "docker.service is not running");
+    }
     for query in ["is-active", "is-enabled"] {
-        if output("systemctl", &[query, SHUTDOWN_UNIT], Duration::from_secs(5)).await.is_none() {
+        if !holds(query, SHUTDOWN_UNIT).await {
             return Finding::warning(
                 "shutdown",
                 format!(

@@ -134,6 +134,10 @@ pub fn problems(
     for node in nodes.iter().filter(|node| !node.status.starts_with("Ready")) {
         let name = &node.name;
         let advice = match node.pid {
+            _ if node.message == "the node is shutting down" => {
+                "wait for its reboot, or on its machine start Docker or run `quorate shutdown --cancel`"
+                    .to_owned()
+            }
             Some(_) => format!("see `quorate describe node {name}`"),
             None if node.ours => format!("its agent is not running: start it with {restart}"),
             None => format!(
