@@ -82,6 +82,12 @@ async fn select_one(
         let found = registry.cache().get(kind, namespace, name);
         let claim = found.ok_or_else(|| gone(name))?;
         let mut value = claim.value();
+        let selected = value["metadata"]["annotations"][SELECTED_NODE].as_str();
+        let exists = |other: &&str| registry.cache().get(&kinds::NODE, "", other).is_some();
+        // A client chose it after the decision, and the PV may already be there.
+        if let Some(other) = selected.filter(|other| *other != node).filter(exists) {
+            return Err(conflict(kind, name, format!("PVC has been assigned to node {other}")));
+        }
         value["metadata"]["annotations"][SELECTED_NODE] = node.into();
         let options = WriteOptions {
             revision: Some(claim.revision),

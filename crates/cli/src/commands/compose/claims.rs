@@ -6,6 +6,7 @@ use std::path::Path;
 use quorate_client::Object;
 use quorate_compose::translate::{LOCAL_CLASS, PIN_ANNOTATION, is_data_path, overlaps, pin};
 use quorate_objects::fnv;
+use quorate_objects::pod::{NODE_LOST, NODE_UNAVAILABLE};
 use quorate_objects::storage::{DATA_FINALIZER, PROVISIONER, SELECTED_NODE, VOLUME_PROTECTION};
 use serde_json::{Value, json};
 
@@ -16,6 +17,8 @@ use crate::json::{list, name, text};
 /// Annotation of a PV and its PVC: the Docker volume, which existed before them.
 const ADOPTED_ANNOTATION: &str = "quorate.dev/adopted";
 const PERSISTENT_VOLUME: &str = "PersistentVolume";
+/// Binding a PVC changes it a few times.
+const MAX_PLACE_ATTEMPTS: usize = 8;
 
 /// The node that a claim's data is on; none before its first pod, and for other StorageClasses.
 pub fn node_of(claim: &Object) -> Option<&str> {
@@ -35,6 +38,17 @@ pub fn pinned_path(claim: &Object) -> Option<&Path> {
 
 pub fn node_name(pod: &Object) -> &str {
     text(&pod.value, "/spec/nodeName")
+}
+
+/// The node controller's verdict on a pod whose node is unreachable or shutting down.
+pub fn outage(pod: &Object) -> Option<&Value> {
+    list(&pod.value, "/status/conditions").iter().find(|one| one["type"] == NODE_UNAVAILABLE)
+}
+
+/// Whether the pod's node is unreachable, so that its status is out of date.
+pub fn is_lost(pod: &Object) -> bool {
+    let mut conditions = list(&pod.value, "/status/conditions").iter();
+    conditions.any(|one| one["type"] == "Ready" && one["reason"] == NODE_LOST)
 }
 
 /// The host paths in which a pod can have written data.
@@ -88,18 +102,38 @@ pub async fn place(deployed: &Deployed, claim: &Value, node: &str) -> Result<()>
 }
 
 /// The additions stay out of the last-applied annotation, so that applying `claim` keeps them.
+///
+/// It fails if another run of `up`, or the scheduler, has put the claim on another node meanwhile.
 async fn create_or_patch(deployed: &Deployed, claim: &Value, additions: &Value) -> Result<()> {
-    if deployed.get(VOLUME, name(claim)).await?.is_some() {
-        return deployed.patch(VOLUME, name(claim), additions).await;
-    }
-    let mut claim = claim.clone();
+    let mut new = claim.clone();
     for (key, value) in additions["metadata"]["annotations"].as_object().into_iter().flatten() {
-        claim["metadata"]["annotations"][key] = value.clone();
+        new["metadata"]["annotations"][key] = value.clone();
     }
     for (key, value) in additions["spec"].as_object().into_iter().flatten() {
-        claim["spec"][key] = value.clone();
+        new["spec"][key] = value.clone();
     }
-    deployed.create(&claim).await
+    deployed.create(&new).await?;
+    let wanted = annotation(additions, SELECTED_NODE);
+    for _ in 0..MAX_PLACE_ATTEMPTS {
+        let Some(stored) = deployed.get(VOLUME, name(claim)).await? else { break };
+        if let Some(other) = node_of(&stored).filter(|node| Some(*node) != wanted) {
+            return Err(CliError::local(format!(
+                "another command has just put the PVC {} on node {other}; check that the data is \
+                 there, and run this command again",
+                stored.name
+            )));
+        }
+        let mut patch = additions.clone();
+        patch["metadata"]["resourceVersion"] = stored.value["metadata"]["resourceVersion"].clone();
+        match deployed.patch(VOLUME, &stored.name, &patch).await {
+            Err(error) if error.is("Conflict") => {}
+            result => return result,
+        }
+    }
+    Err(CliError::local(format!(
+        "another command is changing the PVC {}; run this command again",
+        name(claim)
+    )))
 }
 
 /// Binds a claim to a Docker volume that exists on a node. Nothing is copied.

@@ -214,6 +214,7 @@ impl Down {
         // Without any grace, a pod would be forgotten while its container still runs.
         let grace =
             self.timeout.map(|time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1));
+        let mut lost_nodes = BTreeSet::new();
         loop {
             let mut pods = deployed.list(&["Pod"]).await?;
             pods.retain(|pod| {
@@ -230,6 +231,14 @@ impl Down {
                     first.name,
                     json::text(&first.value, "/spec/nodeName")
                 )));
+            }
+            for node in pods.iter().filter(|pod| claims::is_lost(pod)).map(claims::node_name) {
+                if lost_nodes.insert(node.to_owned()) {
+                    progress.note(&format!(
+                        "node {node} is unreachable and cannot confirm that its pods have stopped; \
+                         if it is gone for good, run `quorate delete node {node}`"
+                    ));
+                }
             }
             for pod in pods.iter().filter(|pod| is_terminating(pod)) {
                 let current = json::int(&pod.value, "/metadata/deletionGracePeriodSeconds");

@@ -8,6 +8,7 @@ use quorate_client::Object;
 use quorate_objects::time;
 use serde_json::{Value, json};
 
+use super::claims::is_lost;
 use super::deployed::{
     Deployed, check_services, is_terminating, is_workload, pods_of, service_name, service_of,
 };
@@ -47,7 +48,7 @@ enum Format {
 /// A pod's state as Docker would put it.
 #[derive(Debug, PartialEq, Eq)]
 struct Status {
-    /// `created`, `running`, `restarting`, `removing` or `exited`.
+    /// `created`, `running`, `restarting`, `removing`, `exited`, or `unknown` on a lost node.
     state: &'static str,
     /// `starting`, `healthy` or `unhealthy`; empty without a healthcheck.
     health: &'static str,
@@ -143,6 +144,9 @@ fn status(pod: &Object, now: Timestamp) -> Status {
             None => format!("Exited ({})", text(value, "/status/reason")),
         };
         return plain("exited", exit_code.unwrap_or_default(), summary);
+    }
+    if is_lost(pod) {
+        return plain("unknown", 0, "Unknown (node unreachable)".to_owned());
     }
     if is_terminating(pod) {
         return plain("removing", 0, "Stopping".to_owned());

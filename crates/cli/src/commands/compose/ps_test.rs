@@ -28,3 +28,13 @@ fn pods_are_described_as_docker_describes_containers() {
         assert_eq!(summary(phase, container), (state, text.to_owned()));
     }
 }
+
+#[test]
+fn a_pod_on_an_unreachable_node_is_not_up() {
+    let running = json!({"running": {"startedAt": "2026-01-01T00:00:00Z"}});
+    let body = json!({"status": {
+        "phase": "Running",
+        "conditions": [{"type": "Ready", "status": "False", "reason": "NodeLost"}],
+        "containerStatuses": [{"state": running, "ready": true}]}});
+    assert_eq!(status(&of_web("Pod", "web-1", None, body), time::timestamp()).state, "unknown");
+}

@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::host::Host;
-use super::locate::{Adoption, Facts, Location, locate};
+use super::locate::{Adoption, Facts, Location, locate, surprises};
 use super::nodes::enumerate;
 use crate::commands::compose::claims::{self, node_name, node_of};
 use crate::commands::compose::deployed::{
@@ -150,6 +150,11 @@ impl<'a> Data<'a> {
         }
         if !problems.is_empty() {
             return Err(CliError::Plain(problems.join("\n")));
+        }
+        for (group, found) in &located {
+            for warning in surprises(group, found, &self.application.data, claims) {
+                eprintln!("warning: [DATA] {warning}");
+            }
         }
         for (group, found) in located.iter().filter(|_| !dry_run) {
             self.inherit(group).await?;

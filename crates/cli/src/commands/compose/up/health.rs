@@ -2,8 +2,10 @@
 
 use quorate_client::Object;
 use quorate_compose::translate::{Workload, WorkloadKind};
+use quorate_objects::pod::REPLACING;
 use serde_json::Value;
 
+use crate::commands::compose::claims::outage;
 use crate::commands::compose::deployed::{annotation, is_terminating, label, service_of};
 use crate::commands::kubectl::rollout::progress::{Progress, progress};
 use crate::json::{condition, int, list, text};
@@ -218,6 +220,14 @@ fn pod_problem(pod: &Object) -> Option<Problem<'_>> {
     // The controller decides whether a pod that has ended is replaced.
     if condition(value, "Ready") || matches!(text(value, "/status/phase"), "Succeeded" | "Failed") {
         return None;
+    }
+    if let Some(verdict) = outage(pod) {
+        let severity =
+            if verdict["reason"] == REPLACING { Severity::Pending } else { Severity::Stuck };
+        return found(
+            severity,
+            format!("is on an unavailable node: {}", text(verdict, "/message")),
+        );
     }
     if let Some(why) = find_condition(value, "PodScheduled", "False") {
         return found(Severity::Stuck, format!("is unschedulable: {}", text(why, "/message")));

@@ -99,6 +99,43 @@ pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, 
     Ok(search.found)
 }
 
+/// The reasons for which a group may start without the data that its user expects. `all` are the
+/// groups of the whole file.
+pub fn surprises(
+    group: &DataGroup,
+    found: &Location<'_>,
+    all: &[DataGroup],
+    claims: &[Object],
+) -> Vec<String> {
+    fn pin(claim: &Object) -> Option<(&Path, &str)> {
+        pinned_path(claim).zip(node_of(claim))
+    }
+    let target = found.node.as_deref().unwrap_or_default();
+    let moved = found.overruled.iter().filter_map(|claim| pin(claim)).map(|(path, node)| {
+        format!(
+            "{} is now expected on node {target}; nothing is copied from node {node}",
+            path.display()
+        )
+    });
+    let pins: Vec<_> = claims.iter().filter_map(pin).collect();
+    let is_used = |path: &Path| {
+        all.iter().flat_map(|one| one.directories.keys()).any(|used| overlaps(used, path))
+    };
+    let new =
+        group.directories.keys().filter(|new| !pins.iter().any(|(old, _)| overlaps(old, new)));
+    let replaced = new.filter_map(|new| {
+        let unused = pins.iter().filter(|(old, _)| !is_used(old));
+        let (old, node) = unused.max_by_key(|(old, _)| old.file_name() == new.file_name())?;
+        Some(format!(
+            "{} is new to the project, and no service mounts {} on node {node} any longer; if that \
+             has the data, run `up` again from the earlier directory",
+            new.display(),
+            old.display()
+        ))
+    });
+    moved.chain(replaced).collect()
+}
+
 impl<'a> Facts<'a> {
     pub fn claim(&self, name: &str) -> Option<&'a Object> {
         self.claims.iter().find(|claim| claim.name == name && !is_terminating(claim))

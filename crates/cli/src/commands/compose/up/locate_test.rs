@@ -144,3 +144,20 @@ fn a_volume_of_docker_compose_is_adopted_only_on_a_node_and_when_unused() {
     world.host.path_users.insert("/app/data".into(), "app-db-1".into());
     world.assert_stops(SHARED, "still uses /app/data");
 }
+
+#[test]
+fn a_moved_pin_and_another_project_directory_are_warned_of() {
+    let (_, application) = project(SHARED, &[]);
+    let warn = |claims: &[Object], found: &Location<'_>| {
+        surprises(&application.data[0], found, &application.data, claims).join("\n")
+    };
+    let mut world = World::new();
+    world.pin("/checkout/data", "n2");
+    let warning = warn(&world.claims, &Location::default());
+    assert!(warning.contains("no service mounts /checkout/data on node n2"), "{warning}");
+    world.pin("/app/data", "n2");
+    assert_eq!(warn(&world.claims, &Location::default()), "");
+    let (node, overruled) = (Some("n1".to_owned()), vec![&world.claims[1]]);
+    let warning = warn(&world.claims, &Location { node, overruled, adoptions: Vec::new() });
+    assert!(warning.contains("on node n1; nothing is copied from node n2"), "{warning}");
+}
