@@ -1,5 +1,6 @@
-//! Restore rules for Compose's pins, the PVCs that hold a service on the node of its bind-mounted
-//! directory. A restore does not move the directory, so the pins stay as they are.
+//! Restore rules for Compose's PVCs. A *pin* holds a service on the node of its bind-mounted
+//! directory. A restore does not move the directory, so the pins stay as they are. Volumes that the
+//! snapshot lacks stay as after `compose down`, or the next `up` would start with empty ones.
 
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::draft::{Draft, items};
 use super::merge::{is_deleting, set, text};
-use super::scope::{self, CLAIMS, DEPLOYMENTS, JOBS, REPLICA_SETS, STATEFUL_SETS};
+use super::scope::{self, CLAIMS, DEPLOYMENTS, JOBS, NAMESPACES, REPLICA_SETS, STATEFUL_SETS};
 
 /// Annotation of a pin: the directory's path.
 const PINNED_PATH: &str = "compose.quorate.dev/pinned-path";
@@ -21,7 +22,12 @@ pub(super) fn keep(draft: &mut Draft<'_>) {
     };
     for key in draft.changed(CLAIMS) {
         if pin(&key, draft).is_some() {
-            draft.keep(&key);
+            keep_with_namespace(draft, &key);
+        } else if draft.get(&key).is_none() && draft.now(&key).is_some_and(|now| is_volume(&now)) {
+            keep_with_namespace(draft, &key);
+            let text = "volumes of Compose projects that the snapshot lacks were kept; `quorate \
+                        compose down -v` deletes them";
+            draft.warn(text, &key);
         }
     }
     for key in draft.list(CLAIMS, None) {
@@ -33,6 +39,26 @@ pub(super) fn keep(draft: &mut Draft<'_>) {
                 }
             }
         }
+    }
+}
+
+/// Whether a PVC is a project's own, and has data.
+fn is_volume(claim: &Value) -> bool {
+    claim["metadata"]["labels"][PROJECT].is_string()
+        && items(&claim["metadata"]["ownerReferences"]).is_empty()
+        && !text(&claim["spec"]["volumeName"]).is_empty()
+        && !is_deleting(claim)
+}
+
+fn keep_with_namespace(draft: &mut Draft<'_>, claim: &Bytes) {
+    draft.keep(claim);
+    let Some(name) = scope::namespace(claim) else { return };
+    let namespace = Bytes::from(scope::key(NAMESPACES, name));
+    if draft.get(&namespace).is_none() {
+        draft.keep(&namespace);
+        let text =
+            "namespaces that the snapshot lacks were kept for their Compose volumes and pins";
+        draft.warn(text, &namespace);
     }
 }
 

@@ -1,4 +1,4 @@
-use super::super::testing::{Cluster, changed, with_spec};
+use super::super::testing::{Cluster, assert_warns, changed, object, put_claim, with_spec};
 use super::*;
 
 #[tokio::test]
@@ -26,4 +26,21 @@ async fn a_service_from_before_its_pin_stays_on_the_node_of_its_directory() {
         assert_eq!(added["persistentVolumeClaim"]["claimName"] == "pin", name == "db", "{name}");
     }
     assert!(cluster.restore(&file).await.unwrap().resources.is_empty());
+}
+
+#[tokio::test]
+async fn a_project_newer_than_the_snapshot_keeps_its_volumes() {
+    let cluster = Cluster::new().await;
+    let file = cluster.save();
+    cluster.put("namespaces/shop", object("shop")).await;
+    put_claim(&cluster, "shop/db", "c", "v").await;
+    let mut claim = cluster.get("persistentvolumeclaims/shop/db").await;
+    claim["metadata"]["labels"] = json!({PROJECT: "shop"});
+    cluster.put("persistentvolumeclaims/shop/db", claim).await;
+    cluster.put("configmaps/shop/settings", object("s")).await;
+
+    let response = cluster.restore(&file).await.unwrap();
+    assert_eq!(changed(&response), ["configmaps"]);
+    assert_warns(&response, "volumes of Compose projects", "db");
+    assert_warns(&response, "namespaces that the snapshot lacks", "shop");
 }

@@ -43,7 +43,9 @@ impl Restore {
             eprintln!("Only {what} will be restored; the rest of the cluster stays as it is.");
         }
         let preview = Box::pin(self.send(&client, &leader, selection.as_ref(), true)).await?;
-        let asks = !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
+        // Another cluster's snapshot is worth the question even through `2>&1 | tee`.
+        let is_seen = io::stderr().is_terminal() || preview.other_cluster == Some(true);
+        let asks = !self.yes && io::stdin().is_terminal() && is_seen;
         let shows_preview = self.dry_run || asks;
         if shows_preview {
             print_changes(&preview)?;
