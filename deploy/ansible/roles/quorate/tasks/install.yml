@@ -42,3 +42,27 @@
         remote_src: true
         mode: "0644"
       loop: "{{ quorate_units.files | map(attribute='path') | list }}"
+
+    - name: Install the shutdown unit, which release 0.2 lacks
+      when: quorate_units.files | map(attribute='path') | select('search', 'quorate-agent') | list | length > 0
+      block:
+        - name: Look for it in the tarball
+          ansible.builtin.stat:
+            path: /usr/local/share/quorate/systemd/quorate-shutdown.service
+          register: quorate_shutdown_unit
+
+        - name: Copy it
+          ansible.builtin.copy:
+            src: "{{ quorate_shutdown_unit.stat.path }}"
+            dest: /etc/systemd/system/quorate-shutdown.service
+            remote_src: true
+            mode: "0644"
+          register: quorate_shutdown_copied
+          when: quorate_shutdown_unit.stat.exists
+
+        - name: Enable it
+          ansible.builtin.systemd:
+            name: quorate-shutdown
+            enabled: true
+            daemon_reload: "{{ quorate_shutdown_copied is changed }}"
+          when: quorate_shutdown_unit.stat.exists and not ansible_check_mode
