@@ -31,6 +31,7 @@ pub(crate) struct Gauges {
     pub committed: u64,
     pub watchers: usize,
     pub leases: usize,
+    pub suspicion_timeout: std::time::Duration,
 }
 
 impl Metrics {
@@ -41,6 +42,11 @@ impl Metrics {
         scrape.gauge("etcd_server_proposals_committed_total", help, now.committed);
         scrape.gauge(WATCHERS, "Number of active watchers.", now.watchers);
         scrape.gauge("quorate_leases", "Number of active leases.", now.leases);
+        scrape.gauge(
+            "quorate_leader_suspicion_timeout_seconds",
+            "Silence after which this master suspects the leader; it grows after stalls.",
+            now.suspicion_timeout.as_secs_f64(),
+        );
         for (name, help, counter) in [
             ("etcd_server_proposals_failed_total", "Failed proposals.", &self.failed),
             (

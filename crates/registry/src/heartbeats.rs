@@ -5,10 +5,13 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
-use quorate_store::{MemberId, Store};
+use quorate_store::{MemberId, StallHistory, Store};
 use tokio::sync::watch;
 
 use crate::peer_query::{self, Query, Response};
+
+/// A longer gap between heartbeats is an outage, not a stall, and does not extend the grace period.
+const MAX_STALL: Duration = Duration::from_secs(4);
 
 /// Liveness of nodes, fed by their sessions with this master, and by what other masters say when
 /// they are asked; read by the node monitor.
@@ -24,6 +27,22 @@ struct LastHeartbeat {
     here: Option<Instant>,
     /// By any master; never before `here`.
     anywhere: Instant,
+    /// The gaps between those that arrived here.
+    stalls: StallHistory,
+}
+
+impl LastHeartbeat {
+    fn first(here: Option<Instant>, anywhere: Instant) -> Self {
+        Self { here, anywhere, stalls: StallHistory::default() }
+    }
+
+    fn record(&mut self, when: Instant) {
+        let gap = self.here.map(|last| when.saturating_duration_since(last));
+        if let Some(gap) = gap.filter(|gap| *gap <= MAX_STALL) {
+            self.stalls.record(gap, when);
+        }
+        (self.here, self.anywhere) = (Some(when), when);
+    }
 }
 
 impl Default for Heartbeats {
@@ -40,12 +59,12 @@ impl Heartbeats {
 
     /// All of these nodes were heard here at `when`.
     pub fn record_all<'a>(&self, nodes: impl IntoIterator<Item = &'a str>, when: Instant) {
-        let heard = LastHeartbeat { here: Some(when), anywhere: when };
+        let heard = LastHeartbeat::first(Some(when), when);
         let mut known = self.nodes.write();
         let mut new = false;
         for node in nodes {
             match known.get_mut(node) {
-                Some(entry) => *entry = heard,
+                Some(entry) => entry.record(when),
                 None => new |= known.insert(node.to_owned(), heard).is_none(),
             }
         }
@@ -65,6 +84,14 @@ impl Heartbeats {
     #[must_use]
     pub fn last_here(&self, node: &str) -> Option<Instant> {
         self.nodes.read().get(node)?.here
+    }
+
+    /// How much longer than `grace` the node may be silent, because it or this master has stalled
+    /// recently. At most `grace` again.
+    #[must_use]
+    pub fn extra_grace(&self, node: &str, grace: Duration, now: Instant) -> Duration {
+        let timeout = self.nodes.read().get(node).map(|heard| heard.stalls.timeout(grace, now));
+        timeout.unwrap_or(grace).saturating_sub(grace).min(grace)
     }
 
     /// Forgets a node.
@@ -117,7 +144,7 @@ impl Heartbeats {
             let age = Duration::from_millis(age);
             // Before this machine was started: as good as never.
             let Some(when) = asked.checked_sub(age) else { continue };
-            let entry = known.entry(node).or_insert(LastHeartbeat { here: None, anywhere: when });
+            let entry = known.entry(node).or_insert(LastHeartbeat::first(None, when));
             entry.anywhere = entry.anywhere.max(when);
             heard += usize::from(age < recent);
         }

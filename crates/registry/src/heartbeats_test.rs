@@ -45,3 +45,17 @@ fn a_node_that_only_others_have_ever_heard_is_alive() {
     assert!(ours.last("n1").expect("hearsay").elapsed() < GRACE);
     assert!(ours.last_here("n1").is_none() && ours.last("n2").is_none());
 }
+
+#[test]
+fn stalls_extend_the_grace_period_and_outages_do_not() {
+    let (heartbeats, start, ms) = (Heartbeats::default(), Instant::now(), Duration::from_millis);
+    heartbeats.record_all(["calm", "stalled", "starved", "rebooted"], start);
+    for (node, gap, extra) in
+        [("calm", 500, 0), ("stalled", 1500, 1000), ("starved", 3500, 2000), ("rebooted", 9000, 0)]
+    {
+        let now = start + ms(gap);
+        heartbeats.record_all([node], now);
+        assert_eq!(heartbeats.extra_grace(node, ms(2000), now), ms(extra), "{node}");
+        assert_eq!(heartbeats.extra_grace(node, ms(2000), now + ms(600_000)), ms(0), "{node}");
+    }
+}

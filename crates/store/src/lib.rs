@@ -12,6 +12,7 @@ mod memory;
 pub mod metrics;
 mod snapshot_file;
 mod staging;
+mod stall_history;
 mod store;
 mod types;
 mod version;
@@ -31,6 +32,7 @@ pub use machine::{
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
 pub use snapshot_file::read_snapshot_file;
 pub use staging::{RestoreRequest, STAGING_PREFIX, StagedChange, StagedChanges};
+pub use stall_history::StallHistory;
 pub use store::*;
 pub use types::*;
 pub use version::{ClusterInfo, ClusterVersion, Feature, NEWEST_VERSION, OLDEST_VERSION, too_new};

@@ -313,6 +313,7 @@ impl Store for MemoryStore {
             budget_bytes: 0,
             alarms: self.alarms().borrow().clone(),
             cluster_version: self.machine.cluster().version,
+            disk_stalled: false,
         }
     }
 

@@ -129,6 +129,8 @@ pub struct StoreStatus {
     pub alarms: Vec<Alarm>,
     /// The cluster version applied.
     pub cluster_version: ClusterVersion,
+    /// A write to this member's log has not returned for seconds, so it is no part of any quorum.
+    pub disk_stalled: bool,
 }
 
 impl StoreStatus {

@@ -61,7 +61,8 @@ pub(crate) enum NodeHealth {
     UnreachableFromLeader,
 }
 
-/// Time since a node's last heartbeat; [`Duration::MAX`] if there was none.
+/// Time since a node's last heartbeat, less the extra grace that its recent stalls give it;
+/// [`Duration::MAX`] if there was none.
 #[derive(Clone, Copy, Debug)]
 struct HeartbeatAge {
     /// By this master.
@@ -191,9 +192,11 @@ impl NodeLifecycle {
         let ago = |at: Instant| now.saturating_duration_since(at);
         let (here, last) = (self.heartbeats.last_here(node), self.heartbeats.last(node));
         let known = if last.is_some() { self.begun } else { self.first_seen(node, now) };
+        let extra = self.heartbeats.extra_grace(node, self.grace, now);
+        let age = |at| ago(at).saturating_sub(extra);
         HeartbeatAge {
-            here: here.map_or(Duration::MAX, ago),
-            anywhere: last.map_or(Duration::MAX, ago),
+            here: here.map_or(Duration::MAX, age),
+            anywhere: last.map_or(Duration::MAX, age),
             known: ago(known),
         }
     }

@@ -47,6 +47,8 @@ struct Shared {
     db: DB,
     tail: Mutex<Tail>,
     metrics: Arc<Metrics>,
+    /// Incremented before and after each write, so it is odd during one.
+    write_steps: std::sync::atomic::AtomicU64,
     /// Makes the next write fail.
     #[cfg(test)]
     broken: std::sync::atomic::AtomicBool,
@@ -94,6 +96,7 @@ impl LogStore {
             db,
             tail: Mutex::new(tail),
             metrics,
+            write_steps: 0.into(),
             #[cfg(test)]
             broken: std::sync::atomic::AtomicBool::new(false),
         });
@@ -161,6 +164,12 @@ fn load(db: &DB) -> io::Result<Tail> {
 }
 
 impl LogReader {
+    /// A number that identifies the write to disk that is in progress, if one is.
+    pub(crate) fn write_in_progress(&self) -> Option<u64> {
+        let steps = self.shared.write_steps.load(std::sync::atomic::Ordering::Relaxed);
+        (steps % 2 == 1).then_some(steps)
+    }
+
     /// Bytes of the entries after an index, roughly.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         self.shared.tail.lock().sizes.after(index)

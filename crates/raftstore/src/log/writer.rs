@@ -2,6 +2,7 @@
 //! reports the writes as durable.
 
 use std::io;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use openraft::storage::IOFlushed;
@@ -113,10 +114,13 @@ fn failpoints(group: &[Job]) -> (&'static str, &'static str) {
 
 fn write(shared: &Shared, batch: WriteBatch, options: &WriteOptions) -> io::Result<()> {
     #[cfg(test)]
-    if shared.broken.load(std::sync::atomic::Ordering::Relaxed) {
+    if shared.broken.load(Relaxed) {
         return Err(io::Error::other("a broken disk"));
     }
-    shared.db.write_opt(batch, options).map_err(io::Error::other)
+    shared.write_steps.fetch_add(1, Relaxed);
+    let written = shared.db.write_opt(batch, options);
+    shared.write_steps.fetch_add(1, Relaxed);
+    written.map_err(io::Error::other)
 }
 
 fn put_committed(shared: &Shared, batch: &mut WriteBatch) -> bool {

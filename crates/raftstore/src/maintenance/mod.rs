@@ -1,7 +1,8 @@
 //! Background maintenance: history compaction and garbage collection, log purging, erasure, the
-//! storage quota, and corruption checks.
+//! storage quota, and checks for corruption and a hung disk.
 
 pub(crate) mod corruption;
+pub(crate) mod disk_stall;
 mod erase;
 pub(crate) mod leader;
 pub(crate) mod log_purge;

@@ -8,12 +8,12 @@
 //! A firewall rejects or drops connections in the same way, so either signal counts only when a
 //! quorum of voters sees it. A follower then requests votes despite the leader lease. Safety never
 //! depends on leases here, so a false positive costs one election. Missing heartbeats alone are
-//! left to the election timeout.
+//! left to the election timeout. How long silence may last adapts to stalls ([`SuspicionTimeout`]).
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
 use openraft::Instant as _;
@@ -23,6 +23,7 @@ use quorate_proto::peer as pb;
 use quorate_store::MemberId;
 use tokio_util::sync::CancellationToken;
 
+use super::suspicion::SuspicionTimeout;
 use super::{Peer, Peers, beacon};
 use crate::raft::Raft;
 use crate::raft::codec;
@@ -64,7 +65,7 @@ pub(crate) struct FailureDetector {
     pub state: Arc<State>,
     pub id: MemberId,
     /// Time without a heartbeat or a beacon after which the leader is suspected.
-    pub overdue: Duration,
+    pub timeout: Arc<SuspicionTimeout>,
 }
 
 impl FailureDetector {
@@ -119,10 +120,24 @@ impl FailureDetector {
             }
             Some(others) = self.process_silent(vote, &peer) => {
                 tracing::info!(leader, "detected that the leader is frozen or unreachable");
+                self.learn_if_alive(Arc::clone(&peer));
                 others
             }
         };
         self.campaign(vote, leader, others).await;
+    }
+
+    /// If a leader that was given up sends a beacon soon, it had only stalled.
+    fn learn_if_alive(&self, leader: Arc<Peer>) {
+        let (peers, timeout) = (Arc::clone(&self.peers), Arc::clone(&self.timeout));
+        let (waited, start) = (timeout.current(), Instant::now());
+        // Task "suspicion": ends within the election timeout.
+        tokio::spawn(async move {
+            let mut beacons = pin!(beacon::receive(&peers, &leader));
+            if tokio::time::timeout(timeout.limit(), beacons.next()).await.is_ok() {
+                timeout.record_stall(waited + start.elapsed());
+            }
+        });
     }
 
     /// Waits until a quorum has found the leader's process gone.
@@ -144,15 +159,15 @@ impl FailureDetector {
         // An older leader sends none, and is left to the election timeout.
         beacons.next().await;
         loop {
-            let mut overdue = false;
+            let (mut overdue, last) = (false, Instant::now());
             let missed = async {
-                sleep_while_running(self.overdue).await;
+                sleep_while_running(self.timeout.current()).await;
                 overdue = true;
                 self.heartbeats_missed(vote, leader).await
             };
             tokio::select! {
                 biased;
-                _ = beacons.next() => {}
+                _ = beacons.next() => self.timeout.record_stall(last.elapsed()),
                 others = missed => return others,
             }
             if overdue {
@@ -167,10 +182,11 @@ impl FailureDetector {
         let (mut agreed, mut pause) = (None, MIN_POLL_DELAY);
         loop {
             let silent = self.raft.with_raft_state(silence).await.ok()?;
-            if silent < self.overdue {
+            let overdue = self.timeout.current();
+            if silent < overdue {
                 leader.suspected_term.store(0, Relaxed);
                 (agreed, pause) = (None, MIN_POLL_DELAY);
-                tokio::time::sleep(self.overdue - silent).await;
+                tokio::time::sleep(overdue - silent).await;
                 continue;
             }
             // Only now: a heartbeat may have arrived while the others were asked.
@@ -189,7 +205,7 @@ impl FailureDetector {
     async fn suspect(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         leader.suspected_term.store(vote.leader_id.term, Relaxed);
         let others = self.ask_followers(leader.id).await;
-        quorum_suspects(self.members().membership(), self.id, vote, self.overdue, &others)
+        quorum_suspects(self.members().membership(), self.id, vote, self.timeout.current(), &others)
             .then_some(others)
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod network;
 pub(crate) mod query;
 pub(crate) mod server;
 mod snapshot;
+pub(crate) mod suspicion;
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -34,12 +34,13 @@ impl Timers {
 
 /// The task "heartbeat". openraft has one setting for the interval of heartbeats and for their
 /// timeout, so it would never see a reply over a link with a round trip near the interval. That
-/// setting is the timeout here, and this task keeps the interval.
-pub(crate) async fn send_heartbeats(raft: Raft, interval: Duration) {
+/// setting is the timeout here, and this task keeps the interval. It runs on every master, and tells
+/// `late` by how much each tick was delayed.
+pub(crate) async fn send_heartbeats(raft: Raft, interval: Duration, late: impl Fn(Duration)) {
     let mut tick = tokio::time::interval(interval);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        tick.tick().await;
+        late(tick.tick().await.elapsed());
         if raft.is_leader() && raft.trigger().heartbeat().await.is_err() {
             return;
         }

@@ -1,6 +1,7 @@
 //! Implementation of the [`Store`] trait for [`RaftStore`]: serves a request locally where
 //! possible, and otherwise through the leader.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -45,13 +46,13 @@ impl Store for RaftStore {
     }
 
     async fn propose(&self, command: Command) -> Result<CommandResult, StoreError> {
-        self.propose_encoded(self.encode(command)?).await
+        self.submit(command).await
     }
 
     async fn txn(&self, request: TxnRequest) -> Result<TxnResponse, StoreError> {
         let command = Command::from(request);
         if !reads_only(&command) {
-            return self.propose_encoded(self.encode(command)?).await?.into_txn();
+            return self.submit(self.with_request_id(command)).await?.into_txn();
         }
         self.check_not_corrupt()?;
         check_command(&command)?;
@@ -133,6 +134,7 @@ impl Store for RaftStore {
             budget_bytes: self.budget,
             alarms: self.alarms().borrow().clone(),
             cluster_version: self.state.machine.cluster().version,
+            disk_stalled: self.disk_stalled.load(Relaxed),
         }
     }
 
@@ -258,6 +260,7 @@ impl Store for RaftStore {
         let now = Gauges {
             in_flight: self.proposer.in_flight(),
             committed: committed.map_or(0, |id| id.index),
+            suspicion_timeout: self.suspicion.current(),
             watchers: self.state.machine.hub().watchers(),
             leases: self.state.machine.lessor().ids().len(),
         };

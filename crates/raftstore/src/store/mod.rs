@@ -6,6 +6,7 @@ mod start;
 pub(crate) mod storage;
 
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -19,7 +20,7 @@ use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
 use quorate_store::{
     ClusterVersion, Command, CommandKind, CommandResult, Feature, Leadership, LeaseId, Member,
-    MemberId, Revision, StoreError, check_command,
+    MemberId, Op, Revision, StoreError, TxnRequest, check_command,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -33,6 +34,7 @@ use crate::log::{LogReader, WriterThread};
 use crate::maintenance::quota::SpacePressure;
 use crate::membership::{self, AdminError, Members};
 use crate::peer::query::QueryHandler;
+use crate::peer::suspicion::SuspicionTimeout;
 use crate::peer::{Peer, Peers};
 use crate::raft::Raft;
 use crate::raft::leadership::{self, LeaderRetry};
@@ -46,6 +48,9 @@ use crate::write::outcome::{Applied, ProposeError};
 const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a measurement of the size on disk is cached.
 const DISK_USAGE_TTL: Duration = Duration::from_secs(10);
+
+/// With more writes in flight, the cost of request IDs would limit the etcd API's throughput.
+const MAX_IN_FLIGHT_WITH_ID: usize = 16;
 
 /// The replicated store of one master.
 pub struct RaftStore {
@@ -77,6 +82,8 @@ pub struct RaftStore {
     /// initial members support.
     pub(crate) founding_version: OnceLock<ClusterVersion>,
     pub(crate) space: Arc<SpacePressure>,
+    pub(crate) suspicion: Arc<SuspicionTimeout>,
+    pub(crate) disk_stalled: AtomicBool,
     pub(crate) budget: u64,
     pub(crate) disk_reserve: u64,
     /// Cancelled when this member is to step aside.
@@ -359,27 +366,46 @@ impl RaftStore {
         Ok(command.encode_to_vec().into())
     }
 
-    async fn propose_encoded(&self, command: Bytes) -> Result<CommandResult, StoreError> {
+    /// Gives a transaction a request ID where that is cheap, so that a change of the leader does not
+    /// leave its outcome unknown. The state keeps its result for 30 s.
+    fn with_request_id(&self, mut command: Command) -> Command {
+        if self.proposer.in_flight() < MAX_IN_FLIGHT_WITH_ID
+            && command.txns().iter().all(has_small_result)
+            && Feature::RequestIdAge.is_enabled(self.state.machine.cluster().version)
+        {
+            command.request_id = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
+        }
+        command
+    }
+
+    /// Proposes until the deadline. After an unknown outcome, only a command with a request ID is
+    /// proposed again.
+    async fn submit(&self, command: Command) -> Result<CommandResult, StoreError> {
+        let is_repeatable = !command.request_id.is_empty();
+        let command = self.encode(command)?;
         // Before the first attempt: a leader that is elected meanwhile is not waited for.
         let mut search = self.search();
+        let mut unknown = None;
         loop {
-            match self.try_propose(&command, search.deadline).await {
+            let error = match self.try_propose(&command, search.deadline).await {
                 Ok((CommandResult { rejection: Some(rejection), .. }, _)) => {
                     return Err(rejection.into());
                 }
                 Ok((result, _)) => return Ok(result),
-                Err(ProposeError::NotLeader) => {
-                    if !search.again().await {
-                        return Err(self.unavailable(None));
-                    }
+                Err(ProposeError::NotLeader) => None,
+                Err(ProposeError::Unknown(reason)) if is_repeatable => {
+                    unknown = Some(StoreError::OutcomeUnknown(reason));
+                    None
                 }
-                Err(ProposeError::Overloaded(reason)) => {
-                    return Err(StoreError::Overloaded(reason));
-                }
-                Err(ProposeError::Invalid(reason)) => return Err(StoreError::Invalid(reason)),
-                Err(ProposeError::Unknown(reason)) => {
-                    return Err(StoreError::OutcomeUnknown(reason));
-                }
+                Err(ProposeError::Unknown(reason)) => Some(StoreError::OutcomeUnknown(reason)),
+                Err(ProposeError::Overloaded(reason)) => Some(StoreError::Overloaded(reason)),
+                Err(ProposeError::Invalid(reason)) => Some(StoreError::Invalid(reason)),
+            };
+            if error.is_some()
+                || self.cancel.is_cancelled() && unknown.is_some()
+                || !search.again().await
+            {
+                return Err(unknown.or(error).unwrap_or_else(|| self.unavailable(None)));
             }
         }
     }
@@ -467,6 +493,15 @@ impl RaftStore {
         *disk = Some((Instant::now(), bytes));
         bytes
     }
+}
+
+/// Whether the result holds no stored values, which may be large or secret.
+fn has_small_result(txn: &TxnRequest) -> bool {
+    txn.success.iter().chain(&txn.failure).all(|op| match &op.op {
+        Some(Op::Put(put)) => !put.prev_kv,
+        Some(Op::DeleteRange(delete)) => !delete.prev_kv,
+        _ => false,
+    })
 }
 
 /// Bytes of the files in a directory; those that vanish meanwhile count nothing.

@@ -22,7 +22,7 @@ use crate::log::{LogReader, WriterThread};
 use crate::maintenance::leader::LeaderMaintenance;
 use crate::maintenance::log_purge::LogPurger;
 use crate::maintenance::quota::QuotaMonitor;
-use crate::maintenance::{corruption, mvcc_gc};
+use crate::maintenance::{corruption, disk_stall, mvcc_gc};
 use crate::membership::Members;
 use crate::membership::bootstrap::{admit, find_id, notice_removal, register};
 use crate::membership::cluster_version;
@@ -32,6 +32,7 @@ use crate::peer::failure_detector::FailureDetector;
 use crate::peer::network::NetworkFactory;
 use crate::peer::query::QueryHandler;
 use crate::peer::server::{Handlers, PeerServer};
+use crate::peer::suspicion::SuspicionTimeout;
 use crate::raft::Raft;
 use crate::raft::leadership::LeadershipTask;
 use crate::raft::timers;
@@ -135,6 +136,11 @@ impl RaftStore {
             joins: options.cluster_exists() || identity.incarnation.is_some(),
             founding_version: OnceLock::new(),
             space: Arc::default(),
+            suspicion: Arc::new(SuspicionTimeout::new(
+                options.leader_overdue(),
+                options.election_timeout,
+            )),
+            disk_stalled: false.into(),
             budget: options.size_budget,
             disk_reserve: options.disk_reserve,
             step_aside: CancellationToken::new(),
@@ -183,7 +189,7 @@ impl RaftStore {
             peers: Arc::clone(&self.peers),
             state: Arc::clone(&self.state),
             id: self.id,
-            overdue: options.leader_overdue(),
+            timeout: Arc::clone(&self.suspicion),
         };
         self.tasks.spawn(watch.run(self.cancel.clone()));
         // The task "leadership": ends only with Raft, whose end is fatal.
@@ -226,7 +232,14 @@ impl RaftStore {
             options.scrub_every,
             election,
         ));
-        self.spawn_while_running(timers::send_heartbeats(self.raft.clone(), options.heartbeat));
+        let suspicion = Arc::clone(&self.suspicion);
+        let late = move |delay| suspicion.record_stall(delay);
+        self.spawn_while_running(timers::send_heartbeats(
+            self.raft.clone(),
+            options.heartbeat,
+            late,
+        ));
+        self.spawn_while_running(disk_stall::watch(Arc::clone(self), election));
         self.spawn_while_running(cluster_version::establish(Arc::clone(self)));
         let own = options.initial_members.iter().find(|member| member.name == options.name);
         self.spawn_while_running(register(Arc::clone(self), own.cloned()));
