@@ -21,7 +21,6 @@ assert next(events).object.uid == before.uid
 print("ready", flush=True)
 sys.stdin.readline()
 lost = writer.create(manifest("python-lost"))
-assert lost.json, "the object was not read back with Get, so no response was lost"
 after = writer.create(manifest("python-after"))
 assert [next(events).object.uid for _ in range(2)] == [lost.uid, after.uid]
 

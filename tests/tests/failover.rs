@@ -18,9 +18,10 @@ use quorate_tests::{cases, suite};
 
 fn main() -> ExitCode {
     let cases = cases![
+        // First: stalls in other cases raise the suspicion timeout.
+        clients_leave_a_frozen_leader_before_any_timeout,
         no_acknowledged_write_is_lost_when_the_leader_is_killed,
         no_acknowledged_write_is_lost_when_the_leader_stalls,
-        clients_leave_a_frozen_leader_before_any_timeout,
         a_pause_of_all_masters_deposes_no_leader,
         a_planned_end_of_the_leader_fails_no_write,
         each_master_in_turn,
@@ -93,6 +94,7 @@ async fn no_acknowledged_write_is_lost_when_the_leader_is_killed(
     ensure!(["m1", "m2", "m3"].into_iter().any(noticed), "only the election timeout has noticed");
     cluster.wait_leader(&leader).await?;
     let (label, journal) = writers.stop().await;
+    ensure!(journal.unknown.is_empty(), "{:?}", journal.unknown);
     writer::check(&cluster.client()?, &label, &journal).await?;
     unchanged(&cluster, &before).await?;
     cluster.heal().await?;
@@ -127,6 +129,16 @@ async fn no_acknowledged_write_is_lost_when_the_leader_stalls(
     Ok(())
 }
 
+/// Waits until every master has learned that the others honour idempotency keys.
+async fn keys_are_honoured(cluster: &TestCluster) -> Result<()> {
+    for name in ["m1", "m2", "m3"] {
+        let knows =
+            async || cluster.status_of(name).await?.idempotency_keys.then_some(()).context(name);
+        cluster.wait("idempotency keys are honoured", knows).await?;
+    }
+    Ok(())
+}
+
 /// How often the masters have logged that the leader is frozen.
 fn frozen_leaders_detected(cluster: &TestCluster) -> Result<usize> {
     let count = |name: &str| {
@@ -138,6 +150,7 @@ fn frozen_leaders_detected(cluster: &TestCluster) -> Result<usize> {
 
 async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: Arc<TestCluster>) -> Result<()> {
     cluster.wait_ready().await?;
+    keys_are_honoured(&cluster).await?;
     let leader = cluster.leader().await?;
     let mut file = cluster.file()?;
     file.masters.sort_by_key(|master| master.name != leader);
@@ -155,8 +168,7 @@ async fn clients_leave_a_frozen_leader_before_any_timeout(cluster: Arc<TestClust
     let (sent, unsent) = tokio::join!(create(&connected, "sent"), create(&new, "unsent"));
     let next = create(&connected, "after-freeze").await;
     cluster.signal(&leader, Signal::SIGCONT)?;
-    let error = sent.err().context("a write that the frozen leader received was repeated")?;
-    ensure!(error.outcome_unknown() && error.message.contains("frozen"), "{error}");
+    sent.context("a write that the frozen leader received")?;
     unsent.context("a write that waited for its TLS handshake")?;
     next.context("the next write")?;
     ensure!(frozen_leaders_detected(&cluster)? > detected, "only the election timeout has noticed");
@@ -230,7 +242,6 @@ async fn each_master_in_turn(cluster: Arc<TestCluster>) -> Result<()> {
 async fn a_new_client_passes_over_a_master_that_hangs(cluster: Arc<TestCluster>) -> Result<()> {
     let first = cluster.file()?.masters.remove(0).name;
     cluster.signal(&first, Signal::SIGSTOP)?;
-    // Who waits for an election as well may be told that the outcome is unknown.
     let led = cluster.wait_leader(&first).await;
     let created = cluster.quorate(&["create", "configmap", "passed-over"]).await;
     cluster.signal(&first, Signal::SIGCONT)?;

@@ -117,14 +117,15 @@ async fn rust_survives_a_lost_response(cluster: Arc<TestCluster>) -> Result<()> 
     let client = Client::from_cluster_file(&file, ClientOptions::default())?;
     let manifest = json!({"apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"namespace": "default", "name": "rust-lost"}});
+    let create = async || Ok(client.create(&manifest, &WriteOptions::default()).await?);
     client.status().await?;
     proxy.lose_responses();
     let (created, ()) = tokio::try_join!(
-        Box::pin(example::create_once(&client, manifest.clone())),
+        Box::pin(create()),
         Box::pin(close_once_created(&cluster, &proxy, "rust-lost")),
     )?;
     ensure!(created == client.get(&kinds::CONFIG_MAP, "default", "rust-lost").await?);
-    let again = example::create_once(&client, manifest).await.err().context("created twice")?;
+    let again = create().await.err().context("created twice")?;
     has(&again.to_string(), &["already exists"])
 }
 

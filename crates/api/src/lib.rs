@@ -8,6 +8,7 @@ mod connections;
 mod error;
 mod etcd;
 mod grpc;
+mod idempotency;
 mod limits;
 mod middleware;
 mod nodes;

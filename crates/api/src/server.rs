@@ -87,6 +87,8 @@ pub struct ApiOptions {
     pub operations: Operations,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
+    /// Those of them that a joining master receives.
+    pub join_options: Vec<String>,
     /// Other parts of the master whose metrics `/metrics` serves.
     pub collectors: Vec<Arc<dyn Collect>>,
 }
@@ -105,6 +107,7 @@ impl ApiOptions {
             etcd_admin: false,
             operations: Operations::default(),
             master_options: Vec::new(),
+            join_options: Vec::new(),
             collectors: Vec::new(),
         }
     }
@@ -270,9 +273,10 @@ impl Server {
             version: self.options.version.clone(),
             operations: self.options.operations.clone(),
             master_options: self.options.master_options.clone(),
+            join_options: self.options.join_options.clone(),
         };
         let scheduler = SchedulerServer::new(self.scheduler());
-        let Operations { credentials, encryption, backups, restorer } =
+        let Operations { credentials, encryption, backups, restorer, .. } =
             self.options.operations.clone();
         let credentials = CredentialsService { credentials, cancel: cancel.clone() };
         let mut routes = Routes::builder();

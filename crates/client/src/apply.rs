@@ -81,7 +81,8 @@ impl Client {
         })
     }
 
-    /// The call is idempotent, but [`RetryPolicy::Idempotent`] would cut off slow webhooks.
+    /// The call is idempotent, so it is repeated also where masters ignore keys.
+    /// [`RetryPolicy::Idempotent`] would cut off slow webhooks.
     async fn apply_on_master(
         &self,
         manifest: &Value,
@@ -98,7 +99,7 @@ impl Client {
         let send = || async {
             let timeout = deadline.saturating_duration_since(Instant::now());
             let options = ClientOptions { timeout, ..self.options.clone() };
-            call(&self.pool, &options, &what, RetryPolicy::Unsafe, request.clone(), |c, r| async {
+            call(&self.pool, &options, &what, RetryPolicy::Keyed, request.clone(), |c, r| async {
                 objects(c).apply(r).await
             })
             .await

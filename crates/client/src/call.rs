@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use quorate_net_util::never_sent;
 use quorate_pki::Tls;
+use quorate_proto::v1;
+use quorate_proto::v1::cluster_client::ClusterClient;
 use rand::Rng as _;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::{Code, Request, Response, Status};
 
 use crate::attempt::AttemptChannel;
@@ -34,6 +36,9 @@ pub(crate) enum RetryPolicy {
     /// It changes something, and twice is the same as once as long as nobody else changes the
     /// same in between: repeated, but when no attempt has an answer the outcome is unknown.
     Idempotent,
+    /// It carries an idempotency key, so it is repeated if all masters honour those, and otherwise
+    /// treated as [`Self::Unsafe`].
+    Keyed,
     /// Twice is not once: report that the outcome is unknown.
     Unsafe,
 }
@@ -133,12 +138,26 @@ where
     let deadline = start + options.timeout;
     let mut pause = INITIAL_BACKOFF;
     let mut tries = CallState::new(pool, what);
+    let key = (retry_policy == RetryPolicy::Keyed).then(new_key).flatten();
     loop {
         let first = pool.preferred();
         for index in (first..first + pool.len()).map(|i| i % pool.len()) {
             if timeout_at(deadline, pool.is_still_unreachable(index)).await == Ok(true) {
                 tries.note(index, false, HOST_UNREACHABLE.into());
                 continue;
+            }
+            if key.is_some() && tries.in_doubt.is_some() {
+                let limit = deadline.min(Instant::now() + options.attempt_timeout);
+                match timeout_at(limit, Box::pin(honours_keys(pool, index))).await {
+                    Ok(Ok(true)) => {}
+                    Ok(Ok(false)) => return Err(tries.into_error()),
+                    Ok(Err(outcome)) => {
+                        let reached = !matches!(outcome, Outcome::NotSent(_));
+                        tries.note(index, reached, "failed to get its status".into());
+                        continue;
+                    }
+                    Err(_) => continue,
+                }
             }
             let now = Instant::now();
             if now >= deadline {
@@ -149,10 +168,13 @@ where
                 RetryPolicy::Safe | RetryPolicy::Idempotent => {
                     (deadline - now).min(options.attempt_timeout)
                 }
-                RetryPolicy::Unsafe => deadline - now,
+                RetryPolicy::Keyed | RetryPolicy::Unsafe => deadline - now,
             };
             let mut request = Request::new(request.clone());
             request.set_timeout(attempt_timeout);
+            if let Some(key) = &key {
+                request.metadata_mut().insert("idempotency-key", key.clone());
+            }
             let channel = AttemptChannel::new(pool.get(index).channel());
             let sent = Box::pin(send(channel.clone(), request));
             let sent = pool.wait_or_probe(index, PROBE_AFTER, sent);
@@ -183,6 +205,26 @@ where
     }
 }
 
+/// Never `None`: hexadecimal digits are valid metadata.
+fn new_key() -> Option<AsciiMetadataValue> {
+    format!("{:032x}", rand::random::<u128>()).parse().ok()
+}
+
+/// Asks a master whether it, and the one that got the earlier attempt, honour idempotency keys.
+/// Earlier releases ignore them.
+async fn honours_keys(pool: &Pool, index: usize) -> Result<bool, Outcome> {
+    let mut cluster = ClusterClient::new(pool.get(index).channel());
+    let asked = Box::pin(cluster.status(v1::StatusRequest {}));
+    match pool.wait_or_probe(index, PROBE_AFTER, asked).await {
+        Some(Ok(status)) => Ok(status.into_inner().idempotency_keys),
+        Some(Err(status)) => match classify(status) {
+            Outcome::Final(_) => Ok(false),
+            outcome => Err(outcome),
+        },
+        None => Err(Outcome::NotSent(HOST_UNREACHABLE.into())),
+    }
+}
+
 /// The failure of the whole call, or `None`: go on with the next master.
 fn handle_outcome(
     tries: &mut CallState<'_>,
@@ -210,7 +252,13 @@ fn handle_outcome(
         Outcome::Final(error) => {
             tries.pool.prefer(index);
             // Perhaps it is refused because of what the attempt before has done.
-            let in_doubt = tries.in_doubt.as_ref();
+            // With a key, the master has looked for that attempt before it gives one of these.
+            let is_definite = retry_policy == RetryPolicy::Keyed
+                && matches!(
+                    error.code,
+                    Code::NotFound | Code::AlreadyExists | Code::InvalidArgument
+                );
+            let in_doubt = tries.in_doubt.as_ref().filter(|_| !is_definite);
             return Some(in_doubt.map_or(error, |(endpoint, problem)| {
                 ClientError::outcome_unknown_at(endpoint, tries.what, problem)
             }));
@@ -229,7 +277,10 @@ fn handle_outcome(
             return Some(ClientError::outcome_unknown_at(&endpoint, tries.what, &problem));
         }
         Outcome::Interrupted(problem) => {
-            if retry_policy == RetryPolicy::Idempotent {
+            if retry_policy == RetryPolicy::Keyed {
+                tries.pool.prefer(index + 1);
+            }
+            if retry_policy != RetryPolicy::Safe {
                 tries.in_doubt = Some((endpoint, problem.clone()));
             }
             tries.note(index, true, problem);

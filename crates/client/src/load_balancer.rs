@@ -86,8 +86,10 @@ async fn check_health(
         let client = current.borrow().clone();
         let answers = client.statuses().await;
         let lives = answers.iter().map(|(url, answer)| {
-            // A master that refuses lives, but one whose data is wrong refuses everything.
-            let sound = |status: &StatusResponse| !status.alarms.iter().any(|a| a == "CORRUPT");
+            // A master that refuses lives, but with these alarms it serves nothing.
+            let sound = |status: &StatusResponse| {
+                !status.alarms.iter().any(|alarm| alarm == "CORRUPT" || alarm == "DISK_STALLED")
+            };
             (address(url), answer.as_ref().map_or_else(|e| e.code != Code::Unavailable, sound))
         });
         let lives: Alive = lives.collect();

@@ -196,7 +196,7 @@ impl Client {
         };
         let what = format!("create {}", describe(value));
         let object =
-            call(&self.pool, &self.options, &what, RetryPolicy::Unsafe, request, |c, r| async {
+            call(&self.pool, &self.options, &what, RetryPolicy::Keyed, request, |c, r| async {
                 objects(c).create(r).await
             });
         Object::decode(object.await?)
@@ -243,7 +243,7 @@ impl Client {
         // With a precondition a repetition would meet its own first success as a conflict; without
         // one it could undo what somebody else has written since.
         let object =
-            call(&self.pool, &self.options, &what, RetryPolicy::Unsafe, request, |c, r| async {
+            call(&self.pool, &self.options, &what, RetryPolicy::Keyed, request, |c, r| async {
                 objects(c).update(r).await
             });
         Object::decode(object.await?)
@@ -281,7 +281,7 @@ impl Client {
         let what = format!("patch {} {name:?}", kind.resource());
         // The same merge twice is the same as once; a JSON patch may append to a list.
         let safe = patch_type == PatchType::Merge && options.revision == 0;
-        let retry_policy = if safe { RetryPolicy::Idempotent } else { RetryPolicy::Unsafe };
+        let retry_policy = if safe { RetryPolicy::Idempotent } else { RetryPolicy::Keyed };
         let object = call(&self.pool, &self.options, &what, retry_policy, request, |c, r| async {
             objects(c).patch(r).await
         });
@@ -313,7 +313,7 @@ impl Client {
         };
         let what = format!("delete {} {name:?}", kind.resource());
         let response =
-            call(&self.pool, &self.options, &what, RetryPolicy::Unsafe, request, |c, r| async {
+            call(&self.pool, &self.options, &what, RetryPolicy::Keyed, request, |c, r| async {
                 objects(c).delete(r).await
             });
         let response = response.await?;

@@ -32,3 +32,13 @@ fn it_looks_now_and_then_and_not_each_time() {
 fn without_a_file_it_is_the_system_clock() {
     assert!(since_epoch() > Duration::from_secs(1_600_000_000));
 }
+
+#[test]
+fn the_reference_overrules_only_a_clock_that_is_far_off() {
+    let expected = UNIX_EPOCH + Duration::from_secs(1_000_000);
+    assert_eq!(checked(expected + TOLERANCE, Some(expected)), expected + TOLERANCE);
+    for wrong in [expected + TOLERANCE * 2, expected - TOLERANCE * 2] {
+        assert_eq!(checked(wrong, Some(expected)), expected);
+        assert_eq!(checked(wrong, None), wrong);
+    }
+}

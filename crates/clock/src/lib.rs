@@ -6,8 +6,8 @@
 //! and for points in time that users specify.
 
 use std::path::PathBuf;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Milliseconds between two reads of the skew file.
@@ -15,10 +15,34 @@ const POLL_INTERVAL_MS: u64 = 50;
 
 static SKEW: OnceLock<SkewedClock> = OnceLock::new();
 
-/// The present.
+/// Clocks that differ by no more than this agree.
+pub const TOLERANCE: Duration = Duration::from_secs(10);
+
+/// A time that a majority of the masters agreed on, and when that was.
+static REFERENCE: RwLock<Option<(SystemTime, Instant)>> = RwLock::new(None);
+
+/// The present: the machine's time, unless that disagrees with the reference.
+#[must_use]
+pub fn now() -> SystemTime {
+    let reference = *REFERENCE.read().unwrap_or_else(PoisonError::into_inner);
+    checked(machine_time(), reference.and_then(|(time, at)| time.checked_add(at.elapsed())))
+}
+
+fn checked(machine: SystemTime, expected: Option<SystemTime>) -> SystemTime {
+    let distance = |other| machine.duration_since(other).unwrap_or_else(|behind| behind.duration());
+    expected.filter(|expected| distance(*expected) > TOLERANCE).unwrap_or(machine)
+}
+
+/// Sets the time that [`now`] checks the machine's clock against. It advances with the monotonic
+/// clock, so a jump of the machine's clock has no effect until a new reference confirms it.
+pub fn set_reference(reference: Option<(SystemTime, Instant)>) {
+    *REFERENCE.write().unwrap_or_else(PoisonError::into_inner) = reference;
+}
+
+/// What the machine's clock says, right or wrong.
 #[must_use]
 #[expect(clippy::disallowed_methods, reason = "the one place")]
-pub fn now() -> SystemTime {
+pub fn machine_time() -> SystemTime {
     let now = SystemTime::now();
     let seconds = SKEW.get().map_or(0, SkewedClock::seconds);
     let offset = Duration::from_secs(seconds.unsigned_abs());

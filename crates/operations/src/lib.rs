@@ -8,6 +8,7 @@ pub mod credentials;
 pub mod encryption;
 mod error;
 pub mod restore;
+pub mod survey;
 
 use std::sync::Arc;
 
@@ -28,6 +29,8 @@ pub struct Operations {
     pub backups: Option<Arc<backup::Backups>>,
     /// Restore in place.
     pub restorer: Option<Arc<restore::Restorer>>,
+    /// The comparison with the other masters.
+    pub survey: Option<Arc<survey::Survey>>,
 }
 
 impl Operations {
@@ -41,6 +44,9 @@ impl Operations {
         }
         if let Some(backups) = &self.backups {
             backups.report(status);
+        }
+        if let Some(survey) = &self.survey {
+            survey.report(status);
         }
     }
 

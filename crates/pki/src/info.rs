@@ -64,6 +64,12 @@ impl CertificateInfo {
         unix_now() >= self.not_after
     }
 
+    /// Whether its validity has not begun.
+    #[must_use]
+    pub fn is_premature(&self) -> bool {
+        unix_now() < self.not_before
+    }
+
     /// Whether it should be renewed: half of its lifetime has passed, not counting the backdating.
     #[must_use]
     pub fn is_due(&self) -> bool {

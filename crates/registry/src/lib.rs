@@ -43,6 +43,7 @@ pub use sealer::{ActiveKey, Sealer};
 pub use warnings::Warnings;
 pub use write::allocation::held_keys as service_allocations;
 pub use write::delete::Deleted;
+pub use write::request_id::{RequestId, WriteEffect};
 pub use write::revocation::Issuance;
 
 pub use quorate_store::Consistency;

@@ -16,6 +16,7 @@ use serde_json::Value;
 use crate::admission::pod_security::PodSecurityDefaults;
 use crate::error::RegistryError;
 use crate::warnings::Warnings;
+use crate::write::request_id::{RequestId, WriteEffect};
 
 /// Settings of a [`crate::Registry`].
 #[derive(Clone, Debug)]
@@ -76,6 +77,8 @@ pub struct WriteOptions {
     pub skip_plugins: bool,
     /// The API version that the client used, for admission; `None`: the stored one.
     pub request_version: Option<GroupVersion>,
+    /// Makes the write idempotent. It covers one object.
+    pub request_id: Option<RequestId>,
 }
 
 /// An API group, and a version of it.
@@ -107,6 +110,12 @@ impl WriteOptions {
     #[must_use]
     pub fn fenced(term: Term) -> Self {
         Self { fence: Some(term), ..Self::default() }
+    }
+
+    /// Whether the request, in this attempt or an earlier one, has created its object.
+    #[must_use]
+    pub fn has_created(&self) -> bool {
+        self.request_id.as_ref().and_then(RequestId::effect) == Some(WriteEffect::Created)
     }
 
     /// Asks whoever has to be asked.
@@ -150,6 +159,8 @@ pub struct DeleteOptions {
     pub skip_plugins: bool,
     /// As in [`WriteOptions`].
     pub request_version: Option<GroupVersion>,
+    /// As in [`WriteOptions`].
+    pub request_id: Option<RequestId>,
 }
 
 /// The revision that a list is served at.

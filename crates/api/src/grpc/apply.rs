@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_objects::last_applied;
 use quorate_proto::v1::apply_response::Change;
 use quorate_registry::{
-    Object, ObjectKey, PatchKind, Registry, RegistryError, Subresource, WriteOptions,
+    Object, ObjectKey, PatchKind, Registry, RegistryError, Subresource, WriteEffect, WriteOptions,
 };
 use serde_json::Value;
 
@@ -26,8 +26,27 @@ pub(super) struct Apply<'a> {
 }
 
 impl Apply<'_> {
-    /// Reads, merges and writes, and starts over if another writer comes in between.
+    /// Applies the manifest, unless an earlier attempt of the request has.
     pub async fn run(&self) -> Result<Applied, RegistryError> {
+        let Self { registry, kind, key, options, .. } = self;
+        let (mut object, change) = self.merge().await?;
+        let Some(id) = &options.request_id else { return Ok((object, change)) };
+        // Without a difference, nothing has looked for an earlier attempt.
+        if id.effect().is_none()
+            && let Some((first, _)) = Box::pin(registry.recall(id, key.kind)).await?
+        {
+            object = registry.convert(first, kind.requested()).await?;
+        }
+        let change = match id.effect() {
+            None => change,
+            Some(WriteEffect::Created) => Change::Created,
+            Some(_) => Change::Configured,
+        };
+        Ok((object, change))
+    }
+
+    /// Reads, merges and writes, and starts over if another writer comes in between.
+    async fn merge(&self) -> Result<Applied, RegistryError> {
         let mut live = self.load().await?;
         let mut left = MAX_PATCH_ATTEMPTS;
         loop {

@@ -46,6 +46,8 @@ pub(crate) struct ClusterService {
     pub operations: Operations,
     /// See [`crate::ApiOptions::master_options`].
     pub master_options: Vec<String>,
+    /// See [`crate::ApiOptions::join_options`].
+    pub join_options: Vec<String>,
 }
 
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -307,6 +309,7 @@ impl ClusterService {
             ignored_options: self.registry.ignored_options(),
             ..v1::StatusResponse::default()
         };
+        response.alarms.extend(s.disk_stalled.then(|| "DISK_STALLED".to_owned()));
         self.operations.report(&mut response);
         response
     }

@@ -124,7 +124,7 @@ impl ClusterService {
         Ok(v1::MasterSetup {
             authority_key: setup.authority_key,
             service_address: setup.service.map(|ip| ip.to_string()).unwrap_or_default(),
-            options: self.master_options.clone(),
+            options: self.join_options.clone(),
             certificate_lifetime_seconds: setup.lifetime.map_or(0, |time| time.as_secs()),
             encryption_keys: encryption.and_then(|e| e.key_file_text()).unwrap_or_default(),
             encryption_key_command: encryption.and_then(|e| e.key_command()).unwrap_or_default(),

@@ -41,6 +41,7 @@ async fn without_roles() -> (ClusterService, Guard) {
         version: String::new(),
         operations: Operations { credentials: Some(credentials), ..Operations::default() },
         master_options: Vec::new(),
+        join_options: Vec::new(),
     };
     (service, (cancel.drop_guard(), dir))
 }

@@ -9,8 +9,8 @@ use quorate_objects::{Kind, custom, kinds};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_server::Objects;
 use quorate_registry::{
-    Consistency, DeleteOptions, ListOptions, Object, ObjectKey, Registry, RegistryError, Warnings,
-    WatchOptions, WriteOptions,
+    Consistency, DeleteOptions, ListOptions, Object, ObjectKey, Registry, RegistryError, RequestId,
+    Warnings, WatchOptions, WriteOptions,
 };
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +25,7 @@ use super::convert::{
 use super::{authenticated, caller, discovery, objects_list, objects_watch, require};
 use crate::auth::{Attributes, Auth, User, authorization_namespace};
 use crate::error::{bad_request, registry_status, status};
+use crate::idempotency;
 use crate::limits::{Effect, admission_timeout, deadline, within, within_limit};
 use crate::offload::Cost;
 use crate::served_kind::ServedKind;
@@ -109,6 +110,7 @@ impl Objects for ObjectsService {
         request: Request<v1::CreateRequest>,
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
+        let request_id = request_id(&request, caller.as_deref(), "Create")?;
         let (metadata, _, r) = request.into_parts();
         let validation = r.field_validation();
         let body = Body::of_object(r.json, r.content)?;
@@ -118,6 +120,7 @@ impl Objects for ObjectsService {
             let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default();
             self.require(caller.as_deref(), kind, ["create", namespace, "", ""])?;
             let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
+            let options = WriteOptions { request_id, ..options };
             kind.store(&mut value);
             let created = async {
                 let value = kind.for_storage(&self.registry, value, None, options.field_validation);
@@ -133,6 +136,7 @@ impl Objects for ObjectsService {
         request: Request<v1::UpdateRequest>,
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
+        let request_id = request_id(&request, caller.as_deref(), "Update")?;
         let (metadata, _, r) = request.into_parts();
         let validation = r.field_validation();
         let body = Body::of_object(r.json, r.content)?;
@@ -143,6 +147,7 @@ impl Objects for ObjectsService {
             self.require(caller.as_deref(), kind, ["update", &namespace, &name, &r.subresource])?;
             let part = subresource(&r.subresource)?;
             let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
+            let options = WriteOptions { request_id, ..options };
             kind.store(&mut value);
             let updated = async {
                 let validation = options.field_validation;
@@ -159,6 +164,7 @@ impl Objects for ObjectsService {
         request: Request<v1::PatchRequest>,
     ) -> Result<Response<v1::Object>, Status> {
         let caller = caller(&request);
+        let request_id = request_id(&request, caller.as_deref(), "Patch")?;
         let (metadata, _, r) = request.into_parts();
         let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         self.require(caller.as_deref(), kind, ["patch", &r.namespace, &r.name, &r.subresource])?;
@@ -170,6 +176,7 @@ impl Objects for ObjectsService {
             let strict = v1::FieldValidation::Strict;
             let mut options = self.write_options(caller.as_ref(), kind, r.dry_run, strict).await?;
             options.revision = some_revision(r.revision);
+            options.request_id = request_id;
             let patched = kind.patch(&self.registry, &key, (how, &body.json), part, &options).await;
             self.written(patched, body.encoder(kind), &options.warnings).await
         };
@@ -183,6 +190,7 @@ impl Objects for ObjectsService {
         request: Request<v1::ApplyRequest>,
     ) -> Result<Response<v1::ApplyResponse>, Status> {
         let caller = caller(&request);
+        let request_id = request_id(&request, caller.as_deref(), "Apply")?;
         let (metadata, _, r) = request.into_parts();
         let validation = r.field_validation();
         let body = Body::of_object(r.json, r.content)?;
@@ -194,7 +202,8 @@ impl Objects for ObjectsService {
             require(&self.auth, caller.as_deref(), &wanted)?;
             let user = authenticated(caller.as_deref())?;
             let deny_create = self.auth.require_create(user, wanted).err();
-            let options = &self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
+            let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
+            let options = &WriteOptions { request_id, ..options };
             let apply =
                 Apply { registry: &self.registry, kind, key, manifest, options, deny_create };
             let (object, change) =
@@ -213,6 +222,7 @@ impl Objects for ObjectsService {
         request: Request<v1::DeleteRequest>,
     ) -> Result<Response<v1::DeleteResponse>, Status> {
         let caller = caller(&request);
+        let request_id = request_id(&request, caller.as_deref(), "Delete")?;
         let (metadata, _, r) = request.into_parts();
         let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         let (verb, part) = if r.evict { ("create", "eviction") } else { ("delete", "") };
@@ -226,6 +236,7 @@ impl Objects for ObjectsService {
             user: caller.as_deref().map(User::admission_info),
             warnings: warnings(kind),
             request_version: kind.version.map(|version| (version.group, version.version)),
+            request_id,
             ..DeleteOptions::default()
         };
         if r.evict && *kind.stored != kinds::POD {
@@ -374,6 +385,17 @@ impl ObjectsService {
         let served = served.await.map_err(|error| refusal(error, warnings))?;
         Ok(with_warnings(encoder.object(&served), warnings))
     }
+}
+
+/// The ID of a call of `method` that has an idempotency key.
+fn request_id<T: prost::Message>(
+    request: &Request<T>,
+    caller: Option<&User>,
+    method: &str,
+) -> Result<Option<RequestId>, Status> {
+    let parts = || [method.as_bytes().to_vec(), request.get_ref().encode_to_vec()];
+    idempotency::request_id(request.metadata().as_ref(), authenticated(caller)?, parts)
+        .map_err(registry_status)
 }
 
 /// What RBAC decides on. `target`: verb, namespace, name, subresource.

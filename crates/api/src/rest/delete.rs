@@ -36,7 +36,10 @@ impl Call {
     }
 
     pub(super) async fn delete_collection(&self, body: &[u8]) -> Result<Response> {
-        let options = &self.delete_options(body)?;
+        let options = &DeleteOptions { request_id: None, ..self.delete_options(body)? };
+        if self.request_id.get().is_some() {
+            self.warnings.add("Idempotency-Key has no effect on deletecollection");
+        }
         self.check_field_selector()?;
         let (labels, fields) = self.query.selectors()?;
         let selection = ListOptions { labels, fields, ..ListOptions::default() };
@@ -84,8 +87,9 @@ impl Call {
 
     /// [`Self::client_options`] for a deletion.
     pub(super) fn by_client(&self, options: DeleteOptions) -> DeleteOptions {
-        let WriteOptions { user, request_version, warnings, .. } = self.client_options();
-        DeleteOptions { user, request_version, warnings, ..options }
+        let WriteOptions { user, request_version, warnings, request_id, .. } =
+            self.client_options();
+        DeleteOptions { user, request_version, warnings, request_id, ..options }
     }
 
     fn success(&self, object: &Object) -> Result<Response> {

@@ -29,7 +29,7 @@ mod versions;
 mod watch;
 mod write;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
@@ -39,7 +39,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use quorate_objects::{Kind, kinds};
-use quorate_registry::{Consistency, Registry, Subresource, Warnings};
+use quorate_registry::{Consistency, Registry, RequestId, Subresource, Warnings};
 use quorate_store::SharedStore;
 use serde_json::json;
 use tokio::sync::Semaphore;
@@ -64,7 +64,7 @@ use crate::etcd::ETCD_VERSION;
 use crate::limits::{REQUEST_TIMEOUT, admission_timeout};
 use crate::offload::{Cost, Overloaded};
 use crate::outbound::Outbound;
-use crate::{nodes, ui};
+use crate::{idempotency, nodes, ui};
 
 /// The version of Kubernetes whose API this is.
 const KUBERNETES: (&str, &str) = ("1", "37");
@@ -102,6 +102,8 @@ struct Call {
     user: Arc<User>,
     /// Sent with the response, whether the request succeeds or fails.
     warnings: Warnings,
+    /// Set once the body of a write with an `Idempotency-Key` has been read.
+    request_id: OnceLock<RequestId>,
 }
 
 impl Rest {
@@ -246,8 +248,9 @@ impl Rest {
             query.change("fieldSelector", |text| version.field_selector(text));
         }
         let (headers, warnings) = (parts.headers.clone(), Warnings::collecting());
+        let (rest, version, request_id) = (self, other, OnceLock::new());
         let call =
-            Call { rest: self, request, kind, version: other, query, headers, user, warnings };
+            Call { rest, request, kind, version, query, headers, user, warnings, request_id };
         if measures {
             return within("nothing was changed", call.measure()).await;
         }
@@ -301,6 +304,11 @@ impl Call {
         }
         let work = async {
             let body = body::read(body).await?;
+            let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
+            let request = || [parts.method.as_str().as_bytes(), target.as_bytes(), &body[..]];
+            if let Some(id) = idempotency::request_id(&self.headers, &self.user, request)? {
+                self.request_id.get_or_init(|| id);
+            }
             self.cost(&body).run(self.write(&body)).await?
         };
         let limit = admission_timeout(&self.rest.registry);

@@ -52,6 +52,7 @@ impl Call {
             {
                 (StatusCode::CREATED, Box::pin(self.create_on_update(new, &options)).await?)
             }
+            (repeated, _) if options.has_created() => (StatusCode::CREATED, repeated?),
             (updated, _) => (StatusCode::OK, updated?),
         };
         let object = self.served(object).await?;
@@ -226,6 +227,7 @@ impl Call {
             user: Some(self.user.admission_info()),
             request_version: self.version.map(|version| (version.group, version.version)),
             warnings: self.warnings.clone(),
+            request_id: self.request_id.get().cloned(),
             ..WriteOptions::default()
         }
     }

@@ -133,7 +133,7 @@ fn reissue(
     issuer: String,
 ) -> Option<Step> {
     // An agent renews its own certificate, for as long as that lets it connect.
-    if node_name(info).is_some() && !info.is_expired() {
+    if node_name(info).is_some() && !info.is_expired() && !info.is_premature() {
         return None;
     }
     let next = trust.next_from(if name == MASTER { CaPhase::Serving } else { CaPhase::Issuing });
@@ -146,7 +146,8 @@ fn reissue(
         }
     }
     let long_lived = info.not_after >= LONG_LIVED && !info.is_expired();
-    let due = info.is_due() && !long_lived;
+    // One that is not valid yet was signed while the clock was ahead.
+    let due = (info.is_due() || info.is_premature()) && !long_lived;
     if !for_rotation && !due && profile.hosts.len() == hosts {
         return None;
     }

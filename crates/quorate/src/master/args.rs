@@ -187,7 +187,19 @@ pub(super) fn leader_options(
     }
 }
 
-/// The flags that should be equal on all masters. A master that joins receives them.
+/// The common flags that a joining master writes into its settings. Defaults are left out, so that a
+/// later release can change them; the CIDRs belong to the cluster.
+pub(super) fn join_options(args: &MasterArgs) -> Vec<String> {
+    let command = MasterArgs::augment_args(clap::Command::new("master"));
+    let default = |flag: &clap::Arg| {
+        let name = flag.get_long().filter(|name| !name.ends_with("-cidr"))?;
+        Some(format!("--{name}={}", flag.get_default_values().first()?.to_str()?))
+    };
+    let defaults: Vec<String> = command.get_arguments().filter_map(default).collect();
+    common_options(args).into_iter().filter(|option| !defaults.contains(option)).collect()
+}
+
+/// The flags that should be equal on all masters.
 pub(super) fn common_options(args: &MasterArgs) -> Vec<String> {
     let mut options = vec![
         format!("--pod-cidr={}", args.pod_cidr),
@@ -230,6 +242,13 @@ mod tests {
         let command = MasterArgs::augment_args(clap::Command::new("master"));
         let matches = command.try_get_matches_from(line.split_whitespace()).unwrap();
         MasterArgs::from_arg_matches(&matches).unwrap()
+    }
+
+    #[test]
+    fn a_joining_master_gets_no_defaults_but_the_cidrs() {
+        let mut options = join_options(&parse("--heartbeat-ms 200"));
+        options.retain(|option| !option.contains("-cidr="));
+        assert_eq!(options, ["--heartbeat-ms=200"]);
     }
 
     #[test]

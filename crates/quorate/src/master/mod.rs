@@ -33,7 +33,7 @@ use crate::listen::{bind, check_insecure};
 use crate::stall::Stall;
 use crate::{members, shutdown, systemd};
 pub use args::MasterArgs;
-use args::{common_options, leader_options, registry_options, store_options};
+use args::{common_options, join_options, leader_options, registry_options, store_options};
 use operations::Secrets;
 use raft_thread::RaftThread;
 
@@ -157,6 +157,7 @@ async fn serve(
             &serving,
         ),
         master_options: common_options(args),
+        join_options: join_options(args),
         collectors: options.collectors(),
         ..ApiOptions::new(listener, &args.cluster_id)
     };

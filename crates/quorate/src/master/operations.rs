@@ -1,4 +1,5 @@
-//! Starts a master's operational tasks: credentials, encryption, backups, restore and autopilot.
+//! Starts a master's operational tasks: credentials, encryption, backups, restore, autopilot and the
+//! peer survey.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use quorate_operations::credentials::{
 };
 use quorate_operations::encryption::Encryption;
 use quorate_operations::restore::{PauseControllers, Restorer};
+use quorate_operations::survey::Survey;
 use quorate_operations::{Operations, autopilot};
 use quorate_pki::{Gate, LiveTls};
 use quorate_registry::Registry;
@@ -72,7 +74,11 @@ pub(super) fn start(
     tokio::spawn(Arc::clone(&backups).run(cancel.clone()));
     tokio::spawn(Arc::clone(&restorer).run(cancel.clone()));
     tokio::spawn(autopilot::run(store.clone(), args.autopilot_remove_after, cancel.clone()));
+    let survey = Survey::new(store.clone(), registry.clone());
+    tokio::spawn(Arc::clone(&survey).run(cancel.clone()));
+    tokio::spawn(registry.clone().expire_request_ids(cancel.clone()));
     Operations {
+        survey: Some(survey),
         credentials,
         encryption: Some(encryption),
         backups: Some(backups),

@@ -18,6 +18,7 @@ use self::sealing::SealingProposer;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey, without_revision};
 use crate::sealer::Sealer;
+use crate::write::request_id::Record;
 
 /// Space reserved in a command for everything but the object.
 const COMMAND_OVERHEAD_BYTES: usize = 16 * 1024;
@@ -30,6 +31,8 @@ pub(crate) struct TxnBuilder {
     failure: Vec<Op>,
     /// Is it accepted at the storage quota?
     pub essential: bool,
+    /// If it exists already, the transaction fails with [`Record::repeated`].
+    pub record: Option<Record>,
 }
 
 impl TxnBuilder {
@@ -51,10 +54,15 @@ impl TxnBuilder {
 
     /// Commits the transaction. It takes effect at most once, even across leader changes.
     pub async fn commit(
-        self,
+        mut self,
         proposer: &SealingProposer,
         fence: Option<Term>,
     ) -> Result<Outcome, RegistryError> {
+        let record = self.record.take();
+        if let Some(record) = &record {
+            self.expect(record.key(), 0);
+            self.put(record.key(), record.value());
+        }
         let request = TxnRequest {
             compare: self.compare,
             success: self.success.into_iter().map(Into::into).collect(),
@@ -63,13 +71,18 @@ impl TxnBuilder {
         let conditions = Conditions { fence, essential: self.essential };
         let response = proposer.propose(request, conditions).await?;
         if response.succeeded {
+            record.iter().for_each(Record::committed);
             return Ok(Outcome::Done(response.revision));
         }
         let found = response.responses.into_iter().map(|response| match response.result {
             Some(OpResult::Range(range)) => range.kvs.into_iter().next(),
             _ => None,
         });
-        Ok(Outcome::Failed(found.collect()))
+        let mut found: Vec<_> = found.collect();
+        if record.is_some() && found.pop().flatten().is_some() {
+            return Err(Record::repeated());
+        }
+        Ok(Outcome::Failed(found))
     }
 }
 

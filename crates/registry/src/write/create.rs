@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::allocation::Allocations;
 use super::prepare::{keep_metadata, prepare_create, set_or_remove};
+use super::request_id::WriteEffect;
 use super::{MAX_ATTEMPTS, kind_of, to_value};
 use crate::admission::Operation;
 use crate::admission::chain::{Chain, Subject, bad_mutation};
@@ -55,6 +56,17 @@ impl Registry {
     /// [`RegistryError::AlreadyExists`], [`RegistryError::Invalid`], [`RegistryError::NotFound`]
     /// or [`RegistryError::Forbidden`] for its namespace, and those of every write.
     pub async fn create(
+        &self,
+        value: Value,
+        options: &WriteOptions,
+    ) -> Result<Arc<Object>, RegistryError> {
+        let Some(id) = &options.request_id else { return self.try_create(value, options).await };
+        let kind = kind_of(&value)?;
+        let write = Box::pin(self.try_create(value, options));
+        Box::pin(self.once(id, kind, write, |object, _| object)).await
+    }
+
+    async fn try_create(
         &self,
         mut value: Value,
         options: &WriteOptions,
@@ -234,6 +246,7 @@ impl Registry {
         }
         let mut txn = TxnBuilder::default();
         txn.essential = options.fence.is_some();
+        txn.record = self.record(options.request_id.as_ref(), WriteEffect::Created, key);
         txn.expect(key.store_key(), 0);
         if kind.namespaced {
             let (ns_key, revision) = self.namespace_revision(key, bypass_cache).await?;

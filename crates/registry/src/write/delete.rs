@@ -16,6 +16,7 @@ use crate::registry::Registry;
 use crate::txn::{Loaded, Outcome, TxnBuilder, decode_kv, encode};
 use crate::write::allocation::Allocations;
 use crate::write::prepare::can_delete;
+use crate::write::request_id::WriteEffect;
 
 /// Namespaces that always exist and cannot be deleted.
 const SYSTEM_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-system"];
@@ -34,6 +35,12 @@ pub struct Deleted {
     pub gone: bool,
 }
 
+impl Deleted {
+    pub(super) fn replayed(object: Arc<Object>, effect: WriteEffect) -> Self {
+        Self { object, gone: effect == WriteEffect::Deleted }
+    }
+}
+
 impl Registry {
     /// Deletes an object, or marks it for deletion: a pod that runs gets its grace period and
     /// goes when its agent says so (a deletion with grace 0); finalizers keep an object until
@@ -43,6 +50,20 @@ impl Registry {
     /// [`RegistryError::NotFound`]; [`RegistryError::Conflict`] for the preconditions;
     /// [`RegistryError::Forbidden`] for system namespaces; [`RegistryError::Denied`].
     pub async fn delete(
+        &self,
+        kind: &'static Kind,
+        namespace: &str,
+        name: &str,
+        options: &DeleteOptions,
+    ) -> Result<Deleted, RegistryError> {
+        let Some(id) = &options.request_id else {
+            return self.try_delete(kind, namespace, name, options).await;
+        };
+        let write = Box::pin(self.try_delete(kind, namespace, name, options));
+        Box::pin(self.once(id, kind, write, Deleted::replayed)).await
+    }
+
+    async fn try_delete(
         &self,
         kind: &'static Kind,
         namespace: &str,
@@ -99,6 +120,8 @@ impl Registry {
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
         let mut txn = TxnBuilder::default();
         txn.essential = true;
+        let effect = if gone { WriteEffect::Deleted } else { WriteEffect::Updated };
+        txn.record = self.record(options.request_id.as_ref(), effect, key);
         txn.expect(key.store_key(), old.revision);
         if gone {
             txn.delete(key.store_key());

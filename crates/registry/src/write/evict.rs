@@ -46,6 +46,12 @@ impl Registry {
         name: &str,
         options: &DeleteOptions,
     ) -> Result<Deleted, RegistryError> {
+        // Looked up first: a repeat must not charge the budget for a later pod of the same name.
+        if let Some(id) = &options.request_id
+            && let Some((object, effect)) = Box::pin(self.recall(id, &kinds::POD)).await?
+        {
+            return Ok(Deleted::replayed(object, effect));
+        }
         let key = ObjectKey::new(&kinds::POD, namespace, name);
         if let Some(chain) =
             self.active_chain(Operation::Create, &key, "eviction", options.into()).await?

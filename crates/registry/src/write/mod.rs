@@ -9,6 +9,7 @@ pub(crate) mod delete;
 pub(crate) mod events;
 mod evict;
 mod prepare;
+pub(crate) mod request_id;
 mod resize;
 pub(crate) mod revocation;
 
@@ -20,6 +21,7 @@ use serde_json::Value;
 
 use self::allocation::Allocations;
 use self::prepare::{can_delete, prepare_update};
+use self::request_id::WriteEffect;
 use crate::admission::builtin::Admitter;
 use crate::admission::quota::QuotaCheck;
 use crate::error::RegistryError;
@@ -140,8 +142,23 @@ impl Registry {
             .await
     }
 
-    /// The core of every change: base, edit, rules, transaction; again on a conflict.
+    /// The core of every change.
     pub(crate) async fn edit(
+        &self,
+        key: &ObjectKey,
+        subresource: Subresource,
+        options: &WriteOptions,
+        edit: &mut Edit<'_>,
+    ) -> Result<Arc<Object>, RegistryError> {
+        let Some(id) = &options.request_id else {
+            return self.try_edit(key, subresource, options, edit).await;
+        };
+        let write = Box::pin(self.try_edit(key, subresource, options, edit));
+        Box::pin(self.once(id, key.kind, write, |object, _| object)).await
+    }
+
+    /// Loads, edits, admits and writes, and starts over on a conflict.
+    async fn try_edit(
         &self,
         key: &ObjectKey,
         subresource: Subresource,
@@ -221,6 +238,7 @@ impl Registry {
         subresource: Subresource,
         options: &WriteOptions,
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
+        let record = |effect| self.record(options.request_id.as_ref(), effect, key);
         let mut new = match new {
             Replacement::Object(new) => new,
             Replacement::Text(stored) => {
@@ -229,6 +247,7 @@ impl Registry {
                 txn.essential = is_essential(old, &Value::Null, options);
                 txn.expect(key.store_key(), old.revision);
                 txn.put(key.store_key(), stored.clone());
+                txn.record = record(WriteEffect::Updated);
                 let allocations = Allocations::default();
                 return self.finish(key, old, txn, &stored, &allocations, options).await;
             }
@@ -244,6 +263,7 @@ impl Registry {
         let mut txn = TxnBuilder::default();
         txn.essential = is_essential(old, &new, options);
         txn.expect(key.store_key(), old.revision);
+        txn.record = record(if gone { WriteEffect::Deleted } else { WriteEffect::Updated });
         let stored = encode(&mut new)?;
         if gone {
             txn.delete(key.store_key());

@@ -136,7 +136,7 @@ impl Registry {
             };
             match self.edit(&key, subresource, &write, &mut change).await {
                 Err(error) if error.is_not_found() && subresource == Subresource::Main => {}
-                other => return Ok(Applied { object: other?, created: false }),
+                other => return Ok(Applied { object: other?, created: write.has_created() }),
             }
             if let Some(denied) = &options.deny_create {
                 return Err(denied.clone());

@@ -16,6 +16,9 @@ pub fn failure(master: &MasterResponse, leader: Option<&StatusResponse>) -> Opti
     if status.alarms.iter().any(|alarm| alarm == "CORRUPT") {
         return Some("its data is corrupt".into());
     }
+    if status.alarms.iter().any(|alarm| alarm == "DISK_STALLED") {
+        return Some("its disk has stalled".into());
+    }
     if let Some(probe) = master.probe.as_ref().filter(|probe| !probe.read_error.is_empty()) {
         return Some(probe.read_error.clone());
     }

@@ -19,6 +19,14 @@ fn alarm_message(master: &str, alarm: &str) -> String {
              run `quorate compact`, free disk space on it, or raise --size-budget-mb on all \
              masters"
         ),
+        "DISK_STALLED" => format!(
+            "{master} cannot write to its disk (DISK_STALLED), so it is no part of the quorum: check \
+             the disk and `dmesg` on its machine; it recovers by itself once writes return"
+        ),
+        "CLOCK_SKEW" => format!(
+            "{master} has a wrong clock (CLOCK_SKEW), and uses the other masters' time meanwhile: \
+             correct it, and check time synchronisation with `timedatectl` on its machine"
+        ),
         other => format!("{master} has raised the alarm {other}: see its log"),
     }
 }
@@ -118,7 +126,7 @@ pub fn problems(
     }
     for master in masters.iter().filter(|master| master.reachable) {
         let name = &master.name;
-        if !master.serving && !master.is_corrupt() {
+        if !master.serving && !master.has_disabling_alarm() {
             problems
                 .push(format!("{name} is running but not serving ({}): see its log", master.error));
         }

@@ -190,8 +190,9 @@ impl Master {
         }
     }
 
-    pub fn is_corrupt(&self) -> bool {
-        self.alarms.iter().any(|alarm| alarm == "CORRUPT")
+    /// Whether an alarm explains why it does not serve.
+    pub fn has_disabling_alarm(&self) -> bool {
+        self.alarms.iter().any(|alarm| alarm == "CORRUPT" || alarm == "DISK_STALLED")
     }
 }
 

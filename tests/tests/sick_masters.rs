@@ -1,0 +1,66 @@
+//! End-to-end tests of masters that run but are not well: stalls and a wrong clock.
+
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use nix::sys::signal::Signal;
+use quorate_client::WriteOptions;
+use quorate_objects::time;
+use quorate_testkit::process::has;
+use quorate_testkit::writer::config_map;
+use quorate_testkit::{Options, TestCluster};
+use quorate_tests::{cases, suite};
+
+const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
+const YEAR: i64 = 365 * 86_400;
+
+fn main() -> ExitCode {
+    let cases = cases![a_wrong_clock_is_named_and_not_used, a_stall_raises_the_suspicion_timeout];
+    suite::main(Options { nodes: 0, clocks: true, ..Options::default() }, cases)
+}
+
+async fn a_wrong_clock_is_named_and_not_used(cluster: Arc<TestCluster>) -> Result<()> {
+    if !cluster.has_clock("m3") {
+        println!("  skipped: the binary has no fault injection");
+        return Ok(());
+    }
+    // It is set in the round that first compares the clocks.
+    let compared =
+        async || cluster.status_of("m3").await?.idempotency_keys.then_some(()).context("no");
+    cluster.wait("m3 has compared the clocks", compared).await?;
+    let client = cluster.client_of("m3", Duration::from_secs(30))?;
+    for (seconds, direction) in [(YEAR, "ahead of"), (-YEAR, "behind")] {
+        cluster.skew_clock("m3", seconds)?;
+        let named = async || {
+            let status = cluster.quorate(&["status"]).await?.to_string();
+            has(&status, &["degraded", "m3 has a wrong clock", direction])
+        };
+        cluster.wait("status names the master", named).await?;
+        let object = config_map(&format!("skew{seconds}"), "clock", "x");
+        let created = client.create(&object, &WriteOptions::default()).await?.value;
+        let stamp =
+            time::parse(created["metadata"]["creationTimestamp"].as_str().context("no time")?)?;
+        ensure!(stamp.duration_since(time::timestamp()).as_hours() == 0, "{stamp}");
+    }
+    cluster.skew_clock("m3", 0)?;
+    let healthy = async || has(&cluster.quorate(&["status"]).await?.to_string(), &["healthy"]);
+    cluster.wait("the alarm ends", healthy).await
+}
+
+async fn a_stall_raises_the_suspicion_timeout(cluster: Arc<TestCluster>) -> Result<()> {
+    let has_learned = |name: &&str| {
+        let log = std::fs::read_to_string(cluster.dir().join(name).join("log")).unwrap_or_default();
+        log.contains("raised the leader suspicion timeout")
+    };
+    let stall = async || {
+        let leader = cluster.leader().await?;
+        cluster.signal(&leader, Signal::SIGSTOP)?;
+        tokio::time::sleep(Duration::from_millis(500)).await;
+        cluster.signal(&leader, Signal::SIGCONT)?;
+        ensure!(MASTERS.iter().all(has_learned), "not every master has learned");
+        Ok(())
+    };
+    cluster.wait("the masters wait longer", stall).await
+}
