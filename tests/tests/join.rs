@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use quorate_client::{Client, ClientOptions, ClusterFile};
 use quorate_testkit::host::{Host, Hosts};
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::{self, Output};
@@ -75,6 +78,11 @@ impl Machine<'_> {
         Ok(child.kill().await?)
     }
 
+    fn signal_master(&self, signal: Signal) -> Result<()> {
+        let pid = self.running.get("master").and_then(Child::id).context("no master is running")?;
+        Ok(kill(Pid::from_raw(pid.try_into()?), signal)?)
+    }
+
     /// Names of the masters with a vote, and of the nodes that are ready, as this machine sees it.
     async fn seen(&self) -> Result<(Vec<String>, Vec<String>)> {
         let members = self.quorate(&["members", "list", "-o", "json"], None).await?.json()?;
@@ -121,6 +129,25 @@ impl Machine<'_> {
     }
 }
 
+fn machines<'h>(
+    hosts: &'h Hosts,
+    dir: &Path,
+    names: [&'static str; 3],
+) -> Result<[Machine<'h>; 3]> {
+    let [a, b, c] = names.map(|name| {
+        let (host, folder) = (hosts.get(name).context("no such host")?, dir.join(name));
+        std::fs::create_dir(&folder)?;
+        anyhow::Ok(Machine {
+            name,
+            host,
+            folder,
+            running: BTreeMap::new(),
+            commands: BTreeMap::new(),
+        })
+    });
+    Ok([a?, b?, c?])
+}
+
 /// As docs/operations.md has it under "Certificates"; there is no agent on that computer.
 fn copy_for_administrator(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.join("pki"))?;
@@ -138,16 +165,7 @@ async fn machines_join_by_a_token_and_outlive_the_first() -> Result<()> {
     let names = ["a", "b", "c"];
     let hosts = Hosts::start(base.number(), &names.map(str::to_owned), &[]).await?;
     let folder = tempfile::tempdir()?;
-    let mut machines = names.map(|name| Machine {
-        name,
-        host: hosts.get(name).expect("it was just made"),
-        folder: folder.path().join(name),
-        running: BTreeMap::new(),
-        commands: BTreeMap::new(),
-    });
-    for machine in &machines {
-        std::fs::create_dir(&machine.folder)?;
-    }
+    let mut machines = machines(&hosts, folder.path(), names)?;
     let [a, b, c] = &mut machines;
 
     let printed = a.become_part(&["init"], "a", None).await?.ok()?;
@@ -278,4 +296,71 @@ async fn repair_and_leave(c: &Machine<'_>, b: &mut Machine<'_>, token: &str) -> 
         ensure!(!b.folder.join(gone).exists(), "{gone} is still there");
     }
     c.wait_seen(&["a2", "c"], &["a", "b", "c"]).await
+}
+
+/// Waits until a master other than `not` responds at the API address, and only its machine has that
+/// address. The test process is a client on the LAN, and verifies the master's certificate.
+async fn api_holder(machines: &[Machine<'_>], address: &str, not: Option<usize>) -> Result<usize> {
+    let tls = ClusterFile::load(&machines[0].folder.join("etc"))?.tls()?;
+    let found = wait_for("a master holds the API address", WAIT_TIMEOUT, async || {
+        let timeout = Duration::from_secs(1);
+        let options = ClientOptions {
+            tls: tls.clone(),
+            timeout,
+            attempt_timeout: timeout,
+            ..ClientOptions::default()
+        };
+        let client = Client::new(vec![format!("https://{address}:7001")], options)?;
+        let name = client.statuses().await.remove(0).1?.name;
+        for machine in machines {
+            let listed = machine.host.command("ip").arg("address").output().await?.stdout;
+            let has = String::from_utf8_lossy(&listed).contains(&format!(" {address}/32"));
+            ensure!(has == (machine.name == name), "{name} responds; on {}: {has}", machine.name);
+        }
+        let index = machines.iter().position(|machine| machine.name == name);
+        index.filter(|_| index != not).with_context(|| format!("still on {name}"))
+    });
+    Ok(found.await.with_context(|| machines.iter().map(Machine::logs).collect::<String>())?.0)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_api_address_stays_on_a_healthy_master() -> Result<()> {
+    let base = PortBase::reserve(0)?;
+    let names = ["a", "b", "c"];
+    let hosts = Hosts::start(base.number(), &names.map(str::to_owned), &[]).await?;
+    let folder = tempfile::tempdir()?;
+    let mut machines = machines(&hosts, folder.path(), names)?;
+    let [x, y, z, _] = hosts.gateway().octets();
+    let address = format!("{x}.{y}.{z}.200");
+
+    let [a, b, c] = &mut machines;
+    let taken = b.host.address().to_string();
+    let refused = a.become_part(&["init", "--api-address", &taken], "a", None).await?;
+    refused.fails_with(&["--api-address", "in use by another host"])?;
+    let init = ["init", "--api-address", &address, "--no-agent"];
+    a.become_part(&init, "a", None).await?.fails_with(&["omit --no-agent"])?;
+    let printed = a.become_part(&init[..3], "a", None).await?.ok()?;
+    a.run_all(&printed)?;
+    let token = a.quorate(&["token", "create", "--role", "master"], None).await?.ok()?;
+    for machine in [b, c] {
+        let printed = machine.become_part(&["join", &token], machine.name, None).await?.ok()?;
+        machine.run_all(&printed)?;
+    }
+    a.wait_seen(&names, &names).await?;
+
+    for signal in [Signal::SIGKILL, Signal::SIGSTOP, Signal::SIGTERM] {
+        let shown = wait_for("status names the holder", WAIT_TIMEOUT, async || {
+            let holder = api_holder(&machines, &address, None).await?;
+            let status = machines[holder].quorate(&["status"], None).await?.ok()?;
+            let line = format!("{address}:7001 (on {})", names[holder]);
+            process::has(&status, &[&line, "1 more master can fail"])?;
+            Ok(holder)
+        });
+        let holder = shown.await?.0;
+        machines[holder].signal_master(signal)?;
+        api_holder(&machines, &address, Some(holder)).await?;
+        machines[holder].kill("master").await?;
+        machines[holder].run("master")?;
+    }
+    Ok(())
 }

@@ -29,7 +29,7 @@ const ROOT_CA_FIELD: &str = "ca.crt";
 const SERVICE: &str = "kubernetes";
 const NAMESPACE: &str = "default";
 /// Port of the Service, and its name.
-const PORT: (&str, i32) = ("https", 443);
+pub(crate) const PORT: (&str, i32) = ("https", 443);
 /// How often the list of masters is polled: it rarely changes, and no watch event reports it.
 const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -219,7 +219,7 @@ pub(crate) fn created<T>(result: Result<T, ControllerError>) -> Result<(), Contr
 
 /// One for each port that masters have, in order. Masters whose URL has a host name are left out:
 /// endpoints are addresses.
-fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
+pub(crate) fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
     for url in urls {
         let address = url.split_once("://").map(|(_, rest)| rest.trim_end_matches('/'));

@@ -24,6 +24,7 @@ pub use api_access::ApiAccess;
 pub use endpoints::SERVICE_NAME;
 pub use framework::error::LeaderError;
 pub use framework::metrics::ControllerMetrics;
+pub use load_balancer::api_address::ApiAddressHealth;
 pub use manager::{ControllerManager, LeaderOptions, Pause, PauseGuard, lead};
 pub use rebalance::RebalanceOptions;
 

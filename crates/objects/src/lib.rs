@@ -19,7 +19,9 @@ mod validation;
 mod values;
 
 pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_with};
-pub use domain::{affinity, bootstrap_token, ingress, job, load_balancer, node, pod, storage};
+pub use domain::{
+    affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
+};
 pub use domain::{runtime_handler, service_account};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};

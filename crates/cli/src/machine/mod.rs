@@ -1,6 +1,7 @@
 //! Machine setup for `init`, `join`, `set-address` and `leave`: this machine's certificates, keys
 //! and settings, and the systemd units that run its master and agent.
 
+pub mod api_address;
 mod certificates;
 mod data;
 mod installed;

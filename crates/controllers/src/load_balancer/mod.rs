@@ -1,6 +1,7 @@
 //! Load balancer controller: gives each Service of type LoadBalancer the addresses of the ready nodes
 //! or, with a pool, a floating address and a node that announces it.
 
+pub mod api_address;
 mod plan;
 mod pool;
 mod status;
@@ -62,18 +63,6 @@ impl LoadBalancers {
     #[must_use]
     pub fn new(context: Arc<Context>, pod_cidr: Ipv4Net) -> Self {
         Self { context, pod_cidr, in_flight: Mutex::default(), reported: Mutex::default() }
-    }
-
-    /// The addresses of nodes and masters.
-    fn machines(&self, nodes: &[Arc<Node>]) -> BTreeSet<Ipv4Addr> {
-        let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
-        let of_nodes =
-            statuses.flat_map(|status| status.addresses.iter().flatten()).map(|a| &a.address);
-        let api = self.context.get::<Endpoints>("default", "kubernetes");
-        let subsets = api.iter().flat_map(|api| api.subsets.iter().flatten());
-        let of_masters =
-            subsets.flat_map(|subset| subset.addresses.iter().flatten()).map(|a| &a.ip);
-        of_nodes.chain(of_masters).filter_map(|ip| ip.parse().ok()).collect()
     }
 
     /// The pool, if it has a ConfigMap.
@@ -158,6 +147,17 @@ impl LoadBalancers {
     }
 }
 
+/// The addresses of nodes and masters.
+fn machines(context: &Context, nodes: &[Arc<Node>]) -> BTreeSet<Ipv4Addr> {
+    let statuses = nodes.iter().filter_map(|node| node.status.as_ref());
+    let of_nodes =
+        statuses.flat_map(|status| status.addresses.iter().flatten()).map(|a| &a.address);
+    let api = context.get::<Endpoints>("default", "kubernetes");
+    let subsets = api.iter().flat_map(|api| api.subsets.iter().flatten());
+    let of_masters = subsets.flat_map(|subset| subset.addresses.iter().flatten()).map(|a| &a.ip);
+    of_nodes.chain(of_masters).filter_map(|ip| ip.parse().ok()).collect()
+}
+
 fn service_of(slice: &EndpointSlice) -> Option<&str> {
     slice.metadata.labels.as_ref()?.get(SERVICE_NAME).map(String::as_str)
 }
@@ -196,7 +196,8 @@ impl Controller for LoadBalancers {
 
     async fn reconcile(&self, _key: &Key) -> Result<Requeue, ControllerError> {
         let nodes = self.context.list::<Node>(None);
-        let machines = self.machines(&nodes);
+        let mut machines = machines(&self.context, &nodes);
+        machines.extend(api_address::recorded(&self.context));
         let pool = self.pool(&machines).await?;
         let mut failure = None;
         for (service, outcome) in self.decide(pool.as_ref(), &nodes, &machines) {

@@ -16,7 +16,7 @@ use super::status::{Addresses, DRAINING, NO_NODES, Outcome, Problem, READY, ingr
 
 /// Kubernetes' label for nodes that load balancers leave out.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-const HOLLOW: &str = "quorate.dev/hollow";
+pub const HOLLOW: &str = "quorate.dev/hollow";
 /// The default ports of masters and of the overlay, which must never be redirected.
 const RESERVED: [(i32, &str); 3] = [(7001, "TCP"), (7101, "TCP"), (7201, "UDP")];
 
@@ -27,7 +27,7 @@ pub struct Inputs<'a> {
     /// All Services, of any type.
     pub services: &'a [Arc<Service>],
     pub nodes: &'a [Arc<Node>],
-    /// The addresses of nodes and masters.
+    /// The addresses of nodes and masters, and the API address.
     pub machines: &'a BTreeSet<Ipv4Addr>,
     /// Addresses that a write may have given to the Service with that UID, unseen by the cache.
     pub in_flight: &'a HashMap<Ipv4Addr, String>,
@@ -78,7 +78,7 @@ fn name(node: &Node) -> &str {
     node.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn has_label(node: &Node, label: &str) -> bool {
+pub fn has_label(node: &Node, label: &str) -> bool {
     node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label))
 }
 

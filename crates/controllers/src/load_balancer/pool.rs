@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use quorate_objects::load_balancer::SPECIAL_NETWORKS;
 use quorate_objects::net::Ipv4Net;
 
 /// Namespace and name of the pool's ConfigMap.
@@ -14,19 +15,12 @@ const KEY: &str = "addresses";
 const MAX_ENTRIES: usize = 1024;
 /// Characters of a user's text that a message quotes.
 const MAX_QUOTED_CHARS: usize = 64;
-/// Networks without addresses that a machine could have on a LAN.
-const SPECIAL: [(Ipv4Addr, u8); 4] = [
-    (Ipv4Addr::UNSPECIFIED, 8),
-    (Ipv4Addr::LOCALHOST, 8),
-    (Ipv4Addr::new(169, 254, 0, 0), 16),
-    (Ipv4Addr::new(224, 0, 0, 0), 3),
-];
 
 /// Addresses that the cluster uses for something else.
 pub struct InUse<'a> {
     pub pod_cidr: Ipv4Net,
     pub service_cidr: Ipv4Net,
-    /// The addresses of nodes and masters.
+    /// The addresses of nodes and masters, and the API address.
     pub machines: &'a BTreeSet<Ipv4Addr>,
 }
 
@@ -112,8 +106,8 @@ fn parse_entry(entry: &str) -> Option<RangeInclusive<Ipv4Addr>> {
 }
 
 fn conflict(range: &RangeInclusive<Ipv4Addr>, in_use: &InUse<'_>) -> Option<String> {
-    let special =
-        SPECIAL.map(|(ip, prefix)| ("the special-purpose network", Ipv4Net::new(ip, prefix)));
+    let special = SPECIAL_NETWORKS
+        .map(|(ip, prefix)| ("the special-purpose network", Ipv4Net::new(ip, prefix)));
     let cluster = [("the pod CIDR", in_use.pod_cidr), ("the Service CIDR", in_use.service_cidr)];
     for (what, network) in special.into_iter().chain(cluster) {
         if network.contains(*range.start()) || range.contains(&network.network()) {
@@ -121,7 +115,7 @@ fn conflict(range: &RangeInclusive<Ipv4Addr>, in_use: &InUse<'_>) -> Option<Stri
         }
     }
     let machine = in_use.machines.range(range.clone()).next()?;
-    Some(format!("{machine}, the address of a node or master"))
+    Some(format!("{machine}, the address of a node or master, or the API address"))
 }
 
 #[cfg(test)]

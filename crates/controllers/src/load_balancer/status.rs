@@ -61,12 +61,17 @@ pub fn managed(service: &Service) -> Option<&ServiceSpec> {
 
 /// The Service with the status for `outcome`; for `None`, without anything of this controller's.
 pub fn with_outcome(service: &Service, outcome: Option<&Outcome>) -> Service {
+    with_summary(service, outcome, READY)
+}
+
+/// [`with_outcome`], with `summary` as the type of the condition that describes the outcome.
+pub fn with_summary(service: &Service, outcome: Option<&Outcome>, summary: &str) -> Service {
     let mut new = service.clone();
     let status = new.status.get_or_insert_default();
     let conditions = status.conditions.get_or_insert_default();
     conditions
-        .retain(|condition| ![READY, ANNOUNCED, DRAINING].contains(&condition.type_.as_str()));
-    conditions.extend(outcome.map(|outcome| ready_condition(service, outcome)));
+        .retain(|condition| ![summary, ANNOUNCED, DRAINING].contains(&condition.type_.as_str()));
+    conditions.extend(outcome.map(|outcome| ready_condition(service, outcome, summary)));
     let entry = |ip: String, mode: &str| LoadBalancerIngress {
         ip: Some(ip),
         ip_mode: Some(mode.to_owned()),
@@ -101,19 +106,19 @@ pub fn with_outcome(service: &Service, outcome: Option<&Outcome>) -> Service {
     new
 }
 
-fn ready_condition(service: &Service, outcome: &Outcome) -> Condition {
+fn ready_condition(service: &Service, outcome: &Outcome, kind: &str) -> Condition {
     if let Some(problem) = &outcome.problem {
-        return next_condition(service, READY, false, problem.reason, &problem.message);
+        return next_condition(service, kind, false, problem.reason, &problem.message);
     }
     if let Addresses::Floating { ip, node: Some(node), .. } = &outcome.addresses {
         let message = format!("{ip} is announced by node {node}");
-        return next_condition(service, READY, true, "FloatingAddress", &message);
+        return next_condition(service, kind, true, "FloatingAddress", &message);
     }
     let mut message = "served on the addresses of the ready nodes".to_owned();
     if matches!(outcome.addresses, Addresses::Nodes { has_pool: true, .. }) {
         message += "; to use the pool instead, set spec.loadBalancerIP or recreate the Service";
     }
-    next_condition(service, READY, true, "NodeAddresses", &message)
+    next_condition(service, kind, true, "NodeAddresses", &message)
 }
 
 fn next_condition(

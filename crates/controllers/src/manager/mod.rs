@@ -38,6 +38,7 @@ use crate::framework::error::LeaderError;
 use crate::framework::queue::WorkQueue;
 use crate::garbage_collector::GarbageCollector;
 use crate::load_balancer::LoadBalancers;
+use crate::load_balancer::api_address::ApiAddress;
 use crate::namespaces::Namespaces;
 use crate::nodes::{NodeCidrAllocator, NodeLifecycle, NodeRoles, PodCollector, TaintEviction};
 use crate::quotas::Quotas;
@@ -249,6 +250,11 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         add("front-proxy-publisher", &|c| Arc::new(FrontProxy::new(c, access)));
         add("api-availability-controller", &|c| Arc::new(ApiAvailability::new(c)));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
+    }
+    if let Some(health) = &options.api_address {
+        add("api-address-controller", &|c| {
+            Arc::new(ApiAddress::new(c, Arc::clone(health), options.node_grace))
+        });
     }
     if options.rebalance.max_moves > 0 {
         add("rebalance", &|c| Arc::new(Rebalance::new(c, options.rebalance)));

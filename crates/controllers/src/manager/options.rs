@@ -10,6 +10,7 @@ use quorate_scheduler::SchedulerOptions;
 use super::pause::Pause;
 use crate::api_access::ApiAccess;
 use crate::framework::metrics::ControllerMetrics;
+use crate::load_balancer::api_address::ApiAddressHealth;
 use crate::rebalance::RebalanceOptions;
 
 /// Settings of leader work; the same on all masters.
@@ -39,6 +40,8 @@ pub struct LeaderOptions {
     pub rebalance: RebalanceOptions,
     /// How programs in pods reach the masters; `None`: they are not told.
     pub api: Option<ApiAccess>,
+    /// Probes the masters for the API address; `None`: its controller does not run.
+    pub api_address: Option<Arc<ApiAddressHealth>>,
     /// The scheduler's settings.
     pub scheduler: SchedulerOptions,
     /// Lets a restore stop the controllers and the scheduler that [`crate::lead`] runs.
@@ -69,6 +72,7 @@ impl Default for LeaderOptions {
             autoscale_interval: Duration::from_secs(15),
             rebalance: RebalanceOptions::default(),
             api: None,
+            api_address: None,
             scheduler: SchedulerOptions::default(),
             pause: Pause::default(),
             metrics: ControllerMetrics::default(),

@@ -10,6 +10,14 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 /// name of the node that announces the address.
 pub const ANNOUNCED: &str = "quorate.dev/Announced";
 
+/// Networks without addresses that a machine could have on a LAN.
+pub const SPECIAL_NETWORKS: [(Ipv4Addr, u8); 4] = [
+    (Ipv4Addr::UNSPECIFIED, 8),
+    (Ipv4Addr::LOCALHOST, 8),
+    (Ipv4Addr::new(169, 254, 0, 0), 16),
+    (Ipv4Addr::new(224, 0, 0, 0), 3),
+];
+
 /// A Service's condition by its type.
 #[must_use]
 pub fn condition<'a>(service: &'a Service, kind: &str) -> Option<&'a Condition> {

@@ -2,6 +2,7 @@
 //! the scheduler, controllers and agents share.
 
 pub mod affinity;
+pub mod api_address;
 pub mod bootstrap_token;
 pub mod ingress;
 pub mod job;

@@ -1,12 +1,13 @@
 //! The flags of `quorate master`, and the options of its parts that follow from them.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_controllers::{ApiAccess, LeaderOptions, RebalanceOptions};
 use quorate_encryption::Keys;
+use quorate_objects::api_address;
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::Gate;
 use quorate_raftstore::{AutoCompaction, InitialMember, Options};
@@ -43,6 +44,10 @@ pub struct MasterArgs {
     /// Address for the other masters
     #[arg(long, default_value = "127.0.0.1:7101")]
     pub(super) peer_listen: SocketAddr,
+    /// Floating IP address for the API, kept on a healthy master that has an agent; the same on all
+    /// masters
+    #[arg(long, value_name = "IP", value_parser = api_address::parse, conflicts_with = "insecure")]
+    pub(super) api_address: Option<Ipv4Addr>,
     /// Cluster ID, the same on all masters and nodes
     #[arg(long)]
     pub(super) cluster_id: String,
@@ -127,6 +132,17 @@ fn parse_autopilot(text: &str) -> Result<Duration, String> {
         return Err("must be 0, or at least 5s".to_owned());
     }
     Ok(after)
+}
+
+pub(super) fn check_api_address(args: &MasterArgs) -> Result<(), api_address::Unusable> {
+    let Some(address) = args.api_address else { return Ok(()) };
+    if args.listen.ip() == address {
+        return Err(api_address::Unusable {
+            address,
+            reason: "is this master's own address".to_owned(),
+        });
+    }
+    api_address::check(address, args.pod_cidr, args.service_cidr)
 }
 
 pub(super) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Gate>) -> Options {
@@ -223,6 +239,7 @@ pub(super) fn common_options(args: &MasterArgs) -> Vec<String> {
         options
             .push(format!("--autopilot-remove-after={}s", args.autopilot_remove_after.as_secs()));
     }
+    options.extend(args.api_address.map(api_address::option));
     options.extend(args.credentials.common_option());
     options.extend(args.backup.common_options());
     options

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use quorate_api::{ApiOptions, Server};
-use quorate_controllers::{ApiAccess, lead};
+use quorate_controllers::{ApiAccess, ApiAddressHealth, lead};
 use quorate_objects::net::Ipv4Net;
 use quorate_operations::backup::BackupOptions;
 use quorate_pki::Gate;
@@ -58,6 +58,7 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     check_insecure("--listen", args.listen, args.insecure)?;
     check_insecure("--peer-listen", args.peer_listen, args.insecure)?;
     members::check(&args.initial_masters, &args.name)?;
+    args::check_api_address(&args)?;
     let secrets = Secrets::load(&args).await?;
     let founding =
         Founding::examine(&args.data_dir, args.tls_dir.as_deref(), &args.cluster_id, args.join);
@@ -138,11 +139,18 @@ async fn serve(
     let shared: SharedStore = store.clone();
     let options = registry_options(args, secrets.keys.clone());
     let registry = Registry::start(shared.clone(), options, base.clone());
+    let api_address = ApiAddressHealth::new(args.api_address, shared.clone(), registry.clone());
+    if let Some(gate) = secrets.gate() {
+        let checks = Arc::clone(&api_address).run(gate.tls().clone());
+        tokio::spawn(serving.clone().run_until_cancelled_owned(checks));
+    }
     let settle = settle(shared.clone(), registry.clone(), founding, args.pod_cidr);
     tokio::spawn(serving.clone().run_until_cancelled_owned(settle));
     let explainer = Explainer::default();
     let access = api_access(secrets.gate(), shared.clone(), registry.clone());
-    let (options, tls) = (leader_options(args, explainer.clone(), Some(access)), secrets.gate());
+    let (mut options, tls) =
+        (leader_options(args, explainer.clone(), Some(access)), secrets.gate());
+    options.api_address = Some(Arc::clone(&api_address));
     let pause = options.pause.clone();
     let api_options = ApiOptions {
         tls,
@@ -180,7 +188,7 @@ async fn serve(
         ended = &mut lead => Err(ended_early("the controller manager", ended)),
     };
     if end.is_ok() {
-        hand_over(store).await;
+        tokio::join!(api_address.release(), hand_over(store));
     }
     serving.cancel();
     wait_ended([("API server", api), ("controller manager", lead)]).await;

@@ -33,7 +33,9 @@ impl Secrets {
         let mut tls = None;
         if let Some(dir) = &args.tls_dir {
             let service = args.service_cidr.nth(1).map(IpAddr::from);
-            let options = args.credentials.options(dir, &args.data_dir, &args.cluster_id, service);
+            let mut options =
+                args.credentials.options(dir, &args.data_dir, &args.cluster_id, service);
+            options.extra_hosts.extend(args.api_address.map(|address| address.to_string()));
             renew_local(&options);
             let gate = Gate::new(LiveTls::load(dir, "master")?);
             gate.validate()?;

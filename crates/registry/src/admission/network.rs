@@ -4,8 +4,9 @@
 use std::cmp::Reverse;
 use std::net::Ipv6Addr;
 
+use k8s_openapi::api::core::v1::Service;
 use quorate_objects::ingress::CLASS_ANNOTATION;
-use quorate_objects::kinds;
+use quorate_objects::{api_address, kinds};
 use serde_json::Value;
 
 use crate::cache::Cache;
@@ -58,7 +59,7 @@ pub(super) fn warn(cache: &Cache, object: &Object, warnings: &Warnings) {
     if *object.kind == kinds::INGRESS {
         warn_ingress(cache, &object.value(), warnings);
     } else if *object.kind == kinds::SERVICE {
-        warn_service(&object.value(), warnings);
+        warn_service(cache, &object.value(), warnings);
     } else if *object.kind == kinds::ENDPOINT_SLICE {
         warn_slice(&object.value(), warnings);
     } else if *object.kind == kinds::ENDPOINTS {
@@ -82,7 +83,17 @@ fn warn_ingress(cache: &Cache, ingress: &Value, warnings: &Warnings) {
     }
 }
 
-fn warn_service(service: &Value, warnings: &Warnings) {
+fn warn_service(cache: &Cache, service: &Value, warnings: &Warnings) {
+    let api = cache.get(&kinds::SERVICE, api_address::NAMESPACE, api_address::NAME);
+    let api = api.and_then(|object| object.typed::<Service>().ok());
+    if let Some(reserved) =
+        api.and_then(|api| api_address::published(&api)).map(|ip| ip.to_string())
+        && items(&service["spec"]["externalIPs"]).any(|ip| *ip == reserved)
+    {
+        warnings.add(&format!(
+            "spec.externalIPs: {reserved} is ignored, because it is the API address; use another one"
+        ));
+    }
     for name in TOPOLOGY_ANNOTATIONS {
         let mode = service["metadata"]["annotations"][name].as_str();
         if mode.is_some_and(|mode| !mode.eq_ignore_ascii_case("disabled")) {

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use quorate_objects::api_address;
 use quorate_objects::load_balancer::floating_address;
 use quorate_objects::net::Ipv4Net;
 
@@ -87,7 +88,7 @@ pub struct LocalNode<'a> {
 }
 
 /// Builds the table. Where Services claim the same address, the first in the order of
-/// [`Exposure`] wins.
+/// [`Exposure`] wins. The API address is reserved for its own Service.
 #[must_use]
 pub fn build(
     services: &[Arc<Service>],
@@ -101,12 +102,16 @@ pub fn build(
             by_service.entry((namespace, name)).or_default().push(slice);
         }
     }
+    let reserved = services.iter().find_map(|service| api_address::published(service));
     let mut table = Table::new();
     for service in services {
         let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
         let name = service.metadata.name.as_deref().unwrap_or_default();
         let slices = by_service.get(&(namespace, name)).map_or(&[][..], Vec::as_slice);
         for (key, frontend) in frontends(service, &format!("{namespace}/{name}"), slices, node) {
+            if reserved == Some(*key.0.ip()) && !api_address::is_service(service) {
+                continue;
+            }
             if table.get(&key).is_none_or(|other| frontend.exposure < other.exposure) {
                 table.insert(key, frontend);
             }

@@ -160,3 +160,20 @@ fn all_ports_lead_to_the_fittest_endpoints() {
         assert_eq!(table[&any_port(Ipv4Addr::new(10, 9, 0, 1))].backends, set(expected));
     }
 }
+
+#[test]
+fn no_other_service_gets_a_port_of_the_api_address() {
+    let owner = json!({
+        "metadata": {"name": api_address::NAME, "namespace": api_address::NAMESPACE},
+        "spec": {"type": "LoadBalancer", "loadBalancerClass": api_address::CLASS, "ports": [{"port": 7001}]},
+        "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.99"}]}, "conditions": [{
+            "type": quorate_objects::load_balancer::ANNOUNCED, "status": "True", "reason": "AnnouncedByNode",
+            "message": "n2", "lastTransitionTime": "2025-01-01T00:00:00Z",
+        }]},
+    });
+    let other = json!({"externalIPs": ["192.0.2.99"], "ports": [{"port": 443}, {"port": 7001}]});
+    let services = [service(other, json!([])), Arc::new(serde_json::from_value(owner).unwrap())];
+    let table = build(&services, &[], NODE);
+    assert_eq!(table.len(), 1);
+    assert_eq!(table[&tcp("192.0.2.99:7001")].service, "kube-system/quorate-api");
+}

@@ -1,13 +1,14 @@
 //! The `init` command: creates a cluster with this machine as its first master, empty or from a
 //! snapshot.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
 use quorate_encryption::{KEY_FILE, KeySource, Keys};
+use quorate_objects::api_address::{self, Unusable};
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{NODE_LIFETIME, Profile};
 
@@ -37,6 +38,10 @@ pub struct Init {
     /// Run only a master on this machine: no node agent, and so no pods
     #[arg(long)]
     no_agent: bool,
+    /// Floating IP address for the API: an unused address in the masters' subnet, which is kept on
+    /// a healthy master
+    #[arg(long, value_name = "IP", value_parser = api_address::parse)]
+    api_address: Option<Ipv4Addr>,
     /// CIDR for pod IPs; each node is allocated a /24
     #[arg(long, default_value = DEFAULT_POD_CIDR)]
     pod_cidr: Ipv4Net,
@@ -110,6 +115,7 @@ impl Init {
         }
         machine.check_systemd()?;
         let summary = self.inspect_snapshot(context)?;
+        self.check_api_address().await?;
         let keys = self.keys(&machine, summary.as_ref()).await?;
         let cluster_id = uuid::Uuid::new_v4().to_string();
         if repeated && !self.dry_run {
@@ -167,6 +173,19 @@ impl Init {
             )));
         }
         Ok(())
+    }
+
+    async fn check_api_address(&self) -> Result<()> {
+        let Some(address) = self.api_address else { return Ok(()) };
+        if self.no_agent {
+            return Err(CliError::local(
+                "--api-address is announced by the agents on the masters' machines: omit --no-agent, \
+                 and use `quorate cordon` to keep pods off this machine",
+            ));
+        }
+        let refused = |error: Unusable| CliError::local(error.to_string());
+        api_address::check(address, self.pod_cidr, self.service_cidr).map_err(refused)?;
+        crate::machine::api_address::check_unused(address).await.map_err(refused)
     }
 
     /// Reads the snapshot, if there is one, and adopts its CIDRs.
@@ -249,6 +268,7 @@ impl Init {
         if let Some(lifetime) = self.certificate_lifetime {
             options.push(format!("--certificate-lifetime={}s", lifetime.as_secs()));
         }
+        options.extend(self.api_address.map(api_address::option));
         let mut settings = machine.settings(cluster_id, &[machine.member()]);
         settings.add_master_options(&options);
         if let Some(command) = &self.encryption_key_command {
@@ -270,6 +290,12 @@ impl Init {
                 "\nKeep a copy of {} (key {ids}) off this machine and apart from the backups: no \
                  backup can be restored without it.",
                 machine.pki().join(KEY_FILE).display()
+            );
+        }
+        if let Some(url) = self.api_address.map(api_address::url) {
+            eprintln!(
+                "\nFor clients on other machines, `{}` prints a kubeconfig with the API address.",
+                machine.cluster_command(&format!("kubeconfig --server {url}"))
             );
         }
         if self.from_snapshot.is_some() {

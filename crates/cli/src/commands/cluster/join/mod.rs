@@ -11,11 +11,13 @@ use clap::Args;
 use quorate_client::v1::join_request::Machine as JoinRole;
 use quorate_client::{ClientError, ClientOptions, JoinToken, v1};
 use quorate_encryption::Keys;
+use quorate_objects::api_address;
 use quorate_pki::{CertificateAuthority, Tls};
 
 use crate::commands::cluster::init::{self, check_host};
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::machine::api_address::warn_if_unservable;
 use crate::machine::keys::{self, key_error};
 use crate::machine::{
     KEY_COMMAND, Machine, MachineArgs, Settings, Unit, certificate_error, empty_data_dir,
@@ -111,6 +113,9 @@ impl Joiner<'_> {
         let setup = joined.master.unwrap_or_default();
         settings.add_master_options(&machine.master_options());
         settings.add_master_options(&setup.options);
+        if let Some(address) = api_address::from_options(&setup.options) {
+            warn_if_unservable(address, !no_agent);
+        }
         set_key_command(&mut settings, &setup);
         machine.launch(&settings, units).await?;
         if machine.start {

@@ -1,6 +1,7 @@
 //! The `status` command: a one-screen summary of cluster health. It queries every master directly,
 //! in parallel and with short timeouts, so that it works without a leader or a quorum.
 
+mod api_address;
 mod health;
 mod problems;
 mod render;
@@ -99,8 +100,12 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
         // Without a leader, the master that answered first may have an outdated member list.
         unknown = report::unqueried_members(&asked, &asked);
     }
+    let mut floating = None;
     if depth == Depth::Health {
-        join_all(asked.iter_mut().map(|master| probe(master, tls))).await;
+        let entry =
+            api_address::url(&asked).map(|url| MasterEntry { url, ..MasterEntry::default() });
+        let probes = join_all(asked.iter_mut().map(|master| probe(master, tls)));
+        floating = join(probes, ask_all(Vec::from_iter(entry), tls)).await.1.pop();
     }
     // Any master that answers has nodes and pods in its caches; old is better than nothing.
     let revision =
@@ -120,7 +125,11 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
         (node.clone(), pid)
     });
     let agents = agents.collect::<Vec<_>>();
-    Ok(report::build(&file.folder, asked, &agents, &nodes, &pods))
+    let mut report = report::build(&file.folder, asked, &agents, &nodes, &pods);
+    if let Some(MasterResponse { entry, answer, .. }) = floating {
+        api_address::add(&mut report, entry.url, answer.map(|status| status.name));
+    }
+    Ok(report)
 }
 
 /// A client of one master only, in a hurry.

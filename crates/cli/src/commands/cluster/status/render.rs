@@ -26,6 +26,10 @@ pub fn render(report: &Report) -> String {
     let stale = if report.quorum { "" } else { " (last known state)" };
     line(&format!("Nodes:     {} of {} ready{stale}", report.nodes_ready, report.nodes_total));
     line(&format!("Tolerance: {}", tolerance(report)));
+    if let Some(api) = &report.api_address {
+        let state = api.master.as_ref().map_or("unreachable".into(), |name| format!("on {name}"));
+        line(&format!("API:       {} ({state})", api.url));
+    }
     if report.cluster_version > 0 {
         line(&format!("Version:   cluster version {}", report.cluster_version));
     }

@@ -7,6 +7,7 @@ use quorate_client::v1::{Member, ProbeResponse, StatusResponse};
 use quorate_client::{MasterEntry, NodeEntry, Object};
 use serde::Serialize;
 
+use super::api_address::ApiAddress;
 use super::health;
 use super::problems::{problems, warnings};
 use crate::json::{self, text};
@@ -100,6 +101,8 @@ pub struct Report {
     /// How many more masters may die. Learners do not count.
     pub tolerance: usize,
     pub masters: Vec<Master>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub api_address: Option<ApiAddress>,
     /// The newest verified backup of any reachable master, in Unix seconds.
     pub last_backup: Option<i64>,
     /// When the first certificate of a reachable master expires, in Unix seconds.
@@ -268,6 +271,7 @@ pub fn build(
         certificate_expires: masters.iter().filter_map(|master| master.certificate_expires).min(),
         encryption_key: most_current.map(|a| a.encryption_key.clone()).unwrap_or_default(),
         masters,
+        api_address: None,
         nodes_ready: counts.map_or(ready, |answer| answer.nodes_ready as usize),
         nodes_total: counts.map_or(nodes.len(), |answer| answer.nodes_total as usize),
         nodes,
