@@ -234,6 +234,9 @@ impl Run {
                  without --cluster"
             );
         }
+        if plan.ordinary_clients && self.installed {
+            bail!("ordinary clients need the kubeconfig of `quorate up`; omit --installed");
+        }
         let needs = plan.needs();
         let default = || format!("quorate-chaos-{}", plan.seed).into();
         let out = self.out.clone().unwrap_or_else(default);

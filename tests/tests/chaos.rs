@@ -124,6 +124,18 @@ async fn service_flows_survive_agent_and_master_restarts() -> Result<()> {
     keeps(&args, 11, &["service flows survive restarts"]).await.map(drop)
 }
 
+#[tokio::test]
+async fn ordinary_clients_notice_no_master_failure() -> Result<()> {
+    let invariants = [
+        "no client notices",
+        "writes apply exactly once",
+        "proxied watches are intact",
+        "pod streams are intact",
+    ];
+    let args = ["--scenario=unnoticed", "--nodes=1", "--tls", "--clients=3", "--seed=1"];
+    keeps(&args, 10, &invariants).await.map(drop)
+}
+
 /// A leader that no node reaches, though the other masters hear them: it judges nobody, and gives
 /// way to one that hears them.
 #[tokio::test]

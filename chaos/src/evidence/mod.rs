@@ -3,6 +3,7 @@
 
 mod flows;
 mod guestbook;
+pub mod ordinary;
 
 use std::collections::BTreeMap;
 
@@ -61,6 +62,9 @@ pub struct Evidence {
     /// TCP, UDP and DNS traffic from a pod, in plans with `service-flows`.
     #[serde(default)]
     pub flows: FlowHistory,
+    /// Requests and streams through the failover proxy, in plans with `ordinary-clients`.
+    #[serde(default)]
+    pub ordinary: ordinary::OrdinaryHistory,
     /// The guestbook's rows, data directories and containers, in plans with machine faults.
     #[serde(default)]
     pub guestbook: GuestbookHistory,

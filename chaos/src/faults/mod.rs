@@ -1,6 +1,7 @@
 //! Fault injection: applies the faults of a plan to the cluster, and heals them afterwards.
 
 pub mod operators;
+mod stall;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use quorate_testkit::membership::slot;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::disk::DiskFault;
@@ -73,6 +75,8 @@ pub enum Heal {
     StartIfExited(String),
     /// Let it go on.
     Continue(String),
+    /// Abort the tasks that stall processes.
+    StopStalling(JoinSet<()>),
     /// Start the node's Docker daemon again.
     StartDocker(String),
     /// Let it go on.
@@ -91,7 +95,11 @@ impl Heal {
     /// The process that is healed; none when it is a link, a slot, or a node object's mark.
     fn process(&self) -> Option<&str> {
         match self {
-            Self::Uncordon(_) | Self::Link(..) | Self::FillSlots | Self::Operator(_) => None,
+            Self::Uncordon(_)
+            | Self::Link(..)
+            | Self::FillSlots
+            | Self::Operator(_)
+            | Self::StopStalling(_) => None,
             Self::Disk(name)
             | Self::Replace(name)
             | Self::Shrink(name)
@@ -127,6 +135,11 @@ pub async fn inject(
         Fault::Kill(who) => signal(target, who, Signal::SIGKILL, random, heals).await,
         Fault::Terminate(who) => signal(target, who, Signal::SIGTERM, random, heals).await,
         Fault::Pause(who) => signal(target, who, Signal::SIGSTOP, random, heals).await,
+        Fault::Stall { who, run_ms } => {
+            let victims = target.resolve(who, random).await?;
+            stall::inject(target, &victims, *run_ms, random, heals);
+            Ok(victims)
+        }
         Fault::Transfer => target.transfer().await.map(|leader| vec![leader]),
         Fault::Cut { who, from, direction } => {
             let victims = target.resolve(who, random).await?;
@@ -423,6 +436,12 @@ pub async fn heal(target: &Target, mut heals: Vec<Heal>, random: &mut StdRng) ->
     let cluster = target.cluster();
     let processes = target.processes();
     heals.retain(|heal| heal.concerns(&processes));
+    // First, so that no SIGSTOP follows the SIGCONT below.
+    for heal in &mut heals {
+        if let Heal::StopStalling(tasks) = heal {
+            tasks.shutdown().await;
+        }
+    }
     for heal in &heals {
         match heal {
             // It may have been killed while it was paused.

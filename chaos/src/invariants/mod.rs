@@ -3,6 +3,7 @@
 
 mod cluster;
 mod guestbook;
+mod ordinary;
 mod pods;
 mod storage;
 mod watch;
@@ -48,6 +49,9 @@ pub struct Verdict {
     /// In which steps; `None` when it is not judged step by step.
     #[serde(default)]
     pub steps: Option<Steps>,
+    /// The slowest request, or the longest gap in a stream, for invariants that measure it.
+    #[serde(default, rename = "longestWaitMs", skip_serializing_if = "Option::is_none")]
+    pub longest_wait_ms: Option<u64>,
 }
 
 /// How many steps were judged.
@@ -65,6 +69,9 @@ impl Verdict {
     #[must_use]
     pub fn extent(&self) -> String {
         let checked = self.checked;
+        if let Some(wait) = self.longest_wait_ms {
+            return format!("{checked} checked; longest wait {wait} ms");
+        }
         match self.steps {
             None => format!("{checked} checked"),
             Some(Steps { judged, stalled: 0 }) => format!("{checked} checked in {judged} steps"),
@@ -81,6 +88,7 @@ impl Verdict {
             texts.into_iter().map(|text| format!("window {window}: {text}")).collect()
         };
         self.checked += later.checked;
+        self.longest_wait_ms = self.longest_wait_ms.max(later.longest_wait_ms);
         if let Some(later) = later.steps {
             let steps = self.steps.get_or_insert_default();
             steps.judged += later.judged;
@@ -107,6 +115,7 @@ pub(crate) struct Findings {
     violations: Vec<String>,
     not_decided: Vec<String>,
     steps: Option<Steps>,
+    longest_wait_ms: Option<u64>,
 }
 
 impl Findings {
@@ -181,6 +190,10 @@ const INVARIANTS: &[Invariant] = &[
     pods::traffic::INVARIANT,
     pods::flows::INVARIANT,
     pods::orphans::INVARIANT,
+    ordinary::UNNOTICED,
+    ordinary::EXACTLY_ONCE,
+    ordinary::WATCH,
+    ordinary::POD_STREAMS,
     guestbook::rows::INVARIANT,
     guestbook::directories::INVARIANT,
     guestbook::outages::INVARIANT,
@@ -217,6 +230,7 @@ fn verdict(invariant: &Invariant, findings: Findings) -> Verdict {
         outcome,
         checked: findings.checked,
         steps: findings.steps,
+        longest_wait_ms: findings.longest_wait_ms,
     }
 }
 

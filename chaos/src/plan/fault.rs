@@ -156,6 +156,14 @@ pub enum Fault {
     Terminate(Selector),
     /// SIGSTOP, and SIGCONT when the fault is over.
     Pause(Selector),
+    /// Repeated SIGSTOPs of 200 to 700 ms. Random plans do not have this fault.
+    #[serde(rename_all = "kebab-case")]
+    Stall {
+        /// The processes, which stall independently of each other.
+        who: Selector,
+        /// The mean time that a process runs between two stalls.
+        run_ms: u64,
+    },
     /// Leadership is handed over by the API.
     Transfer,
     /// A network that drops everything.
@@ -289,7 +297,9 @@ impl Fault {
     #[must_use]
     pub fn spares_nodes(&self) -> bool {
         match self {
-            Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) => who.is_master(),
+            Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) | Self::Stall { who, .. } => {
+                who.is_master()
+            }
             // Nothing on a node has a reason to notice.
             Self::Clock { .. } => true,
             Self::CutMachine(_) | Self::RebootMachine(_) | Self::KillMachine(_) => false,
@@ -317,6 +327,7 @@ impl Fault {
             Self::Kill(who)
             | Self::Terminate(who)
             | Self::Pause(who)
+            | Self::Stall { who, .. }
             | Self::Cut { who, .. }
             | Self::Reject { who, .. }
             | Self::CutOffBackup(who)
@@ -328,7 +339,9 @@ impl Fault {
     /// Do all masters run on, and reach each other?
     pub(super) fn spares_masters(&self) -> bool {
         match self {
-            Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) => !who.is_master(),
+            Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) | Self::Stall { who, .. } => {
+                !who.is_master()
+            }
             Self::Distance { round_trip_ms } => *round_trip_ms <= STABLE_ROUND_TRIP_MS,
             Self::Clock { .. }
             | Self::CloneNode
@@ -349,10 +362,14 @@ impl Fault {
     pub fn needs(&self) -> &'static [Capability] {
         match self {
             Self::Transfer => &[],
-            Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) if !who.is_master() => {
+            Self::Kill(who) | Self::Terminate(who) | Self::Pause(who) | Self::Stall { who, .. }
+                if !who.is_master() =>
+            {
                 &[Capability::Nodes, Capability::Processes]
             }
-            Self::Kill(_) | Self::Terminate(_) | Self::Pause(_) => &[Capability::Processes],
+            Self::Kill(_) | Self::Terminate(_) | Self::Pause(_) | Self::Stall { .. } => {
+                &[Capability::Processes]
+            }
             Self::Cut { .. } | Self::Bridge | Self::Slow { .. } => &[Capability::Network],
             Self::SlowDisk { .. } => &[Capability::Disks],
             Self::PowerCut { .. }
@@ -437,6 +454,7 @@ impl fmt::Display for Fault {
             Self::Kill(who) => write!(f, "kill {who}"),
             Self::Terminate(who) => write!(f, "terminate {who}"),
             Self::Pause(who) => write!(f, "pause {who}"),
+            Self::Stall { who, run_ms } => write!(f, "stall {who} after every {run_ms} ms"),
             Self::Transfer => write!(f, "transfer the leadership"),
             Self::Cut { who, from, direction } => {
                 let from = match from {

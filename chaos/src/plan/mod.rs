@@ -113,6 +113,7 @@ fn spares_flows(fault: &Fault) -> bool {
             Fault::Kill(_)
                 | Fault::Terminate(_)
                 | Fault::Pause(_)
+                | Fault::Stall { .. }
                 | Fault::KillAgent
                 | Fault::PauseDocker(_)
         )
@@ -136,6 +137,9 @@ pub struct Plan {
     /// Whether a pod holds TCP connections, UDP flows and DNS lookups to Services throughout.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub service_flows: bool,
+    /// Whether clients without retries send requests and hold streams through the failover proxy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub ordinary_clients: bool,
     /// One after the other.
     pub steps: Vec<Step>,
 }
@@ -170,6 +174,12 @@ impl Plan {
                 "service-flows: \"{fault}\" may stop or disconnect the pods that hold the flows; \
                  remove the fault or service-flows"
             );
+            ensure!(
+                !plan.ordinary_clients
+                    || fault.spares_nodes() && !fault.needs().contains(&Capability::Operators),
+                "ordinary-clients: \"{fault}\" affects nodes or needs an installed cluster; remove \
+                 the fault or ordinary-clients"
+            );
         }
         Ok(plan)
     }
@@ -179,7 +189,7 @@ impl Plan {
     pub fn random(seed: u64, steps: usize, capabilities: &Capabilities) -> Self {
         let mut random = StdRng::seed_from_u64(seed);
         let steps = (0..steps).map(|_| random::step(&mut random, capabilities)).collect();
-        Self { seed, service_flows: false, steps }
+        Self { seed, service_flows: false, ordinary_clients: false, steps }
     }
 
     /// A schedule by name.

@@ -149,3 +149,21 @@ fn operators_faults_are_drawn_alone_and_only_on_request() {
         assert!(error.contains(part), "{text}: {error}");
     }
 }
+
+#[test]
+fn ordinary_clients_are_opt_in_and_need_master_faults() {
+    let json = |plan: &Plan| serde_json::to_string(plan).expect("JSON");
+    for name in ["unnoticed", "stalls"] {
+        let plan = Plan::scenario(name, 1).expect(name);
+        assert!(plan.ordinary_clients);
+        assert_eq!(plan.needs(), Capabilities::from([Capability::Processes]));
+        assert_eq!(Plan::parse(&json(&plan)).expect("a plan"), plan);
+    }
+    let random = json(&Plan::random(7, 500, &everything()));
+    assert!(!random.contains("ordinary-clients") && !random.contains("stall"));
+    for fault in ["kill-agent", "drain", "{stall: {who: n1, run-ms: 60}}", "{old-disk: m1}"] {
+        let text = format!("ordinary-clients: true\nsteps: [{{faults: [{fault}]}}]");
+        let error = Plan::parse(&text).expect_err(fault).to_string();
+        assert!(error.starts_with("ordinary-clients:"), "{error}");
+    }
+}

@@ -16,6 +16,30 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
          2000}\n",
     ),
     (
+        // Each master is hit by name too, so that every stream loses the one that it uses.
+        "unnoticed",
+        "SIGKILL and SIGSTOP of one master at a time, under clients that never retry",
+        "- {faults: [{kill: leader}], hold-ms: 600, rest-ms: 500}\n\
+         - {faults: [{kill: follower}], hold-ms: 600, rest-ms: 500}\n\
+         - {faults: [{kill: m1}], hold-ms: 600, rest-ms: 500}\n\
+         - {faults: [{kill: m2}], hold-ms: 600, rest-ms: 500}\n\
+         - {faults: [{kill: m3}], hold-ms: 600, rest-ms: 500}\n\
+         - {faults: [{pause: leader}], hold-ms: 2000, rest-ms: 500}\n\
+         - {faults: [{pause: follower}], hold-ms: 2000, rest-ms: 500}\n\
+         - {faults: [{pause: m1}], hold-ms: 2000, rest-ms: 500}\n\
+         - {faults: [{pause: m2}], hold-ms: 2000, rest-ms: 500}\n\
+         - {faults: [{pause: m3}], hold-ms: 2000, rest-ms: 500}\n\
+         ordinary-clients: true\n",
+    ),
+    (
+        "stalls",
+        "masters stall repeatedly for 200 to 700 ms, under clients that never retry",
+        "- {faults: [{stall: {who: leader, run-ms: 1500}}], hold-ms: 8000}\n\
+         - {faults: [{stall: {who: all, run-ms: 1500}}], hold-ms: 15000}\n\
+         - {faults: [{stall: {who: all, run-ms: 60}}], hold-ms: 10000}\n\
+         ordinary-clients: true\n",
+    ),
+    (
         "planned",
         "planned maintenance: a leadership transfer and a rolling restart",
         "- {faults: [transfer]}\n- {faults: [{terminate: m1}]}\n- {faults: [{terminate: m2}]}\n\

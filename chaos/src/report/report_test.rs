@@ -11,6 +11,7 @@ fn report(outcome: Outcome) -> Report {
         outcome,
         checked: 3,
         steps: None,
+        longest_wait_ms: None,
     };
     let injected = InjectedFault {
         fault: "kill the leader".into(),

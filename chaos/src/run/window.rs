@@ -23,6 +23,7 @@ use crate::invariants::STALL_MS;
 use crate::plan::{Capability, Fault, Selector, Step};
 use crate::target::Target;
 use crate::workload::flows::Flows;
+use crate::workload::ordinary::OrdinaryClients;
 use crate::workload::{self, History, RunningClients};
 
 /// Work without faults before the first one.
@@ -94,10 +95,13 @@ impl<'a> Window<'a> {
             let started = Box::pin(flows::start(&self.target, self.run.clock)).await;
             self.flows = Some(started.context("failed to start the Service flows")?);
         }
+        let ordinary = Box::pin(self.start_ordinary_clients()).await?;
         self.cron = Cron::start(&self.target, self.number, self.run.clock.now()).await?;
         self.load = pods::traffic(&self.target)?;
         let observer = Observer::start(&self.target, self.run.clock);
-        let (clients, compact) = (self.run.config.clients, self.target.is_ours());
+        let clients = self.run.config.clients;
+        // The failover proxy needs recent history to repeat a write's result and to resume a watch.
+        let compact = self.target.is_ours() && ordinary.is_none();
         let load = workload::WorkloadOptions {
             clients,
             pods,
@@ -121,6 +125,7 @@ impl<'a> Window<'a> {
             }
         }
         self.run.progress.line("healing faults and waiting for convergence");
+        let stopped = Box::pin(self.stop_ordinary_clients(ordinary)).await;
         let settled = self.settle(&mut running).await;
         running.stop().await;
         observer.stop(&mut self.evidence).await;
@@ -132,13 +137,29 @@ impl<'a> Window<'a> {
         }
         self.history.move_into(&mut self.evidence);
         self.evidence.checks = std::mem::take(&mut self.target.fault_state().checks);
-        result.and(settled)?;
+        result.and(settled).and(stopped)?;
         if let Some(cron) = self.cron.take() {
             self.evidence.cron = Some(self.cron_runs(&cron).await?);
             cron.remove(&self.target).await?;
         }
         pods::remove_jobs(&self.target).await?;
         self.history.clean_up(&self.target.client(0)?, self.target.etcd(0)?).await
+    }
+
+    async fn start_ordinary_clients(&self) -> Result<Option<OrdinaryClients>> {
+        if !self.run.config.plan.ordinary_clients {
+            return Ok(None);
+        }
+        let started = OrdinaryClients::start(&self.target, self.run.clock).await;
+        started.map(Some).context("failed to start the ordinary clients")
+    }
+
+    async fn stop_ordinary_clients(&mut self, clients: Option<OrdinaryClients>) -> Result<()> {
+        let Some(clients) = clients else { return Ok(()) };
+        let stopped = clients.stop(&self.target, &mut self.evidence.ordinary).await;
+        let faults = self.injected.iter().filter(|fault| fault.skipped.is_none());
+        self.evidence.ordinary.faults = faults.map(|fault| fault.from..fault.until).collect();
+        stopped.context("failed to stop the ordinary clients")
     }
 
     async fn cron_runs(&self, cron: &Cron) -> Result<CronRuns> {
@@ -225,6 +246,10 @@ impl<'a> Window<'a> {
             self.evidence.ends.push(StepExits { faults: names.clone(), ended });
         }
         self.note(step, names, before, flow_step, observer).await;
+        if self.run.config.plan.ordinary_clients {
+            // A fault while the last victim is still starting would cost the quorum.
+            Box::pin(self.target.cluster().wait_ready()).await?;
+        }
         Ok(())
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod flows;
 mod lists;
 mod locks;
 mod mvcc;
+pub(crate) mod ordinary;
 mod pods;
 mod registers;
 mod sets;

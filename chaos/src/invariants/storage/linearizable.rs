@@ -38,6 +38,6 @@ fn check_history<M: Model>(history: &[Operation<M::Input, M::Output>]) -> Findin
         checked: found.checked,
         violations: found.violations,
         not_decided: found.not_decided,
-        steps: None,
+        ..Findings::default()
     }
 }
