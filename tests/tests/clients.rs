@@ -1,4 +1,5 @@
-//! End-to-end tests with kube-rs (including its Controller) and Helm.
+//! End-to-end tests with kube-rs (including its Controller) and Helm. Those that kill leaders use
+//! the TCP pass-through, so that the client has to resume its own watches.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -34,8 +35,8 @@ fn main() -> ExitCode {
 /// For what takes a moment.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-async fn connect(cluster: &TestCluster) -> Result<Client> {
-    let file = Kubeconfig::read_from(cluster.dir().join("kubeconfig"))?;
+async fn connect(kubeconfig: &str) -> Result<Client> {
+    let file = Kubeconfig::from_yaml(kubeconfig)?;
     let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     Ok(Client::try_from(config)?)
 }
@@ -52,7 +53,7 @@ fn config_map_json(name: &str, by: &str, number: u32) -> Value {
 }
 
 async fn kube_writes_reads_pages_and_follows_logs(cluster: Arc<TestCluster>) -> Result<()> {
-    let client = connect(&cluster).await?;
+    let client = connect(&std::fs::read_to_string(cluster.kubeconfig())?).await?;
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
     for number in 0..7 {
         let name = format!("page-{number}");
@@ -182,7 +183,7 @@ const OBJECTS: u32 = 5;
 const ROUNDS: u32 = 40;
 
 async fn a_reflector_misses_nothing_while_leaders_die(cluster: Arc<TestCluster>) -> Result<()> {
-    let client = connect(&cluster).await?;
+    let client = connect(&cluster.passthrough_kubeconfig().await?).await?;
     let maps: Api<ConfigMap> = Api::default_namespaced(client);
     for object in 0..OBJECTS {
         let made = config_map(&format!("seen-{object}"), "reflector", 0)?;
@@ -275,7 +276,7 @@ async fn double(map: Arc<ConfigMap>, shared: Arc<Shared>) -> Result<Action, kube
 }
 
 async fn a_controller_goes_on_while_leaders_die(cluster: Arc<TestCluster>) -> Result<()> {
-    let client = connect(&cluster).await?;
+    let client = connect(&cluster.passthrough_kubeconfig().await?).await?;
     let maps: Api<ConfigMap> = Api::default_namespaced(client.clone());
     let secrets: Api<Secret> = Api::default_namespaced(client.clone());
     let config = watcher::Config::default().labels("by=controller");

@@ -178,6 +178,7 @@ async fn mistakes_are_refused_with_their_place(cluster: Arc<TestCluster>) -> Res
 
 async fn every_master_serves_them(cluster: Arc<TestCluster>) -> Result<()> {
     let k = Kubectl::newest(&cluster).await?;
+    let k = k.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     define(&k).await?;
     k.apply(&tab("shared", 2)).await?;
     for master in cluster.file()?.masters {
@@ -291,8 +292,9 @@ async fn the_cli_reads_what_kubectl_reads(cluster: Arc<TestCluster>) -> Result<(
     Ok(())
 }
 
+/// Uses the TCP pass-through, so that the client has to resume its own watches.
 async fn connect(cluster: &TestCluster) -> Result<Client> {
-    let file = Kubeconfig::read_from(cluster.dir().join("kubeconfig"))?;
+    let file = Kubeconfig::from_yaml(&cluster.passthrough_kubeconfig().await?)?;
     let config = kube::Config::from_custom_kubeconfig(file, &KubeConfigOptions::default()).await?;
     Ok(Client::try_from(config)?)
 }
@@ -415,10 +417,12 @@ async fn an_operator_of_kopf_reconciles_them_while_leaders_die(
     ensure!(kopf.exists(), "no {}: run deploy/install-python-client.sh", kopf.display());
     let log = cluster.dir().join("kopf.log");
     let file = std::fs::File::create(&log)?;
+    let kubeconfig = cluster.dir().join("kopf.kubeconfig");
+    std::fs::write(&kubeconfig, cluster.passthrough_kubeconfig().await?)?;
     let mut operator = tokio::process::Command::new(kopf)
         .args(["run", "--standalone", "--namespace=default"])
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/python/crontabs.py"))
-        .env("KUBECONFIG", cluster.dir().join("kubeconfig"))
+        .env("KUBECONFIG", kubeconfig)
         .stdin(Stdio::null())
         .stdout(file.try_clone()?)
         .stderr(file)

@@ -466,7 +466,7 @@ async fn the_python_client_works(cluster: Arc<TestCluster>) -> Result<()> {
     let python = Path::new(&folder).join("bin/python");
     ensure!(python.exists(), "no {}: run deploy/install-python-client.sh", python.display());
     let mut command = tokio::process::Command::new(python);
-    command.arg(script).arg(cluster.dir().join("kubeconfig")).arg(WEB_IMAGE).kill_on_drop(true);
+    command.arg(script).arg(cluster.kubeconfig()).arg(WEB_IMAGE).kill_on_drop(true);
     let output =
         tokio::time::timeout(2 * WAIT_TIMEOUT, command.output()).await.context("too slow")??;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -480,6 +480,7 @@ async fn the_python_client_works(cluster: Arc<TestCluster>) -> Result<()> {
 
 async fn a_dead_master_is_not_noticed_at_the_endpoint(cluster: Arc<TestCluster>) -> Result<()> {
     let k = Kubectl::newest(&cluster).await?;
+    let k = k.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     let leader = cluster.leader().await?;
     cluster.kill(&leader).await?;
     // From the first moment on, reads and writes alike.
@@ -493,6 +494,7 @@ async fn a_dead_master_is_not_noticed_at_the_endpoint(cluster: Arc<TestCluster>)
 
 async fn strangers_are_turned_away(cluster: Arc<TestCluster>) -> Result<()> {
     let k = Kubectl::newest(&cluster).await?;
+    let k = k.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     let ca = cluster.dir().join("pki/ca.crt");
     let server = k.ok(&["config", "view", "-o", "jsonpath={.clusters[0].cluster.server}"]).await?;
     let flags = ["--kubeconfig=/dev/null", "--server", &server, "--certificate-authority"];

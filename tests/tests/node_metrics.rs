@@ -108,6 +108,7 @@ async fn every_master_serves_the_summary_to_those_who_may_read_it(
 ) -> Result<()> {
     start_pod(&cluster, "measured").await?;
     let kubectl = Kubectl::newest(&cluster).await?;
+    let kubectl = kubectl.with_kubeconfig(&cluster.passthrough_kubeconfig().await?)?;
     let path = "/api/v1/nodes/n1:10250/proxy/stats/summary";
     for master in cluster.file()?.masters {
         let args = ["get", "--raw", path, "--server", master.url.as_str()];

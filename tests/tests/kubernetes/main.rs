@@ -47,8 +47,7 @@ async fn validation_and_defaults_are_those_of_kubernetes() -> Result<()> {
     let apiserver = Box::pin(KubeApiserver::start_with_etcd(&cluster, &etcd.urls())).await?;
     let both = Both {
         kubernetes: Server::connect(apiserver.kubeconfig()).await?,
-        quorate: Server::connect(&std::fs::read_to_string(cluster.dir().join("kubeconfig"))?)
-            .await?,
+        quorate: Server::connect(&std::fs::read_to_string(cluster.kubeconfig())?).await?,
     };
     let report = Box::pin(both.run(&data, &cases)).await?;
 

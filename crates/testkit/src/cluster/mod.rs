@@ -308,6 +308,22 @@ impl TestCluster {
         &self.dir
     }
 
+    /// The administrator's kubeconfig that `quorate up` writes. It points at the failover proxy,
+    /// unless that binary is of a release without one.
+    #[must_use]
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.dir.join("kubeconfig")
+    }
+
+    /// The text of an administrator's kubeconfig for the TCP pass-through, whose clients see the
+    /// masters' own certificates and failures.
+    ///
+    /// # Errors
+    /// When `quorate kubeconfig` fails.
+    pub async fn passthrough_kubeconfig(&self) -> Result<String> {
+        self.quorate(&["kubeconfig"]).await?.ok()
+    }
+
     /// The binary under test.
     #[must_use]
     pub fn binary(&self) -> &Path {

@@ -29,7 +29,7 @@ impl Helm {
         let program = installed("QUORATE_HELM", &cache_path, "install-helm.sh")?;
         let home = cluster.dir().join("helm-home");
         std::fs::create_dir_all(&home)?;
-        Ok(Self { program, kubeconfig: cluster.dir().join("kubeconfig"), home })
+        Ok(Self { program, kubeconfig: cluster.kubeconfig(), home })
     }
 
     /// Runs a command to its end.

@@ -57,7 +57,7 @@ impl Kubectl {
     async fn open(program: &Path, cluster: &TestCluster) -> Result<Self> {
         let mut kubectl = Self {
             program: program.to_owned(),
-            kubeconfig: cluster.dir().join("kubeconfig"),
+            kubeconfig: cluster.kubeconfig(),
             home: cluster.dir().join("kubectl-home"),
             version: String::new(),
         };

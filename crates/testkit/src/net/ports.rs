@@ -9,8 +9,9 @@ use nix::fcntl::{Flock, FlockArg};
 
 /// First port base that is tried; below the range of ephemeral ports.
 const FIRST_BASE: u16 = 21_000;
-/// Distance of two bases: a cluster uses base for its endpoint, base + 1… for clients and
-/// base + 101… for peers, and a proxy in front of it base + 51… and base + 151…
+/// Distance of two bases: a cluster uses base for its API load balancer, base + 100 for its failover
+/// proxy, base + 1… for clients and base + 101… for peers. The proxy for network faults uses
+/// base + 51… and base + 151…
 const STEP: u16 = 200;
 /// With the proxy, a server is reached at its listening port plus this offset.
 pub(crate) const PROXY_PORT_OFFSET: u16 = 50;
@@ -65,7 +66,7 @@ fn lock(base: u16) -> Result<Option<Flock<File>>> {
 
 fn ports(base: u16, masters: u16) -> impl Iterator<Item = u16> {
     let each = move |n| [base + n, base + 50 + n, base + 100 + n, base + 150 + n];
-    std::iter::once(base).chain((1..=masters).flat_map(each))
+    [base, base + 100].into_iter().chain((1..=masters).flat_map(each))
 }
 
 /// Does nobody listen there?
