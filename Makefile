@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade test-outages reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade test-failover test-outages reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -43,13 +43,19 @@ test-dist: dist clients ## Tests the Debian package: under systemd, and with the
 	rm -r $(UNPACKED)
 
 # The commit of the last release.
-RELEASED := 77dfe58
+RELEASED := b68891b
 
 test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
 	old=$${QUORATE_OLD_BIN:-$$(deploy/build-old-release.sh $(RELEASED))}; \
 	$(CARGO_BUILD); \
 	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test upgrade -- --ignored --nocapture; \
 	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test operations manual -- --nocapture
+
+test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while a master is killed every 3 s
+	@deploy/install-kubectl.sh >/dev/null
+	@deploy/install-helm.sh >/dev/null
+	$(CARGO_BUILD)
+	$(CARGO) test --workspace --test unnoticed -- --ignored --nocapture
 
 reference: deps ## Regenerates docs/reference from the binary
 	$(CARGO_BUILD)
@@ -59,7 +65,7 @@ fuzz: ## Fuzzes the request parsers for ten minutes
 	fuzz/run
 
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
-# printed. About eight minutes; each run leaves its folder in $(CHAOS_OUT).
+# printed. About ten minutes; each run leaves its folder in $(CHAOS_OUT).
 CHAOS_OUT ?= /tmp/quorate-chaos
 CHAOS := $(BIN)/quorate chaos run --out $(CHAOS_OUT)
 
@@ -67,6 +73,8 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 	$(CARGO_BUILD)
 	$(CHAOS)/kills --scenario kills --seed 1
 	$(CHAOS)/pauses --scenario pauses --seed 2
+	$(CHAOS)/unnoticed --scenario unnoticed --nodes 1 --seed 2
+	$(CHAOS)/stalls --scenario stalls --nodes 1 --seed 2
 	$(CHAOS)/planned --scenario planned --seed 3
 	$(CHAOS)/partitions --scenario partitions --seed 4
 	$(CHAOS)/nodes --scenario nodes --nodes 2 --seed 5

@@ -8,12 +8,15 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::WEB_IMAGE;
+use quorate_testkit::process::has;
 use quorate_testkit::writer::{self, Writers};
 use quorate_testkit::{Options, TestCluster};
 use serde_json::Value;
 
 /// Names the binary of the previous release.
 const OLD_BINARY: &str = "QUORATE_OLD_BIN";
+/// The newest cluster version of the binary under test.
+const NEW_CLUSTER_VERSION: u64 = 3;
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const NODES: [&str; 2] = ["n1", "n2"];
 /// Pods that must run untouched from beginning to end.
@@ -157,28 +160,43 @@ async fn upgrade_rollback_and_finalize_fail_no_write_and_restart_no_container() 
     let upgrade = Box::pin(Upgrade::install(old)).await?;
     let (old, new) = (&upgrade.old, &upgrade.new);
     let finalize = async || upgrade.cluster.quorate(&["upgrade", "finalize"]).await;
+    let status = upgrade.wait_healthy("a healthy cluster", |_| true).await?;
+    let old_version = status["masters"][0]["newestClusterVersion"].as_u64();
+    let old_version = old_version.with_context(|| format!("no cluster version in {status:#}"))?;
+    let raises_version = old_version < NEW_CLUSTER_VERSION;
+    upgrade.check("installed", old_version).await?;
 
     upgrade.switch(&MASTERS, new).await?;
     upgrade.switch(&NODES, new).await?;
-    upgrade.check("upgraded", 1).await?;
+    upgrade.check("upgraded", old_version).await?;
 
     upgrade.switch(&NODES, old).await?;
     upgrade.switch(&MASTERS, old).await?;
-    upgrade.check("rolled back", 1).await?;
+    upgrade.check("rolled back", old_version).await?;
 
     let (first, last) = MASTERS.split_at(2);
     upgrade.switch(first, new).await?;
-    let refusal = finalize().await?.fails_with(last)?;
-    println!("finalize with an old master: {}", last_line(&refusal));
+    if raises_version {
+        let refusal = finalize().await?.fails_with(last)?;
+        println!("finalize with an old master: {}", last_line(&refusal));
+    } else {
+        has(&finalize().await?.ok()?, &["already"])?;
+    }
     upgrade.switch(last, new).await?;
     upgrade.switch(&NODES, new).await?;
-    upgrade.check("upgraded again", 1).await?;
+    upgrade.check("upgraded again", old_version).await?;
 
     // The second time there is nothing to do, which is no error.
     for _ in 0..2 {
         finalize().await?.ok()?;
     }
-    upgrade.check_no_way_back(last[0]).await?;
-    upgrade.check("finalized", 3).await?;
+    if raises_version {
+        upgrade.check_no_way_back(last[0]).await?;
+    } else {
+        // Finalizing changed nothing, so a rollback must still work.
+        upgrade.switch(last, old).await?;
+        upgrade.switch(last, new).await?;
+    }
+    upgrade.check("finalized", NEW_CLUSTER_VERSION).await?;
     upgrade.finish().await
 }

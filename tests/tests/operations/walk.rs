@@ -283,6 +283,8 @@ impl Walk<'_> {
         self.values.remove("m2");
         self.follow("Upgrade", 4).await?;
         has(&self.lab.sh("m2", "quorate upgrade finalize --dry-run").await?, &["already"])?;
+        // If both releases have the same cluster version, finalizing succeeds with old masters too.
+        self.lab.until("m2", "quorate upgrade plan | grep 'nothing to do'").await?;
         self.follow("Upgrade", 5).await?;
         has(&self.lab.sh("m2", "quorate encryption status").await?, &["enabled with key"])?;
         self.serving(&MACHINES).await?;
