@@ -7,7 +7,7 @@
 #[path = "../../crates/api/src/connections/h2_authority.rs"]
 mod h2_authority;
 #[allow(dead_code)]
-#[path = "../../crates/api/src/rest/streams/spdy.rs"]
+#[path = "../../crates/pod-streams/src/spdy.rs"]
 mod spdy;
 
 use std::alloc::System;

@@ -18,6 +18,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-objects", &["quorate-clock", "quorate-yaml"]),
     ("quorate-pki", &["quorate-clock"]),
     ("quorate-proto", &[]),
+    ("quorate-pod-streams", &["quorate-proto"]),
     ("quorate-store", &["quorate-clock"]),
     ("quorate-raftstore", &["quorate-clock", "quorate-store", "quorate-pki", "quorate-proto"]),
     ("quorate-registry", &["quorate-encryption", "quorate-store", "quorate-objects"]),
@@ -52,13 +53,18 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-registry",
             "quorate-objects",
             "quorate-pki",
+            "quorate-pod-streams",
             "quorate-proto",
             "quorate-store",
             "quorate-yaml",
         ],
     ),
     ("quorate-client", &["quorate-pki", "quorate-proto", "quorate-objects"]),
-    ("quorate-agent", &["quorate-objects", "quorate-pki", "quorate-proto"]),
+    (
+        "quorate-endpoint",
+        &["quorate-client", "quorate-pki", "quorate-pod-streams", "quorate-proto"],
+    ),
+    ("quorate-agent", &["quorate-objects", "quorate-pki", "quorate-pod-streams", "quorate-proto"]),
     (
         "quorate-cli",
         &[
@@ -88,6 +94,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-clock",
             "quorate-controllers",
             "quorate-encryption",
+            "quorate-endpoint",
             "quorate-objects",
             "quorate-operations",
             "quorate-pki",
@@ -111,7 +118,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("openraft", &["quorate-raftstore"]),
     ("rocksdb", &["quorate-raftstore"]),
     ("bollard", &["quorate-agent"]),
-    ("axum", &["quorate-api"]),
+    ("axum", &["quorate-api", "quorate-endpoint", "quorate-pod-streams"]),
     ("tonic-reflection", &["quorate-api"]),
     // The service in api; its client in the agent, for gRPC probes; both in the bench, as the call
     // that costs least.
@@ -120,6 +127,8 @@ const RESERVED: &[(&str, &[&str])] = &[
     (
         "tonic",
         &[
+            "quorate-endpoint",
+            "quorate-pod-streams",
             "quorate-api",
             "quorate-raftstore",
             "quorate-pki",

@@ -2,12 +2,15 @@
 //! its request, so one that is reused for something else only names another request.
 
 use axum::http::HeaderMap;
+use bytes::Bytes;
+use quorate_proto::failover::{IDEMPOTENCY_KEY, RETRY};
 use quorate_registry::{RegistryError, RequestId};
 use ring::digest::{Context, SHA256};
 
 use crate::auth::User;
 
-const HEADER: &str = "idempotency-key";
+/// What gRPC libraries send with a retry.
+const GRPC_RETRY: &str = "grpc-previous-rpc-attempts";
 const MAX_KEY_BYTES: usize = 255;
 
 /// The ID of a request that has the header. `request` is called only then, and returns the parts that
@@ -17,7 +20,21 @@ pub(crate) fn request_id<P: AsRef<[u8]>, const N: usize>(
     user: &User,
     request: impl FnOnce() -> [P; N],
 ) -> Result<Option<RequestId>, RegistryError> {
-    let Some(key) = headers.get(HEADER) else { return Ok(None) };
+    Ok(digest(headers, user, request)?.map(|digest| RequestId::new(&digest, is_retry(headers))))
+}
+
+/// Whether an earlier attempt of the request may still be in flight.
+pub(crate) fn is_retry(headers: &HeaderMap) -> bool {
+    headers.contains_key(RETRY) || headers.contains_key(GRPC_RETRY)
+}
+
+/// A hash of the key, the user and the request.
+pub(crate) fn digest<P: AsRef<[u8]>, const N: usize>(
+    headers: &HeaderMap,
+    user: &User,
+    request: impl FnOnce() -> [P; N],
+) -> Result<Option<Bytes>, RegistryError> {
+    let Some(key) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     if key.is_empty() || key.len() > MAX_KEY_BYTES {
         return Err(RegistryError::BadRequest(format!(
             "Idempotency-Key must have 1 to {MAX_KEY_BYTES} bytes; use a new UUID for each request"
@@ -29,7 +46,7 @@ pub(crate) fn request_id<P: AsRef<[u8]>, const N: usize>(
         digest.update(&(part.len() as u64).to_be_bytes());
         digest.update(part);
     }
-    Ok(Some(RequestId::new(digest.finish().as_ref())))
+    Ok(Some(Bytes::copy_from_slice(digest.finish().as_ref())))
 }
 
 #[cfg(test)]
@@ -40,7 +57,7 @@ mod tests {
 
     fn id(key: &str, user: &str, request: [&str; 2]) -> Result<String, RegistryError> {
         let mut headers = HeaderMap::new();
-        headers.insert(HEADER, key.parse().unwrap());
+        headers.insert(IDEMPOTENCY_KEY, key.parse().unwrap());
         let user = User { name: user.to_owned(), ..User::default() };
         request_id(&headers, &user, || request).map(|id| format!("{:?}", id.unwrap()))
     }

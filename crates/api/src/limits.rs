@@ -24,6 +24,8 @@ pub(crate) const MAX_STREAMS: usize = 16 * 1024;
 
 /// Sessions of exec, attach and port-forward over HTTP, and proxied requests, at once.
 pub(crate) const MAX_SESSIONS: usize = 1024;
+/// Links of resumable streams: one for each log, exec, attach and forwarded connection.
+pub(crate) const MAX_LINKS: usize = 4096;
 /// Connections open at once, if the system lets us have so many files.
 const MAX_CONNECTIONS: usize = 16 * 1024;
 /// File descriptors kept for the store (which cannot run without them), peer connections and

@@ -43,7 +43,7 @@ use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
 use crate::grpc::restore::RestoreService;
 use crate::grpc::scheduler::{Explain, SchedulerService};
-use crate::limits::{MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
+use crate::limits::{MAX_LINKS, MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
 use crate::middleware::RequestFilterLayer;
 use crate::nodes::NodesService;
 use crate::outbound::Outbound;
@@ -221,6 +221,7 @@ impl Server {
             backends: Backends::default(),
             outage: Outage::default(),
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
+            links: Arc::new(Semaphore::new(MAX_LINKS)),
             cancel: cancel.clone(),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_net_util::never_sent;
 use quorate_pki::Tls;
+use quorate_proto::failover::{IDEMPOTENCY_KEY, RETRY};
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 use rand::Rng as _;
@@ -17,6 +18,7 @@ use crate::attempt::AttemptChannel;
 use crate::certificates::{Certificates, is_rejection};
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
 use crate::pool::{HOST_UNREACHABLE, PROBE_AFTER, Pool};
+use crate::probe::Verdict;
 use crate::{ClientError, ClientOptions};
 
 /// How long to retry when every master refuses connections. Restarting all of them takes less, and
@@ -34,13 +36,23 @@ pub(crate) enum RetryPolicy {
     /// It changes nothing.
     Safe,
     /// It changes something, and twice is the same as once as long as nobody else changes the
-    /// same in between: repeated, but when no attempt has an answer the outcome is unknown.
+    /// same in between: repeated, but when no attempt has an answer the outcome is unknown. It
+    /// carries an idempotency key too, for the masters and methods that honour one.
     Idempotent,
     /// It carries an idempotency key, so it is repeated if all masters honour those, and otherwise
     /// treated as [`Self::Unsafe`].
     Keyed,
     /// Twice is not once: report that the outcome is unknown.
     Unsafe,
+}
+
+impl RetryPolicy {
+    fn verdict(self) -> Verdict {
+        match self {
+            Self::Safe | Self::Keyed => Verdict::Stalled,
+            Self::Idempotent | Self::Unsafe => Verdict::Failed,
+        }
+    }
 }
 
 /// The last result at each endpoint within one call.
@@ -138,7 +150,9 @@ where
     let deadline = start + options.timeout;
     let mut pause = INITIAL_BACKOFF;
     let mut tries = CallState::new(pool, what);
-    let key = (retry_policy == RetryPolicy::Keyed).then(new_key).flatten();
+    let key = matches!(retry_policy, RetryPolicy::Keyed | RetryPolicy::Idempotent)
+        .then(new_key)
+        .flatten();
     loop {
         let first = pool.preferred();
         for index in (first..first + pool.len()).map(|i| i % pool.len()) {
@@ -146,7 +160,7 @@ where
                 tries.note(index, false, HOST_UNREACHABLE.into());
                 continue;
             }
-            if key.is_some() && tries.in_doubt.is_some() {
+            if retry_policy == RetryPolicy::Keyed && tries.in_doubt.is_some() {
                 let limit = deadline.min(Instant::now() + options.attempt_timeout);
                 match timeout_at(limit, Box::pin(honours_keys(pool, index))).await {
                     Ok(Ok(true)) => {}
@@ -173,11 +187,14 @@ where
             let mut request = Request::new(request.clone());
             request.set_timeout(attempt_timeout);
             if let Some(key) = &key {
-                request.metadata_mut().insert("idempotency-key", key.clone());
+                request.metadata_mut().insert(IDEMPOTENCY_KEY, key.clone());
+                if tries.in_doubt.is_some() {
+                    request.metadata_mut().insert(RETRY, AsciiMetadataValue::from_static("true"));
+                }
             }
             let channel = AttemptChannel::new(pool.get(index).channel());
             let sent = Box::pin(send(channel.clone(), request));
-            let sent = pool.wait_or_probe(index, PROBE_AFTER, sent);
+            let sent = pool.wait_or_probe(index, PROBE_AFTER, retry_policy.verdict(), sent);
             let outcome = match timeout(attempt_timeout, sent).await {
                 Ok(Some(Ok(response))) => {
                     pool.prefer(index);
@@ -215,7 +232,7 @@ fn new_key() -> Option<AsciiMetadataValue> {
 async fn honours_keys(pool: &Pool, index: usize) -> Result<bool, Outcome> {
     let mut cluster = ClusterClient::new(pool.get(index).channel());
     let asked = Box::pin(cluster.status(v1::StatusRequest {}));
-    match pool.wait_or_probe(index, PROBE_AFTER, asked).await {
+    match pool.wait_or_probe(index, PROBE_AFTER, Verdict::Stalled, asked).await {
         Some(Ok(status)) => Ok(status.into_inner().idempotency_keys),
         Some(Err(status)) => match classify(status) {
             Outcome::Final(_) => Ok(false),

@@ -12,6 +12,9 @@ use serde::Deserialize;
 /// Where `quorate init` and `quorate join` describe the machine's cluster.
 const MACHINE_DIR: &str = "/etc/quorate";
 
+/// By default, the failover proxy's port is that of the local API load balancer plus this.
+pub const FAILOVER_PORT_OFFSET: u16 = 100;
+
 /// A master's process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct MasterEntry {

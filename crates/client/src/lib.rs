@@ -17,8 +17,8 @@ mod error;
 mod http;
 mod join_token;
 mod list_watch;
-mod load_balancer;
 mod membership;
+mod monitor;
 mod node;
 mod object;
 mod objects;
@@ -36,11 +36,13 @@ use std::time::Duration;
 use quorate_pki::{LiveTls, Tls};
 
 pub use apply::{Applied, Change};
-pub use cluster_file::{ClusterFile, ClusterFileError, EndpointEntry, MasterEntry, NodeEntry};
+pub use cluster_file::{
+    ClusterFile, ClusterFileError, EndpointEntry, FAILOVER_PORT_OFFSET, MasterEntry, NodeEntry,
+};
 pub use error::{Attempt, ClientError, Field};
 pub use join_token::JoinToken;
 pub use list_watch::{Difference, ListWatch};
-pub use load_balancer::forward;
+pub use monitor::{Health, MasterState, Monitor};
 pub use node::{LogStream, PodInput, PodOutput, PodStream};
 pub use object::{Deleted, List, Object};
 pub use objects::{DeleteOptions, ListOptions, PatchOptions, PatchType, WriteOptions};

@@ -13,7 +13,7 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
 
 use crate::ClientError;
 use crate::certificates::Certificates;
-use crate::probe::{self, Target};
+use crate::probe::{self, Target, Verdict};
 
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -36,7 +36,13 @@ pub(crate) struct Master {
     channel: std::sync::Mutex<(Channel, Option<Arc<Tls>>)>,
     certificates: Option<Arc<Certificates>>,
     uri: Uri,
-    /// When its last probe ended, and how long it took; locked during a probe.
+    /// By [`Verdict`].
+    probes: [LastProbe; 2],
+}
+
+#[derive(Default)]
+struct LastProbe {
+    /// When the last probe ended, and how long it took; locked during a probe.
     probed: Arc<Mutex<Option<(Instant, Duration)>>>,
     /// Had it failed then?
     gone: Arc<AtomicBool>,
@@ -135,11 +141,12 @@ impl Pool {
         &self,
         index: usize,
         silence: Duration,
+        verdict: Verdict,
         answer: impl Future<Output = T>,
     ) -> Option<T> {
         let gone = async {
             sleep(silence).await;
-            while !self.is_unreachable(index).await {
+            while !self.is_unreachable(index, verdict).await {
                 sleep(silence).await;
             }
         };
@@ -154,28 +161,36 @@ impl Pool {
     /// Its connection looks sound for some seconds more, and a write that is put on it is in doubt.
     /// Costs nothing unless it had failed before.
     pub(crate) async fn is_still_unreachable(&self, index: usize) -> bool {
-        self.get(index).gone.load(Ordering::Relaxed) && Box::pin(self.is_unreachable(index)).await
+        for verdict in [Verdict::Stalled, Verdict::Failed] {
+            if self.get(index).probes[verdict as usize].gone.load(Ordering::Relaxed) {
+                return Box::pin(self.is_unreachable(index, verdict)).await;
+            }
+        }
+        false
     }
 
     /// Whether a recent probe, or else a new one, finds the master frozen or cut off.
-    pub(crate) async fn is_unreachable(&self, index: usize) -> bool {
-        let master = self.get(index);
-        let mut probed = Arc::clone(&master.probed).lock_owned().await;
+    pub(crate) async fn is_unreachable(&self, index: usize, verdict: Verdict) -> bool {
+        let last = &self.get(index).probes[verdict as usize];
+        let mut probed = Arc::clone(&last.probed).lock_owned().await;
         if probed.is_none_or(|(ended, _)| ended.elapsed() >= PROBE_AFTER) {
             let recent = probed.filter(|(ended, _)| ended.elapsed() < LATENCY_TTL);
             let latency = recent.map_or(Duration::ZERO, |(_, took)| took);
             let targets: Vec<_> = self.iter().map(Master::target).collect();
-            let (index, gone) = (index % self.len(), Arc::clone(&master.gone));
+            let (index, gone) = (index % self.len(), Arc::clone(&last.gone));
             // Task "probe": outlives a caller that gets its response, so that the next in line does
             // not start another. If it fails, the previous verdict stands.
             let probe = tokio::spawn(async move {
                 let start = Instant::now();
-                gone.store(probe::has_failed(&targets, index, latency).await, Ordering::Relaxed);
+                gone.store(
+                    probe::has_failed(&targets, index, latency, verdict).await,
+                    Ordering::Relaxed,
+                );
                 *probed = Some((Instant::now(), start.elapsed()));
             });
             let _ = probe.await;
         }
-        master.gone.load(Ordering::Relaxed)
+        last.gone.load(Ordering::Relaxed)
     }
 }
 
@@ -213,7 +228,6 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientErr
         channel: std::sync::Mutex::new((endpoint.connect_lazy(), None)),
         certificates: None,
         uri: endpoint.uri().clone(),
-        probed: Arc::default(),
-        gone: Arc::default(),
+        probes: Default::default(),
     })
 }

@@ -24,7 +24,18 @@ const MIN_POLL_DELAY: Duration = Duration::from_millis(8);
 /// A probe without a verdict ends after this long, and the master counts as slow.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(750);
 /// A leader has lost a member that has not responded to it for this long, or not at all.
-const LOST_AFTER_MS: u64 = 1_000;
+pub(crate) const LOST_AFTER_MS: u64 = 1_000;
+/// The same for [`Verdict::Stalled`]: two and a half default heartbeat intervals.
+const STALLED_AFTER_MS: u64 = 250;
+
+/// What a caller must know about a master before it gives up on it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// It may recover in a moment. Enough for a request that can be repeated elsewhere.
+    Stalled,
+    /// Needed where giving up loses the outcome of a write, or a connection.
+    Failed,
+}
 
 /// What a probe needs of a master.
 pub(crate) struct Target {
@@ -35,9 +46,9 @@ pub(crate) struct Target {
 
 impl Target {
     /// A cheap call that needs no quorum and no permission.
-    async fn members(&self) -> Result<Vec<v1::Member>, Status> {
+    async fn members(&self) -> Result<v1::MembersResponse, Status> {
         let mut cluster = ClusterClient::new(self.channel.clone());
-        Ok(cluster.members(v1::MembersRequest {}).await?.into_inner().members)
+        Ok(cluster.members(v1::MembersRequest {}).await?.into_inner())
     }
 
     /// Whether it responds at all; a refusal is a response too.
@@ -52,7 +63,12 @@ impl Target {
 ///
 /// `latency` is how long its previous probe took, if that was recent. The others are asked no more
 /// often than that, so that probes add little load to a cluster that is already slow.
-pub(crate) async fn has_failed(masters: &[Target], index: usize, latency: Duration) -> bool {
+pub(crate) async fn has_failed(
+    masters: &[Target],
+    index: usize,
+    latency: Duration,
+    wanted: Verdict,
+) -> bool {
     if masters.len() < 2 {
         return false;
     }
@@ -68,7 +84,7 @@ pub(crate) async fn has_failed(masters: &[Target], index: usize, latency: Durati
         tokio::select! {
             biased;
             failed = own_view => failed,
-            () = lost_by_leader(masters, index, latency.max(MIN_POLL_DELAY)) => true,
+            () = lost_by_leader(masters, index, latency.max(MIN_POLL_DELAY), wanted) => true,
         }
     };
     timeout(PROBE_TIMEOUT, verdict).await.unwrap_or(false)
@@ -91,14 +107,18 @@ async fn is_host_down(masters: &[Target], index: usize) -> bool {
 }
 
 /// Resolves when another master, as the leader, reports that it has lost this one.
-async fn lost_by_leader(masters: &[Target], index: usize, first_delay: Duration) {
+async fn lost_by_leader(masters: &[Target], index: usize, first_delay: Duration, wanted: Verdict) {
     sleep(HEAD_START).await;
     let url = &masters[index].url;
+    let is_confirmed = |response: v1::MembersResponse| {
+        let may_repeat = wanted == Verdict::Stalled && response.idempotency_keys;
+        is_lost(&response.members, url, if may_repeat { STALLED_AFTER_MS } else { LOST_AFTER_MS })
+    };
     let others = masters.iter().enumerate().filter(|(other, _)| *other != index);
     let polls = others.map(|(_, other)| {
         Box::pin(async move {
             let mut delay = first_delay;
-            while !other.members().await.is_ok_and(|members| is_lost(&members, url)) {
+            while !other.members().await.is_ok_and(is_confirmed) {
                 sleep(delay).await;
                 delay += delay / 2;
             }
@@ -109,9 +129,8 @@ async fn lost_by_leader(masters: &[Target], index: usize, first_delay: Duration)
 
 /// Whether the master that reported `members` is in contact with a quorum, but not with the member at
 /// `url`. Only a leader reports contacts, and one without a quorum may be the one that is cut off.
-fn is_lost(members: &[v1::Member], url: &str) -> bool {
-    let in_contact =
-        |member: &v1::Member| member.last_contact_ms.is_some_and(|ms| ms < LOST_AFTER_MS);
+pub(crate) fn is_lost(members: &[v1::Member], url: &str, after_ms: u64) -> bool {
+    let in_contact = |member: &v1::Member| member.last_contact_ms.is_some_and(|ms| ms < after_ms);
     let voters = || members.iter().filter(|member| !member.learner);
     let has_quorum = voters().filter(|voter| in_contact(voter)).count() > voters().count() / 2;
     let at_url =

@@ -12,7 +12,7 @@ fn members(contacts: &[Option<u64>]) -> Vec<v1::Member> {
 
 #[test]
 fn only_a_leader_with_a_quorum_can_report_a_master_as_lost() {
-    let lost = |contacts: &[_]| is_lost(&members(contacts), "https://m1:7001/");
+    let lost = |contacts: &[_]| is_lost(&members(contacts), "https://m1:7001/", LOST_AFTER_MS);
     assert!(lost(&[None, Some(0), Some(40)]), "it has not responded to the new leader");
     assert!(lost(&[Some(LOST_AFTER_MS), Some(0), Some(40)]), "a follower that stopped");
     assert!(!lost(&[Some(400), Some(0), Some(40)]), "a busy follower");
@@ -24,7 +24,7 @@ fn only_a_leader_with_a_quorum_can_report_a_master_as_lost() {
 #[test]
 fn an_unknown_url_is_not_lost_and_learners_make_no_quorum() {
     let mut members = members(&[None, Some(0), Some(40)]);
-    assert!(!is_lost(&members, "https://load-balancer:7000"));
+    assert!(!is_lost(&members, "https://load-balancer:7000", LOST_AFTER_MS));
     members[2].learner = true;
-    assert!(!is_lost(&members, "https://m1:7001"));
+    assert!(!is_lost(&members, "https://m1:7001", LOST_AFTER_MS));
 }

@@ -14,6 +14,7 @@ use crate::call::jittered;
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
 use crate::object::kind_ref;
 use crate::pool::{HOST_UNREACHABLE, PROBE_AFTER};
+use crate::probe::Verdict;
 use crate::{Client, ClientError, MAX_RESPONSE_BYTES, Object};
 
 /// Masters send a bookmark at least every 10 s, so a stream that is idle this long is dead.
@@ -153,6 +154,7 @@ impl Watch {
             let message = self.client.pool.wait_or_probe(
                 self.next_master,
                 IDLE_PROBE_AFTER,
+                Verdict::Stalled,
                 stream.message(),
             );
             match timeout(IDLE_TIMEOUT, message).await {
@@ -183,7 +185,8 @@ impl Watch {
         let mut objects =
             ObjectsClient::new(master.channel()).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let opened = objects.watch(Request::new(request));
-        let opened = self.client.pool.wait_or_probe(self.next_master, PROBE_AFTER, opened);
+        let opened =
+            self.client.pool.wait_or_probe(self.next_master, PROBE_AFTER, Verdict::Stalled, opened);
         let (reached, problem) = match timeout(OPEN_TIMEOUT, opened).await {
             Ok(Some(Ok(response))) => {
                 self.stream = Some(response.into_inner());

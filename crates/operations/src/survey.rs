@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use quorate_clock::TOLERANCE;
-use quorate_proto::v1::StatusResponse;
+use quorate_proto::v1::{Member, StatusResponse};
 use quorate_registry::{PeerTopic, Registry};
 use quorate_store::{MemberId, SharedStore};
 use serde_json::Value;
@@ -97,11 +97,16 @@ impl Survey {
         }
     }
 
+    /// Whether all `members` honour idempotency keys. `own` is this master's name.
+    #[must_use]
+    pub fn all_honour_keys(&self, own: &str, members: &[Member]) -> bool {
+        let supported = self.supported.lock();
+        members.iter().all(|member| member.name == own || supported.get(&member.id) == Some(&true))
+    }
+
     /// Adds the verdicts to this master's status.
     pub fn report(&self, status: &mut StatusResponse) {
-        let supported = self.supported.lock();
-        let mut others = status.members.iter().filter(|member| member.name != status.name);
-        status.idempotency_keys = others.all(|member| supported.get(&member.id) == Some(&true));
+        status.idempotency_keys = self.all_honour_keys(&status.name, &status.members);
         if let Some(seconds) = clock_error_seconds() {
             let direction = if seconds > 0 { "ahead of" } else { "behind" };
             status.alarms.push("CLOCK_SKEW".to_owned());

@@ -53,13 +53,16 @@ impl CertificateAuthority {
     /// # Errors
     /// When the system has no randomness.
     pub fn new() -> Result<Self, CertificateError> {
-        Self::named("quorate cluster authority")
+        Self::named("quorate cluster authority", Some(CA_LIFETIME))
     }
 
-    fn named(common_name: &str) -> Result<Self, CertificateError> {
+    pub(crate) fn named(
+        common_name: &str,
+        lifetime: Option<Duration>,
+    ) -> Result<Self, CertificateError> {
         // Verifiers look an issuer up by name, and two CAs are trusted during a rotation.
         let common_name = format!("{common_name} {}", hex(&random::<8>()?));
-        let mut params = base_params(&common_name, Vec::new(), Some(CA_LIFETIME))?;
+        let mut params = base_params(&common_name, Vec::new(), lifetime)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
@@ -152,7 +155,8 @@ impl CertificateAuthority {
 /// # Errors
 /// When the system has no randomness.
 pub fn front_proxy() -> Result<Tls, CertificateError> {
-    let authority = CertificateAuthority::named("quorate front-proxy authority")?;
+    let authority =
+        CertificateAuthority::named("quorate front-proxy authority", Some(CA_LIFETIME))?;
     authority.issue(&Profile::new(FRONT_PROXY, "system:quorate:front-proxy"))
 }
 

@@ -54,6 +54,8 @@ pub struct Gate(Arc<Shared>);
 
 struct Shared {
     tls: LiveTls,
+    /// Served in place of the certificate in `tls`.
+    identity: Option<Tls>,
     revocations: watch::Sender<Arc<Revocations>>,
     configuration: Mutex<Option<Arc<Configuration>>>,
     connections: Mutex<Vec<Weak<Presented>>>,
@@ -78,8 +80,15 @@ impl Gate {
     /// A gate that serves with these certificates and has no revocations yet.
     #[must_use]
     pub fn new(tls: LiveTls) -> Self {
+        Self::with_identity(tls, None)
+    }
+
+    /// A gate that trusts the CAs of `tls`, and serves with `identity` if there is one.
+    #[must_use]
+    pub fn with_identity(tls: LiveTls, identity: Option<Tls>) -> Self {
         Self(Arc::new(Shared {
             tls,
+            identity,
             revocations: watch::Sender::new(Arc::default()),
             configuration: Mutex::default(),
             connections: Mutex::default(),
@@ -185,12 +194,12 @@ impl Gate {
         if let Some(current) = cached.as_ref().filter(|cached| Arc::ptr_eq(&cached.source, &tls)) {
             return Ok(Arc::clone(current));
         }
-        Ok(Arc::clone(cached.insert(Arc::new(Configuration::new(tls)?))))
+        Ok(Arc::clone(cached.insert(Arc::new(Configuration::new(tls, self.0.identity.as_ref())?))))
     }
 }
 
 impl Configuration {
-    fn new(source: Arc<Tls>) -> io::Result<Self> {
+    fn new(source: Arc<Tls>, identity: Option<&Tls>) -> io::Result<Self> {
         let provider = Arc::new(default_provider());
         let verifier = |roots: RootCertStore| {
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
@@ -203,7 +212,8 @@ impl Configuration {
             all.roots.extend_from_slice(&store.roots);
             authorities.push((fingerprint, verifier(store)?));
         }
-        let identity = SingleCertAndKey::from(certified_key(&source.cert, &source.key)?);
+        let Tls { cert, key, .. } = identity.unwrap_or(&source);
+        let identity = SingleCertAndKey::from(certified_key(cert, key)?);
         let mut config = ServerConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?

@@ -126,7 +126,8 @@ impl Tls {
     }
 
     /// Performs a client's handshake for HTTP/1.1, which protocol upgrades need. The server's
-    /// certificate must name `host`, a DNS name or an IP address without brackets.
+    /// certificate must name `host`, a DNS name or an IP address without brackets. With an empty
+    /// `cert` the client is anonymous.
     ///
     /// # Errors
     /// When the certificates are invalid, or the handshake fails or times out.
@@ -137,12 +138,16 @@ impl Tls {
         let name = ServerName::try_from(host.to_owned()).map_err(|error| invalid(host, &error))?;
         let roots: RootCertStore =
             trust_anchors(&self.ca)?.into_iter().flat_map(|(_, store)| store.roots).collect();
-        let identity = SingleCertAndKey::from(certified_key(&self.cert, &self.key)?);
-        let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
-            .with_root_certificates(roots)
-            .with_client_cert_resolver(Arc::new(identity));
+            .with_root_certificates(roots);
+        let mut config = if self.cert.is_empty() {
+            builder.with_no_client_auth()
+        } else {
+            let identity = SingleCertAndKey::from(certified_key(&self.cert, &self.key)?);
+            builder.with_client_cert_resolver(Arc::new(identity))
+        };
         config.alpn_protocols = vec![b"http/1.1".to_vec()];
         let handshake = TlsConnector::from(Arc::new(config)).connect(name, stream);
         tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
@@ -205,7 +210,7 @@ pub(crate) fn invalid(what: &str, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{what}: {error}"))
 }
 
-fn read(path: &Path) -> io::Result<String> {
+pub(crate) fn read(path: &Path) -> io::Result<String> {
     std::fs::read_to_string(path).map_err(|error| file_error("read", path, &error))
 }
 

@@ -2,6 +2,7 @@
 //! and the descriptors of Kubernetes' protobuf messages.
 
 mod codec;
+pub mod failover;
 
 /// The public API, `quorate.v1`.
 #[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]

@@ -96,6 +96,9 @@ pub struct AgentArgs {
     /// Also serve a local API load balancer for kubectl at this address, usually on loopback
     #[arg(long, value_name = "ADDRESS")]
     endpoint: Option<SocketAddr>,
+    /// Port of the failover proxy on 127.0.0.1; 0 turns it off [default: that of --endpoint plus 100]
+    #[arg(long, value_name = "PORT", requires = "endpoint")]
+    failover_port: Option<u16>,
     /// Directory with ca.crt, and node-NAME.crt and node-NAME.key (or node.crt and node.key). The
     /// certificate's common name is system:node:NAME, its organisation system:nodes. The agent
     /// renews the files, so the directory must be writable
@@ -159,8 +162,14 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         tokio::spawn(tls.clone().follow_files());
     }
     if let Some(listen) = args.endpoint {
-        let serve =
-            endpoint::prepare(listen, "--endpoint", args.masters.clone(), tls.clone(), |_| {})?;
+        let serve = endpoint::prepare(
+            listen,
+            "--endpoint",
+            args.failover_port,
+            args.masters.clone(),
+            tls.clone(),
+            |_| {},
+        )?;
         // Task "endpoint": it ends with the process, and has nothing that can fail.
         tokio::spawn(serve);
     }

@@ -1,12 +1,13 @@
-//! `quorate endpoint`: a local TCP load balancer that fails over between the masters.
+//! `quorate endpoint`: flags and startup of the local API load balancer and its failover proxy.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use quorate_client::{Client, ClientOptions, forward};
+use quorate_client::{Client, ClientOptions, FAILOVER_PORT_OFFSET};
+use quorate_endpoint::FailoverProxy;
 use quorate_pki::LiveTls;
 use tokio::net::TcpListener;
 
@@ -17,12 +18,15 @@ use crate::shutdown;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Forwards TCP connections to a healthy master, for kubectl and other clients that take only one
-/// server address. TLS ends at the master.
+/// server address. On a second port, the failover proxy also retries requests and resumes streams.
 #[derive(Args, Debug)]
 pub struct EndpointArgs {
     /// Address to listen on
     #[arg(long, default_value = "127.0.0.1:7000")]
     listen: SocketAddr,
+    /// Port of the failover proxy on 127.0.0.1; 0 turns it off [default: that of --listen plus 100]
+    #[arg(long, value_name = "PORT")]
+    failover_port: Option<u16>,
     /// URLs of the masters
     #[arg(long, value_delimiter = ',', required = true)]
     masters: Vec<String>,
@@ -56,7 +60,7 @@ pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
             tracing::warn!(%error, "failed to store the list of masters");
         }
     };
-    let serve = prepare(args.listen, "--listen", args.masters, tls, store)?;
+    let serve = prepare(args.listen, "--listen", args.failover_port, args.masters, tls, store)?;
     tracing::info!(listen = %args.listen, "API load balancer started");
     cancel.run_until_cancelled(serve).await;
     Ok(())
@@ -83,6 +87,7 @@ pub fn add_known_masters(masters: &mut Vec<String>, data_dir: &Path) {
 pub fn prepare(
     listen: SocketAddr,
     flag: &str,
+    failover_port: Option<u16>,
     masters: Vec<String>,
     tls: Option<LiveTls>,
     changed: impl FnMut(&[String]) + Send,
@@ -90,12 +95,31 @@ pub fn prepare(
     check_insecure(flag, listen, tls.is_none())?;
     let options = ClientOptions {
         attempt_timeout: ATTEMPT_TIMEOUT,
-        live_tls: tls,
+        live_tls: tls.clone(),
         ..ClientOptions::default()
     };
     let client = Client::new(masters, options).context("--masters")?;
     let listener = TcpListener::from_std(bind(flag, listen)?)?;
-    Ok(forward(listener, client, changed))
+    let default_port =
+        listen.port().checked_add(FAILOVER_PORT_OFFSET).filter(|_| listen.port() > 0);
+    let port = failover_port.or(default_port).filter(|port| *port > 0);
+    let proxy = match port.map(|port| failover_proxy(port, tls)).transpose() {
+        // Nobody has asked for this port, so it must not keep an agent from starting.
+        Err(error) if failover_port.is_none() => {
+            tracing::warn!(error = format!("{error:#}"), "failed to start the failover proxy");
+            None
+        }
+        proxy => proxy?,
+    };
+    Ok(quorate_endpoint::serve(listener, proxy, client, changed))
+}
+
+fn failover_proxy(port: u16, tls: Option<LiveTls>) -> anyhow::Result<FailoverProxy> {
+    let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let listener = TcpListener::from_std(bind("--failover-port", listen)?)?;
+    let proxy = FailoverProxy::new(listener, tls).context("--tls-dir")?;
+    tracing::info!(%listen, "failover proxy started");
+    Ok(proxy)
 }
 
 #[cfg(test)]
@@ -115,7 +139,8 @@ mod tests {
     fn no_master_that_trusts_its_own_machine_is_opened_to_others() {
         let masters = vec!["http://127.0.0.1:7001".to_owned()];
         let outside = "0.0.0.0:0".parse().unwrap();
-        let refused = prepare(outside, "--listen", masters, None, |_| {}).map(drop).unwrap_err();
+        let refused =
+            prepare(outside, "--listen", None, masters, None, |_| {}).map(drop).unwrap_err();
         assert!(refused.to_string().contains("--tls-dir"), "{refused}");
     }
 }

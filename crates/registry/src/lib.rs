@@ -27,6 +27,7 @@ pub use admission::pod_security::PodSecurityDefaults;
 pub use admission::{AdmissionRequest, DEFAULT_SERVICE_ACCOUNT, Operation, quota};
 pub use cache::Cache;
 pub use cache::indexer::View;
+pub use cache::position::WatchPosition;
 pub use cache::watcher::{EventKind, ObjectEvent, ObjectWatcher, WatchOptions};
 pub use error::{Code, ConflictCause, RegistryError};
 pub use events::{EventRecord, EventRecorder, EventType};

@@ -142,6 +142,7 @@ impl Walk<'_> {
         self.create_cluster(None).await?;
         self.follow("Check a machine", 0).await?;
         has(&self.follow("kubectl and the dashboard", 0).await?, &MACHINES)?;
+        has(&self.follow("kubectl and the dashboard", 1).await?, &MACHINES)?;
         let secret = format!("kubectl create secret generic password --from-literal=p={PASSWORD}");
         self.lab.sh("m1", &secret).await?;
         self.secret_is_readable("m2").await

@@ -42,6 +42,7 @@ use crate::pods::outbox::Outbox;
 use crate::pods::volumes::service_account::TokenCache;
 use crate::resources::{NodeResources, PodCgroups};
 use crate::runtime::{HostInfo, Runtime};
+use crate::session::resumable::ResumableStreams;
 use crate::session::{SessionEvent, Sessions, streams};
 use crate::shutdown::{self, Phase, Shutdown};
 use crate::stats::{self, Stats};
@@ -71,6 +72,7 @@ pub(crate) struct Agent {
     outbox: Arc<Outbox>,
     manager: Manager,
     stats: Arc<Stats>,
+    resumable: ResumableStreams,
     machine_id: Arc<MachineId>,
     sessions: Sessions,
     /// URLs of masters that the agent was started with.
@@ -237,6 +239,7 @@ impl Agent {
             outbox: context.outbox.clone(),
             manager: Manager::new(context.clone()),
             stats,
+            resumable: ResumableStreams::default(),
             machine_id: machine.id,
             sessions,
             configured: options.masters.clone(),
@@ -515,7 +518,8 @@ impl Agent {
         let Some(channel) = self.up.get(&session).map(|s| s.channel.clone()) else { return };
         let pod = self.shared.read().pod(&request.namespace, &request.pod);
         let (runtime, node) = (self.runtime.clone(), self.node_name.clone());
-        let serve = streams::serve(runtime, node, channel, pod, request, self.stats.clone());
+        let (stats, resumable) = (self.stats.clone(), self.resumable.clone());
+        let serve = streams::serve(runtime, node, channel, pod, request, stats, resumable);
         // Serves one stream; its failure is told to whoever asked for it.
         tokio::spawn(self.cancel.clone().run_until_cancelled_owned(serve));
     }

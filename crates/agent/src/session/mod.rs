@@ -5,6 +5,7 @@
 
 pub mod connections;
 mod rejection;
+pub mod resumable;
 pub mod streams;
 mod task;
 

@@ -18,10 +18,10 @@ use quorate_proto::v1::stream_request::Kind;
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 use tonic::transport::Channel;
 use tracing::debug;
 
+use super::resumable::{Input, ResumableStreams};
 use crate::pods::plan::{newest, previous};
 use crate::runtime::{
     Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, RunState,
@@ -108,6 +108,7 @@ pub async fn serve(
     pod: Option<Arc<Pod>>,
     request: v1::StreamRequest,
     stats: Arc<Stats>,
+    resumable: ResumableStreams,
 ) {
     let (sender, receiver) = mpsc::channel(OUTGOING_QUEUE_LEN);
     let sink = Sink(sender);
@@ -115,13 +116,32 @@ pub async fn serve(
     let mut client = NodesClient::new(channel);
     let opened =
         tokio::time::timeout(OPEN_TIMEOUT, client.stream(ReceiverStream::new(receiver))).await;
-    let mut input = match opened {
+    let input = match opened {
         Ok(Ok(response)) => response.into_inner(),
         Ok(Err(status)) => {
             return debug!(error = status.message(), "failed to open stream to master");
         }
         Err(_) => return debug!("timed out opening stream to master"),
     };
+    let input = tokio_stream::StreamExt::map_while(input, Result::ok).fuse().boxed();
+    let key = request.resume_key.clone();
+    let handler =
+        |input, output| Box::pin(handle(runtime, pod, request, stats, input, Sink(output)));
+    if key.is_empty() {
+        handler(input, sink.0).await;
+    } else {
+        resumable.serve_link(key, input, sink.0, handler).await;
+    }
+}
+
+async fn handle(
+    runtime: Arc<dyn Runtime>,
+    pod: Option<Arc<Pod>>,
+    request: v1::StreamRequest,
+    stats: Arc<Stats>,
+    mut input: Input,
+    sink: Sink,
+) {
     let result = if let Some(Kind::NodeRead(options)) = &request.kind {
         tokio::select! {
             result = read_node(&stats, options, &sink) => result,
@@ -143,7 +163,7 @@ async fn dispatch(
     runtime: &Arc<dyn Runtime>,
     pod: Option<&Pod>,
     request: v1::StreamRequest,
-    input: &mut Streaming<v1::Input>,
+    input: &mut Input,
     sink: &Sink,
 ) -> Result<(), StreamError> {
     let pod = pod.filter(|pod| pod.metadata.uid.as_deref() == Some(&request.uid));
@@ -200,15 +220,15 @@ fn gone(message: String) -> StreamError {
 }
 
 /// Waits until nobody reads any more.
-async fn until_gone(input: &mut Streaming<v1::Input>) {
-    while let Ok(Some(_)) = input.message().await {}
+async fn until_gone(input: &mut Input) {
+    while input.next().await.is_some() {}
 }
 
 async fn exec(
     runtime: &Arc<dyn Runtime>,
     record: &ContainerInfo,
     options: v1::ExecOptions,
-    input: &mut Streaming<v1::Input>,
+    input: &mut Input,
     sink: &Sink,
 ) -> Result<(), StreamError> {
     let spec = ExecSpec {
@@ -279,10 +299,10 @@ async fn copy_input(
     runtime: &Arc<dyn Runtime>,
     process: &Process,
     writer: std::pin::Pin<Box<dyn AsyncWrite + Send>>,
-    input: &mut Streaming<v1::Input>,
+    input: &mut Input,
 ) {
     let mut writer = Some(writer);
-    while let Ok(Some(message)) = input.message().await {
+    while let Some(message) = input.next().await {
         match message.data {
             Some(In::Stdin(data)) => {
                 if let Some(open) = &mut writer {
@@ -317,7 +337,7 @@ async fn port_forward(
     runtime: &Arc<dyn Runtime>,
     records: &[ContainerInfo],
     port: u32,
-    input: &mut Streaming<v1::Input>,
+    input: &mut Input,
     sink: &Sink,
 ) -> Result<(), StreamError> {
     let sandbox = records
@@ -342,7 +362,7 @@ async fn port_forward(
         }
     };
     let downwards = async {
-        while let Ok(Some(message)) = input.message().await {
+        while let Some(message) = input.next().await {
             match message.data {
                 // A pod that no longer reads may still have something to say.
                 Some(In::Stdin(data)) => drop(writer.write_all(&data).await),

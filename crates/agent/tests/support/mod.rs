@@ -408,6 +408,7 @@ impl Cluster {
             pod: pod.into(),
             uid: pod.into(),
             kind: Some(Kind::Logs(options)),
+            ..Default::default()
         };
         self.send(ToAgent::StreamRequest(request)).await;
         self.until("logged", |heard| heard.log_end.is_some()).await;

@@ -9,9 +9,8 @@ use axum::http::HeaderMap;
 use axum::http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-
-/// Prefix of the WebSocket subprotocol that carries a token, in unpadded base64url.
-pub(crate) const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
+use quorate_pod_streams::TOKEN_PROTOCOL_PREFIX;
+use quorate_proto::failover::LINK_PROTOCOL;
 
 /// The token of the `Authorization` header, or else that of a WebSocket handshake.
 pub(super) fn token(headers: &HeaderMap) -> Option<Cow<'_, str>> {
@@ -25,7 +24,8 @@ fn from_authorization(headers: &HeaderMap) -> Option<&str> {
 }
 
 fn from_subprotocol(headers: &HeaderMap) -> Option<String> {
-    if !headers.get(UPGRADE)?.as_bytes().eq_ignore_ascii_case(b"websocket") {
+    let upgrade = headers.get(UPGRADE)?;
+    if !upgrade.as_bytes().eq_ignore_ascii_case(b"websocket") && upgrade != LINK_PROTOCOL {
         return None;
     }
     let mut tokens = headers

@@ -34,7 +34,6 @@ use quorate_objects::{Kind, kinds};
 use quorate_pki::Subject;
 use quorate_registry::{Admission, Consistency, Registry, RegistryError};
 
-pub(crate) use bearer::TOKEN_PROTOCOL_PREFIX;
 pub(crate) use grpc::GROUP;
 pub(crate) use peer::Peer;
 pub(crate) use quorate_pki::{MASTERS, NODE_PREFIX, NODES};

@@ -197,8 +197,11 @@ impl Cluster for ClusterService {
         &self,
         _: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
-        let members = members(&self.known_members()?);
-        Ok(Response::new(v1::MembersResponse { members }))
+        let status = self.known_members()?;
+        let (members, survey) = (members(&status), self.operations.survey.as_ref());
+        let idempotency_keys =
+            survey.is_some_and(|survey| survey.all_honour_keys(&status.name, &members));
+        Ok(Response::new(v1::MembersResponse { members, idempotency_keys }))
     }
 
     async fn transfer_leader(
@@ -307,6 +310,7 @@ impl ClusterService {
             incarnation: self.store.incarnation().unwrap_or(0),
             options: self.master_options.clone(),
             ignored_options: self.registry.ignored_options(),
+            supports_failover: true,
             ..v1::StatusResponse::default()
         };
         response.alarms.extend(s.disk_stalled.then(|| "DISK_STALLED".to_owned()));

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use futures::TryFutureExt as _;
 use futures::stream::BoxStream;
+use futures::{FutureExt as _, TryFutureExt as _};
 use quorate_objects::{Kind, custom, kinds};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_server::Objects;
@@ -120,7 +120,7 @@ impl Objects for ObjectsService {
             let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default();
             self.require(caller.as_deref(), kind, ["create", namespace, "", ""])?;
             let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
-            let options = WriteOptions { request_id, ..options };
+            let options = WriteOptions { request_id: request_id.clone(), ..options };
             kind.store(&mut value);
             let created = async {
                 let value = kind.for_storage(&self.registry, value, None, options.field_validation);
@@ -128,7 +128,7 @@ impl Objects for ObjectsService {
             };
             self.written(created.await, body.encoder(kind), &options.warnings).await
         };
-        self.limited(&metadata, self.cost_of_object(&body.json), write).await
+        self.limited(&metadata, request_id.as_ref(), self.cost_of_object(&body.json), write).await
     }
 
     async fn update(
@@ -147,7 +147,7 @@ impl Objects for ObjectsService {
             self.require(caller.as_deref(), kind, ["update", &namespace, &name, &r.subresource])?;
             let part = subresource(&r.subresource)?;
             let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
-            let options = WriteOptions { request_id, ..options };
+            let options = WriteOptions { request_id: request_id.clone(), ..options };
             kind.store(&mut value);
             let updated = async {
                 let validation = options.field_validation;
@@ -156,7 +156,7 @@ impl Objects for ObjectsService {
             };
             self.written(updated.await, body.encoder(kind), &options.warnings).await
         };
-        self.limited(&metadata, self.cost_of_object(&body.json), write).await
+        self.limited(&metadata, request_id.as_ref(), self.cost_of_object(&body.json), write).await
     }
 
     async fn patch(
@@ -176,13 +176,13 @@ impl Objects for ObjectsService {
             let strict = v1::FieldValidation::Strict;
             let mut options = self.write_options(caller.as_ref(), kind, r.dry_run, strict).await?;
             options.revision = some_revision(r.revision);
-            options.request_id = request_id;
+            options.request_id.clone_from(&request_id);
             let patched = kind.patch(&self.registry, &key, (how, &body.json), part, &options).await;
             self.written(patched, body.encoder(kind), &options.warnings).await
         };
         let cost =
             Cost::of_write(&self.registry, key.kind, &key.namespace, &key.name, body.json.len());
-        self.limited(&metadata, cost, write).await
+        self.limited(&metadata, request_id.as_ref(), cost, write).await
     }
 
     async fn apply(
@@ -203,7 +203,7 @@ impl Objects for ObjectsService {
             let user = authenticated(caller.as_deref())?;
             let deny_create = self.auth.require_create(user, wanted).err();
             let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
-            let options = &WriteOptions { request_id, ..options };
+            let options = &WriteOptions { request_id: request_id.clone(), ..options };
             let apply =
                 Apply { registry: &self.registry, kind, key, manifest, options, deny_create };
             let (object, change) =
@@ -214,7 +214,7 @@ impl Objects for ObjectsService {
                 &options.warnings,
             ))
         };
-        self.limited(&metadata, self.cost_of_object(&body.json), write).await
+        self.limited(&metadata, request_id.as_ref(), self.cost_of_object(&body.json), write).await
     }
 
     async fn delete(
@@ -236,7 +236,7 @@ impl Objects for ObjectsService {
             user: caller.as_deref().map(User::admission_info),
             warnings: warnings(kind),
             request_version: kind.version.map(|version| (version.group, version.version)),
-            request_id,
+            request_id: request_id.clone(),
             ..DeleteOptions::default()
         };
         if r.evict && *kind.stored != kinds::POD {
@@ -256,7 +256,7 @@ impl Objects for ObjectsService {
                 .map(|object| v1::DeleteResponse { object: Some(object), gone: deleted.gone }))
         };
         let cost = Cost::of_write(&self.registry, kind.stored, &r.namespace, &r.name, 0);
-        self.limited(&metadata, cost, write).await
+        self.limited(&metadata, request_id.as_ref(), cost, write).await
     }
 
     async fn discover(
@@ -304,11 +304,16 @@ impl ObjectsService {
     fn limited<T>(
         &self,
         metadata: &MetadataMap,
+        id: Option<&RequestId>,
         cost: Cost,
         write: impl Future<Output = Result<T, Status>>,
     ) -> impl Future<Output = Result<T, Status>> {
         let write = cost.run(write).unwrap_or_else(|error| {
             Err(status(Code::ResourceExhausted, "Overloaded", error.to_string()))
+        });
+        let write = write.then(move |result| async move {
+            self.registry.conclude(id).await.map_err(registry_status)?;
+            result
         });
         within_limit(metadata, admission_timeout(&self.registry), Effect::Write, write)
     }

@@ -7,10 +7,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
+use bytes::Bytes;
 use futures::stream::BoxStream;
+use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::kinds;
+use quorate_pod_streams::{Output, PodStream, failure_code};
 use quorate_proto::v1;
 use quorate_proto::v1::agent_frame::Frame;
 use quorate_proto::v1::input::Data;
@@ -40,45 +42,8 @@ const INPUT_BUFFER: usize = 8;
 /// Limit of a response from a node's kubelet endpoints.
 const MAX_NODE_RESPONSE_BYTES: usize = 32 << 20;
 
-/// A stream with a pod. Dropping it ends the agent's side.
-pub(crate) struct PodStream {
-    /// To the container. Dropping it alone does not close the container's standard input:
-    /// send `end` for that.
-    pub input: mpsc::Sender<v1::Input>,
-    /// What comes back.
-    pub output: Output,
-}
-
-/// What comes from a pod, until its end. It outlives the node's session, which the agent replaces when
-/// it renews its certificate.
-pub(crate) struct Output {
-    node: String,
-    frames: Streaming<v1::AgentFrame>,
-}
-
-impl Output {
-    /// The next piece; none at the end. Cancel-safe.
-    pub async fn next(&mut self) -> Option<Result<v1::output::Data, Status>> {
-        loop {
-            return match self.frames.message().await {
-                Ok(None) => None,
-                Err(_) => Some(Err(lost(&self.node))),
-                Ok(Some(frame)) => match frame.frame {
-                    Some(Frame::Output(v1::Output { data: Some(data) })) => Some(Ok(data)),
-                    Some(Frame::Failure(failure)) => Some(Err(failed(failure))),
-                    _ => continue,
-                },
-            };
-        }
-    }
-}
-
 fn failed(failure: v1::StreamFailure) -> Status {
-    let code = match failure.reason.as_str() {
-        "NotFound" => Code::NotFound,
-        "BadRequest" => Code::InvalidArgument,
-        _ => Code::Internal,
-    };
+    let code = failure_code(&failure);
     let reason = if code == Code::Internal { "StreamFailed" } else { &failure.reason };
     status(code, reason, failure.message)
 }
@@ -88,15 +53,60 @@ pub(crate) async fn open(
     shared: &Shared,
     namespace: &str,
     name: &str,
-    mut kind: Kind,
+    kind: Kind,
 ) -> Result<PodStream, Status> {
+    let (session, ask) = locate(shared, namespace, name, Some(kind), false).await?;
+    ask_agent(&session, ask).await
+}
+
+/// Names the resumable stream that a link belongs to.
+pub(crate) struct Resume {
+    pub key: Bytes,
+    /// The stream may exist already.
+    pub is_retry: bool,
+}
+
+/// Opens a link of a resumable stream. Without a `kind`, only checks that the pod's agent could.
+pub(crate) async fn open_link(
+    shared: &Shared,
+    (namespace, name): (&str, &str),
+    kind: Option<Kind>,
+    resume: Resume,
+) -> Result<Option<PodStream>, Status> {
+    let (session, ask) = locate(shared, namespace, name, kind, resume.is_retry).await?;
+    if !session.resumable_streams {
+        let node = &session.node;
+        return Err(bad_request(format!(
+            "the agent of node {node:?} is too old to resume streams"
+        )));
+    }
+    if ask.kind.is_none() {
+        return Ok(None);
+    }
+    ask_agent(&session, v1::StreamRequest { resume_key: resume.key, ..ask }).await.map(Some)
+}
+
+/// The session of a pod's agent, and the request to send on it. A pod `may_be_completed` if the agent
+/// may still hold its last output.
+async fn locate(
+    shared: &Shared,
+    namespace: &str,
+    name: &str,
+    mut kind: Option<Kind>,
+    may_be_completed: bool,
+) -> Result<(Arc<Session>, v1::StreamRequest), Status> {
     let read = shared.registry.get(&kinds::POD, namespace, name, Consistency::Linearizable);
     let object = tokio::time::timeout(READ_TIMEOUT, read)
         .await
         .map_err(|_| status(Code::DeadlineExceeded, "Timeout", "timed out reading the pod"))?
         .map_err(registry_status)?;
     let pod = object.typed::<Pod>().map_err(registry_status)?;
-    check(&pod, name, &mut kind)?;
+    if let Some(kind) = &mut kind {
+        check(&pod, name, kind)?;
+        if !may_be_completed && !matches!(kind, Kind::Logs(_)) {
+            running(&pod, name)?;
+        }
+    }
     let node = quorate_objects::pod::node_name(&pod).filter(|node| !node.is_empty());
     let node = node.ok_or_else(|| unscheduled(&pod, name))?;
     let session = shared.table.find(node, RECONNECT_TIMEOUT).await.ok_or_else(|| {
@@ -104,13 +114,13 @@ pub(crate) async fn open(
         status(Code::Unavailable, "NodeNotConnected", text)
     })?;
     let ask = v1::StreamRequest {
-        id: 0,
         namespace: namespace.to_owned(),
         pod: name.to_owned(),
         uid: object.uid().to_owned(),
-        kind: Some(kind),
+        kind,
+        ..Default::default()
     };
-    ask_agent(&session, ask).await
+    Ok((session, ask))
 }
 
 /// Reads one of a node's kubelet endpoints. The caller sets the timeout.
@@ -162,7 +172,12 @@ async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<Pod
     };
     match joined {
         Ok(Ok(AgentEnd { frames, input })) => {
-            Ok(PodStream { input, output: Output { node: session.node.clone(), frames } })
+            // It outlives the session, which the agent replaces when it renews its certificate.
+            let node = session.node.clone();
+            Ok(PodStream {
+                input,
+                output: Output::new(frames.map_err(move |_| lost(&node)), failed),
+            })
         }
         _ => Err(unavailable(format!("node {:?} did not open the stream in time", session.node))),
     }
@@ -300,17 +315,14 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
                 return Err(bad_request("no command specified"));
             }
             options.container = default_or(pod, name, &options.container)?;
-            running(pod, name)?;
         }
         Kind::Attach(options) => {
             options.container = default_or(pod, name, &options.container)?;
-            running(pod, name)?;
         }
         Kind::PortForward(options) => {
             if !(1..=65_535).contains(&options.port) {
                 return Err(bad_request(format!("{} is not a valid port", options.port)));
             }
-            running(pod, name)?;
         }
         Kind::NodeRead(_) => return Err(not_a_pod_stream()),
     }

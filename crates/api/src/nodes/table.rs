@@ -43,6 +43,7 @@ pub(crate) struct Session {
     process: String,
     /// Its node has no use for Services and EndpointSlices.
     pub without_services: bool,
+    pub resumable_streams: bool,
     /// Tells sessions of one agent apart.
     id: u64,
     /// Boxed, because a channel allocates space for 32 messages at once.
@@ -201,6 +202,7 @@ impl SessionTable {
             ended,
             reason: Mutex::default(),
             last_heartbeat: Mutex::new(Instant::now()),
+            resumable_streams: register.resumable_streams,
             tells_holding: register.tells_holding,
             holding: watch::Sender::default(),
             streams: Mutex::default(),

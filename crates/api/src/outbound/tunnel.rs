@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
+use quorate_pod_streams::PodStream;
 use quorate_proto::v1;
 use quorate_proto::v1::input::Data as Input;
 use quorate_proto::v1::output::Data as Output;
@@ -12,8 +13,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::io::{DuplexStream, ReadBuf};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::nodes::streams::PodStream;
 
 /// Bytes that go to an agent in one message.
 const CHUNK: usize = 64 * 1024;

@@ -34,6 +34,7 @@ async fn rest(store: SharedStore) -> Rest {
         backends: crate::rest::Backends::default(),
         outage: crate::rest::Outage::default(),
         sessions: Arc::new(Semaphore::new(1)),
+        links: Arc::new(Semaphore::new(1)),
         cancel,
     }
 }

@@ -39,6 +39,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use quorate_objects::{Kind, kinds};
+use quorate_proto::failover::NO_RETRY;
 use quorate_registry::{Consistency, Registry, RequestId, Subresource, Warnings};
 use quorate_store::SharedStore;
 use serde_json::json;
@@ -80,6 +81,8 @@ pub(crate) struct Rest {
     pub nodes: nodes::Shared,
     /// Permits for sessions of exec, attach and port-forward, and for proxied requests.
     pub sessions: Arc<Semaphore>,
+    /// Permits for links of resumable streams.
+    pub links: Arc<Semaphore>,
     /// Connections to extension servers.
     pub outbound: Outbound,
     /// The extension servers of APIServices.
@@ -131,7 +134,8 @@ impl Rest {
             return self.plain(&parts, &query).await;
         };
         if let Some(backend) = self.backend_for(&target) {
-            return Box::pin(self.aggregate(backend, parts, body)).await;
+            let response = Box::pin(self.aggregate(backend, parts, body)).await;
+            return Ok(([(NO_RETRY, "true")], response).into_response());
         }
         let target = match target {
             Target::Resource(request) => {
@@ -300,7 +304,7 @@ impl Call {
             return within_limit(limit, "nothing was changed", self.connect(&mut parts)).await;
         }
         if matches!(self.request.verb, "get" | "list" | "watch") {
-            return within("nothing was changed", self.read()).await;
+            return within("nothing was changed", self.read(&mut parts)).await;
         }
         let work = async {
             let body = body::read(body).await?;
@@ -309,20 +313,22 @@ impl Call {
             if let Some(id) = idempotency::request_id(&self.headers, &self.user, request)? {
                 self.request_id.get_or_init(|| id);
             }
-            self.cost(&body).run(self.write(&body)).await?
+            let result = self.cost(&body).run(self.write(&body)).await?;
+            self.rest.registry.conclude(self.request_id.get()).await?;
+            result
         };
         let limit = admission_timeout(&self.rest.registry);
         within_limit(limit, "the write may or may not take effect", work).await
     }
 
-    async fn read(&self) -> Result<Response> {
+    async fn read(&self, parts: &mut Parts) -> Result<Response> {
         match (self.request.verb, self.request.subresource.as_str()) {
             ("get", "") => self.get().await,
             ("list", "") => self.list().await,
             ("watch", "") => self.watch().await,
             ("get", "status") if self.kind.has_status => self.get().await,
             ("get", "scale") => self.scale(&Bytes::new()).await,
-            _ => self.read_pod().await,
+            _ => self.read_pod(parts).await,
         }
     }
 

@@ -27,9 +27,9 @@ impl Call {
         }
     }
 
-    pub(super) async fn read_pod(&self) -> Result<Response> {
+    pub(super) async fn read_pod(&self, parts: &mut Parts) -> Result<Response> {
         match (self.request.subresource.as_str(), self.request.verb) {
-            ("log", "get") if self.kind == &kinds::POD => self.log().await,
+            ("log", "get") if self.kind == &kinds::POD => self.log(parts).await,
             ("ephemeralcontainers" | "resize", "get") if self.kind == &kinds::POD => {
                 self.get().await
             }

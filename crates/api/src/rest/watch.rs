@@ -7,9 +7,11 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use bytes::Bytes;
+use futures::StreamExt as _;
 use quorate_objects::{FieldError, FieldSelector, Kind};
+use quorate_proto::failover::WATCH_POSITION;
 use quorate_registry::{
-    Consistency, EventKind, ObjectWatcher, Registry, RegistryError, WatchOptions,
+    Consistency, EventKind, ObjectWatcher, Registry, RegistryError, WatchOptions, WatchPosition,
 };
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +23,7 @@ use super::status::{Result, StatusError};
 
 /// Without `timeoutSeconds`, a watch ends after a random time between this and twice this.
 const DEFAULT_WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const NO_EVENT: Bytes = Bytes::from_static(b"\n");
 
 /// A watch on its way to the client.
 struct Stream {
@@ -30,6 +33,8 @@ struct Stream {
     requested: &'static Kind,
     renderer: Renderer,
     bookmarks: bool,
+    /// Lines start with their position, for the failover proxy.
+    positions: bool,
     /// The first bookmark ends the initial list.
     initial: InitialEvents,
     /// Has anything been sent?
@@ -58,11 +63,20 @@ impl Call {
                 .map_err(RegistryError::from)?;
         }
         let bookmarks = self.query.flag("allowWatchBookmarks")?;
-        let (from_revision, initial) = self.begin(bookmarks).await?;
+        let (mut from_revision, mut initial) = self.begin(bookmarks).await?;
+        let resume = self.resume_position().await?;
+        if let Some(position) = resume {
+            from_revision = position.revision;
+            initial = if position.listing { initial } else { InitialEvents::Over };
+        }
         let namespace = Some(self.request.namespace.clone()).filter(|ns| !ns.is_empty());
         let kind = Some(self.kind);
         let options = WatchOptions { kind, namespace, labels, fields, from_revision };
-        let watcher = match self.rest.registry.watch_with(options) {
+        let watcher = self.rest.registry.watch_with(options).and_then(|watcher| match resume {
+            Some(position) => watcher.seek(position),
+            None => Ok(watcher),
+        });
+        let watcher = match watcher {
             Ok(watcher) => watcher,
             // Too old a revision is an event, not an answer.
             Err(error @ RegistryError::Gone { .. }) => {
@@ -75,7 +89,9 @@ impl Call {
             Some(seconds) if seconds > 0 => Duration::from_secs(seconds.min(24 * 3600)),
             _ => DEFAULT_WATCH_TIMEOUT.mul_f64(1.0 + rand::random::<f64>()),
         };
+        let positions = self.headers.contains_key(WATCH_POSITION);
         let state = Stream {
+            positions,
             watcher,
             registry: self.rest.registry.clone(),
             requested: self.requested_kind(),
@@ -86,11 +102,30 @@ impl Call {
             until: Instant::now() + lifetime,
             cancel: self.rest.cancel.clone(),
         };
+        let start = state.watcher.position();
         let events = futures::stream::unfold(Some(state), |state| async move {
-            let (bytes, state) = state?.next().await?;
-            Some((Ok::<_, std::convert::Infallible>(bytes), state))
+            let mut state = state?;
+            Some(match state.next().await? {
+                Ok(event) => (state.line(event), Some(state)),
+                Err(failure) => (state.line(error_frame(&failure)), None),
+            })
         });
-        Ok(stream(Body::from_stream(events)))
+        let lines = events.map(Ok::<_, std::convert::Infallible>);
+        let mut response = stream(Body::from_stream(lines));
+        if positions {
+            let start = HeaderValue::try_from(start.to_string()).map_err(StatusError::internal)?;
+            response.headers_mut().insert(WATCH_POSITION, start);
+        }
+        Ok(response)
+    }
+
+    /// The position that the watch had reached on another master, once this one has caught up.
+    async fn resume_position(&self) -> Result<Option<WatchPosition>> {
+        let header = self.headers.get(WATCH_POSITION).filter(|position| !position.is_empty());
+        let Some(header) = header else { return Ok(None) };
+        let position = String::from_utf8_lossy(header.as_bytes()).parse()?;
+        self.rest.catch_up().await?;
+        Ok(Some(position))
     }
 
     /// From where to watch (0: with what is there first), and how the initial list ends.
@@ -143,7 +178,14 @@ impl Call {
 }
 
 impl Stream {
-    async fn next(mut self) -> Option<(Bytes, Option<Self>)> {
+    fn line(&self, event: Bytes) -> Bytes {
+        if !self.positions {
+            return event;
+        }
+        [format!("{} ", self.watcher.position()).as_bytes(), &event].concat().into()
+    }
+
+    async fn next(&mut self) -> Option<Result<Bytes>> {
         loop {
             let event = tokio::select! {
                 biased;
@@ -155,7 +197,7 @@ impl Stream {
                 Ok(event) => event,
                 // The client watches on from its last revision, at another master.
                 Err(RegistryError::Unavailable { .. }) => return None,
-                Err(error) => return Some((error_frame(&error.into()), None)),
+                Err(error) => return Some(Err(error.into())),
             };
             if event.kind == EventKind::Bookmark {
                 let initial = std::mem::replace(&mut self.initial, InitialEvents::Over);
@@ -164,25 +206,25 @@ impl Stream {
                     InitialEvents::Silent => false,
                     InitialEvents::Announced => true,
                 };
+                if !wanted && self.positions {
+                    return Some(Ok(NO_EVENT));
+                }
                 if !wanted {
                     continue;
                 }
                 let end = initial == InitialEvents::Announced;
                 let content = self.renderer.bookmark(event.revision, end);
-                return Some((frame("BOOKMARK", &content), Some(self)));
+                return Some(Ok(frame("BOOKMARK", &content)));
             }
             if let Some(object) = event.object.take() {
                 match self.registry.convert(object, self.requested).await {
                     Ok(object) => event.object = Some(object),
-                    Err(error) => return Some((error_frame(&error.into()), None)),
+                    Err(error) => return Some(Err(error.into())),
                 }
             }
             self.renderer.now = quorate_objects::time::timestamp();
             let first = !std::mem::replace(&mut self.begun, true);
-            return Some(match self.renderer.event(&event, first) {
-                Ok(bytes) => (bytes, Some(self)),
-                Err(failure) => (error_frame(&failure), None),
-            });
+            return Some(self.renderer.event(&event, first));
         }
     }
 }

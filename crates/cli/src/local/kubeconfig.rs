@@ -1,15 +1,18 @@
 //! Kubeconfig generation for kubectl and other Kubernetes clients.
 
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
+use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use quorate_client::ClusterFile;
-use quorate_pki::Tls;
+use quorate_pki::{Tls, loopback_identity};
 use serde_json::{Value, json};
 
 use crate::error::{CliError, Result};
 use crate::local::file::write_atomically;
+use crate::local::layout;
 use crate::output::print;
 
 /// Name of the file beside `cluster.json`.
@@ -17,6 +20,8 @@ pub const KUBECONFIG: &str = "kubeconfig";
 /// Name of the context that fails over.
 const DEFAULT_CONTEXT: &str = "quorate";
 const USER: &str = "admin";
+/// The default address of `quorate endpoint`.
+const DEFAULT_ENDPOINT: &str = "https://127.0.0.1:7000";
 
 /// A kubeconfig. Its current context is the cluster's endpoint, or `server` when that is given,
 /// or the first master when there is neither; each master has a context of its own.
@@ -26,6 +31,34 @@ const USER: &str = "admin";
 pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
     let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
     for_user(file, server, &Identity { user: USER, tls: tls.as_ref(), namespace: None })
+}
+
+/// The address of this machine's failover proxy, on `port` or else on its default port.
+///
+/// # Errors
+/// When the cluster file's endpoint has no IP address and port.
+pub fn proxy_address(file: &ClusterFile, port: Option<u16>) -> Result<SocketAddr> {
+    let endpoint = file.endpoint.as_ref().map_or(DEFAULT_ENDPOINT, |endpoint| &endpoint.url);
+    port.map_or_else(|| layout::failover_socket(endpoint), |port| Ok(([127, 0, 0, 1], port).into()))
+}
+
+/// Whether something listens at a loopback address.
+pub fn is_listening(address: SocketAddr) -> bool {
+    TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok()
+}
+
+/// A kubeconfig whose current context is the failover proxy at `proxy`.
+///
+/// # Errors
+/// When the certificates cannot be read, or the proxy's cannot be created.
+pub fn with_failover(file: &ClusterFile, proxy: SocketAddr) -> Result<Value> {
+    let Some(tls) = file.tls()? else { return of(file, Some(&format!("http://{proxy}"))) };
+    let mut config = of(file, Some(&format!("https://{proxy}")))?;
+    // With the cluster's CA too, so that `kubectl --server` can name a master.
+    let trusted = tls.ca + &loopback_identity(&file.folder.join("pki"))?.ca;
+    config["clusters"][0]["cluster"]["certificate-authority-data"] =
+        STANDARD.encode(trusted).into();
+    Ok(config)
 }
 
 /// Who a kubeconfig is for.
@@ -88,12 +121,20 @@ pub fn for_user(
     }))
 }
 
-/// Writes one beside the `cluster.json` in the folder, for its owner alone.
+/// Writes one beside the `cluster.json` in the folder, for its owner alone. A cluster of `quorate up`
+/// gets its failover proxy, unless its load balancer is still a process of an older release.
 ///
 /// # Errors
 /// As [`of`], and when the disk refuses.
 pub fn write(dir: &Path) -> Result<()> {
-    let text = print::to_yaml(&of(&ClusterFile::load(dir)?, None)?)?;
+    let file = ClusterFile::load(dir)?;
+    let local = file.endpoint.as_ref().filter(|endpoint| endpoint.pid.is_some());
+    let proxy = local.map(|endpoint| layout::failover_socket(&endpoint.url)).transpose()?;
+    let config = match proxy.filter(|proxy| is_listening(*proxy)) {
+        Some(proxy) => with_failover(&file, proxy)?,
+        None => of(&file, None)?,
+    };
+    let text = print::to_yaml(&config)?;
     write_atomically(&dir.join(KUBECONFIG), text.as_bytes(), 0o600)
 }
 

@@ -156,7 +156,16 @@ pub fn check_ports(master: &MasterSpec) -> Result<()> {
 /// # Errors
 /// As [`check_ports`].
 pub fn check_endpoint(endpoint: &EndpointSpec) -> Result<()> {
-    check_free("the API load balancer", &[socket(&endpoint.url)?])
+    check_free("the API load balancer", &[socket(&endpoint.url)?, failover_socket(&endpoint.url)?])
+}
+
+/// The default address of the failover proxy beside the load balancer at `url`.
+///
+/// # Errors
+/// When the URL has no IP address and port.
+pub fn failover_socket(url: &str) -> Result<SocketAddr> {
+    let port = socket(url)?.port().saturating_add(quorate_client::FAILOVER_PORT_OFFSET);
+    Ok(([127, 0, 0, 1], port).into())
 }
 
 fn check_free(name: &str, addresses: &[SocketAddr]) -> Result<()> {

@@ -68,3 +68,33 @@ fn indexes_hold_the_newest_version_under_its_current_owner_and_node() {
     assert_eq!(write(4, "y", Some("n1")), [0, 4, 4, 0]);
     assert_eq!(write(5, "y", Some("n2")), [0, 5, 0, 5]);
 }
+
+#[tokio::test]
+async fn a_watch_resumes_from_every_position() {
+    let cache = Arc::new(Cache::new(1024));
+    cache.begin(3, list(&[("a", "u1", 3), ("b", "u2", 1), ("c", "u3", 2)]), 0, Vec::new());
+    let start = |from_revision| {
+        let kind = Some(&kinds::CONFIG_MAP);
+        let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
+        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT).unwrap()
+    };
+    let mut unbroken = start(0);
+    cache.apply(4, list(&[("a", "u1", 3)]).into_keys().map(|key| (key, 4, None)));
+    // One transaction, larger than one read of the ring buffer.
+    let many = (0..300).flat_map(|n| list(&[(&format!("n{n}"), "u", 7)]));
+    cache.apply(7, many.map(|(key, object)| (key, 7, Some(object))));
+
+    let describe =
+        |event: crate::ObjectEvent| (event.kind, event.object.map(|object| object.key()));
+    for _ in 0..305 {
+        let position: crate::WatchPosition = unbroken.position().to_string().parse().unwrap();
+        let mut resumed = start(position.revision).seek(position).unwrap();
+        assert_eq!(
+            describe(resumed.next().await.unwrap()),
+            describe(unbroken.next().await.unwrap())
+        );
+        assert_eq!(resumed.position(), unbroken.position());
+    }
+    assert_eq!(unbroken.position().to_string(), "6+300");
+    assert!(matches!(start(3).seek("3+2".parse().unwrap()), Err(RegistryError::Gone { .. })));
+}

@@ -3,6 +3,7 @@
 
 pub(crate) mod indexer;
 pub(crate) mod pending_writes;
+pub(crate) mod position;
 mod prefetch;
 pub(crate) mod reflector;
 pub(crate) mod watcher;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_objects::{FieldSelector, Kind, Selector};
 use tokio::sync::watch;
 
+use crate::cache::position::WatchPosition;
 use crate::cache::{Cache, Change, Cursor};
 use crate::error::RegistryError;
 use crate::object::Object;
@@ -62,6 +63,7 @@ pub struct ObjectWatcher {
     options: WatchOptions,
     cursor: Cursor,
     pending: VecDeque<ObjectEvent>,
+    position: WatchPosition,
     bookmark_interval: Duration,
 }
 
@@ -73,8 +75,16 @@ impl ObjectWatcher {
     ) -> Result<Self, RegistryError> {
         let changed = cache.subscribe();
         let cursor = Cursor::After(options.from_revision);
-        let mut watcher =
-            Self { cache, changed, options, cursor, pending: VecDeque::new(), bookmark_interval };
+        let position = WatchPosition::after(options.from_revision);
+        let mut watcher = Self {
+            cache,
+            changed,
+            options,
+            cursor,
+            position,
+            pending: VecDeque::new(),
+            bookmark_interval,
+        };
         if watcher.options.from_revision == 0 {
             watcher.begin_with_list();
         } else {
@@ -89,6 +99,11 @@ impl ObjectWatcher {
         let (list, revision, seq) =
             self.cache.list_and_cursor(options.kind, options.namespace.as_deref());
         self.cursor = Cursor::Seq(seq, revision);
+        self.queue_list(list, revision);
+    }
+
+    fn queue_list(&mut self, list: Vec<Arc<Object>>, revision: u64) {
+        self.position = WatchPosition { listing: true, revision, delivered: 0 };
         for object in list {
             if !self.matches(&object) {
                 continue;
@@ -103,6 +118,50 @@ impl ObjectWatcher {
         self.pending.push_back(bookmark(revision));
     }
 
+    /// The position after the last event that [`Self::next`] returned.
+    #[must_use]
+    pub fn position(&self) -> WatchPosition {
+        self.position
+    }
+
+    /// Skips what another master has delivered. This watch must be new and start from the position's
+    /// revision, and the cache must be at least as new as that master's was.
+    ///
+    /// # Errors
+    /// [`RegistryError::Gone`] if the cache no longer has those events.
+    pub fn seek(mut self, position: WatchPosition) -> Result<Self, RegistryError> {
+        let WatchPosition { listing, revision, delivered } = position;
+        if listing && let Some(kind) = self.options.kind {
+            let namespace = self.options.namespace.as_deref();
+            let (list, _) = self.cache.objects_at(kind, namespace, Some(revision))?;
+            self.queue_list(list, revision);
+        }
+        // Reads until the next revision is complete.
+        while !listing
+            && delivered > 0
+            && self.progress() <= revision
+            && self.cache.revision() > revision
+        {
+            self.fill()?;
+        }
+        for _ in 0..delivered {
+            let Some(event) = self.pending.pop_front() else { break };
+            self.advance(&event);
+        }
+        if self.position != position {
+            // One of the two caches has relisted, which merges revisions.
+            return Err(RegistryError::Gone { requested: revision, oldest: self.cache.revision() });
+        }
+        Ok(self)
+    }
+
+    fn advance(&mut self, event: &ObjectEvent) {
+        match event.kind {
+            EventKind::Bookmark => self.position = WatchPosition::after(event.revision),
+            _ => self.position.advance(event.revision),
+        }
+    }
+
     /// The next event. Safe to cancel.
     ///
     /// # Errors
@@ -113,6 +172,7 @@ impl ObjectWatcher {
         let deadline = tokio::time::Instant::now() + self.bookmark_interval;
         loop {
             if let Some(event) = self.pending.pop_front() {
+                self.advance(&event);
                 return Ok(event);
             }
             self.changed.borrow_and_update();
@@ -133,7 +193,7 @@ impl ObjectWatcher {
                         leader: None,
                     });
                 }
-                Err(_) => return Ok(bookmark(self.progress())),
+                Err(_) => self.pending.push_back(bookmark(self.progress())),
             }
         }
     }

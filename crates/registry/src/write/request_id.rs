@@ -3,10 +3,13 @@
 //!
 //! The transaction of the write also creates a *record* under the ID, and fails if that exists. The
 //! record names the object's key and nothing of its content: the result is read from the store's
-//! history, at the record's revision. Failed requests leave no record.
+//! history, at the record's revision. A request that changes nothing leaves no record, unless it
+//! is a retry ([`Registry::conclude`]).
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -20,9 +23,11 @@ use tokio_util::sync::CancellationToken;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::registry::Registry;
-use crate::txn::TxnBuilder;
+use crate::txn::{Outcome, TxnBuilder};
 
 const PREFIX: &str = "\0quorate/requests/";
+/// The record of a request that was concluded without a write.
+const NO_EFFECT: &[u8] = b"n";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// Records are kept for this many intervals: five minutes, which is half of the default history.
 const INTERVALS_KEPT: usize = 10;
@@ -48,18 +53,26 @@ pub enum WriteEffect {
 pub struct RequestId {
     record: Bytes,
     effect: Arc<OnceLock<WriteEffect>>,
+    is_retry: bool,
+    /// This attempt has looked for a record, found none, and tried no write since.
+    found_no_record: Arc<AtomicBool>,
 }
 
 impl RequestId {
     /// `digest` must cover the user, the client's key and the whole request.
     #[must_use]
-    pub fn new(digest: &[u8]) -> Self {
+    pub fn new(digest: &[u8], is_retry: bool) -> Self {
         let mut record = PREFIX.to_owned();
         for byte in digest {
             // Writing to a string cannot fail.
             let _ = write!(record, "{byte:02x}");
         }
-        Self { record: record.into(), effect: Arc::default() }
+        Self {
+            record: record.into(),
+            effect: Arc::default(),
+            is_retry,
+            found_no_record: Arc::default(),
+        }
     }
 
     /// Set once this attempt has written, or has found the record of an earlier one.
@@ -90,9 +103,10 @@ impl Record {
         let _ = self.id.effect.set(self.effect);
     }
 
-    /// The error of a transaction that found the record. [`Registry::once`] replaces it.
+    /// The error of a transaction that found the record. [`Registry::once`] replaces it with the
+    /// first result, if there is one.
     pub fn repeated() -> RegistryError {
-        conflict("it has been applied before".to_owned())
+        conflict("an earlier attempt has completed without effect; use a new key".to_owned())
     }
 }
 
@@ -126,6 +140,7 @@ impl Registry {
         write: impl Future<Output = Result<T, RegistryError>>,
         replay: fn(Arc<Object>, WriteEffect) -> T,
     ) -> Result<T, RegistryError> {
+        id.found_no_record.store(false, Relaxed);
         let result = write.await;
         let has_no_quorum = result
             .as_ref()
@@ -136,6 +151,28 @@ impl Registry {
         match self.recall(id, kind).await? {
             Some((object, effect)) => Ok(replay(object, effect)),
             None => result,
+        }
+    }
+
+    /// Call this before a write's response is sent. If a retry has changed nothing, this records that.
+    /// Otherwise an earlier attempt that waits in a frozen master could still take effect, and undo what
+    /// the client writes next.
+    ///
+    /// # Errors
+    /// [`RegistryError::Unavailable`] if an earlier attempt has just completed. The next gets its result.
+    pub async fn conclude(&self, id: Option<&RequestId>) -> Result<(), RegistryError> {
+        let is_open = |id: &&RequestId| id.effect().is_none() && id.found_no_record.load(Relaxed);
+        let Some(id) = id.filter(|id| id.is_retry).filter(is_open) else { return Ok(()) };
+        let mut txn = TxnBuilder::default();
+        txn.essential = true;
+        txn.expect(id.record.clone(), 0);
+        txn.put(id.record.clone(), Bytes::from_static(NO_EFFECT));
+        match Box::pin(txn.commit(&self.inner.proposer, None)).await? {
+            Outcome::Done(_) => Ok(()),
+            Outcome::Failed(_) => Err(RegistryError::Unavailable {
+                reason: "an earlier attempt has just completed; retry with the same key".into(),
+                leader: None,
+            }),
         }
     }
 
@@ -151,8 +188,12 @@ impl Registry {
         let request = RangeRequest::key(id.record.clone());
         let mut found = self.inner.store.range(request, Consistency::Linearizable).await?;
         let Some(KeyValue { value, mod_revision: revision, .. }) = found.kvs.pop() else {
+            id.found_no_record.store(true, Relaxed);
             return Ok(None);
         };
+        if value == NO_EFFECT {
+            return Ok(None);
+        }
         let effects = [WriteEffect::Created, WriteEffect::Updated, WriteEffect::Deleted];
         let effect = effects.into_iter().find(|effect| value.first() == Some(&(*effect as u8)));
         let effect =

@@ -19,7 +19,7 @@ async fn masters() -> (SharedStore, [Registry; 2]) {
 }
 
 fn keyed(key: u8) -> WriteOptions {
-    WriteOptions { request_id: Some(RequestId::new(&[key])), ..WriteOptions::default() }
+    WriteOptions { request_id: Some(RequestId::new(&[key], false)), ..WriteOptions::default() }
 }
 
 fn secret(mut metadata: Value, password: &str) -> Value {
@@ -99,4 +99,22 @@ async fn only_old_records_expire() {
     one.sweep(&revisions, term).await.unwrap();
     let left: Vec<_> = records(&store).await.iter().map(|record| record.mod_revision).collect();
     assert_eq!(left, [young.revision]);
+}
+
+#[tokio::test]
+async fn a_retry_without_effect_excludes_a_delayed_attempt() {
+    let (_store, [frozen, other]) = masters().await;
+    let named = |password| secret(json!({"name": "s"}), password);
+    let retry = |key| WriteOptions { request_id: Some(RequestId::new(&[key], true)), ..keyed(key) };
+    let (concluded, overtaken) = (retry(1), retry(2));
+    for options in [&concluded, &overtaken] {
+        assert!(other.update(named("b2xk"), options).await.unwrap_err().is_not_found());
+    }
+    other.conclude(concluded.request_id.as_ref()).await.unwrap();
+    other.create(named("bmV3"), &WriteOptions::default()).await.unwrap();
+
+    let error = frozen.update(named("b2xk"), &keyed(1)).await.unwrap_err();
+    assert!(error.to_string().contains("without effect"), "{error}");
+    frozen.update(named("b2xk"), &keyed(2)).await.unwrap();
+    assert!(other.conclude(overtaken.request_id.as_ref()).await.unwrap_err().retryable());
 }

@@ -1,25 +1,20 @@
 //! Streaming subresources of pods: logs, exec, attach, port-forward and proxy. Bridges the
 //! protocols of Kubernetes clients to the agent streams in [`crate::nodes`].
 
-mod forward;
+mod link;
 mod node_proxy;
 mod proxy;
-mod remote;
-mod session;
-mod spdy;
-mod upgrade;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::body::Body;
-use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use quorate_objects::{FieldError, kinds};
+use quorate_pod_streams::{
+    PodStream, PortDialer, StdioOptions, Upgrade, UpgradeError, parse_ports,
+};
 use quorate_proto::v1;
-use quorate_proto::v1::output::Data as Output;
 use quorate_proto::v1::stream_request::Kind as StreamKind;
 use quorate_registry::{ObjectKey, WriteOptions};
 use serde_json::json;
@@ -28,24 +23,16 @@ use tokio_util::sync::CancellationToken;
 
 use super::Call;
 use super::status::{Result, StatusError};
-use crate::nodes::connect;
-use crate::nodes::streams::{self, PodStream};
-use remote::StdioOptions;
-use upgrade::{Upgrade, websocket};
+use crate::nodes::{connect, streams};
 
-/// Subprotocols of exec and attach, newest first.
-const REMOTE_COMMAND_PROTOCOLS: &[&str] = &["v5.channel.k8s.io", "v4.channel.k8s.io"];
-const SPDY_TUNNEL_PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
-const WEBSOCKET_FORWARD_PROTOCOL: &str = "v4.channel.k8s.io";
-const SPDY_FORWARD_PROTOCOL: &str = "portforward.k8s.io";
-/// Ports of one WebSocket: their channels are numbered in a byte.
-const MAX_PORTS: usize = 64;
-/// A client that was sent nothing for this long is pinged. Reading from it may be blocked by a
-/// process that ignores its input, so only a write can detect a disconnect.
-const PING_INTERVAL: Duration = Duration::from_secs(2);
-/// How long to wait for the first log chunk, so that an immediate failure is an error response and
-/// not a truncated body.
-const FIRST_CHUNK_TIMEOUT: Duration = Duration::from_millis(300);
+impl From<UpgradeError> for StatusError {
+    fn from(error: UpgradeError) -> Self {
+        match error {
+            UpgradeError::BadRequest(text) => Self::bad_request(text),
+            UpgradeError::UnsupportedProtocol(text) => Self::forbidden(text),
+        }
+    }
+}
 
 /// Runs `serve` until it ends or the master does, and holds the permit meanwhile.
 async fn hold(
@@ -67,32 +54,29 @@ impl Call {
         Ok(streams::open(&self.rest.nodes, namespace, name, kind).await?)
     }
 
-    pub(super) async fn log(&self) -> Result<Response> {
-        let options = self.log_options()?;
-        let mut stream = self.pod_stream(StreamKind::Logs(options)).await?;
-        let first = match tokio::time::timeout(FIRST_CHUNK_TIMEOUT, stream.output.next()).await {
-            Ok(Some(Err(status))) => return Err(status.into()),
-            Ok(Some(Ok(piece))) => Some(Some(piece)),
-            Ok(None) => Some(None),
-            Err(_) => None,
-        };
-        let pieces = futures::stream::unfold((first, stream), |(first, mut stream)| async {
-            let next = match first {
-                Some(first) => first.map(Ok),
-                None => stream.output.next().await,
-            };
-            let piece = match next? {
-                Ok(Output::Stdout(data) | Output::Stderr(data)) => Ok(data),
-                Ok(Output::Exit(_)) => return None,
-                Err(status) => Err(std::io::Error::other(status.message().to_owned())),
-            };
-            Some((piece, (None, stream)))
-        });
-        let mut response = Response::new(Body::from_stream(pieces));
-        *response.status_mut() = StatusCode::OK;
-        let plain = HeaderValue::from_static("text/plain");
-        response.headers_mut().insert(CONTENT_TYPE, plain);
-        Ok(response)
+    /// Holds a session permit, and resolves when the master shuts down.
+    fn session(&self) -> Result<impl Future<Output = ()> + use<>> {
+        Ok(hold(self.session_permit()?, self.rest.cancel.clone(), std::future::pending()))
+    }
+
+    fn port_dialer(&self, pod: String) -> Arc<PortDialer> {
+        let target = Arc::new((self.rest.nodes.clone(), self.request.namespace.clone(), pod));
+        Arc::new(move |port| {
+            let target = Arc::clone(&target);
+            Box::pin(async move {
+                let (nodes, namespace, pod) = &*target;
+                let kind = StreamKind::PortForward(v1::PortForwardOptions { port: port.into() });
+                streams::open(nodes, namespace, pod, kind).await
+            })
+        })
+    }
+
+    pub(super) async fn log(&self, parts: &mut Parts) -> Result<Response> {
+        let kind = StreamKind::Logs(self.log_options()?);
+        if self.wants_link() {
+            return Box::pin(self.link(parts, Some(kind))).await;
+        }
+        Ok(self.pod_stream(kind).await?.into_log_response().await?)
     }
 
     fn log_options(&self) -> Result<v1::LogOptions> {
@@ -168,19 +152,12 @@ impl Call {
         };
         let (namespace, name) = (&self.request.namespace, &self.request.name);
         connect::admit(&self.rest.registry, namespace, name, &kind, options).await?;
-        let upgrade =
-            Upgrade::of(parts, REMOTE_COMMAND_PROTOCOLS, &REMOTE_COMMAND_PROTOCOLS[1..]).await?;
-        let permit = self.session_permit()?;
-        let cancel = self.rest.cancel.clone();
-        let pod = self.pod_stream(kind).await?;
-        match upgrade {
-            Upgrade::WebSocket(upgrade, _) => Ok(websocket(upgrade, move |socket| {
-                hold(permit, cancel, remote::over_websocket(socket, pod, wanted))
-            })),
-            Upgrade::Spdy(upgrade, protocol) => upgrade::spdy(upgrade, &protocol, move |session| {
-                hold(permit, cancel, remote::over_spdy(session, pod, wanted))
-            }),
+        if self.wants_link() {
+            return Box::pin(self.link(parts, Some(kind))).await;
         }
+        let upgrade = Upgrade::for_command(parts).await?;
+        let session = self.session()?;
+        Ok(upgrade.serve_command(self.pod_stream(kind).await?, wanted, session))
     }
 
     /// Passes a request for the `proxy` subresource through admission, and then forwards it.
@@ -209,52 +186,14 @@ impl Call {
     ) -> Result<Response> {
         // Before anything is upgraded: errors are answers then.
         let key = self.load().await?.key();
-        let ports: Vec<u32> = self.ports().unwrap_or_default().into_iter().map(u32::from).collect();
-        let connection = connect::port_forward_options(&ports);
+        let ports = parse_ports(self.query.all("ports"));
+        let named: Vec<u32> = ports.iter().flatten().map(|port| u32::from(*port)).collect();
+        let connection = connect::port_forward_options(&named);
         self.rest.registry.admit_connect(&key, "portforward", &connection, options).await?;
-        let upgrade = Upgrade::of(
-            parts,
-            &[SPDY_TUNNEL_PROTOCOL, WEBSOCKET_FORWARD_PROTOCOL],
-            &[SPDY_FORWARD_PROTOCOL],
-        )
-        .await?;
-        let permit = self.session_permit()?;
-        let cancel = self.rest.cancel.clone();
-        let target = Arc::new(forward::PodTarget {
-            nodes: self.rest.nodes.clone(),
-            namespace: self.request.namespace.clone(),
-            pod: self.request.name.clone(),
-        });
-        match upgrade {
-            Upgrade::WebSocket(upgrade, protocol) if protocol == SPDY_TUNNEL_PROTOCOL => {
-                Ok(websocket(upgrade, move |socket| {
-                    let serve = forward::over_spdy(upgrade::tunnel(socket), target);
-                    hold(permit, cancel, serve)
-                }))
-            }
-            Upgrade::WebSocket(upgrade, _) => {
-                let ports = self.ports()?;
-                Ok(websocket(upgrade, move |socket| {
-                    hold(permit, cancel, forward::over_websocket(socket, target, ports))
-                }))
-            }
-            Upgrade::Spdy(upgrade, protocol) => upgrade::spdy(upgrade, &protocol, move |session| {
-                hold(permit, cancel, forward::over_spdy(session, target))
-            }),
+        if self.wants_link() {
+            return Box::pin(self.link(parts, self.link_port()?)).await;
         }
-    }
-
-    fn ports(&self) -> Result<Vec<u16>> {
-        let texts = self.query.all("ports").flat_map(|value| value.split(','));
-        let parse = |text: &str| match text.trim().parse::<u16>() {
-            Ok(port) if port > 0 => Ok(port),
-            _ => Err(StatusError::bad_request(format!("ports: {text:?} is not a valid port"))),
-        };
-        let ports: Vec<u16> = texts.map(parse).collect::<Result<_>>()?;
-        if ports.is_empty() || ports.len() > MAX_PORTS {
-            let text = format!("ports: between 1 and {MAX_PORTS} must be given");
-            return Err(StatusError::bad_request(text));
-        }
-        Ok(ports)
+        let upgrade = Upgrade::for_ports(parts).await?;
+        Ok(upgrade.serve_ports(self.port_dialer(key.name), ports, self.session()?)?)
     }
 }

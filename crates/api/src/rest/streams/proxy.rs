@@ -15,13 +15,12 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{Pod, Service};
 use quorate_objects::kinds;
+use quorate_pod_streams::PodStream;
 use quorate_registry::Consistency;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::forward::PodTarget;
 use super::hold;
 use crate::auth::Peer;
-use crate::nodes::streams::PodStream;
 use crate::outbound::{Endpoint, Tunnel, ready_endpoints};
 use crate::response_body;
 use crate::rest::status::{Result, StatusError};
@@ -85,8 +84,7 @@ impl Call {
         } else {
             self.endpoint(name, port).await?
         };
-        let (nodes, namespace) = (self.rest.nodes.clone(), self.request.namespace.clone());
-        Ok(PodTarget { nodes, namespace, pod }.open(port).await?)
+        Ok(self.port_dialer(pod)(port).await?)
     }
 
     /// The port that is named, or the first that the pod names.

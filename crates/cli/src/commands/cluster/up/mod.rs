@@ -39,8 +39,8 @@ pub struct Up {
     /// Cluster directory [default: ~/.local/state/quorate/local]
     #[arg(long)]
     dir: Option<PathBuf>,
-    /// Base port: the API load balancer listens on PORT; masters serve clients on PORT+1, PORT+2, …
-    /// and peers on PORT+101, PORT+102, … [default: 7000]
+    /// Base port: the API load balancer listens on PORT and its failover proxy on PORT+100; masters
+    /// serve clients on PORT+1, PORT+2, … and peers on PORT+101, PORT+102, … [default: 7000]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1024..=65300))]
     port_base: Option<u16>,
     /// Base port of the URLs that masters advertise, for tests that put a proxy in front of them

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::context::list_all;
 use crate::error::{CliError, Result};
-use crate::local::{LocalCluster, Member, Role};
+use crate::local::{LocalCluster, Member, Role, kubeconfig, layout};
 use crate::output::progress::Progress;
 use crate::{json, resource};
 
@@ -81,6 +81,7 @@ pub async fn wait(
     loop {
         started.check(cluster)?;
         let missing = seen.check(client, cluster, progress).await;
+        let missing = missing.or_else(|| proxy_blocker(cluster, started));
         let Some(missing) = missing else { return Ok(()) };
         progress.waiting(&missing.what);
         if Instant::now() >= deadline {
@@ -92,6 +93,16 @@ pub async fn wait(
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The kubeconfig names the failover proxy only if that listens.
+fn proxy_blocker(cluster: &LocalCluster, started: &Started) -> Option<Blocker> {
+    let endpoint = cluster.spec.endpoint.as_ref().filter(|_| started.contains(Role::Endpoint))?;
+    let listens = layout::failover_socket(&endpoint.url).is_ok_and(kubeconfig::is_listening);
+    (!listens).then(|| Blocker {
+        what: "waiting for the failover proxy".into(),
+        role: Some(Role::Endpoint),
+    })
 }
 
 /// What the cluster is still waiting for, and the process responsible.

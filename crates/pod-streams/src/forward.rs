@@ -6,11 +6,10 @@ use std::sync::Arc;
 
 use axum::extract::ws::{Message, WebSocket};
 use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::future::BoxFuture;
 use futures::{SinkExt as _, StreamExt as _};
-use quorate_proto::v1;
 use quorate_proto::v1::input::Data as Input;
 use quorate_proto::v1::output::Data as Output;
-use quorate_proto::v1::stream_request::Kind as StreamKind;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -18,29 +17,37 @@ use tonic::Status;
 use super::PING_INTERVAL;
 use super::remote::{MAX_INPUT, content, to_pod_input};
 use super::session::{Session, SpdyStream};
-use crate::nodes::Shared;
-use crate::nodes::streams::{self, PodStream};
+use crate::error::UpgradeError;
+use crate::stream::PodStream;
 
 /// Messages buffered for a WebSocket before the sender blocks.
 const MESSAGE_BUFFER: usize = 32;
+/// Ports of one WebSocket: their channels are numbered in a byte.
+const MAX_PORTS: usize = 64;
 
-/// The pod whose ports are forwarded.
-pub(super) struct PodTarget {
-    pub nodes: Shared,
-    pub namespace: String,
-    pub pod: String,
-}
+/// Connects to a port of the pod whose ports are forwarded.
+pub type PortDialer = dyn Fn(u16) -> BoxFuture<'static, Result<PodStream, Status>> + Send + Sync;
 
-impl PodTarget {
-    pub async fn open(&self, port: u16) -> Result<PodStream, Status> {
-        let options = v1::PortForwardOptions { port: u32::from(port) };
-        let kind = StreamKind::PortForward(options);
-        streams::open(&self.nodes, &self.namespace, &self.pod, kind).await
+/// Parses the values of the query parameter `ports`.
+///
+/// # Errors
+/// When one is not a port, or there are none or too many.
+pub fn parse_ports<'a>(values: impl Iterator<Item = &'a str>) -> Result<Vec<u16>, UpgradeError> {
+    let parse = |text: &str| match text.trim().parse::<u16>() {
+        Ok(port) if port > 0 => Ok(port),
+        _ => Err(UpgradeError::BadRequest(format!("ports: {text:?} is not a valid port"))),
+    };
+    let ports: Vec<u16> =
+        values.flat_map(|value| value.split(',')).map(parse).collect::<Result<_, _>>()?;
+    if ports.is_empty() || ports.len() > MAX_PORTS {
+        let text = format!("ports: between 1 and {MAX_PORTS} must be given");
+        return Err(UpgradeError::BadRequest(text));
     }
+    Ok(ports)
 }
 
 /// Each connection is a pair of streams with one request id: the error's and the data's.
-pub(super) async fn over_spdy(mut session: Session, target: Arc<PodTarget>) {
+pub(super) async fn over_spdy(mut session: Session, target: Arc<PortDialer>) {
     let mut halves: HashMap<String, SpdyStream> = HashMap::new();
     // Ends all connections when the session ends.
     let mut connections = JoinSet::new();
@@ -67,11 +74,11 @@ pub(super) async fn over_spdy(mut session: Session, target: Arc<PodTarget>) {
     }
 }
 
-async fn connect(target: Arc<PodTarget>, error: SpdyStream, data: SpdyStream) {
+async fn connect(target: Arc<PortDialer>, error: SpdyStream, data: SpdyStream) {
     let over = data.over.clone();
     let result = match data.header("port").parse() {
         // Of a connection that the client has reset nobody reads the rest.
-        Ok(port) => over.run_until_cancelled(pass(&target, port, data)).await.unwrap_or(Ok(())),
+        Ok(port) => over.run_until_cancelled(pass(&*target, port, data)).await.unwrap_or(Ok(())),
         Err(_) => {
             let text = format!("{:?} is not a valid port", data.header("port"));
             data.writer.reset().await;
@@ -84,9 +91,9 @@ async fn connect(target: Arc<PodTarget>, error: SpdyStream, data: SpdyStream) {
     error.writer.finish().await;
 }
 
-async fn pass(target: &PodTarget, port: u16, stream: SpdyStream) -> Result<(), String> {
+async fn pass(target: &PortDialer, port: u16, stream: SpdyStream) -> Result<(), String> {
     let SpdyStream { mut data, writer, .. } = stream;
-    let PodStream { input, mut output } = match target.open(port).await {
+    let PodStream { input, mut output } = match target(port).await {
         Ok(pod) => pod,
         Err(status) => {
             writer.reset().await;
@@ -126,7 +133,7 @@ async fn pass(target: &PodTarget, port: u16, stream: SpdyStream) -> Result<(), S
 
 /// Ports in the order of the query: port n has the channels 2n (data) and 2n+1 (error); the first
 /// message on each says which port it is.
-pub(super) async fn over_websocket(socket: WebSocket, target: Arc<PodTarget>, ports: Vec<u16>) {
+pub(super) async fn over_websocket(socket: WebSocket, target: Arc<PortDialer>, ports: Vec<u16>) {
     let (mut sink, mut source) = socket.split();
     let (messages, mut queue) = mpsc::channel::<Bytes>(MESSAGE_BUFFER);
     let mut inputs = Vec::new();
@@ -141,7 +148,7 @@ pub(super) async fn over_websocket(socket: WebSocket, target: Arc<PodTarget>, po
         let (target, messages) = (Arc::clone(&target), messages.clone());
         // Task "forwarded port": ends with its connection or the socket.
         connections.spawn(async move {
-            if let Err(text) = pass_channel(&target, port, channel, receiver, &messages).await {
+            if let Err(text) = pass_channel(&*target, port, channel, receiver, &messages).await {
                 let _ = messages.send(message(channel + 1, text.as_bytes())).await;
             }
         });
@@ -186,14 +193,14 @@ fn message(channel: u8, data: &[u8]) -> Bytes {
 }
 
 async fn pass_channel(
-    target: &PodTarget,
+    target: &PortDialer,
     port: u16,
     channel: u8,
     mut data: mpsc::Receiver<Bytes>,
     messages: &mpsc::Sender<Bytes>,
 ) -> Result<(), String> {
     let text = |status: Status| status.message().to_owned();
-    let PodStream { input, mut output } = target.open(port).await.map_err(text)?;
+    let PodStream { input, mut output } = target(port).await.map_err(text)?;
     loop {
         tokio::select! {
             next = output.next() => match next {

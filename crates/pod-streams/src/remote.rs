@@ -16,7 +16,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::PING_INTERVAL;
 use super::session::{Session, SpdyStream, Writer};
-use crate::nodes::streams::PodStream;
+use crate::stream::PodStream;
 
 /// Channels of a WebSocket.
 const STDIN: u8 = 0;
@@ -35,7 +35,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The standard streams that the client requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct StdioOptions {
+#[expect(missing_docs, reason = "the query parameters of exec and attach")]
+pub struct StdioOptions {
     pub stdin: bool,
     pub stdout: bool,
     pub stderr: bool,

@@ -1,0 +1,68 @@
+use tokio::time::timeout;
+
+use super::*;
+use crate::ClientOptions;
+
+#[test]
+fn addresses_are_what_urls_say() {
+    assert_eq!(address("https://127.0.0.1:7001/"), "127.0.0.1:7001");
+    assert_eq!(address("http://m1:7001"), "m1:7001");
+}
+
+#[test]
+fn one_master_adds_members_but_only_a_majority_removes_them() {
+    let status = |name: &str, members: &[&str]| {
+        let member = |name: &&str| {
+            let (name, client_url) = ((*name).to_owned(), (*name).to_owned());
+            crate::v1::Member { name, client_url, ..Default::default() }
+        };
+        let members = members.iter().map(member).collect();
+        StatusResponse { name: name.into(), members, ..Default::default() }
+    };
+    let next = |known: &BTreeSet<String>, answers: &[StatusResponse]| {
+        next_members(known, &Membership::new("", answers))
+    };
+    let all = next(&BTreeSet::new(), &[status("a", &["a", "b", "c"])]);
+    assert_eq!(all.len(), 3);
+    assert_eq!(next(&all, &[status("a", &["a"])]), all);
+    let rest = next(&all, &[status("b", &["b", "c"]), status("c", &["b", "c"])]);
+    assert_eq!(Vec::from_iter(rest), ["b", "c"]);
+}
+
+#[tokio::test]
+async fn traffic_reveals_a_failed_master_without_a_health_check() {
+    let (_ports, urls) = crate::testing::ports([true, false]);
+    let monitor = Monitor::new(Client::new(urls.to_vec(), ClientOptions::default()).unwrap());
+    let [failed, slow] = urls.map(|url| address(&url));
+    let in_use = async {
+        loop {
+            monitor.note_traffic();
+            sleep(PROBE_AFTER).await;
+        }
+    };
+    tokio::select! {
+        () = monitor.probe_while_in_use() => unreachable!(),
+        () = in_use => unreachable!(),
+        died = timeout(Duration::from_secs(20), monitor.fails(&failed)) => died.unwrap(),
+    }
+    assert_eq!(monitor.states.borrow()[&slow].health, Health::Healthy);
+}
+
+#[tokio::test]
+async fn a_partitioned_master_loses_only_work_that_can_move() {
+    use futures::FutureExt as _;
+
+    let urls = ["http://a:1", "http://b:1", "http://c:1"].map(str::to_owned);
+    let monitor = Monitor::new(Client::new(urls.to_vec(), ClientOptions::default()).unwrap());
+    let member = |(url, ms): (&String, u64)| crate::v1::Member {
+        client_url: url.clone(),
+        last_contact_ms: Some(ms),
+        ..Default::default()
+    };
+    let members = urls.iter().zip([0, 50, 5_000]).map(member).collect();
+    let status = StatusResponse { members, supports_failover: true, ..Default::default() };
+    monitor.publish(judge(&urls.map(|url| (url, Ok(status.clone())))));
+    assert_eq!(monitor.states.borrow()["c:1"].health, Health::Suspect);
+    assert!(monitor.is_superseded("c:1").now_or_never().is_some());
+    assert!(monitor.is_superseded("b:1").now_or_never().is_none());
+}
