@@ -217,7 +217,7 @@ impl Command {
             Self::Uncordon(command) => Box::pin(command.run(context)).await,
             Self::Why(command) => Box::pin(command.run(context)).await,
             Self::Wait(command) => Box::pin(command.run(context)).await,
-            Self::Kubeconfig(command) => command.run(context),
+            Self::Kubeconfig(command) => Box::pin(command.run(context)).await,
             Self::Chaos(command) => command.run(),
             Self::Completion(command) => command.run(context),
             Self::Version(command) => Box::pin(command.run(context)).await,

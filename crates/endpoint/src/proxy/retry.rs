@@ -24,10 +24,10 @@ use super::upstream::Upstream;
 const PROBE_AFTER: Duration = Duration::from_millis(75);
 /// Longer than a master's own longest deadline.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(75);
-/// How long after its first failure a request is retried, if it is known to have had no effect.
+/// How long after its first failure a request is retried, if no master was working on it.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The same for a write whose outcome is unknown.
-const IN_DOUBT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The same once an attempt was interrupted.
+const INTERRUPTED_TIMEOUT: Duration = Duration::from_secs(20);
 /// Delay before a master is tried again.
 const BACKOFF: Duration = Duration::from_millis(100);
 
@@ -94,12 +94,13 @@ impl Exchange {
         let resumes = self.policy == Policy::Resume;
         // A refusal that is passed on unless another master does better.
         let mut refusal = None;
+        let mut interrupted = false;
         loop {
             let next = masters.pick(&tried, in_doubt || resumes);
             let is_new = next.as_ref().is_some_and(|(address, _)| !tried.contains(address));
-            let limit = match (resumes, in_doubt) {
+            let limit = match (resumes, interrupted || in_doubt) {
                 (true, _) => RESUME_TIMEOUT,
-                (_, true) => IN_DOUBT_TIMEOUT,
+                (_, true) => INTERRUPTED_TIMEOUT,
                 _ => RETRY_TIMEOUT,
             };
             let is_late = first_failure.is_some_and(|at: Instant| at.elapsed() >= limit);
@@ -131,6 +132,7 @@ impl Exchange {
                     }
                     Err(ProxyError::Unavailable(text)) => {
                         in_doubt |= is_write && sent;
+                        interrupted |= sent;
                         problem = text;
                     }
                     Err(error) => return Err(error),

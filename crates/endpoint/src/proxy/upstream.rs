@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use axum::body::Body;
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -23,6 +24,9 @@ use crate::net;
 const MAX_IDLE: usize = 16;
 /// Connections to masters in all, which leaves an agent its file descriptors.
 const MAX_CONNECTIONS: usize = 4096;
+/// How often a failed master is compared with the others, and how many times before it is given up anyway.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(250);
+const RECHECKS: u32 = 40;
 
 /// What all connections of a proxy share.
 pub(super) struct Masters {
@@ -106,13 +110,33 @@ impl Upstream {
         })?;
         let stream = Severable::new(stream, async move {
             let _permit = permit;
-            monitor.fails(&master).await;
+            is_abandoned(&monitor, &master).await;
             "the master has failed".to_owned()
         });
         let Some(tls) = tls else { return start(stream).await.map_err(|error| failed(&error)) };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let secured = Box::pin(tls.connect_http1(host.trim_matches(['[', ']']), stream));
         start(secured.await.map_err(|error| failed(&error))?).await.map_err(|error| failed(&error))
+    }
+}
+
+/// Resolves when a master has failed and another has not. If all have, they or this machine are more
+/// likely overloaded than dead, and new connections would only add to that.
+async fn is_abandoned(monitor: &Monitor, master: &str) {
+    'healthy: loop {
+        monitor.fails(master).await;
+        for _ in 0..RECHECKS {
+            let mut usable = monitor.masters();
+            usable.retain(|(_, state)| state.health != Health::Failed);
+            if usable.iter().any(|(address, _)| address == master) {
+                continue 'healthy;
+            }
+            if !usable.is_empty() {
+                return;
+            }
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+        }
+        return;
     }
 }
 

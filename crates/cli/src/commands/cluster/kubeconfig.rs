@@ -1,13 +1,23 @@
 //! The `kubeconfig` command: prints a kubeconfig for the cluster.
 
+use std::net::SocketAddr;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Args;
+use quorate_client::ClusterFile;
+use quorate_pki::{Tls, loopback_identity};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
 
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{CliError, Result};
 use crate::local::kubeconfig;
 use crate::output::print;
+
+/// How long to wait for a proxy that has just been started.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `quorate kubeconfig`.
 #[derive(Args, Debug)]
@@ -25,18 +35,11 @@ pub struct Kubeconfig {
 }
 
 impl Kubeconfig {
-    pub fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let file = context.cluster()?;
         let config = if self.failover {
             let proxy = kubeconfig::proxy_address(&file, self.failover_port)?;
-            if !kubeconfig::is_listening(proxy) {
-                eprintln!(
-                    "warning: no failover proxy listens on {proxy}; see the agent's log, or run \
-                     `quorate endpoint --tls-dir {} --masters {}`",
-                    file.folder.join("pki").display(),
-                    file.masters.iter().map(|it| it.url.as_str()).collect::<Vec<_>>().join(",")
-                );
-            }
+            check_proxy(&file, proxy).await?;
             kubeconfig::with_failover(&file, proxy)?
         } else {
             kubeconfig::of(&file, self.server.as_deref())?
@@ -44,4 +47,35 @@ impl Kubeconfig {
         print::text(&print::to_yaml(&config)?)?;
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Warns if no proxy runs, and fails if the one that runs has other certificates.
+async fn check_proxy(file: &ClusterFile, proxy: SocketAddr) -> Result<()> {
+    let pki = file.folder.join("pki");
+    let masters: Vec<_> = file.masters.iter().map(|master| master.url.as_str()).collect();
+    let command =
+        format!("quorate endpoint --tls-dir {} --masters {}", pki.display(), masters.join(","));
+    let connect = async {
+        loop {
+            match TcpStream::connect(proxy).await {
+                Ok(stream) => return stream,
+                Err(_) => sleep(POLL_INTERVAL).await,
+            }
+        }
+    };
+    let Ok(stream) = timeout(STARTUP_TIMEOUT, connect).await else {
+        eprintln!(
+            "warning: no failover proxy listens on {proxy}; see the agent's log, or run `{command}`"
+        );
+        return Ok(());
+    };
+    let Some(tls) = file.tls()? else { return Ok(()) };
+    let tls = Tls { ca: loopback_identity(&pki)?.ca, ..tls };
+    tls.connect_http1("127.0.0.1", stream).await.map(drop).map_err(|error| {
+        CliError::local(format!(
+            "{proxy} is not the failover proxy of {} ({error}); run your own with `{command} \
+             --listen 127.0.0.1:7002`, and pass --failover-port 7102",
+            pki.display()
+        ))
+    })
 }

@@ -202,7 +202,7 @@ impl Explanation {
                     .to_owned(),
             };
             w.field("Decided", &when);
-            show_decision(decision, &mut w);
+            show_decision(decision, self.node(), &mut w);
             show_history(&response.history, now, &mut w);
         } else {
             w.field("Decided", "by another scheduler, or too long ago to be on record");
@@ -230,9 +230,14 @@ fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     list(object, "/status/conditions").iter().find(|one| text(one, "/type") == kind)
 }
 
-fn show_decision(decision: &v1::SchedulingDecision, w: &mut Writer) {
+fn show_decision(decision: &v1::SchedulingDecision, bound_to: &str, w: &mut Writer) {
     if decision.node.is_empty() {
         w.field("Unschedulable", &decision.message);
+    } else if !bound_to.is_empty() && bound_to != decision.node {
+        w.field(
+            "Chosen",
+            &format!("{}, for a new pod like it; this one does not move", decision.node),
+        );
     } else {
         w.field("Chosen", &decision.node);
     }
