@@ -278,6 +278,15 @@ async fn jobs_end() {
     leader.stop().await.unwrap();
 }
 
+/// By default, a Job's pod stays on an unreachable node for 300 s.
+fn evicted_at_once(mut job: Value) -> Value {
+    job["spec"]["template"]["spec"]["tolerations"] = json!([{
+        "key": "node.kubernetes.io/unreachable", "operator": "Exists",
+        "effect": "NoExecute", "tolerationSeconds": 0,
+    }]);
+    job
+}
+
 /// Its rules can tell that the pod has done nothing wrong.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_death_of_a_node_is_no_failure_of_the_job() {
@@ -287,7 +296,7 @@ async fn the_death_of_a_node_is_no_failure_of_the_job() {
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), quick);
     let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
     let spec = json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}});
-    cluster.create(job("sum", "runs", &spec)).await;
+    cluster.create(evicted_at_once(job("sum", "runs", &spec))).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
     let before = cluster.active().remove(0);
     cluster.dead.lock().insert(pod::node_name(&before).unwrap().to_owned());
@@ -332,7 +341,7 @@ async fn a_pod_that_no_job_counts_is_let_go() {
 async fn a_job_survives_its_node() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
-    cluster.create(job("long", "runs", &json!({}))).await;
+    cluster.create(evicted_at_once(job("long", "runs", &json!({})))).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
     let node = pod::node_name(&cluster.active()[0]).unwrap().to_owned();
     cluster.dead.lock().insert(node.clone());
