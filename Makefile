@@ -56,6 +56,7 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 	@deploy/install-helm.sh >/dev/null
 	$(CARGO_BUILD)
 	$(CARGO) test --workspace --test unnoticed -- --ignored --nocapture
+	$(CARGO) test --workspace --test chaos -- --ignored ordinary_clients
 
 reference: deps ## Regenerates docs/reference from the binary
 	$(CARGO_BUILD)

@@ -125,6 +125,7 @@ async fn service_flows_survive_agent_and_master_restarts() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs an idle machine: run `make test-failover`"]
 async fn ordinary_clients_notice_no_master_failure() -> Result<()> {
     let invariants = [
         "no client notices",
