@@ -38,8 +38,8 @@ impl Cron {
 
     /// Changes it, so that its controller looks at the clock now and not when the next minute
     /// begins. During a fault that may fail, and nobody counts it.
-    pub(super) async fn touch(&self, target: &Target, step: usize) {
-        let patch = serde_json::json!({"metadata": {"labels": {LABEL: step.to_string()}}});
+    pub(super) async fn touch(&self, target: &Target, serial: usize) {
+        let patch = serde_json::json!({"metadata": {"labels": {LABEL: serial.to_string()}}});
         let (kind, options) = (<CronJob as Typed>::kind(), PatchOptions::default());
         if let Ok(client) = target.client(1) {
             let name = &self.name;

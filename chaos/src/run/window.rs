@@ -227,10 +227,12 @@ impl<'a> Window<'a> {
         if self.flows.is_none() || !step.faults.contains(&Fault::Kill(Selector::All)) {
             pods::churn(&self.target, &mut self.run.random, self.room, &job).await;
         }
-        if let Some(cron) = &self.cron {
-            cron.touch(&self.target, number).await;
-        }
+        // Once before the masters have compared their clocks, and once after.
+        self.touch_cron(2 * number).await;
         pause(step.hold_ms, interrupted).await;
+        if step.faults.iter().any(|fault| matches!(fault, Fault::Clock { .. })) {
+            self.touch_cron(2 * number + 1).await;
+        }
         let active = self.injected[first..].iter().find(|fault| fault.skipped.is_none());
         let flow_step =
             self.flows.as_ref().zip(active).map(|(flows, fault)| flows.step(&names, fault.from));
@@ -251,6 +253,12 @@ impl<'a> Window<'a> {
             Box::pin(self.target.cluster().wait_ready()).await?;
         }
         Ok(())
+    }
+
+    async fn touch_cron(&self, serial: usize) {
+        if let Some(cron) = &self.cron {
+            cron.touch(&self.target, serial).await;
+        }
     }
 
     /// Heals the faults of a step, which are those from `first` on.
