@@ -216,7 +216,7 @@ impl Options {
         let (election_min, election_max) = self.election_range();
         openraft::Config {
             cluster_name: self.cluster_id.clone(),
-            // Only the timeout of a heartbeat: see `timers::send_heartbeats`.
+            // Only the timeout of a heartbeat: see `peer/heartbeat.rs`.
             heartbeat_interval: millis(self.heartbeat * 3).min(election_min.saturating_sub(1)),
             enable_heartbeat: false,
             election_timeout_min: election_min,
@@ -229,7 +229,8 @@ impl Options {
             max_in_snapshot_log_to_keep: u64::MAX,
             api_channel_size: Some(16_384),
             notification_channel_size: Some(16_384),
-            quorum_loss_probe_interval: Some(election_max * 2),
+            // `peer/heartbeat.rs` checks the quorum.
+            quorum_loss_probe_interval: None,
             enable_pre_vote: Some(true),
             backoff: "20ms 40ms 80ms ..500ms".into(),
             // The state is not flushed when it is applied: a restarted leader must be elected.

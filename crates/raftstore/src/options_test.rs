@@ -20,7 +20,6 @@ fn a_silent_leader_is_replaced_after_the_time_that_the_option_says() {
     // A follower waits for the lease, which is the greatest timeout, and for a random one.
     let (least, most) = (config.election_timeout_min, config.election_timeout_max);
     assert_eq!((most + least, most + most), (1_000, 1_200));
-    assert!(config.quorum_loss_probe_interval >= Some(2 * most));
 }
 
 #[test]

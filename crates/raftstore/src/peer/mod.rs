@@ -10,6 +10,7 @@ mod channels;
 mod credentials;
 pub(crate) mod failure_detector;
 mod forward_stream;
+pub(crate) mod heartbeat;
 mod listener;
 pub(crate) mod network;
 pub(crate) mod query;
@@ -122,6 +123,8 @@ pub(crate) struct Peers {
     pub(crate) transfers: AtomicU64,
     /// Set once a peer has refused this master's certificate as revoked.
     revoked: AtomicBool,
+    /// Set while this leader lets its followers elect another: see [`heartbeat`].
+    heartbeats_paused: AtomicBool,
     tls: Option<Gate>,
     /// Where the connections live, whoever is the first to use them.
     runtime: Handle,
@@ -166,6 +169,7 @@ impl Peers {
             timers,
             transfers: AtomicU64::new(0),
             revoked: AtomicBool::new(false),
+            heartbeats_paused: AtomicBool::new(false),
             tls,
             runtime: Handle::current(),
             peers: Mutex::new(HashMap::new()),

@@ -271,6 +271,10 @@ impl RaftNetworkV2<TypeConfig> for Network {
         Box::pin(async move {
             let limit = match self.purpose {
                 Purpose::Replication => self.peers.timers.scale(APPEND_TIMEOUT),
+                Purpose::Heartbeat if self.peers.heartbeats_paused.load(Relaxed) => {
+                    let reason = "heartbeats are paused because no quorum responds";
+                    return Err(RPCError::Network(NetworkError::from_string(reason)));
+                }
                 Purpose::Heartbeat => option.soft_ttl(),
             };
             let mut outstanding = 0;

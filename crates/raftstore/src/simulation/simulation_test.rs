@@ -372,6 +372,7 @@ async fn live(seed: u64, defect: Defect) -> Outcome {
     let config = Arc::new(openraft::Config {
         heartbeat_interval: u64::try_from(options.heartbeat.as_millis()).expect("milliseconds"),
         enable_heartbeat: true,
+        quorum_loss_probe_interval: Some(2 * options.election_range().1),
         max_in_snapshot_log_to_keep: options.log_keep,
         purge_batch_size: options.log_keep / 2,
         ..options.raft_config().expect("a configuration")

@@ -29,13 +29,13 @@ use crate::membership::cluster_version;
 use crate::options::{Options, PeerListen, initial_nodes, position};
 use crate::peer::Peers;
 use crate::peer::failure_detector::FailureDetector;
+use crate::peer::heartbeat::{HeartbeatTask, QuorumCheck};
 use crate::peer::network::NetworkFactory;
 use crate::peer::query::QueryHandler;
 use crate::peer::server::{Handlers, PeerServer};
 use crate::peer::suspicion::SuspicionTimeout;
 use crate::raft::Raft;
 use crate::raft::leadership::LeadershipTask;
-use crate::raft::timers;
 use crate::raft::types::MemberNode;
 use crate::reads::ReadIndex;
 use crate::state::{ReplicatedState, State};
@@ -232,13 +232,14 @@ impl RaftStore {
             options.scrub_every,
             election,
         ));
-        let suspicion = Arc::clone(&self.suspicion);
-        let late = move |delay| suspicion.record_stall(delay);
-        self.spawn_while_running(timers::send_heartbeats(
-            self.raft.clone(),
-            options.heartbeat,
-            late,
-        ));
+        let heartbeats = HeartbeatTask {
+            raft: self.raft.clone(),
+            peers: Arc::clone(&self.peers),
+            suspicion: Arc::clone(&self.suspicion),
+            interval: options.heartbeat,
+            check: QuorumCheck::new(options),
+        };
+        self.spawn_while_running(heartbeats.run());
         self.spawn_while_running(disk_stall::watch(Arc::clone(self), election));
         self.spawn_while_running(cluster_version::establish(Arc::clone(self)));
         let own = options.initial_members.iter().find(|member| member.name == options.name);
