@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::{ChangeMembers, Instant as _, RaftMetrics};
+use openraft::{ChangeMembers, RaftMetrics};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
 use quorate_store::{Alarm, Member, MemberId, NewMember, StoreError};
@@ -319,7 +319,7 @@ impl Members {
         let contact = || metrics.heartbeat.as_ref()?.get(&id).copied()?;
         id == self.id
             || contact()
-                .is_some_and(|at| at.elapsed() <= self.peers.timers.scale(REACHABLE_TIMEOUT))
+                .is_some_and(|at| at.real_elapsed() <= self.peers.timers.scale(REACHABLE_TIMEOUT))
     }
 
     /// Finishes a change of the voters that was begun by a leader that is gone, or for a caller

@@ -25,9 +25,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::suspicion::SuspicionTimeout;
 use super::{Peer, Peers, beacon};
-use crate::raft::Raft;
-use crate::raft::codec;
 use crate::raft::types::{Membership, StoredMembership, TypeConfig, Vote};
+use crate::raft::{Raft, codec, running_clock};
 use crate::reads::quorum::is_quorum;
 use crate::state::State;
 
@@ -50,8 +49,6 @@ const ELECTION_ROUND_TIMEOUT: Duration = Duration::from_millis(250);
 /// Early elections that a follower starts before it falls back to the election timeout.
 const MAX_ELECTION_ROUNDS: u32 = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Steps in which [`sleep_while_running`] counts time.
-const SLEEP_STEPS: u32 = 4;
 /// Delay before the leader is checked again after the last round.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
@@ -161,7 +158,8 @@ impl FailureDetector {
         loop {
             let (mut overdue, last) = (false, Instant::now());
             let missed = async {
-                sleep_while_running(self.timeout.current()).await;
+                // After a pause of the whole machine, the leader has time to send again.
+                running_clock::sleep(self.timeout.current()).await;
                 overdue = true;
                 self.heartbeats_missed(vote, leader).await
             };
@@ -291,14 +289,6 @@ async fn new_leader_elected(
 /// How long ago this member has heard of the one who has its vote.
 pub(crate) fn silence(state: &openraft::RaftState<TypeConfig>) -> Duration {
     state.vote_last_modified().map_or(Duration::ZERO, |heard| heard.elapsed())
-}
-
-/// Sleeps for `duration`, of which a stall of this thread counts as one step at most. After a pause
-/// of the whole machine, the leader therefore has time to send again.
-async fn sleep_while_running(duration: Duration) {
-    for _ in 0..SLEEP_STEPS {
-        tokio::time::sleep(duration / SLEEP_STEPS).await;
-    }
 }
 
 /// Are `own`, which suspects the leader of `vote`, and those of the `others` who have lost that leader

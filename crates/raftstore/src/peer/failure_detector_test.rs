@@ -74,16 +74,6 @@ async fn a_leader_whose_runtime_is_blocked_is_left_to_the_election_timeout() {
     cluster.stop().await;
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_stall_of_the_follower_is_not_counted_as_silence_of_the_leader() {
-    let overdue = Duration::from_millis(250);
-    let mut sleep = pin!(sleep_while_running(overdue));
-    assert!(futures::poll!(&mut sleep).is_pending());
-    tokio::time::advance(Duration::from_secs(60)).await;
-    assert!(tokio::time::timeout(overdue / 2, &mut sleep).await.is_err());
-    assert!(tokio::time::timeout(overdue / 2, &mut sleep).await.is_ok());
-}
-
 /// What tells a new process from the old one is its number.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_that_is_back_at_once_is_replaced_at_once() {

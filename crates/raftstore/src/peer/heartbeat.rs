@@ -1,8 +1,8 @@
 //! Heartbeat task: sends the leader's heartbeats, and pauses them when no quorum responds (CheckQuorum).
 //!
 //! A leader that can send but not receive commits nothing, yet its heartbeats keep the followers from
-//! replacing it. openraft's own check measures elapsed time, so it also deposes a healthy leader that
-//! was stalled for the length of its lease. This one counts ticks, and a stall is one tick.
+//! replacing it. openraft's own check begins when the lease ends, so it also deposes a healthy leader whose
+//! followers stalled for that long. This one waits a whole election timeout, and a stall is one tick.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;

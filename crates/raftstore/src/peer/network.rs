@@ -27,6 +27,7 @@ use tonic::{Status, Streaming};
 use super::snapshot::{self, Snapshot};
 use super::{Client, Generation, Peer, Peers};
 use crate::raft::codec::{self, Malformed};
+use crate::raft::running_clock::timeout;
 use crate::raft::types::{MemberNode, TypeConfig, Vote};
 use crate::state::SnapshotData;
 
@@ -131,7 +132,7 @@ impl Network {
     {
         let client = self.peer()?.urgent();
         let limit = option.hard_ttl();
-        match tokio::time::timeout(limit, call(client)).await {
+        match timeout(limit, call(client)).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(self.timeout(action, limit)),
@@ -157,7 +158,7 @@ impl Network {
             let _ = requests.try_send(codec::append_request_to(first));
         }
         let open = client.append(ReceiverStream::new(outgoing));
-        match tokio::time::timeout(limit, open).await {
+        match timeout(limit, open).await {
             Ok(Ok(response)) => {
                 Ok(AppendStream { peer, generation, requests, replies: response.into_inner() })
             }
@@ -211,7 +212,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
             let stream = self.stream.as_mut()?;
             tokio::select! {
                 biased;
-                reply = tokio::time::timeout(self.limit, stream.replies.message()),
+                reply = timeout(self.limit, stream.replies.message()),
                     if self.outstanding > 0 =>
                 {
                     self.outstanding -= 1;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::{Instant as _, ServerState};
 use quorate_store::{Leadership, Member, MemberId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -150,7 +150,7 @@ impl LeadershipTask {
         let metrics = metrics.borrow_watched();
         let acked = metrics.last_quorum_acked;
         metrics.running_state.is_ok()
-            && acked.is_none_or(|acked| acked.elapsed() <= self.quorum_timeout)
+            && acked.is_none_or(|acked| acked.real_elapsed() <= self.quorum_timeout)
     }
 }
 

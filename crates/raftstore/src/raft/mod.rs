@@ -3,6 +3,8 @@
 
 pub(crate) mod codec;
 pub(crate) mod leadership;
+pub(crate) mod running_clock;
+mod runtime;
 pub(crate) mod timers;
 pub(crate) mod types;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::{Instant as _, ServerState};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
 use quorate_store::metrics::Scrape;
@@ -105,7 +105,7 @@ impl Store for RaftStore {
                 },
                 last_contact_ms: match ours {
                     true => Some(0),
-                    false => contact.map(|at| millis(at.elapsed())),
+                    false => contact.map(|at| millis(at.real_elapsed())),
                 },
             }
         };
@@ -127,7 +127,7 @@ impl Store for RaftStore {
             applied_index: metrics.last_applied.map_or(0, |id| id.index),
             revision: self.state.machine.revision(),
             compact_revision: self.state.machine.compact_revision(),
-            quorum_ack_ms: metrics.last_quorum_acked.map(|acked| millis(acked.elapsed())),
+            quorum_ack_ms: metrics.last_quorum_acked.map(|acked| millis(acked.real_elapsed())),
             disk_bytes: self.disk_bytes(),
             state_bytes: self.state.backend.disk_bytes(),
             state_bytes_in_use: self.state.backend.live_bytes(),

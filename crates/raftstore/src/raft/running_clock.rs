@@ -1,0 +1,176 @@
+//! Running clock: monotonic time that stands still while this process is stalled.
+//!
+//! A master that did not run has learned nothing about its peers, so its leases and timeouts must not
+//! expire meanwhile. etcd gets the same effect by counting ticks. Safety never depends on this clock.
+//!
+//! A pending [`Sleep`] reads the clock every [`STEP`], and Raft's ticker is always one. A much longer
+//! gap between two readings is therefore a stall.
+
+use std::ops::{Add, AddAssign, Sub, SubAssign};
+use std::pin::Pin;
+use std::sync::LazyLock;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use openraft::Instant as _;
+use parking_lot::Mutex;
+
+const STEP: Duration = Duration::from_millis(50);
+
+static LAST_READING: LazyLock<Mutex<RunningInstant>> = LazyLock::new(|| {
+    let now = Instant::now();
+    Mutex::new(RunningInstant { running: now, real: now })
+});
+
+/// A reading of the running clock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RunningInstant {
+    running: Instant,
+    real: Instant,
+}
+
+impl RunningInstant {
+    /// Time since this reading, including stalls.
+    pub(crate) fn real_elapsed(&self) -> Duration {
+        self.real.elapsed()
+    }
+
+    /// The reading that follows this one at the time `real`.
+    fn next(self, real: Instant) -> Self {
+        let gap = real.saturating_duration_since(self.real);
+        // On average, a stall begins in the middle of a step.
+        let ran = if gap > STEP * 2 { STEP / 2 } else { gap };
+        Self { running: self.running + ran, real }
+    }
+}
+
+impl openraft::Instant for RunningInstant {
+    fn now() -> Self {
+        let mut last = LAST_READING.lock();
+        *last = last.next(Instant::now());
+        *last
+    }
+}
+
+impl Add<Duration> for RunningInstant {
+    type Output = Self;
+
+    fn add(self, time: Duration) -> Self {
+        Self { running: self.running + time, real: self.real + time }
+    }
+}
+
+impl Sub<Duration> for RunningInstant {
+    type Output = Self;
+
+    fn sub(self, time: Duration) -> Self {
+        Self { running: self.running - time, real: self.real - time }
+    }
+}
+
+impl Sub for RunningInstant {
+    type Output = Duration;
+
+    fn sub(self, earlier: Self) -> Duration {
+        self.running.saturating_duration_since(earlier.running)
+    }
+}
+
+impl AddAssign<Duration> for RunningInstant {
+    fn add_assign(&mut self, time: Duration) {
+        *self = *self + time;
+    }
+}
+
+impl SubAssign<Duration> for RunningInstant {
+    fn sub_assign(&mut self, time: Duration) {
+        *self = *self - time;
+    }
+}
+
+/// Completes when the running clock reaches a deadline.
+#[derive(Debug)]
+pub struct Sleep {
+    deadline: RunningInstant,
+    step: Option<Pin<Box<tokio::time::Sleep>>>,
+}
+
+pub(crate) fn sleep_until(deadline: RunningInstant) -> Sleep {
+    Sleep { deadline, step: None }
+}
+
+pub(crate) fn sleep(duration: Duration) -> Sleep {
+    sleep_until(RunningInstant::now() + duration)
+}
+
+impl Future for Sleep {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        loop {
+            if let Some(step) = &mut self.step {
+                ready!(step.poll_unpin(context));
+            }
+            let left = self.deadline - RunningInstant::now();
+            if left.is_zero() {
+                return Poll::Ready(());
+            }
+            self.step = Some(Box::pin(tokio::time::sleep(left.min(STEP))));
+        }
+    }
+}
+
+/// A future with a deadline on the running clock.
+#[derive(Debug)]
+pub struct Timeout<F> {
+    future: Pin<Box<F>>,
+    deadline: Sleep,
+}
+
+/// The error of a [`Timeout`].
+#[derive(Debug, thiserror::Error)]
+#[error("timed out")]
+pub struct Elapsed;
+
+pub(crate) fn timeout_at<F>(deadline: RunningInstant, future: F) -> Timeout<F> {
+    Timeout { future: Box::pin(future), deadline: sleep_until(deadline) }
+}
+
+pub(crate) fn timeout<F>(duration: Duration, future: F) -> Timeout<F> {
+    timeout_at(RunningInstant::now() + duration, future)
+}
+
+impl<F: Future> Future for Timeout<F> {
+    type Output = Result<F::Output, Elapsed>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        match self.future.poll_unpin(context) {
+            Poll::Ready(output) => Poll::Ready(Ok(output)),
+            Poll::Pending => self.deadline.poll_unpin(context).map(|()| Err(Elapsed)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stall_counts_as_less_than_a_step() {
+        let start = RunningInstant::now();
+        let late = start.next(start.real + STEP * 2);
+        assert_eq!(late - start, STEP * 2, "a late timer is not a stall");
+        let stalled = late.next(late.real + Duration::from_secs(60));
+        assert!(stalled > late && stalled - late < STEP);
+        assert_eq!(stalled.real - late.real, Duration::from_secs(60));
+    }
+
+    #[tokio::test]
+    async fn a_timeout_lasts_until_its_deadline_and_prefers_a_result() {
+        let deadline = RunningInstant::now() + STEP * 3;
+        assert!(timeout_at(deadline, std::future::pending::<()>()).await.is_err());
+        assert_eq!(deadline - RunningInstant::now(), Duration::ZERO);
+        assert!(timeout_at(deadline, std::future::ready(())).await.is_ok());
+    }
+}
