@@ -98,3 +98,31 @@ async fn a_watch_resumes_from_every_position() {
     assert_eq!(unbroken.position().to_string(), "6+300");
     assert!(matches!(start(3).seek("3+2".parse().unwrap()), Err(RegistryError::Gone { .. })));
 }
+
+#[tokio::test]
+async fn a_quiet_watch_stays_within_the_history_of_a_restarted_master() {
+    let start = |cache: &Arc<Cache>, from_revision| {
+        let kind = Some(&kinds::CONFIG_MAP);
+        let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
+        ObjectWatcher::start(Arc::clone(cache), options, Duration::from_secs(3600)).unwrap()
+    };
+    let next = |watcher: &mut ObjectWatcher| {
+        let event = futures::FutureExt::now_or_never(watcher.next())?.unwrap();
+        Some((event.kind, event.revision))
+    };
+    let cache = Arc::new(Cache::new(16));
+    cache.begin(3, list(&[]), 0, Vec::new());
+    let mut watcher = start(&cache, 3);
+    cache.apply(1002, []);
+    assert_eq!(next(&mut watcher), None);
+    cache.apply(1003, []);
+    assert_eq!(next(&mut watcher), Some((EventKind::Bookmark, 1003)));
+    assert_eq!(next(&mut watcher), None);
+
+    let restarted = Arc::new(Cache::new(16));
+    restarted.begin(1010, list(&[]), 994, Vec::new());
+    let position = watcher.position();
+    let mut resumed = start(&restarted, position.revision).seek(position).unwrap();
+    assert_eq!(next(&mut resumed), Some((EventKind::Bookmark, 1010)), "each move advances it");
+    assert_eq!(next(&mut resumed), None);
+}

@@ -14,6 +14,9 @@ use crate::object::Object;
 
 /// Changes that a watcher reads from the ring buffer at a time.
 const MAX_CHANGES_PER_READ: usize = 256;
+/// A watch without events gets a bookmark after this many revisions. A master that has just started
+/// knows only recent ones, and the watch must be able to continue there.
+const BOOKMARK_REVISIONS: u64 = 1000;
 
 /// What happened, as the watcher's selectors see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -65,6 +68,8 @@ pub struct ObjectWatcher {
     pending: VecDeque<ObjectEvent>,
     position: WatchPosition,
     bookmark_interval: Duration,
+    /// A bookmark is due when the watch has reached this revision without an event.
+    bookmark_revision: u64,
 }
 
 impl ObjectWatcher {
@@ -77,6 +82,7 @@ impl ObjectWatcher {
         let cursor = Cursor::After(options.from_revision);
         let position = WatchPosition::after(options.from_revision);
         let mut watcher = Self {
+            bookmark_revision: options.from_revision.saturating_add(BOOKMARK_REVISIONS),
             cache,
             changed,
             options,
@@ -152,6 +158,8 @@ impl ObjectWatcher {
             // One of the two caches has relisted, which merges revisions.
             return Err(RegistryError::Gone { requested: revision, oldest: self.cache.revision() });
         }
+        // A watch that moves more often than it gets bookmarks must not fall behind.
+        self.bookmark_revision = revision.saturating_add(1);
         Ok(self)
     }
 
@@ -160,6 +168,7 @@ impl ObjectWatcher {
             EventKind::Bookmark => self.position = WatchPosition::after(event.revision),
             _ => self.position.advance(event.revision),
         }
+        self.bookmark_revision = self.position.revision.saturating_add(BOOKMARK_REVISIONS);
     }
 
     /// The next event. Safe to cancel.
@@ -183,6 +192,10 @@ impl ObjectWatcher {
             if let Cursor::Seq(seq, _) = self.cursor
                 && self.cache.list_is_behind(seq)
             {
+                continue;
+            }
+            if self.progress() >= self.bookmark_revision {
+                self.pending.push_back(bookmark(self.progress()));
                 continue;
             }
             match tokio::time::timeout_at(deadline, self.changed.changed()).await {
