@@ -145,10 +145,16 @@ impl<T> Batcher<T> {
         lasts
     }
 
-    /// The same as [`push`](Self::push) says, because those on their way do not move, after
-    /// [`BATCH_STALL_TIMEOUT`].
-    pub fn start_another(&mut self) -> bool {
-        let stuck = !self.waiting.is_empty() && self.sent.elapsed() >= BATCH_STALL_TIMEOUT;
+    /// Whether no item is queued.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
+    /// Allows a batch beyond the limit if none has been sent for `timeout`. The caller then has to
+    /// [`take`](Self::take) it.
+    pub fn start_another(&mut self, timeout: Duration) -> bool {
+        let stuck = !self.is_empty() && self.sent.elapsed() >= timeout;
         if stuck {
             self.in_flight += 1;
             self.sent = Instant::now();

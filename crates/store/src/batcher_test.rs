@@ -42,10 +42,10 @@ async fn one_more_goes_when_those_on_their_way_do_not_move() {
     assert!(batcher.push(1, 1));
     assert_eq!(batcher.take(|_| true, all), Some(vec![1]));
     tokio::time::advance(BATCH_STALL_TIMEOUT).await;
-    assert!(!batcher.start_another(), "nothing waits");
+    assert!(!batcher.start_another(BATCH_STALL_TIMEOUT), "nothing waits");
     assert!(!batcher.push(2, 1));
-    assert!(batcher.start_another());
-    assert!(!batcher.start_another(), "it has only just been sent");
+    assert!(batcher.start_another(BATCH_STALL_TIMEOUT));
+    assert!(!batcher.start_another(BATCH_STALL_TIMEOUT), "it has only just been sent");
     assert_eq!(batcher.take(|_| true, all), Some(vec![2]));
     // Both come back, and there is no more room than before.
     assert_eq!(batcher.take(|_| true, all), None);

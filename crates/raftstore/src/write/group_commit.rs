@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -20,8 +21,11 @@ use crate::raft::types::{CallbackResponder, Proposal, TypeConfig};
 use crate::waiters::{Waiter, answer_all};
 use crate::write::outcome::{Applied, ProposeError};
 
-/// Most log entries in flight at once.
+/// Most log entries in flight at once, unless they are slow.
 const MAX_ENTRIES_IN_FLIGHT: usize = 2;
+/// Longest wait of a batch behind the entries in flight. Where members stall or are far apart, a round
+/// trip costs much more than another entry.
+const MAX_QUEUE_DELAY: Duration = Duration::from_millis(5);
 /// Commands of one entry, at most.
 const MAX_ENTRY_COMMANDS: usize = 256;
 /// Bytes of one entry, if not one command alone has more.
@@ -90,16 +94,24 @@ impl GroupCommit {
         let number = self.proposals.fetch_add(1, Relaxed);
         let (done, mut answer) = Waiter::new();
         let size = commands.len();
-        let mut start = self.waiting.lock().push(PendingProposal { number, commands, done }, size);
+        let (is_first, mut start) = {
+            let mut waiting = self.waiting.lock();
+            (waiting.is_empty(), waiting.push(PendingProposal { number, commands, done }, size))
+        };
+        // The first caller in the queue keeps the short timer for all behind it.
+        let mut delay = if is_first && !start { MAX_QUEUE_DELAY } else { BATCH_STALL_TIMEOUT };
         loop {
             if start {
                 self.send_next();
             }
-            let look_again = deadline.min(Instant::now() + BATCH_STALL_TIMEOUT);
+            let look_again = deadline.min(Instant::now() + delay);
             match tokio::time::timeout_at(look_again, &mut answer).await {
                 Ok(Ok(outcome)) => return outcome,
                 Ok(Err(_)) => return Err(ProposeError::Unknown("raft has stopped".into())),
-                Err(_) if Instant::now() < deadline => start = self.waiting.lock().start_another(),
+                Err(_) if Instant::now() < deadline => {
+                    start = self.waiting.lock().start_another(delay);
+                    delay = BATCH_STALL_TIMEOUT;
+                }
                 Err(_) => break,
             }
         }

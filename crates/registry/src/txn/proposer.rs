@@ -93,7 +93,7 @@ impl Proposer {
                 Err(_) if Instant::now() >= deadline => {
                     return lost("timed out waiting for the store to respond");
                 }
-                Err(_) => start = self.waiting.lock().start_another(),
+                Err(_) => start = self.waiting.lock().start_another(BATCH_STALL_TIMEOUT),
             }
         }
     }
