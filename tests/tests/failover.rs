@@ -26,6 +26,7 @@ fn main() -> ExitCode {
         a_planned_end_of_the_leader_fails_no_write,
         each_master_in_turn,
         a_new_client_passes_over_a_master_that_hangs,
+        status_reports_the_successor_of_a_leader_that_has_just_frozen,
         a_minority_refuses_writes_promptly,
         all_masters_at_once,
         // Last: one master is left.
@@ -247,6 +248,18 @@ async fn a_new_client_passes_over_a_master_that_hangs(cluster: Arc<TestCluster>)
     cluster.signal(&first, Signal::SIGCONT)?;
     led?;
     created?.ok().map(drop)
+}
+
+async fn status_reports_the_successor_of_a_leader_that_has_just_frozen(
+    cluster: Arc<TestCluster>,
+) -> Result<()> {
+    let leader = cluster.leader().await?;
+    cluster.signal(&leader, Signal::SIGSTOP)?;
+    let status = cluster.quorate(&["status", "-o", "json"]).await;
+    cluster.signal(&leader, Signal::SIGCONT)?;
+    let status = status?.json()?;
+    ensure!(status["quorum"] == true, "{status}");
+    Ok(())
 }
 
 async fn a_minority_refuses_writes_promptly(cluster: Arc<TestCluster>) -> Result<()> {

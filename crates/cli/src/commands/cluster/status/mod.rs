@@ -106,6 +106,10 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
             api_address::url(&asked).map(|url| MasterEntry { url, ..MasterEntry::default() });
         let probes = join_all(asked.iter_mut().map(|master| probe(master, tls)));
         floating = join(probes, ask_all(Vec::from_iter(entry), tls)).await.1.pop();
+        // The probes have waited for the successor of a leader that did not respond.
+        if asked.iter().any(|master| master.answer.is_err()) {
+            join_all(asked.iter_mut().map(|master| refresh(master, tls))).await;
+        }
     }
     // Any master that answers has nodes and pods in its caches; old is better than nothing.
     let revision =
@@ -157,6 +161,13 @@ async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> MasterResponse {
     };
     let pid = process::find(entry.pid.unwrap_or_default(), &entry.data_dir);
     MasterResponse { entry, pid, learner: false, answer, probe: None }
+}
+
+/// Queries a master again if it has responded before.
+async fn refresh(master: &mut MasterResponse, tls: Option<&Tls>) {
+    if master.answer.is_ok() {
+        master.answer = ask(master.entry.clone(), tls).await.answer;
+    }
 }
 
 /// Has a master that answers try a read and its peers.

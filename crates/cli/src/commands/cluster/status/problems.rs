@@ -134,7 +134,7 @@ pub fn problems(
             masters.iter().filter(|m| m.reachable && master.unreachable_peers.contains(&m.name));
         for other in cut_off {
             problems.push(format!(
-                "{name} cannot reach {} on the peer port: check the network and firewalls",
+                "{name} cannot reach {} on the peer port: if this lasts, check the network and firewalls",
                 other.name
             ));
         }
