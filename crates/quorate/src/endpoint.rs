@@ -49,7 +49,8 @@ pub struct EndpointArgs {
 /// What keeps it from starting, in words for an operator.
 pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
     let cancel = shutdown::on_signal()?;
-    let tls = args.tls_dir.as_deref().map(|dir| LiveTls::load(dir, identity(dir))).transpose()?;
+    let tls = args.tls_dir.as_deref().map(|dir| LiveTls::load(dir, identity(dir))).transpose();
+    let tls = tls.context("--tls-dir must be the directory that has ca.crt, such as DIR/pki")?;
     if let Some(data_dir) = &args.data_dir {
         std::fs::create_dir_all(data_dir).context("--data-dir")?;
         add_known_masters(&mut args.masters, data_dir);

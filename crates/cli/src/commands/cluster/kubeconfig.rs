@@ -65,7 +65,8 @@ async fn check_proxy(file: &ClusterFile, proxy: SocketAddr) -> Result<()> {
     };
     let Ok(stream) = timeout(STARTUP_TIMEOUT, connect).await else {
         eprintln!(
-            "warning: no failover proxy listens on {proxy}; see the agent's log, or run `{command}`"
+            "warning: no failover proxy listens on {proxy}. An agent's is on port 7100 unless it has \
+             --failover-port: see its log. Without an agent, run `{command}`"
         );
         return Ok(());
     };

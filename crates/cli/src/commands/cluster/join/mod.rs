@@ -37,10 +37,19 @@ pub struct Join {
     /// Run only a master on this machine: no node agent, and so no pods (needs a master token)
     #[arg(long)]
     no_agent: bool,
+    /// Accepted only to explain it: the parser would suggest --address.
+    #[arg(long, hide = true)]
+    api_address: Option<String>,
 }
 
 impl Join {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        if self.api_address.is_some() {
+            return Err(CliError::local(
+                "--api-address is a flag of `quorate init`; omit it, because a joining master \
+                 inherits the address",
+            ));
+        }
         let mut token = self.token;
         if token == "-" {
             token.clear();
