@@ -13,9 +13,8 @@ use openraft::{OptionalSend, OptionalSync};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
-use crate::raft::types::TypeConfig;
-
-type Seeded = DeterministicRng<<TypeConfig as openraft::RaftTypeConfig>::AsyncRuntime>;
+/// On tokio's virtual clock: the running clock of a master follows real time.
+type Seeded = DeterministicRng<openraft::impls::TokioRuntime>;
 
 /// See the module.
 #[derive(Debug)]

@@ -168,7 +168,8 @@ async fn a_write_that_was_never_proposed_is_known_not_to_be_done() {
     cluster.put(leader, "k", "before").await.unwrap();
     let stalled = stall(&cluster, leader);
     let propose = |store: Arc<RaftStore>| async move {
-        let deadline = tokio::time::Instant::now() + Duration::from_millis(50);
+        // Before the queue delay ends, when the third would be proposed too.
+        let deadline = tokio::time::Instant::now() + Duration::from_millis(2);
         let write = |key: &str| {
             let command = Command::from(TxnRequest::put(key.to_owned(), "v"));
             store.proposer.propose(command.encode_to_vec().into(), deadline)
