@@ -29,6 +29,9 @@ use system::System;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the probe keeps looking for failed writes after the first response.
 const OBSERVATION_PERIOD: Duration = Duration::from_millis(700);
+/// How much longer a frozen or cut-off leader stays away. One that returned within the election timeout
+/// would count as stalled, and the next fault would not hit a calm cluster.
+const SILENCE_EXTENSION: Duration = Duration::from_secs(1);
 /// Leader kills before switching to the other binary, because the machine's speed drifts.
 const KILLS_PER_ROUND: usize = 5;
 /// Names in the figures: the binary under test, the one it is compared with, the main delay.
@@ -208,6 +211,9 @@ async fn series(
             millis(gap),
             failed.len()
         );
+        if how.is_silent() {
+            sleep(SILENCE_EXTENSION).await;
+        }
         system.heal(&leader, how).await?;
     }
     probe.stop().await;
