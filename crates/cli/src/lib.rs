@@ -2,6 +2,10 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+// First, because its macros apply only to the modules that follow.
+#[macro_use]
+mod output;
+
 mod commands;
 mod context;
 mod duration;
@@ -10,7 +14,6 @@ mod json;
 pub mod local;
 mod machine;
 mod manifests;
-mod output;
 mod pods;
 mod resource;
 mod terminal;
@@ -29,6 +32,7 @@ pub use context::{
 pub use duration::parse as parse_duration;
 pub use error::CliError;
 pub use machine::{FOUNDING_PERMIT, has_installed_master, is_installed};
+pub use output::escape::line as escape_line;
 
 use context::Context;
 

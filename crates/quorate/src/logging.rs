@@ -1,9 +1,12 @@
 //! Logging of the daemons: text or JSON lines on standard error, filtered by `QUORATE_LOG`.
 
+use std::fmt;
 use std::io::IsTerminal as _;
 
 use clap::{Args, ValueEnum};
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::RecordFields;
+use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 /// Logging flags of a daemon.
 #[derive(Args, Clone, Copy, Debug)]
@@ -41,8 +44,48 @@ pub fn init(args: LogArgs) -> anyhow::Result<()> {
     // Reporting a failed write to the same closed pipe or full disk would panic.
     let builder = builder.log_internal_errors(false);
     match args.log_format {
-        LogFormat::Text => builder.with_ansi(std::io::stderr().is_terminal()).init(),
+        LogFormat::Text => {
+            builder.with_ansi(std::io::stderr().is_terminal()).fmt_fields(EscapedFields).init();
+        }
         LogFormat::Json => builder.json().init(),
     }
     Ok(())
+}
+
+/// Formats the message and the fields of events and spans with their control characters escaped, so
+/// that one event is one line whatever it quotes.
+struct EscapedFields;
+
+impl<'writer> FormatFields<'writer> for EscapedFields {
+    fn format_fields<R: RecordFields>(&self, writer: Writer<'writer>, fields: R) -> fmt::Result {
+        DefaultFields::new().format_fields(Writer::new(&mut Escaping(writer)), fields)
+    }
+}
+
+struct Escaping<'writer>(Writer<'writer>);
+
+impl fmt::Write for Escaping<'_> {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        self.0.write_str(&quorate_cli::escape_line(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_is_one_line() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let builder = tracing_subscriber::fmt().with_writer(file.reopen().unwrap());
+        let subscriber = builder.with_ansi(false).fmt_fields(EscapedFields).finish();
+        let name = "a\nb\x1b[2J";
+        tracing::subscriber::with_default(subscriber, || {
+            let _span = tracing::info_span!("pod", %name).entered();
+            tracing::info!(%name, "deleted {name}");
+        });
+        let log = std::fs::read_to_string(file.path()).unwrap();
+        assert_eq!(log.matches(char::is_control).collect::<Vec<_>>(), ["\n"], "{log:?}");
+        assert_eq!(log.matches(r"a\nb").count(), 3, "{log:?}");
+    }
 }

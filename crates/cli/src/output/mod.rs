@@ -1,6 +1,10 @@
 //! Output formats (`-o`): tables, JSON, YAML, names, JSONPath and custom columns.
 
+#[macro_use]
+mod stderr;
+
 pub mod columns;
+pub mod escape;
 pub mod print;
 pub mod progress;
 pub mod table;

@@ -7,22 +7,31 @@ use quorate_objects::jsonpath::JsonPath;
 use serde::Serialize as _;
 use serde_json::Value;
 
+use super::escape;
 use crate::error::{CliError, Result};
 
-/// Writes text as it is, at once.
+/// Writes text for people, with its control characters escaped.
 ///
 /// # Errors
 /// When the reader has gone.
 pub fn text(text: &str) -> Result<()> {
-    bytes(text.as_bytes())
+    data(&escape::text(text))
 }
 
-/// Writes a line.
+/// [`text`] and a line feed.
 ///
 /// # Errors
 /// When the reader has gone.
 pub fn line(line: &str) -> Result<()> {
-    bytes(format!("{line}\n").as_bytes())
+    text(&format!("{line}\n"))
+}
+
+/// Writes JSON, YAML or the result of a JSONPath, which programs must get unchanged.
+///
+/// # Errors
+/// When the reader has gone.
+pub fn data(data: &str) -> Result<()> {
+    bytes(data.as_bytes())
 }
 
 /// Writes bytes as they are, at once.

@@ -4,6 +4,8 @@
 use std::io::{IsTerminal as _, Write as _};
 use std::time::Instant;
 
+use super::escape;
+
 /// Prints steps.
 pub struct Progress {
     terminal: bool,
@@ -22,7 +24,8 @@ impl Progress {
         self.clear();
         let seconds = self.start.elapsed().as_secs_f32();
         if self.terminal {
-            eprintln!("\x1b[32m✓\x1b[0m {text} \x1b[2m({seconds:.1} s)\x1b[0m");
+            let text = escape::text(text);
+            std::eprintln!("\x1b[32m✓\x1b[0m {text} \x1b[2m({seconds:.1} s)\x1b[0m");
         } else {
             eprintln!("{text} ({seconds:.1} s)");
         }
@@ -42,8 +45,8 @@ impl Progress {
         self.live = text.to_owned();
         // A line that wraps cannot be erased.
         let width = terminal_size::terminal_size().map_or(80, |(width, _)| usize::from(width.0));
-        let text: String = text.chars().take(width.saturating_sub(3)).collect();
-        eprint!("\r\x1b[K… {text}");
+        let text: String = escape::line(text).chars().take(width.saturating_sub(3)).collect();
+        std::eprint!("\r\x1b[K… {text}");
         // A lost progress line is no reason to fail.
         let _ = std::io::stderr().flush();
     }
@@ -52,7 +55,7 @@ impl Progress {
     pub fn clear(&mut self) {
         if self.terminal && !self.live.is_empty() {
             self.live.clear();
-            eprint!("\r\x1b[K");
+            std::eprint!("\r\x1b[K");
         }
     }
 }

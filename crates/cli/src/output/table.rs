@@ -1,17 +1,12 @@
 //! Table layout: each column is as wide as its widest cell, with three spaces between columns.
+//! Control characters in cells are escaped, so a row is always one line.
+
+use super::escape;
 
 /// Lays rows out. The last column is not padded.
 #[must_use]
 pub fn render(rows: &[Vec<String>]) -> String {
-    let mut widths: Vec<usize> = Vec::new();
-    for row in rows {
-        fit(&mut widths, row);
-    }
-    let mut text = String::new();
-    for row in rows {
-        push_row(&mut text, row, &widths);
-    }
-    text
+    StreamingTable::default().render(rows)
 }
 
 /// A table printed row by row, for watches. Column widths only grow.
@@ -37,13 +32,14 @@ impl StreamingTable {
 fn fit(widths: &mut Vec<usize>, row: &[String]) {
     widths.resize(widths.len().max(row.len()), 0);
     for (width, cell) in widths.iter_mut().zip(row) {
-        *width = (*width).max(cell.chars().count());
+        *width = (*width).max(escape::line(cell).chars().count());
     }
 }
 
 fn push_row(text: &mut String, row: &[String], widths: &[usize]) {
     for (i, cell) in row.iter().enumerate() {
-        text.push_str(cell);
+        let cell = escape::line(cell);
+        text.push_str(&cell);
         if i + 1 < row.len() {
             let padding = widths[i].saturating_sub(cell.chars().count()) + 3;
             text.extend(std::iter::repeat_n(' ', padding));
@@ -64,6 +60,12 @@ mod tests {
     fn columns_are_aligned() {
         let text = render(&rows(&["NAME|AGE", "a-long-name|5s", "b|10d"]));
         assert_eq!(text, "NAME          AGE\na-long-name   5s\nb             10d\n");
+    }
+
+    #[test]
+    fn cells_are_escaped() {
+        let text = render(&rows(&["a\nb|\x1b[31m", "c|d"]));
+        assert_eq!(text, "a\\nb   \\u{1b}[31m\nc      d\n");
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl Kubeconfig {
         } else {
             kubeconfig::of(&file, self.server.as_deref())?
         };
-        print::text(&print::to_yaml(&config)?)?;
+        print::data(&print::to_yaml(&config)?)?;
         Ok(ExitCode::SUCCESS)
     }
 }

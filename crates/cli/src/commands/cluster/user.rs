@@ -111,7 +111,7 @@ impl Add {
         if let Some(dir) = &self.output_dir {
             write_directory(dir, &file, &tls, &config)?;
         }
-        print::text(&config)?;
+        print::data(&config)?;
 
         let name = &self.name;
         let expires = format_time(tls.info().map_or(0, |info| info.not_after));
@@ -196,7 +196,7 @@ async fn list(context: &Context, output: Option<Format>) -> Result<()> {
             })
         };
         let users: Vec<Value> = users.iter().map(user).collect();
-        return print::line(print::to_json(&json!({"users": users}))?.trim_end());
+        return print::data(&print::to_json(&json!({"users": users}))?);
     }
     let header = ["NAME", "ROLE", "NAMESPACE", "EXPIRES", "STATE"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];

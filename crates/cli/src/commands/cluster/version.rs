@@ -54,8 +54,8 @@ impl Version {
             });
         }
         match self.output {
-            Some(Format::Json) => print::text(&print::to_json(&value)?)?,
-            Some(Format::Yaml) => print::text(&print::to_yaml(&value)?)?,
+            Some(Format::Json) => print::data(&print::to_json(&value)?)?,
+            Some(Format::Yaml) => print::data(&print::to_yaml(&value)?)?,
             None => print::text(&text)?,
         }
         Ok(ExitCode::SUCCESS)

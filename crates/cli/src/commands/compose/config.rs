@@ -74,12 +74,12 @@ impl Config {
         match self.format {
             Format::Json => {
                 let list = json!({"apiVersion": "v1", "kind": "List", "items": objects});
-                print::text(&print::to_json(&list)?)
+                print::data(&print::to_json(&list)?)
             }
             Format::Yaml => {
                 let documents =
                     objects.into_iter().map(print::to_yaml).collect::<Result<Vec<_>>>()?;
-                print::text(&documents.join("---\n"))
+                print::data(&documents.join("---\n"))
             }
         }
     }

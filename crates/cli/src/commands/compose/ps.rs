@@ -87,7 +87,7 @@ impl Ps {
             let ports = reachable(&objects, service_of(pod).unwrap_or_default(), &[pod], &unserved);
             let entry = entry(&project, pod, status, &ports);
             match self.format {
-                Format::Json => print::line(&entry.to_string())?,
+                Format::Json => print::data(&format!("{entry}\n"))?,
                 Format::Table => rows.push(
                     ["Name", "Image", "Service", "Node", "Status", "Restarts", "Ports"]
                         .map(|key| crate::json::plain(&entry[key]))

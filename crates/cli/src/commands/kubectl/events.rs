@@ -98,9 +98,9 @@ impl Events {
     fn print(&self, view: &View, found: &[Value], namespace: &str) -> Result<()> {
         let list = || json!({"apiVersion": "v1", "kind": "List", "items": found});
         match &self.output {
-            Some(Format::Json) => print::text(&print::to_json(&list())?),
-            Some(Format::Yaml) => print::text(&print::to_yaml(&list())?),
-            Some(Format::JsonPath(path)) => print::text(&print::to_path(path, &list())?),
+            Some(Format::Json) => print::data(&print::to_json(&list())?),
+            Some(Format::Yaml) => print::data(&print::to_yaml(&list())?),
+            Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &list())?),
             _ if found.is_empty() => {
                 let place = if namespace.is_empty() {
                     String::new()
@@ -131,9 +131,9 @@ impl Events {
         let format = self.output.as_ref();
         if matches!(format, Some(Format::Json | Format::Yaml | Format::JsonPath(_))) {
             return events.iter().try_for_each(|event| match format {
-                Some(Format::Json) => print::text(&print::to_json(event)?),
-                Some(Format::JsonPath(path)) => print::line(&print::to_path(path, event)?),
-                _ => print::text(&format!("---\n{}", print::to_yaml(event)?)),
+                Some(Format::Json) => print::data(&print::to_json(event)?),
+                Some(Format::JsonPath(path)) => print::data(&(print::to_path(path, event)? + "\n")),
+                _ => print::data(&format!("---\n{}", print::to_yaml(event)?)),
             });
         }
         let mut rows: Vec<_> = events.iter().map(|event| row(view, format, event)).collect();

@@ -166,9 +166,9 @@ impl Get {
             }
         };
         match &self.output {
-            Some(Format::Yaml) => print::text(&print::to_yaml(&whole)?),
-            Some(Format::JsonPath(path)) => print::text(&print::to_path(path, &whole)?),
-            _ => print::text(&print::to_json(&whole)?),
+            Some(Format::Yaml) => print::data(&print::to_yaml(&whole)?),
+            Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &whole)?),
+            _ => print::data(&print::to_json(&whole)?),
         }
     }
 
@@ -276,10 +276,10 @@ impl Stream {
             match format {
                 None | Some(Format::Wide) => rows.push(view.row(item, now)),
                 Some(Format::Columns(columns)) => rows.push(columns.row(item)),
-                Some(Format::Json) => print::text(&print::to_json(item)?)?,
-                Some(Format::Yaml) => print::text(&format!("---\n{}", print::to_yaml(item)?))?,
+                Some(Format::Json) => print::data(&print::to_json(item)?)?,
+                Some(Format::Yaml) => print::data(&format!("---\n{}", print::to_yaml(item)?))?,
                 Some(Format::Name) => print::line(&reference(view.kind, json::name(item)))?,
-                Some(Format::JsonPath(path)) => print::line(&print::to_path(path, item)?)?,
+                Some(Format::JsonPath(path)) => print::data(&(print::to_path(path, item)? + "\n"))?,
             }
         }
         if rows.is_empty() {

@@ -54,9 +54,9 @@ impl Why {
         };
         let known = Explanation::ask(&context.client()?, context.namespace(), name).await?;
         match &self.output {
-            Some(Format::Json) => print::text(&print::to_json(&known.json())?)?,
-            Some(Format::Yaml) => print::text(&print::to_yaml(&known.json())?)?,
-            Some(Format::JsonPath(path)) => print::text(&print::to_path(path, &known.json())?)?,
+            Some(Format::Json) => print::data(&print::to_json(&known.json())?)?,
+            Some(Format::Yaml) => print::data(&print::to_yaml(&known.json())?)?,
+            Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &known.json())?)?,
             Some(_) => return Err(CliError::local("-o must be json, yaml or jsonpath=TEMPLATE")),
             None => print::text(&known.render(quorate_objects::time::timestamp()))?,
         }

@@ -54,8 +54,8 @@ impl Status {
         let report = gather(&file, Depth::Health).await?;
         let value = || serde_json::to_value(&report);
         match self.output {
-            Some(Format::Json) => print::text(&print::to_json(&value()?)?)?,
-            Some(Format::Yaml) => print::text(&print::to_yaml(&value()?)?)?,
+            Some(Format::Json) => print::data(&print::to_json(&value()?)?)?,
+            Some(Format::Yaml) => print::data(&print::to_yaml(&value()?)?)?,
             None => print::text(&render::render(&report))?,
         }
         Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })

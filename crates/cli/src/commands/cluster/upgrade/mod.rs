@@ -55,7 +55,7 @@ async fn show_plan(context: &Context, output: Option<Format>) -> Result<ExitCode
     let report = Box::pin(super::status::health(&context.cluster()?)).await?;
     let plan = plan::Plan::new(&report, context.hooks.version);
     match output {
-        Some(Format::Json) => print::text(&print::to_json(&serde_json::to_value(&plan)?)?)?,
+        Some(Format::Json) => print::data(&print::to_json(&serde_json::to_value(&plan)?)?)?,
         None => print::text(&plan.render())?,
     }
     Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })
