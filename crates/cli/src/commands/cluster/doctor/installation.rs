@@ -4,8 +4,9 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use quorate_client::ClusterFile;
+use quorate_client::{ClusterFile, FAILOVER_PORT_OFFSET};
 
+use super::network::ENDPOINT_PORT;
 use super::{DEFAULT_POD_CIDR, DEFAULT_SERVICE_CIDR, Preflight, default_cidr};
 use crate::error::{CliError, Result};
 use crate::local::docker;
@@ -69,6 +70,14 @@ impl Installation {
         let variable = Some(self.get("DOCKER_HOST")).filter(|host| !host.is_empty());
         let given = self.option("AGENT_OPTIONS", "--docker").or(variable);
         docker::address(Some(given.unwrap_or(docker::DEFAULT)))
+    }
+
+    /// The port of the agent's failover proxy, unless that is turned off.
+    pub fn failover_port(&self) -> Option<u16> {
+        match self.option("AGENT_OPTIONS", "--failover-port") {
+            Some(port) => port.parse().ok().filter(|port| *port > 0),
+            None => Some(ENDPOINT_PORT + FAILOVER_PORT_OFFSET),
+        }
     }
 
     /// What runs on this machine.

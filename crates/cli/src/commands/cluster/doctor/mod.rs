@@ -5,6 +5,7 @@ mod bundle;
 mod certificates;
 mod cluster;
 mod disk;
+mod failover_proxy;
 mod finding;
 mod installation;
 mod membership;
@@ -181,7 +182,7 @@ impl Doctor {
         let diagnosis = Box::pin(self.diagnose(context)).await?;
         let findings = &diagnosis.findings;
         match self.output {
-            Some(Format::Json) => print::text(&print::to_json(&finding::to_json(findings))?)?,
+            Some(Format::Json) => print::data(&print::to_json(&finding::to_json(findings))?)?,
             None => print::text(&finding::render(findings))?,
         }
         if let Some(path) = &self.bundle {
@@ -205,6 +206,9 @@ impl Doctor {
             let plan = installation.plan(self.data_dir.clone(), cluster.as_ref());
             findings.push(network::address(plan.address, true));
             findings.extend(network::listening(plan.address, plan.master, plan.agent).await);
+            if let Some(port) = installation.failover_port().filter(|_| plan.agent) {
+                findings.extend(failover_proxy::check(network::ENDPOINT_PORT, port));
+            }
             findings.extend(check_host(context, &plan, &installation.docker()).await);
         } else if let Some(file) = &cluster {
             let urls: Vec<String> = file.masters.iter().map(|master| master.url.clone()).collect();

@@ -15,7 +15,7 @@ use crate::context::Context;
 use crate::machine::{CLIENT_PORT, PEER_PORT};
 
 /// The agent's API load balancer, on loopback, and its VXLAN overlay.
-const ENDPOINT_PORT: u16 = 7000;
+pub const ENDPOINT_PORT: u16 = 7000;
 const OVERLAY_PORT: u16 = 7201;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const DOCKER_TIMEOUT: Duration = Duration::from_secs(2);
