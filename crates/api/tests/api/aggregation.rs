@@ -85,6 +85,17 @@ async fn authorized_requests_are_proxied_with_the_callers_identity() {
 }
 
 #[tokio::test]
+async fn redirects_do_not_reach_clients() {
+    let (master, server) = start().await;
+    master.add(api_service("hive.example.com", server.port, &server)).await;
+    let http = Http::new(&master);
+    let request = http.request(Method::GET, &format!("{BEES}/moved"), &[], "");
+    let (head, status) = http.answer(request).await;
+    assert_eq!(head.status, StatusCode::BAD_GATEWAY, "{status}");
+    assert!(!head.headers.contains_key("location"));
+}
+
+#[tokio::test]
 async fn an_unavailable_server_is_left_out_of_discovery() {
     let (master, server) = start().await;
     master.add(api_service("dead.example.com", free_address().port(), &server)).await;

@@ -35,7 +35,8 @@ pub struct Received {
 type Handler = fn(&Received) -> Value;
 type Log = Arc<Mutex<Vec<Received>>>;
 
-/// Its certificate names 127.0.0.1 and the Service `default/extension`.
+/// Its certificate names 127.0.0.1 and the Service `default/extension`. It redirects paths that end
+/// in `/moved`.
 pub struct ExtensionServer {
     pub port: u16,
     pub ca_bundle: Value,
@@ -122,6 +123,10 @@ async fn respond(
         body: serde_json::from_slice(&bytes).unwrap_or_default(),
     };
     let body = Body::from(handler(&received).to_string());
+    let mut response = Response::builder().header("content-type", "application/json");
+    if received.uri.ends_with("/moved") {
+        response = response.status(307).header("location", "/api/v1/secrets");
+    }
     log.lock().push(received);
-    Ok(Response::builder().header("content-type", "application/json").body(body).unwrap())
+    Ok(response.body(body).unwrap())
 }

@@ -21,7 +21,6 @@ const RESPONSE_HEADERS: &[&str] = &[
     "content-encoding",
     "content-type",
     "etag",
-    "location",
     "retry-after",
     "vary",
     "warning",

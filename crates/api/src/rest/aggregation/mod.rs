@@ -171,6 +171,15 @@ impl Rest {
             self.send(&backend, request, limit).await.map_err(|error| backend.unavailable(&error))
         };
         let response = within("the extension server may still carry it out", exchange).await?;
+        // A client would follow it with its credentials, to wherever the extension server says.
+        if response.status().is_redirection() && response.status() != StatusCode::NOT_MODIFIED {
+            let text = format!(
+                "APIService {} answered with a redirect ({}), which is not permitted",
+                backend.name,
+                response.status()
+            );
+            return Err(StatusError::new(StatusCode::BAD_GATEWAY, "InternalError", text));
+        }
         Ok(response_body::attach_guard(response, permit))
     }
 

@@ -1,7 +1,7 @@
 //! The `proxy` subresource of nodes: the kubelet's read-only endpoints, read through the agent's
 //! session. No other path or port is forwarded, so `nodes/proxy` gives no access to containers.
 
-use axum::http::header::CONTENT_TYPE;
+use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
@@ -42,7 +42,8 @@ impl Call {
             streams::read_node(&self.rest.nodes, node, read).await.map_err(StatusError::from)
         };
         let body = within("nothing was changed", read).await?;
-        Ok(([(CONTENT_TYPE, content_type)], body).into_response())
+        Ok(([(CONTENT_TYPE, content_type), (CONTENT_SECURITY_POLICY, "sandbox")], body)
+            .into_response())
     }
 }
 

@@ -1,8 +1,6 @@
 //! HTTP reverse proxy for the `proxy` subresource of pods and Services. Requests reach the pod
 //! through the port-forward relay.
 
-use std::sync::Arc;
-
 use axum::body::Body;
 use axum::http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_SECURITY_POLICY, COOKIE, HOST, LOCATION,
@@ -20,7 +18,6 @@ use quorate_registry::Consistency;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hold;
-use crate::auth::Peer;
 use crate::outbound::{Endpoint, Tunnel, ready_endpoints};
 use crate::response_body;
 use crate::rest::status::{Result, StatusError};
@@ -38,8 +35,11 @@ const HOP_BY_HOP: &[&str] = &[
     "transfer-encoding",
     "upgrade",
 ];
-/// Without TLS whoever reaches the API is an administrator, so a pod's page must not have the API's own
-/// origin. With this it has none, and the origin check refuses what it asks for.
+/// Response headers that would apply to the whole origin of the API and the dashboard.
+const ORIGIN_WIDE: &[&str] =
+    &["alt-svc", "clear-site-data", "service-worker-allowed", "strict-transport-security"];
+/// A pod's page must not have the API's origin, from which `quorate proxy`, `kubectl proxy` and a
+/// master without TLS accept any request as the user's. With this policy it has an opaque origin.
 const SANDBOX: &str = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
 /// Of pods that name no port.
 const HTTP_PORT: u16 = 80;
@@ -61,19 +61,13 @@ impl Call {
             let location = [(LOCATION, format!("{base}/{query}"))];
             return Ok((StatusCode::MOVED_PERMANENTLY, location).into_response());
         }
-        let plain = parts.extensions.get::<Arc<Peer>>().is_some_and(|peer| peer.plain);
         let inner = if inner.is_empty() { "/" } else { inner };
         let uri: Uri = format!("{inner}{query}").parse().map_err(StatusError::internal)?;
         let mut request = Request::new(body);
         *request.headers_mut() = for_pod(parts.headers, &parts.uri);
         *request.method_mut() = parts.method;
         *request.uri_mut() = uri;
-        let mut response = self.forward_request(request, base).await?;
-        if plain {
-            let sandbox = HeaderValue::from_static(SANDBOX);
-            response.headers_mut().append(CONTENT_SECURITY_POLICY, sandbox);
-        }
-        Ok(response)
+        self.forward_request(request, base).await
     }
 
     /// Opens a connection with the port that the request means.
@@ -149,8 +143,7 @@ impl Call {
         })?;
         let (mut head, body) = answer.into_parts();
         head.version = Version::default();
-        end_to_end(&mut head.headers);
-        rewrite_location(&mut head.headers, base);
+        for_client(&mut head.headers, base);
         Ok(response_body::attach_guard(Response::from_parts(head, Body::new(body)), task))
     }
 }
@@ -193,6 +186,15 @@ fn for_pod(mut headers: HeaderMap, uri: &Uri) -> HeaderMap {
         headers.entry(HOST).or_insert(host);
     }
     headers
+}
+
+/// Makes the headers of a pod's response safe to serve from the API's origin.
+fn for_client(headers: &mut HeaderMap, base: &str) {
+    end_to_end(headers);
+    remove(headers, |name| ORIGIN_WIDE.contains(&name.as_str()));
+    rewrite_location(headers, base);
+    // A browser enforces every policy, so the pod's own cannot weaken this one.
+    headers.append(CONTENT_SECURITY_POLICY, HeaderValue::from_static(SANDBOX));
 }
 
 /// Leaves the headers that are not about one connection.

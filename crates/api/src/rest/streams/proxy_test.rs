@@ -46,3 +46,13 @@ fn pods_lead_to_their_own_paths() {
         assert_eq!(headers[LOCATION], wanted);
     }
 }
+
+#[test]
+fn a_pod_cannot_lift_its_sandbox() {
+    let mut headers = HeaderMap::new();
+    headers.insert(CONNECTION, HeaderValue::from_static("content-security-policy"));
+    headers.insert("clear-site-data", HeaderValue::from_static("\"*\""));
+    for_client(&mut headers, "/base/proxy");
+    assert_eq!(headers.len(), 1, "{headers:?}");
+    assert_eq!(headers[CONTENT_SECURITY_POLICY], SANDBOX);
+}
