@@ -4,9 +4,11 @@
 pub mod affinity;
 pub mod api_address;
 pub mod bootstrap_token;
+pub mod flow_control;
 pub mod ingress;
 pub mod job;
 pub mod load_balancer;
+pub mod network_policy;
 pub mod node;
 pub mod pod;
 pub mod runtime_handler;

@@ -53,6 +53,8 @@ kinds! {
     validating_admission_policy_binding => VALIDATING_ADMISSION_POLICY_BINDING,
     mutating_webhook_configuration => MUTATING_WEBHOOK_CONFIGURATION,
     validating_webhook_configuration => VALIDATING_WEBHOOK_CONFIGURATION,
+    flow_schema => FLOW_SCHEMA,
+    priority_level_configuration => PRIORITY_LEVEL_CONFIGURATION,
     custom_resource_definition => CUSTOM_RESOURCE_DEFINITION,
 }
 

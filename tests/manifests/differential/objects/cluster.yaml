@@ -89,3 +89,24 @@
   metadata: {name: monitors}
   roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: monitor}
   subjects: [{kind: ServiceAccount, name: robot, namespace: test}, {kind: Group, name: operators}]
+- apiVersion: flowcontrol.apiserver.k8s.io/v1
+  kind: PriorityLevelConfiguration
+  metadata: {name: reports}
+  spec:
+    type: Limited
+    limited:
+      nominalConcurrencyShares: 5
+      lendablePercent: 20
+      borrowingLimitPercent: 50
+      limitResponse: {type: Queue, queuing: {queues: 16, handSize: 2, queueLengthLimit: 20}}
+- apiVersion: flowcontrol.apiserver.k8s.io/v1
+  kind: FlowSchema
+  metadata: {name: reports}
+  spec:
+    priorityLevelConfiguration: {name: reports}
+    matchingPrecedence: 5000
+    distinguisherMethod: {type: ByUser}
+    rules:
+      - subjects: [{kind: ServiceAccount, serviceAccount: {namespace: test, name: reports}}]
+        resourceRules: [{verbs: [list], apiGroups: [apps], resources: [deployments], namespaces: [test]}]
+        nonResourceRules: [{verbs: [get], nonResourceURLs: [/metrics]}]
