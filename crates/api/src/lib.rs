@@ -23,10 +23,12 @@ mod server;
 #[cfg(test)]
 mod testing;
 mod ui;
+mod writes;
 
 pub use auth::secret_token;
 pub use concurrency::Metrics;
 pub use error::{ApiError, DOMAIN, internal, registry_status};
 pub use grpc::scheduler::Explain;
 pub use limits::{MAX_REQUEST_BYTES, REQUEST_TIMEOUT};
+pub use middleware::{AuditFileOptions, AuditLog};
 pub use server::{ApiOptions, Server};

@@ -17,8 +17,10 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Replaces [`REQUEST_TIMEOUT`] for requests that pass admission while webhooks are configured: one
 /// call may take 30 seconds, and its failure policy applies only afterwards.
 const WEBHOOK_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// Requests carried out at once, of those that have a deadline.
+/// Seats that the priority levels share, and also the limit of exempt requests in flight.
 pub(crate) const MAX_IN_FLIGHT: usize = 1024;
+/// How long a request waits for a seat.
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Watches, sessions and logs open at once.
 pub(crate) const MAX_STREAMS: usize = 16 * 1024;
 

@@ -44,7 +44,7 @@ use crate::grpc::objects_list;
 use crate::grpc::restore::RestoreService;
 use crate::grpc::scheduler::{Explain, SchedulerService};
 use crate::limits::{MAX_LINKS, MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
-use crate::middleware::RequestFilterLayer;
+use crate::middleware::{AuditLog, RequestFilterLayer};
 use crate::nodes::NodesService;
 use crate::outbound::Outbound;
 use crate::prometheus;
@@ -91,6 +91,8 @@ pub struct ApiOptions {
     pub join_options: Vec<String>,
     /// Other parts of the master whose metrics `/metrics` serves.
     pub collectors: Vec<Arc<dyn Collect>>,
+    /// Where audit events are written.
+    pub audit: Option<AuditLog>,
 }
 
 impl ApiOptions {
@@ -109,6 +111,7 @@ impl ApiOptions {
             master_options: Vec::new(),
             join_options: Vec::new(),
             collectors: Vec::new(),
+            audit: None,
         }
     }
 }
@@ -154,11 +157,14 @@ impl Server {
         let _probes = rest.start_aggregation();
         let etcd = self.etcd(&auth, &cancel).await?;
         let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
+        let audit = self.options.audit.clone();
+        let mut others = self.options.collectors.clone();
+        others.extend(audit.clone().map(|log| Arc::new(log) as Arc<dyn Collect>));
         let sources = prometheus::Sources {
             store: Arc::clone(&self.store),
             requests: self.metrics(),
             operations: self.options.operations.clone(),
-            others: self.options.collectors.clone(),
+            others,
         };
         let routes = prometheus::routes(routes, sources, self.registry.clone());
         let dashboard = self.dashboard();
@@ -177,7 +183,8 @@ impl Server {
         let health = report_health(&reporter, &self.registry, &cancel);
         let roles = Arc::clone(&auth);
         let beside = async { tokio::join!(health, roles.catch_up(), dashboard.run()).0 };
-        let filter = RequestFilterLayer { metrics: Arc::clone(&self.metrics), auth };
+        let filter =
+            RequestFilterLayer::new(self.metrics(), auth, self.registry.clone(), audit.clone());
         let service = GatewayLayer.layer(filter.layer(routes));
         // Itself, not a copy: when it is dropped nobody may listen any more, or clients that come
         // then wait for a master that is going away.
@@ -194,9 +201,13 @@ impl Server {
             cancel.clone(),
         );
         tokio::select! {
-            () = Box::pin(serve) => Ok(()),
+            () = Box::pin(serve) => {}
             never = Box::pin(beside) => match never {},
         }
+        if let Some(audit) = audit {
+            audit.flush().await;
+        }
+        Ok(())
     }
 
     fn nodes(&self, auth: &Arc<Auth>, cancel: &CancellationToken) -> NodesService {

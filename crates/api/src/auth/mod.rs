@@ -22,6 +22,7 @@ mod peer;
 mod policy_params;
 mod rbac;
 mod review;
+mod target;
 mod token;
 mod user_info;
 
@@ -38,6 +39,7 @@ pub(crate) use grpc::GROUP;
 pub(crate) use peer::Peer;
 pub(crate) use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
 pub(crate) use review::Review;
+pub(crate) use target::Target;
 pub use token::secret_token;
 pub(crate) use token::{IssuedToken, TokenError, TokenRequest, account_of};
 
@@ -100,6 +102,11 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
+    /// A user who impersonates nobody.
+    pub(crate) fn of(user: Arc<User>) -> Self {
+        Self { user, impersonator: None }
+    }
+
     /// Who has shown who they are.
     pub(crate) fn authenticated_user(&self) -> &User {
         self.impersonator.as_ref().unwrap_or(&self.user)
@@ -142,7 +149,7 @@ impl Attributes {
     }
 
     /// `pods`, `pods/log`
-    fn full_resource(&self) -> String {
+    pub(crate) fn full_resource(&self) -> String {
         if self.subresource.is_empty() {
             self.resource.clone()
         } else {
@@ -209,7 +216,7 @@ impl Auth {
         headers: &HeaderMap,
     ) -> Result<Caller, String> {
         match impersonate::wanted(headers)? {
-            None => Ok(Caller { user, impersonator: None }),
+            None => Ok(Caller::of(user)),
             Some(other) => {
                 impersonate::needs(&other).iter().try_for_each(|need| self.require(&user, need))?;
                 Ok(Caller { user: Arc::new(other.complete()), impersonator: Some(user) })
@@ -249,6 +256,7 @@ impl Auth {
     /// # Errors
     /// In Kubernetes' words.
     pub(crate) fn require(&self, user: &User, wanted: &Attributes) -> Result<(), String> {
+        Target::note_authorization(wanted);
         if self.authorize(user, wanted).allowed { Ok(()) } else { Err(refusal(user, wanted)) }
     }
 

@@ -82,7 +82,7 @@ pub(crate) async fn serve<S>(
     S::Future: Send + 'static,
 {
     let (slots, tasks) = (Slots::new(max_connections), TaskTracker::new());
-    let start = |(stream, address): (TcpStream, SocketAddr), slot: Option<Slot>, service: S| {
+    let start = |stream: TcpStream, slot: Option<Slot>, service: S| {
         let Some(slot) = slot else { return };
         let (cancel, tls) = (cancel.clone(), tls.clone());
         let (metrics, calls) = (Arc::clone(&metrics), InlineExecutor::default());
@@ -103,7 +103,7 @@ pub(crate) async fn serve<S>(
                 ended = connection(stream, tls, service, calls, cancel) => ended,
             };
             if let Err(error) = ended {
-                tracing::debug!(%address, %error, "connection closed with an error");
+                tracing::debug!(address = %slot.connection.client, %error, "connection closed with an error");
             }
             drop(slot);
         };
@@ -116,7 +116,7 @@ pub(crate) async fn serve<S>(
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok(accepted) => start(accepted, slots.take().await, service.clone()),
+            Ok((stream, address)) => start(stream, slots.take(address).await, service.clone()),
             Err(error) => {
                 tracing::warn!(%error, "failed to accept connection");
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -124,8 +124,8 @@ pub(crate) async fn serve<S>(
         }
     }
     // Who has connected already may have sent something: to close the port resets them.
-    for accepted in waiting(listener, max_connections) {
-        start(accepted, slots.take().await, service.clone());
+    for (stream, address) in waiting(listener, max_connections) {
+        start(stream, slots.take(address).await, service.clone());
     }
     tasks.close();
     if tokio::time::timeout(DRAIN_TIMEOUT, tasks.wait()).await.is_err() {

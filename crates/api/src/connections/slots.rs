@@ -6,6 +6,7 @@
 //! an active client.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -36,6 +37,7 @@ struct State {
 
 /// An open connection; an extension of its requests.
 pub(crate) struct Connection {
+    pub client: SocketAddr,
     id: u64,
     slots: Arc<Slots>,
     /// Written only under the lock of the slots.
@@ -55,7 +57,7 @@ impl Slots {
     }
 
     /// A slot for a new connection. At the limit this closes another one and waits until it is gone.
-    pub async fn take(self: &Arc<Self>) -> Option<Slot> {
+    pub async fn take(self: &Arc<Self>, client: SocketAddr) -> Option<Slot> {
         if self.free.available_permits() == 0 {
             self.close_oldest();
         }
@@ -63,6 +65,7 @@ impl Slots {
         let mut state = self.state.lock();
         state.next_id += 1;
         let connection = Arc::new(Connection {
+            client,
             id: state.next_id,
             slots: Arc::clone(self),
             established: AtomicBool::new(false),

@@ -279,7 +279,7 @@ fn refusal(status: &Status, code: StatusCode) -> Response<Body> {
 }
 
 /// As grpc-gateway maps them.
-fn http_code(code: Code) -> StatusCode {
+pub(crate) fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
         Code::Cancelled => StatusCode::REQUEST_TIMEOUT,

@@ -79,7 +79,7 @@ pub(crate) fn is_kv(path: &str) -> bool {
 
 use auth::{AuthCache, Hasher};
 pub(crate) use error::{too_large, too_many_requests};
-pub(crate) use gateway::GatewayLayer;
+pub(crate) use gateway::{GatewayLayer, http_code};
 pub(crate) use maintenance::{ETCD_VERSION, alarm_name};
 pub(crate) use require_leader::has_leader;
 

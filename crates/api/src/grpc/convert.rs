@@ -66,6 +66,7 @@ impl Encoder {
     }
 
     pub fn object(&self, stored: &Object) -> v1::Object {
+        crate::auth::Target::note_response(stored.name());
         let mut message = object(stored);
         if self.is_verbatim() {
             return message;

@@ -3,10 +3,10 @@ use std::fmt::Debug;
 
 use axum::http::request::Builder;
 use bytes::Bytes;
-use futures::FutureExt as _;
 use parking_lot::Mutex;
-use quorate_registry::{Registry, RegistryOptions};
+use quorate_registry::{Consistency, RegistryOptions, WriteOptions};
 use quorate_store::MemoryStore;
+use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::field::Field;
 use tracing::span::{Id, Record};
@@ -14,17 +14,37 @@ use tracing::{Event, Metadata, Subscriber};
 
 use super::*;
 use crate::auth::User;
-use crate::concurrency::USER_SHARE_DIVISOR;
-use crate::limits::{MAX_IN_FLIGHT, REQUEST_TIMEOUT};
+use crate::concurrency::{LIST_SEATS, USER_SHARE_DIVISOR};
+use crate::limits::{MAX_IN_FLIGHT, MAX_STREAMS, REQUEST_TIMEOUT};
 
 const GRPC: (&str, &str) = ("content-type", "application/grpc");
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// Of a master that has just started.
-fn auth() -> (Arc<Auth>, DropGuard) {
-    let cancel = CancellationToken::new();
-    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
-    (Arc::new(Auth::new(registry)), cancel.drop_guard())
+/// The authorizer of a master that has just started.
+struct Fixture {
+    auth: Arc<Auth>,
+    registry: Registry,
+    metrics: Arc<Metrics>,
+    _stop: DropGuard,
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let cancel = CancellationToken::new();
+        let registry =
+            Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
+        let auth = Arc::new(Auth::new(registry.clone()));
+        Self { auth, registry, metrics: Arc::default(), _stop: cancel.drop_guard() }
+    }
+
+    fn layer(&self, audit: Option<AuditLog>) -> RequestFilterLayer {
+        let (metrics, auth) = (Arc::clone(&self.metrics), Arc::clone(&self.auth));
+        RequestFilterLayer::new(metrics, auth, self.registry.clone(), audit)
+    }
+}
+
+async fn succeed(_: Request<Body>) -> Result<Response<Body>, Infallible> {
+    Ok(Response::new(Body::empty()))
 }
 
 /// A request of somebody whom the connection knows.
@@ -40,12 +60,12 @@ fn somebody(name: &str) -> User {
 
 #[tokio::test]
 async fn a_header_opens_no_path() {
-    let (auth, _stop) = auth();
-    auth.catch_up().await;
+    let master = Fixture::new();
+    master.auth.catch_up().await;
     let admitted = |path: &str, content_type: &str| {
         let request = by(&somebody("jane")).uri(path).header(CONTENT_TYPE, content_type);
         let request = request.body(Body::empty()).unwrap();
-        authenticate(&auth, &RequestClass::of(&request), &request).is_ok()
+        authenticate(&master.auth, &RequestClass::of(&request), &request, &mut None).is_ok()
     };
     for path in ["/metrics", "/openapi/v3", "/nowhere"] {
         for content_type in ["application/json", "application/grpc", "application/grpc+proto"] {
@@ -60,13 +80,12 @@ async fn a_header_opens_no_path() {
 
 #[tokio::test]
 async fn a_master_that_has_not_caught_up_neither_admits_nor_refuses_by_role() {
-    let (auth, _stop) = auth();
+    let master = Fixture::new();
     // As where objects are known.
     let service = tower::service_fn(|_: Request<Body>| async {
         Ok::<_, Infallible>(rest::StatusError::forbidden("no role allows it").into_response())
     });
-    let filter =
-        RequestFilterLayer { metrics: Arc::default(), auth: Arc::clone(&auth) }.layer(service);
+    let filter = master.layer(None).layer(service);
     let codes = async || {
         let mut codes = Vec::new();
         let unknown = || Request::builder().uri(PODS);
@@ -79,21 +98,21 @@ async fn a_master_that_has_not_caught_up_neither_admits_nor_refuses_by_role() {
         codes
     };
     assert_eq!(codes().await, [503, 503, 503, 403], "an administrator needs no role");
-    auth.catch_up().await;
+    master.auth.catch_up().await;
     assert_eq!(codes().await, [401, 403, 403, 403]);
 }
 
 /// The clock stands still unless everybody waits.
 #[tokio::test(start_paused = true)]
 async fn a_call_whose_message_does_not_come_ends() {
-    let (auth, _stop) = auth();
+    let master = Fixture::new();
     // What tonic makes of a body that it cannot read.
     let service = tower::service_fn(|request: Request<Body>| async {
         let read = axum::body::to_bytes(request.into_body(), 1024).await;
         let status = read.map_or_else(|error| Status::from_error(error.into()), |_| Status::ok(""));
         Ok::<Response<Body>, Infallible>(status.into_http())
     });
-    let mut filter = RequestFilterLayer { metrics: Arc::default(), auth }.layer(service);
+    let mut filter = master.layer(None).layer(service);
     let mut ask = |path: &str| {
         let nothing = futures::stream::pending::<Result<Bytes, Infallible>>();
         let request = by(&User::trusted()).uri(path).header(GRPC.0, GRPC.1);
@@ -106,29 +125,112 @@ async fn a_call_whose_message_does_not_come_ends() {
     assert!(ask("/quorate.v1.Nodes/Session").await.is_err(), "a session may be silent");
 }
 
-#[tokio::test]
-async fn nobody_takes_all_places() {
-    let (auth, _stop) = auth();
-    auth.catch_up().await;
-    let service = tower::service_fn(|_: Request<Body>| {
-        std::future::pending::<Result<Response<Body>, Infallible>>()
-    });
-    let mut filter = RequestFilterLayer { metrics: Arc::default(), auth }.layer(service);
-    let mut open = Vec::new();
-    let mut is_taken = |name: &str, path: &str| {
-        let request = by(&somebody(name)).uri(path).body(Body::empty()).unwrap();
-        let mut answer = filter.call(request);
-        let refused = answer.as_mut().now_or_never().is_some();
-        open.push(answer);
-        !refused
+#[tokio::test(start_paused = true)]
+async fn a_flood_waits_and_others_do_not() {
+    let master = Fixture::new();
+    master.auth.catch_up().await;
+    let mut filter = master.layer(None).layer(tower::service_fn(succeed));
+    let mut call = |name: &str, path: &str| {
+        filter.call(by(&somebody(name)).uri(path).body(Body::empty()).unwrap())
     };
-    for _ in 0..MAX_IN_FLIGHT / USER_SHARE_DIVISOR {
-        assert!(is_taken("jane", PODS));
+    // Each keeps its seats until it is polled.
+    let lists = MAX_IN_FLIGHT / USER_SHARE_DIVISOR / LIST_SEATS;
+    let mut flood: Vec<_> = (0..lists).map(|_| call("jane", PODS)).collect();
+    let waiting = call("jane", PODS);
+    assert_eq!((master.metrics.in_flight(), master.metrics.queued()), (lists, 1));
+    assert_eq!(call("joe", PODS).await.unwrap().status(), StatusCode::OK);
+    assert_eq!(call("jane", "/readyz").await.unwrap().status(), StatusCode::OK);
+    let disguised = call("jane", &format!("{PODS}/exec")).await.unwrap();
+    assert_eq!(disguised.status(), StatusCode::TOO_MANY_REQUESTS, "a pod named exec is no stream");
+    flood.pop();
+    assert_eq!(waiting.await.unwrap().status(), StatusCode::OK);
+    drop(flood);
+    assert_eq!((master.metrics.in_flight(), master.metrics.open_streams()), (0, 0));
+}
+
+#[tokio::test]
+async fn users_cannot_take_the_streams_of_nodes() {
+    let master = Fixture::new();
+    let take = |user: &User| {
+        Permit::take(&master.metrics, true, &Caller::of(Arc::new(user.clone())), None).ok()
+    };
+    let mut open: Vec<_> = std::iter::from_fn(|| take(&somebody("jane"))).collect();
+    assert_eq!(open.len(), MAX_STREAMS / USER_SHARE_DIVISOR);
+    for name in 0..20 {
+        open.extend(std::iter::from_fn(|| take(&somebody(&name.to_string()))));
     }
-    assert!(!is_taken("jane", PODS));
-    assert!(is_taken("jane", "/readyz"), "whether it lives can always be asked");
-    // One of them may have got her counter.
-    assert!(["joe", "jim", "joan", "jack"].iter().any(|name| is_taken(name, PODS)));
+    assert_eq!(open.len(), MAX_STREAMS / 8 * 7);
+    // A few may share the counter of one of those users.
+    let mut nodes = (0..20).map(|number| somebody(&format!("system:node:{number}")));
+    assert!(
+        nodes.any(|node| take(&User { groups: vec!["system:nodes".into()], ..node }).is_some())
+    );
+}
+
+#[tokio::test]
+async fn stored_objects_drive_the_limiter() {
+    let master = Fixture::new();
+    master.auth.catch_up().await;
+    let mut filter = master.layer(None).layer(tower::service_fn(succeed));
+    let mut call = async |name: &str| {
+        let request = by(&somebody(name)).uri(PODS).body(Body::empty()).unwrap();
+        let response = filter.call(request).await.unwrap();
+        let uid = |of: &str| {
+            response.headers()[format!("x-kubernetes-pf-{of}-uid")].to_str().unwrap().to_owned()
+        };
+        (response.status().as_u16(), vec![uid("flowschema"), uid("prioritylevel")])
+    };
+    let built_in = (200, vec!["catch-all".to_owned(); 2]);
+    assert_eq!(call("jane").await, built_in);
+    let schema = json!({"priorityLevelConfiguration": {"name": "jail"}, "rules": [{
+        "subjects": [{"kind": "User", "user": {"name": "jane"}}],
+        "resourceRules": [
+            {"verbs": ["list"], "apiGroups": [""], "resources": ["pods"], "namespaces": ["default"]},
+        ],
+    }]});
+    let level = json!({"type": "Limited", "limited": {
+        "nominalConcurrencyShares": 0, "borrowingLimitPercent": 0, "limitResponse": {"type": "Reject"},
+    }});
+    let mut uids = Vec::new();
+    for (kind, spec) in [("FlowSchema", schema), ("PriorityLevelConfiguration", level)] {
+        let object = json!({
+            "apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": kind,
+            "metadata": {"name": "jail"}, "spec": spec,
+        });
+        let created = Box::pin(master.registry.create(object, &WriteOptions::default())).await;
+        uids.push(created.unwrap().uid().to_owned());
+    }
+    master.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    assert_eq!(call("jane").await, (429, uids));
+    assert_eq!(call("joe").await, built_in);
+}
+
+#[tokio::test]
+async fn failed_logins_and_refusals_are_audit_events() {
+    let master = Fixture::new();
+    master.auth.catch_up().await;
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let options =
+        AuditFileOptions { path: path.clone(), max_bytes: 1 << 20, max_backups: 1, max_age: None };
+    let log = AuditLog::to_file(options).unwrap();
+    let mut filter = master.layer(Some(log.clone())).layer(tower::service_fn(succeed));
+    let jane = || by(&somebody("jane"));
+    for request in [
+        Request::builder().uri(PODS).header("authorization", "Bearer wrong"),
+        Request::builder().uri("/quorate.v1.Objects/Get").header(GRPC.0, GRPC.1),
+        Request::builder().uri("/readyz"),
+        jane().uri(PODS),
+        jane().uri(PODS).header("impersonate-user", "joe"),
+    ] {
+        filter.call(request.body(Body::empty()).unwrap()).await.unwrap();
+    }
+    log.flush().await;
+    let text = std::fs::read_to_string(path).unwrap();
+    let events = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let found = events.map(|it| json!([it["user"]["username"], it["responseStatus"]["code"]]));
+    assert_eq!(found.collect::<Value>(), json!([[null, 401], [null, 401], ["jane", 403]]));
+    assert!(!text.contains("wrong"), "{text}");
 }
 
 /// Notes the lines of the audit log.
@@ -162,11 +264,8 @@ impl Subscriber for Lines {
 async fn changes_are_written_down_whoever_makes_them_and_waits_for_them() {
     let lines = Lines::default();
     let _written = tracing::subscriber::set_default(lines.clone());
-    let (auth, _stop) = auth();
-    let service = tower::service_fn(|_: Request<Body>| async {
-        Ok::<_, Infallible>(Response::new(Body::empty()))
-    });
-    let mut filter = RequestFilterLayer { metrics: Arc::default(), auth }.layer(service);
+    let master = Fixture::new();
+    let mut filter = master.layer(None).layer(tower::service_fn(succeed));
     let mut call = |method: &str, path: &str, (name, value): (&str, &str)| {
         let request = by(&User::trusted()).method(method).uri(path).header(name, value);
         filter.call(request.body(Body::empty()).unwrap())

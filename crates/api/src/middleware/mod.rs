@@ -17,11 +17,12 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Request, Response, StatusCode};
 use axum::response::IntoResponse as _;
+use quorate_registry::Registry;
 use tonic::{Code, Status};
 use tower::{BoxError, Layer, Service};
 
-use crate::auth::{Attributes, Auth, Caller, MASTERS, Peer};
-use crate::concurrency::{Metrics, Permit};
+use crate::auth::{Attributes, Auth, Caller, MASTERS, Peer, Target};
+use crate::concurrency::{Classifier, Metrics, Overloaded, Permit, Schema};
 use crate::connections::Connection;
 use crate::error::{status, unavailable};
 use crate::etcd;
@@ -29,6 +30,7 @@ use crate::limits::MAX_REQUEST_BYTES;
 use crate::response_body::attach_guard;
 use crate::{rest, ui};
 use audit::AuditEntry;
+pub use audit::{AuditFileOptions, AuditLog};
 use body_timeout::DeadlineBody;
 use metrics::Observation;
 pub(crate) use metrics::RequestMetrics;
@@ -105,6 +107,15 @@ impl RequestClass {
         if self.grpc && !self.stream { Body::new(DeadlineBody::new(body)) } else { Body::new(body) }
     }
 
+    /// What FlowSchemas are matched against. A gRPC call is a path, because its message comes later.
+    fn target<B>(&self, request: &Request<B>) -> Attributes {
+        let (method, uri) = (request.method(), request.uri());
+        match (!self.grpc).then(|| rest::resource_request(method, uri)).flatten() {
+            Some(resource) => resource.attributes_in(uri),
+            None => Attributes::path(&method.as_str().to_ascii_lowercase(), uri.path()),
+        }
+    }
+
     fn unknown_caller(&self, text: &str) -> Response<Body> {
         if self.grpc {
             return status(Code::Unauthenticated, "Unauthorized", text).into_http();
@@ -154,29 +165,61 @@ impl RequestClass {
 }
 
 #[derive(Clone)]
-pub(crate) struct RequestFilterLayer {
-    pub metrics: Arc<Metrics>,
-    pub auth: Arc<Auth>,
+pub(crate) struct RequestFilterLayer(Arc<Shared>);
+
+struct Shared {
+    metrics: Arc<Metrics>,
+    auth: Arc<Auth>,
+    classifier: Classifier,
+    audit: Option<AuditLog>,
+}
+
+impl RequestFilterLayer {
+    pub(crate) fn new(
+        metrics: Arc<Metrics>,
+        auth: Arc<Auth>,
+        registry: Registry,
+        audit: Option<AuditLog>,
+    ) -> Self {
+        Self(Arc::new(Shared { metrics, auth, classifier: Classifier::new(registry), audit }))
+    }
+}
+
+impl Shared {
+    /// Takes a request's permit, and finds the FlowSchema that its response is to name.
+    fn admit<B>(
+        &self,
+        class: &RequestClass,
+        request: &Request<B>,
+        caller: &Caller,
+    ) -> (Result<Permit, Overloaded>, Option<Arc<Schema>>) {
+        // An administrator's calls are exempt, and etcd's are too cheap to be classified for nothing.
+        let is_exempt = class.grpc && caller.user.is_in(MASTERS);
+        let target = (!is_exempt).then(|| class.target(request));
+        let matched =
+            target.and_then(|it| Some((self.classifier.classify(&caller.user, &it)?, it)));
+        let permit = Permit::take(&self.metrics, class.stream, caller, matched.as_ref());
+        (permit, matched.map(|(schema, _)| schema))
+    }
 }
 
 impl<S> Layer<S> for RequestFilterLayer {
     type Service = RequestFilter<S>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        RequestFilter { inner, metrics: Arc::clone(&self.metrics), auth: Arc::clone(&self.auth) }
+        RequestFilter { inner, shared: Arc::clone(&self.0) }
     }
 }
 
 #[derive(Clone)]
 pub(crate) struct RequestFilter<S> {
     inner: S,
-    metrics: Arc<Metrics>,
-    auth: Arc<Auth>,
+    shared: Arc<Shared>,
 }
 
 impl<S, B> Service<Request<B>> for RequestFilter<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>>,
+    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
     S::Future: Send + 'static,
     S::Error: Send + 'static,
     B: http_body::Body<Data = bytes::Bytes> + Send + Unpin + 'static,
@@ -192,44 +235,50 @@ where
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
         let class = RequestClass::of(&request);
-        let metrics = Arc::clone(&self.metrics);
+        let metrics = Arc::clone(&self.shared.metrics);
         metrics.requests.inc();
         let observation = Observation::start(&metrics.by_route, &class, &request);
-        let caller = match authenticate(&self.auth, &class, &request) {
-            Ok(caller) => caller,
-            Err(refused) => {
-                metrics.failed.inc();
-                return Box::pin(async move { Ok(observation.finish(*refused)) });
-            }
-        };
-        // Whoever asks whether this master lives hears it, however many others there are.
-        let counted = caller.as_ref().filter(|_| !class.public);
-        let permit =
-            counted.map(|caller| Permit::take(&metrics, class.stream, caller.authenticated_user()));
-        let Ok(permit) = permit.transpose() else {
-            metrics.shed.inc();
-            let refused = class.overloaded(request.uri().path());
-            return Box::pin(async move { Ok(observation.finish(refused)) });
-        };
+        let mut entry = AuditEntry::new(&request, &class, self.shared.audit.as_ref());
+        if let Err(mut refused) =
+            authenticate(&self.shared.auth, &class, &request, &mut entry.caller)
+        {
+            metrics.failed.inc();
+            entry.refused(&mut refused, &class);
+            return Box::pin(async move { Ok(observation.finish(*refused)) });
+        }
+        // Health checks are answered however many other requests there are.
+        let counted = entry.caller.as_ref().filter(|_| !class.public);
+        let (permit, schema) = counted.map(|it| self.shared.admit(&class, &request, it)).unzip();
+        let (mut permit, schema) = (permit.transpose(), schema.flatten());
         let connection = request.extensions_mut().remove::<Arc<Connection>>();
-        if let Some(connection) = connection.as_ref().filter(|_| permit.is_some()) {
+        if let Some(connection) = connection.as_ref().filter(|_| matches!(permit, Ok(Some(_)))) {
             connection.establish();
         }
-        if let Some(caller) = &caller {
-            request.extensions_mut().insert(Arc::clone(&caller.user));
+        if let Some(caller) = &entry.caller {
+            identify(&mut request, caller);
         }
-        let peer = request.extensions().get::<Arc<Peer>>();
-        if let Some((presented, _)) = peer.and_then(|peer| peer.certificate.as_ref())
-            && caller.as_ref().is_some_and(|caller| caller.acting_as().is_none())
-        {
-            let presented = Arc::clone(presented);
-            request.extensions_mut().insert(presented);
-        }
-        let mut entry = AuditEntry::new(&request, caller, class.grpc);
+        let request = request.map(|body| class.body(body));
+        // The one that is ready goes with the request.
+        let spare = self.inner.clone();
+        let mut inner = std::mem::replace(&mut self.inner, spare);
         let start = Instant::now();
-        let answer = self.inner.call(request.map(|body| class.body(body)));
         Box::pin(async move {
-            let response = answer.await?;
+            if let Ok(Some(waiting)) = &mut permit
+                && waiting.ready().await.is_err()
+            {
+                permit = Err(Overloaded);
+            }
+            let name_schema = |mut response: Response<Body>| {
+                schema.iter().for_each(|schema| schema.write_headers(response.headers_mut()));
+                response
+            };
+            let Ok(permit) = permit else {
+                metrics.shed.inc();
+                let refused = name_schema(class.overloaded(&entry.path));
+                entry.discard();
+                return Ok(observation.finish(refused));
+            };
+            let response = Target::scope(entry.target(), inner.call(request)).await?;
             let failed = class.failed(&response);
             if failed {
                 metrics.failed.inc();
@@ -238,11 +287,11 @@ where
             let (method, path) = (&entry.method, &entry.path);
             tracing::debug!(%method, path, code, failed, elapsed = ?start.elapsed(), "request");
             let response = if failed { reword(response, path) } else { response };
-            let response = observation.finish(response);
-            entry.answered(code, failed);
+            let mut response = name_schema(observation.finish(response));
+            entry.answered(&mut response, &class);
             // A stream is open until its body is dropped, not until its headers are sent.
             Ok(if class.stream && !failed {
-                attach_guard(response, permit)
+                attach_guard(response, permit.map(Permit::without_seat))
             } else if write_timeout::is_large(&response) {
                 write_timeout::with_timeout(response, connection, permit)
             } else {
@@ -252,20 +301,34 @@ where
     }
 }
 
-/// Who the caller is; `None` for those who show nothing and ask for what everybody may see. gRPC's
-/// methods and plain paths are judged here, resources where they are known.
+/// Tells the handlers who the caller is.
+fn identify<B>(request: &mut Request<B>, caller: &Caller) {
+    request.extensions_mut().insert(Arc::clone(&caller.user));
+    let peer = request.extensions().get::<Arc<Peer>>();
+    if let Some((presented, _)) = peer.and_then(|peer| peer.certificate.as_ref())
+        && caller.acting_as().is_none()
+    {
+        let presented = Arc::clone(presented);
+        request.extensions_mut().insert(presented);
+    }
+}
+
+/// Sets `caller` as far as it is known, also if the request is then refused. It stays `None` for an
+/// anonymous request for a public path. gRPC methods and plain paths are authorized here, resources
+/// where they are known.
 fn authenticate<B>(
     auth: &Auth,
     class: &RequestClass,
     request: &Request<B>,
-) -> Result<Option<Caller>, Box<Response<Body>>> {
+    caller: &mut Option<Caller>,
+) -> Result<(), Box<Response<Body>>> {
     let peer = request.extensions().get::<Arc<Peer>>();
     if !class.public && peer.is_some_and(|peer| peer.plain) {
         origin_check::check(request).map_err(|text| Box::new(class.forbidden(&text)))?;
     }
     if let Some(refusal) = peer.and_then(|peer| peer.refusal()) {
         let refused = || Box::new(class.unknown_caller(&refusal.to_string()));
-        return if class.public { Ok(None) } else { Err(refused()) };
+        return if class.public { Ok(()) } else { Err(refused()) };
     }
     let refuse = |refusal: Response<Body>| {
         Box::new(if auth.has_caught_up() { refusal } else { class.not_ready(auth) })
@@ -274,7 +337,7 @@ fn authenticate<B>(
     let known = peer.and_then(|peer| auth.authenticate(peer, request.headers()));
     let Some(user) = known else {
         let refused = || refuse(class.unknown_caller("Unauthorized"));
-        return if class.public { Ok(None) } else { Err(refused()) };
+        return if class.public { Ok(()) } else { Err(refused()) };
     };
     // The dashboard's data routes are authorized as the gRPC methods that they correspond to.
     let method = ui::grpc_method(request.uri().path());
@@ -283,14 +346,15 @@ fn authenticate<B>(
     if needs_roles && !auth.has_caught_up() {
         return Err(Box::new(class.not_ready(auth)));
     }
-    let caller = auth.impersonate(user, request.headers()).map_err(refused)?;
+    *caller = Some(Caller::of(Arc::clone(&user)));
+    let caller = caller.insert(auth.impersonate(user, request.headers()).map_err(refused)?);
     // Whatever the body is said to be: what counts is which service will answer.
     auth.require_call(&caller.user, path).map_err(refused)?;
     if !class.grpc && !class.public && method.is_none() && !path.starts_with("/api") {
         let verb = request.method().as_str().to_ascii_lowercase();
         auth.require(&caller.user, &Attributes::path(&verb, path)).map_err(refused)?;
     }
-    Ok(Some(caller))
+    Ok(())
 }
 
 /// gRPC reports a message over the limit as OUT_OF_RANGE, which is our "revision is gone".

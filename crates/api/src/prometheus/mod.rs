@@ -98,6 +98,7 @@ fn requests(scrape: &mut Scrape, metrics: &Metrics) {
     scrape.metric("quorate_api_requests_failed_total", help, &metrics.failed);
     let help = "Requests in flight, excluding streams.";
     scrape.gauge("quorate_api_requests_in_flight", help, metrics.in_flight());
+    scrape.gauge("quorate_api_requests_queued", "Requests that wait for a seat.", metrics.queued());
     scrape.gauge(
         "quorate_api_streams_open",
         "Open watch, session and log streams.",

@@ -58,6 +58,11 @@ impl ResourceRequest {
         }
     }
 
+    /// [`Self::attributes`] with the query of `uri`.
+    pub fn attributes_in(&self, uri: &Uri) -> Attributes {
+        self.attributes(&Query::of(uri))
+    }
+
     /// Does it turn into a connection with a pod? Clients ask by GET or POST.
     ///
     /// A connection to a pod is authorised as `create` whatever the HTTP method; a WebSocket

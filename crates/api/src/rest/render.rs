@@ -82,6 +82,7 @@ impl Renderer {
     /// # Errors
     /// When its metadata cannot be encoded, which is a bug.
     pub fn object(&self, object: &Object) -> Result<Vec<u8>> {
+        crate::auth::Target::note_response(object.name());
         match self.accept.form {
             ResponseFormat::Object => Ok(self.json(object).to_vec()),
             ResponseFormat::Partial => partial(object).map(String::into_bytes),

@@ -15,6 +15,7 @@ use quorate_registry::{PodSecurityDefaults, RegistryOptions};
 use quorate_scheduler::score::Weights;
 use quorate_scheduler::{Explainer, Policy, SchedulerOptions};
 
+use super::audit::AuditArgs;
 use super::backup::BackupArgs;
 use super::credentials::CredentialArgs;
 use super::encryption::EncryptionArgs;
@@ -112,6 +113,10 @@ pub struct MasterArgs {
     /// an enforce label, except kube-system; the same on all masters
     #[arg(long, value_name = "LEVEL", default_value = "privileged")]
     pub(super) pod_security_default: PodSecurityDefaults,
+    /// Refuse new externalIPs on Services, like Kubernetes' DenyServiceExternalIPs; the same on all
+    /// masters
+    #[arg(long)]
+    pub(super) deny_service_external_ips: bool,
     /// Remove a master that has been unreachable for this long, such as 30m, once a replacement is a
     /// voter; 0 never removes one
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse_autopilot)]
@@ -122,6 +127,8 @@ pub struct MasterArgs {
     pub(super) encryption: EncryptionArgs,
     #[command(flatten)]
     pub(super) backup: BackupArgs,
+    #[command(flatten)]
+    pub(super) audit: AuditArgs,
     #[command(flatten)]
     pub log: crate::logging::LogArgs,
 }
@@ -178,6 +185,7 @@ pub(super) fn registry_options(args: &MasterArgs, keys: Keys) -> RegistryOptions
         service_cidr: args.service_cidr,
         request_timeout: REGISTRY_TIMEOUT,
         pod_security: args.pod_security_default.clone(),
+        deny_external_ips: args.deny_service_external_ips,
         keys,
         ..RegistryOptions::default()
     }
@@ -266,6 +274,16 @@ mod tests {
         let mut options = join_options(&parse("--heartbeat-ms 200"));
         options.retain(|option| !option.contains("-cidr="));
         assert_eq!(options, ["--heartbeat-ms=200"]);
+    }
+
+    #[test]
+    fn audit_flags_open_a_log() {
+        assert!(parse("").audit.open().unwrap().is_none());
+        assert!(parse("--audit-log-path - --audit-log-maxage 1").audit.open().is_err());
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("new/audit.log");
+        let flags = format!("--audit-log-path {} --audit-log-maxsize 1", path.display());
+        assert!(parse(&flags).audit.open().unwrap().is_some() && path.exists());
     }
 
     #[test]

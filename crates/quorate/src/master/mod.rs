@@ -1,6 +1,7 @@
 //! `quorate master`: startup and shutdown of a master (store, registry, controllers and API server).
 
 mod args;
+mod audit;
 mod backup;
 mod credentials;
 mod encryption;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use quorate_api::{ApiOptions, Server};
+use quorate_api::{ApiOptions, AuditLog, Server};
 use quorate_controllers::{ApiAccess, ApiAddressHealth, lead};
 use quorate_objects::net::Ipv4Net;
 use quorate_operations::backup::BackupOptions;
@@ -64,6 +65,7 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
         Founding::examine(&args.data_dir, args.tls_dir.as_deref(), &args.cluster_id, args.join);
     let mut options = store_options(&args, &founding, secrets.gate());
     let backup = args.backup.options(&options, secrets.keys.clone())?;
+    let audit = args.audit.open()?;
     systemd::status("waiting for free disk space");
     // With its ports closed, so that nobody counts on a master that waits.
     match signal.run_until_cancelled(quorate_raftstore::wait_for_disk_space(&options)).await {
@@ -93,7 +95,7 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
             return Ok(());
         }
     };
-    let prepared = Prepared { listener, secrets, backup, founding };
+    let prepared = Prepared { listener, secrets, backup, audit, founding };
     let end = Box::pin(serve(&args, &store, prepared, &signal, base)).await?;
     drop((store, stall, raft));
     match end {
@@ -107,6 +109,7 @@ struct Prepared {
     listener: TcpListener,
     secrets: Secrets,
     backup: BackupOptions,
+    audit: Option<AuditLog>,
     founding: Founding,
 }
 
@@ -131,7 +134,7 @@ fn restart() -> io::Error {
 async fn serve(
     args: &MasterArgs,
     store: &Arc<RaftStore>,
-    Prepared { listener, secrets, backup, founding }: Prepared,
+    Prepared { listener, secrets, backup, audit, founding }: Prepared,
     signal: &CancellationToken,
     base: CancellationToken,
 ) -> anyhow::Result<End> {
@@ -167,6 +170,7 @@ async fn serve(
         master_options: common_options(args),
         join_options: join_options(args),
         collectors: options.collectors(),
+        audit,
         ..ApiOptions::new(listener, &args.cluster_id)
     };
     let server = Server::new(registry.clone(), shared.clone(), api_options);
