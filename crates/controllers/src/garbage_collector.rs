@@ -57,7 +57,7 @@ impl GarbageCollector {
     }
 
     fn dependents(&self, object: &Object) -> Vec<Arc<Object>> {
-        self.context.registry().cache().by_owner(object.uid())
+        self.context.registry().cache().by_owner(&object.key().namespace, object.uid())
     }
 
     /// Deletes a dependent, or, when another owner lives, takes the references to owners that are

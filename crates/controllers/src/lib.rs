@@ -9,6 +9,7 @@ mod autoscaler;
 mod custom_resources;
 mod disruption;
 mod endpoints;
+mod flow_schemas;
 mod framework;
 mod garbage_collector;
 mod load_balancer;
@@ -34,5 +35,7 @@ mod fake;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod interleave_test;
+#[cfg(test)]
+mod owners_test;
 #[cfg(test)]
 mod resync_test;

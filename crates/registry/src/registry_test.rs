@@ -656,13 +656,14 @@ async fn the_cache_has_indexes() {
     let revision = results[0].as_ref().unwrap().revision;
     let cache = f.registry.cache();
     cache.wait(revision, TEST_TIMEOUT).await.unwrap();
-    assert_eq!(cache.by_owner(owner.uid()).len(), 1);
+    let dependents = |namespace: &str| cache.by_owner(namespace, owner.uid()).len();
+    assert_eq!(["default", "other", ""].map(dependents), [1, 0, 1]);
     assert_eq!(cache.pods_on("n1").len(), 1);
     assert_eq!(cache.pods_on("n2").len(), 0);
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     let gone = f.delete(&kinds::POD, "owned", now).await.unwrap().object.revision;
     cache.wait(gone, TEST_TIMEOUT).await.unwrap();
-    assert!(cache.by_owner(owner.uid()).is_empty() && cache.pods_on("n1").is_empty());
+    assert!(dependents("") == 0 && cache.pods_on("n1").is_empty());
 }
 
 #[derive(Clone, Debug)]

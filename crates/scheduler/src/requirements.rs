@@ -348,12 +348,12 @@ pub fn tagged(image: &str) -> String {
 fn group_of(object: &Pod) -> Option<Group> {
     // DefaultHasher::new() has fixed keys: the same pods make the same groups everywhere.
     let mut hasher = DefaultHasher::new();
+    object.metadata.namespace.hash(&mut hasher);
     if let Some(owner) = pod::controller_of(&object.metadata) {
         owner.uid.hash(&mut hasher);
         return Some(hasher.finish());
     }
     let labels = object.metadata.labels.as_ref().filter(|labels| !labels.is_empty())?;
-    object.metadata.namespace.hash(&mut hasher);
     labels.hash(&mut hasher);
     Some(hasher.finish())
 }

@@ -314,8 +314,7 @@ impl Controller for Endpoints {
             self.behind.lock().remove(key);
             return Ok(Requeue::Done);
         };
-        let uid = service.metadata.uid.as_deref().unwrap_or_default();
-        let mut present = self.context.owned::<EndpointSlice>(uid);
+        let mut present = self.context.owned::<EndpointSlice>(&service.metadata);
         present.retain(|slice| is_ours(slice.metadata.labels.as_ref()));
         let Some(selector) = selector_of(&service) else {
             // Users say what is behind it: by Endpoints, or by slices of their own.

@@ -77,10 +77,17 @@ impl Context {
         all.iter().filter_map(decoded).collect()
     }
 
-    /// The objects of a type that refer to `uid` as an owner.
+    /// The dependents of a type that `owner` has.
     #[must_use]
-    pub fn owned<T: Typed>(&self, uid: &str) -> Vec<Arc<T>> {
-        let owned = self.registry.cache().by_owner(uid);
+    pub fn owned<T: Typed>(&self, owner: &ObjectMeta) -> Vec<Arc<T>> {
+        let namespace = owner.namespace.as_deref().unwrap_or_default();
+        self.owned_in(namespace, owner.uid.as_deref().unwrap_or_default())
+    }
+
+    /// [`Context::owned`] for the owner with `uid` in `namespace`.
+    #[must_use]
+    pub fn owned_in<T: Typed>(&self, namespace: &str, uid: &str) -> Vec<Arc<T>> {
+        let owned = self.registry.cache().by_owner(namespace, uid);
         owned.iter().filter(|object| object.kind == T::kind()).filter_map(decoded).collect()
     }
 

@@ -32,6 +32,7 @@ use crate::autoscaler::Autoscalers;
 use crate::custom_resources::CustomResources;
 use crate::disruption::DisruptionBudgets;
 use crate::endpoints::Endpoints;
+use crate::flow_schemas::FlowSchemas;
 use crate::framework::context::Context;
 use crate::framework::controller::{self, Controller};
 use crate::framework::error::LeaderError;
@@ -249,6 +250,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         add("node-role-controller", &|c| Arc::new(NodeRoles::new(c, access.clone())));
         add("front-proxy-publisher", &|c| Arc::new(FrontProxy::new(c, access)));
         add("api-availability-controller", &|c| Arc::new(ApiAvailability::new(c)));
+        add("flow-schema-controller", &|c| Arc::new(FlowSchemas::new(c)));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
     }
     if let Some(health) = &options.api_address {

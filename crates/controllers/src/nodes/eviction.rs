@@ -57,7 +57,9 @@ impl TaintEviction {
         {
             return Some(Obstacle::OldPod);
         }
-        let siblings = context.owned::<Pod>(&pod::controller_of(&object.metadata)?.uid);
+        let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
+        let siblings =
+            context.owned_in::<Pod>(namespace, &pod::controller_of(&object.metadata)?.uid);
         let unschedulable = |sibling: &Arc<Pod>| {
             pod::is_active(sibling)
                 && pod::condition(sibling, "PodScheduled").is_some_and(|c| c.status == "False")

@@ -34,8 +34,12 @@ pub(super) struct Move {
     gain: (usize, usize),
 }
 
-fn owner_of(object: &Pod) -> Option<&str> {
-    pod::controller_of(&object.metadata).map(|owner| owner.uid.as_str())
+/// The namespace and uid of a controller.
+type Owner<'a> = (&'a str, &'a str);
+
+fn owner_of(object: &Pod) -> Option<Owner<'_>> {
+    let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
+    pod::controller_of(&object.metadata).map(|owner| (namespace, owner.uid.as_str()))
 }
 
 /// Whether a ReplicaSet or a ReplicationController replaces the pod.
@@ -65,7 +69,7 @@ fn accepts(node: &Node, object: &Pod) -> bool {
 /// The moves that help, the best first; at most one per owner.
 pub(super) fn moves(state: &State) -> Vec<Move> {
     let mut total: HashMap<&str, usize> = HashMap::new();
-    let mut owned: HashMap<(&str, &str), usize> = HashMap::new();
+    let mut owned: HashMap<(Owner<'_>, &str), usize> = HashMap::new();
     for object in &state.pods {
         let Some(node) = pod::node_name(object) else { continue };
         *total.entry(node).or_default() += 1;
@@ -73,7 +77,7 @@ pub(super) fn moves(state: &State) -> Vec<Move> {
             *owned.entry((owner, node)).or_default() += 1;
         }
     }
-    let mut best: HashMap<&str, Move> = HashMap::new();
+    let mut best: HashMap<Owner<'_>, Move> = HashMap::new();
     for object in state.pods.iter().filter(|object| may_move(object)) {
         let (Some(owner), Some(here)) = (owner_of(object), pod::node_name(object)) else {
             continue;
@@ -90,7 +94,7 @@ pub(super) fn moves(state: &State) -> Vec<Move> {
                 continue;
             }
             let gain = (spread, load);
-            let better = best.get(owner).is_none_or(|known| gain > known.gain);
+            let better = best.get(&owner).is_none_or(|known| gain > known.gain);
             if better && accepts(node, object) {
                 let pod = Arc::clone(object);
                 best.insert(owner, Move { pod, towards: there.to_owned(), gain });

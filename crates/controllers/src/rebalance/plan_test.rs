@@ -73,3 +73,9 @@ fn what_stays_where_it_is() {
     let nodes = vec![node("n1", json!({})), node("n2", tainted)];
     assert!(planned(nodes, vec![pods("a", "n1", 3, |_| {})]).is_empty());
 }
+
+#[test]
+fn pods_of_another_namespace_are_not_siblings() {
+    let guests = pods("a", "n1", 1, |pod| pod["metadata"]["namespace"] = json!("other"));
+    assert!(planned(two(), vec![pods("a", "n1", 1, |_| {}), guests]).is_empty());
+}

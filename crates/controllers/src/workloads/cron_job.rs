@@ -117,7 +117,7 @@ fn reference(one: &Job) -> ObjectReference {
 impl CronJobs {
     fn jobs(&self, owner: &CronJob) -> Vec<Arc<Job>> {
         let uid = owner.metadata.uid.as_deref().unwrap_or_default();
-        let mut jobs = self.context.owned::<Job>(uid);
+        let mut jobs = self.context.owned::<Job>(&owner.metadata);
         jobs.retain(|one| pod::controller_of(&one.metadata).is_some_and(|o| o.uid == uid));
         jobs.sort_by_key(|one| {
             let created = one.metadata.creation_timestamp.as_ref().map(|t| t.0);

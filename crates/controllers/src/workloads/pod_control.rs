@@ -73,7 +73,7 @@ impl<T: Typed> Workload<'_, T> {
     /// All pods that match or that the owner owns.
     pub fn candidates(&self) -> Vec<Arc<Pod>> {
         let meta = self.owner.metadata();
-        let mut pods = self.context.owned::<Pod>(meta.uid.as_deref().unwrap_or_default());
+        let mut pods = self.context.owned::<Pod>(meta);
         let namespace = meta.namespace.as_deref().unwrap_or_default();
         let orphans = self.context.registry().cache().orphan_pods(namespace);
         let matching = orphans.iter().filter(|object| self.selector.matches(object.labels()));

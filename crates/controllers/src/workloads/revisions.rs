@@ -74,8 +74,7 @@ pub(crate) async fn sync<T: Typed>(
     template: &PodTemplateSpec,
     labels: &BTreeMap<String, String>,
 ) -> Result<History, ControllerError> {
-    let uid = owner.metadata().uid.as_deref().unwrap_or_default();
-    let mut all = context.owned::<ControllerRevision>(uid);
+    let mut all = context.owned::<ControllerRevision>(owner.metadata());
     all.sort_by_key(|one| (one.revision.unwrap_or_default(), one.metadata.name.clone()));
     let data = data_of(template)?;
     let highest = all.last().and_then(|last| last.revision).unwrap_or_default();

@@ -59,8 +59,13 @@ fn indexes_hold_the_newest_version_under_its_current_owner_and_node() {
         let pod = Object::from_value(&kinds::POD, value, revision).unwrap();
         cache.apply(revision, [(pod.key(), revision, Some(Arc::new(pod)))]);
         let revision_in = |pods: Vec<Arc<Object>>| pods.first().map_or(0, |pod| pod.revision);
-        [cache.by_owner("x"), cache.by_owner("y"), cache.pods_on("n1"), cache.pods_on("n2")]
-            .map(revision_in)
+        [
+            cache.by_owner("default", "x"),
+            cache.by_owner("default", "y"),
+            cache.pods_on("n1"),
+            cache.pods_on("n2"),
+        ]
+        .map(revision_in)
     };
     assert_eq!(write(1, "x", None), [1, 0, 0, 0]);
     assert_eq!(write(2, "x", Some("n1")), [2, 0, 2, 0]);

@@ -15,7 +15,8 @@ type Indexed = HashMap<String, BTreeMap<ObjectKey, Arc<Object>>>;
 pub struct View {
     pub(crate) revision: u64,
     objects: HashMap<&'static Kind, BTreeMap<String, BTreeMap<String, Arc<Object>>>>,
-    by_owner: Indexed,
+    /// By the owner's uid, and then by the dependent's namespace.
+    by_owner: HashMap<String, Indexed>,
     by_node: Indexed,
     /// Pods without a controller, by namespace.
     orphan_pods: Indexed,
@@ -51,9 +52,14 @@ impl View {
         one.into_iter().chain(many.into_iter().flatten()).flat_map(BTreeMap::values)
     }
 
-    /// The objects with an owner reference to `uid`.
-    pub fn by_owner(&self, uid: &str) -> impl Iterator<Item = &Arc<Object>> {
-        self.by_owner.get(uid).into_iter().flat_map(BTreeMap::values)
+    /// The dependents of the object with `uid` in `namespace`. Anyone can name any uid, so a
+    /// reference counts only within the owner's namespace; a cluster-scoped owner (`""`) has
+    /// dependents everywhere.
+    pub fn by_owner(&self, namespace: &str, uid: &str) -> impl Iterator<Item = &Arc<Object>> {
+        let all = self.by_owner.get(uid);
+        let one = all.filter(|_| !namespace.is_empty()).and_then(|all| all.get(namespace));
+        let every = all.filter(|_| namespace.is_empty()).into_iter().flat_map(HashMap::values);
+        one.into_iter().chain(every).flat_map(BTreeMap::values)
     }
 
     /// The pods bound to a node.
@@ -113,7 +119,11 @@ impl View {
 
     fn index(&mut self, key: &ObjectKey, object: &Arc<Object>, add: bool) {
         for owner in object.meta.owner_references.iter().flatten() {
-            set_index(&mut self.by_owner, &owner.uid, key, object, add);
+            let namespaces = self.by_owner.entry(owner.uid.clone()).or_default();
+            set_index(namespaces, &key.namespace, key, object, add);
+            if namespaces.is_empty() {
+                self.by_owner.remove(&owner.uid);
+            }
         }
         if *key.kind == kinds::POD && quorate_objects::pod::controller_of(&object.meta).is_none() {
             set_index(&mut self.orphan_pods, &key.namespace, key, object, add);

@@ -115,10 +115,10 @@ impl Cache {
         self.state.read().view.iter(kind, namespace).cloned().collect()
     }
 
-    /// The objects with an owner reference to `uid`.
+    /// See [`View::by_owner`].
     #[must_use]
-    pub fn by_owner(&self, uid: &str) -> Vec<Arc<Object>> {
-        self.state.read().view.by_owner(uid).cloned().collect()
+    pub fn by_owner(&self, namespace: &str, uid: &str) -> Vec<Arc<Object>> {
+        self.state.read().view.by_owner(namespace, uid).cloned().collect()
     }
 
     /// The pods bound to a node.

@@ -41,7 +41,7 @@ impl Deployments {
         selector: &Selector,
     ) -> Result<Vec<Arc<ReplicaSet>>, ControllerError> {
         let uid = deployment.metadata.uid.as_deref().unwrap_or_default();
-        let mut sets = self.context.owned::<ReplicaSet>(uid);
+        let mut sets = self.context.owned::<ReplicaSet>(&deployment.metadata);
         sets.retain(|set| pod::controller_of(&set.metadata).is_some_and(|owner| owner.uid == uid));
         if deployment.metadata.deletion_timestamp.is_none() {
             for set in self.context.list::<ReplicaSet>(deployment.metadata.namespace.as_deref()) {
@@ -65,9 +65,8 @@ impl Deployments {
 
     /// Do pods of these sets still run (those that are being deleted included)?
     fn any_pods(&self, sets: &[Arc<ReplicaSet>]) -> bool {
-        let uids = sets.iter().filter_map(|set| set.metadata.uid.as_deref());
-        uids.into_iter().any(|uid| {
-            self.context.owned::<Pod>(uid).iter().any(|object| !pod::is_terminal(object))
+        sets.iter().any(|set| {
+            self.context.owned::<Pod>(&set.metadata).iter().any(|object| !pod::is_terminal(object))
         })
     }
 

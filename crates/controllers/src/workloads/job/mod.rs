@@ -171,7 +171,7 @@ impl Controller for Jobs {
         // Orphans are never adopted: nobody could say how often they have been counted.
         let mut keys = pod_control::keys_for_event::<Job>(&self.context, event, |_| None);
         if *object.kind == kinds::JOB && gone {
-            let theirs = self.context.registry().cache().by_owner(object.uid());
+            let theirs = self.context.registry().cache().by_owner(object.namespace(), object.uid());
             keys.extend(self.left_behind(&theirs));
         }
         keys
@@ -198,7 +198,7 @@ impl Controller for Jobs {
             return Err(ControllerError::Other("invalid spec.selector".into()));
         };
         let uid = job.metadata.uid.as_deref().unwrap_or_default();
-        let mut pods = self.context.owned::<Pod>(uid);
+        let mut pods = self.context.owned::<Pod>(&job.metadata);
         pods.retain(|p| pod::controller_of(&p.metadata).is_some_and(|owner| owner.uid == uid));
         if job.metadata.deletion_timestamp.is_some() {
             // Nobody will ask for the figures.
