@@ -1,5 +1,8 @@
 //! Circuit breaker: calls to a webhook that keeps timing out fail at once, so that it does not
 //! occupy request slots and controllers' workers.
+//!
+//! A requester can make a webhook slow with the objects that it sends, so timeouts suspend only the
+//! calls of their own [`Circuit`].
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,6 +20,16 @@ pub(super) const PAUSE: Duration = Duration::from_secs(10);
 /// Age at which an entry is dropped; its webhook may have been deleted.
 const RETENTION: Duration = Duration::from_secs(300);
 
+/// The calls to one webhook for one user in one namespace. The namespace keeps tenants apart where
+/// one user acts for many, as the controllers do.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct Circuit {
+    /// Its name and destination.
+    pub webhook: String,
+    pub user: String,
+    pub namespace: String,
+}
+
 struct Timeouts {
     count: u32,
     /// The last timeout or trial call.
@@ -24,11 +37,11 @@ struct Timeouts {
 }
 
 #[derive(Default)]
-pub(super) struct Breaker(Mutex<HashMap<String, Timeouts>>);
+pub(super) struct Breaker(Mutex<HashMap<Circuit, Timeouts>>);
 
 impl Breaker {
     /// May the webhook be called now? After each pause one caller may.
-    pub fn allows(&self, key: &str) -> bool {
+    pub fn allows(&self, key: &Circuit) -> bool {
         let mut all = self.0.lock();
         let Some(entry) = all.get_mut(key).filter(|entry| entry.count >= THRESHOLD) else {
             return true;
@@ -40,13 +53,13 @@ impl Breaker {
         due
     }
 
-    pub fn record(&self, key: &str, timed_out: bool) {
+    pub fn record(&self, key: &Circuit, timed_out: bool) {
         let mut all = self.0.lock();
         let previous = all.remove(key).map_or(0, |entry| entry.count);
         if timed_out {
             all.retain(|_, entry| entry.last.elapsed() < RETENTION);
             let count = previous.saturating_add(1);
-            all.insert(key.to_owned(), Timeouts { count, last: Instant::now() });
+            all.insert(key.clone(), Timeouts { count, last: Instant::now() });
         }
     }
 }

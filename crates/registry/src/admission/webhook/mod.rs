@@ -12,7 +12,7 @@ use quorate_objects::{Kind, kinds};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use self::breaker::Breaker;
+use self::breaker::{Breaker, Circuit};
 use self::hook::{Hook, HookTable};
 use self::review::Response;
 use super::request::AdmissionRequest;
@@ -189,14 +189,19 @@ impl Webhooks {
         let api_version = review::api_version(&hook.spec.admission_review_versions);
         let mut review = json!({"apiVersion": api_version, "kind": "AdmissionReview"});
         review["request"] = asked;
-        let body = self.post(hook, review.to_string().into_bytes()).await?;
+        let body = self.post(call, review.to_string().into_bytes()).await?;
         let response = Response::decode(&body, api_version, &uid)?;
         Ok(Some(Answer { response, sent: review["request"]["object"].take(), converted }))
     }
 
-    async fn post(&self, hook: &Hook, body: Vec<u8>) -> Result<Vec<u8>, String> {
+    async fn post(&self, call: Call<'_>, body: Vec<u8>) -> Result<Vec<u8>, String> {
+        let Call { hook, request, .. } = call;
         let remote = self.remote().ok_or("this master's API server is not running")?;
-        let key = format!("{} {}", hook.spec.name, hook.target.destination);
+        let key = Circuit {
+            webhook: format!("{} {}", hook.spec.name, hook.target.destination),
+            user: request.user.username.clone().unwrap_or_default(),
+            namespace: request.namespace.to_owned(),
+        };
         if !self.breaker.allows(&key) {
             let pause = breaker::PAUSE;
             return Err(format!("it keeps timing out, and is tried only every {pause:?}"));

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::ByteString;
+use k8s_openapi::api::authentication::v1::UserInfo;
 use parking_lot::Mutex;
 use quorate_objects::kinds;
 use quorate_store::{Consistency, MemoryStore};
 use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::breaker::{Breaker, PAUSE};
+use super::breaker::{Breaker, Circuit, PAUSE};
 use crate::remote::{Destination, Remote, Target};
 use crate::{ListOptions, Registry, RegistryOptions, Warnings, WriteOptions};
 
@@ -34,6 +35,11 @@ impl Remote for Fake {
         match path.as_str() {
             "/down" => return Err("connection refused".to_owned()),
             "/hang" => return Err(format!("timed out after {limit:?}")),
+            "/picky" if review["request"]["name"] == "slow" => {
+                tokio::time::advance(limit).await;
+                return Err("timed out".to_owned());
+            }
+            "/picky" => {}
             "/wrong-uid" => response["uid"] = "other".into(),
             "/warn" => response["warnings"] = json!(["careful"]),
             "/deny" => {
@@ -182,14 +188,42 @@ async fn a_dead_webhook_admits_only_its_own_repair() {
 #[tokio::test(start_paused = true)]
 async fn repeated_timeouts_suspend_calls_until_a_trial_succeeds() {
     let breaker = Breaker::default();
-    breaker.record("slow", true);
-    assert!(breaker.allows("slow"));
-    breaker.record("slow", true);
-    assert!(!breaker.allows("slow"));
-    assert!(breaker.allows("other"));
+    let [slow, other] = ["slow", "other"].map(|webhook| Circuit {
+        webhook: webhook.to_owned(),
+        user: String::new(),
+        namespace: String::new(),
+    });
+    breaker.record(&slow, true);
+    assert!(breaker.allows(&slow));
+    breaker.record(&slow, true);
+    assert!(!breaker.allows(&slow));
+    assert!(breaker.allows(&other));
     tokio::time::advance(PAUSE).await;
-    assert!(breaker.allows("slow"));
-    assert!(!breaker.allows("slow"), "only one trial at a time");
-    breaker.record("slow", false);
-    assert!(breaker.allows("slow"));
+    assert!(breaker.allows(&slow));
+    assert!(!breaker.allows(&slow), "only one trial at a time");
+    breaker.record(&slow, false);
+    assert!(breaker.allows(&slow));
+}
+
+#[tokio::test(start_paused = true)]
+async fn timeouts_suspend_calls_only_for_their_user_and_namespace() {
+    let fixture = Fixture::start().await;
+    fixture.add("Validating", "picky", json!({"timeoutSeconds": 1})).await;
+    let create = async |user: Option<&str>, namespace: &str, name: &str| {
+        let user = user.map(|name| UserInfo { username: Some(name.into()), ..UserInfo::default() });
+        let options =
+            WriteOptions { user: user.map(Arc::new), dry_run: true, ..WriteOptions::default() };
+        let mut map = object("ConfigMap", name, "web");
+        map["metadata"]["namespace"] = namespace.into();
+        Box::pin(fixture.registry.create(map, &options)).await.map_err(|error| error.to_string())
+    };
+    for user in [Some("alice"), None] {
+        for _ in 0..2 {
+            create(user, "default", "slow").await.unwrap_err();
+        }
+        let error = create(user, "default", "quick").await.unwrap_err();
+        assert!(error.contains("keeps timing out"), "{error}");
+        create(user, "kube-public", "quick").await.unwrap();
+        create(Some("bob"), "default", "quick").await.unwrap();
+    }
 }
