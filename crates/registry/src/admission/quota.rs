@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Container, PersistentVolumeClaim, Pod, ResourceQuota, ResourceQuotaStatus, Service,
+    Container, PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ResourceQuota,
+    ResourceQuotaStatus, Service,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use quorate_objects::pod::{self, Bound};
@@ -37,8 +38,15 @@ const BARE_NAME_RESOURCES: [&str; 7] = [
     "services",
 ];
 
-/// Kinds whose quota usage can grow in an update. That of a pod grows only in a resize.
-static RECHECKED_ON_UPDATE: [&Kind; 2] = [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM];
+/// Whether an update can raise what the object uses of a quota, or bring it into a quota's scope.
+fn may_use_more(old: &Object, new: &Value, subresource: Subresource) -> bool {
+    if *old.kind != kinds::POD {
+        return [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM].contains(&old.kind);
+    }
+    // The deadline is the only mutable field that a scope depends on.
+    subresource == Subresource::Resize
+        || (subresource == Subresource::Main && !new["spec"]["activeDeadlineSeconds"].is_null())
+}
 
 /// The ResourceQuotas that a write is charged to, with their new usage.
 #[derive(Default)]
@@ -85,7 +93,7 @@ impl QuotaCheck<'_> {
             return Ok(QuotaUpdates::default());
         }
         let object = Object::from_value(key.kind, value.clone(), 0)?;
-        self.admit_more(key, &object, &usage(&object), bypass_cache).await
+        self.charge(key, None, &object, bypass_cache).await
     }
 
     /// Checks what an object would use more than before. (What it uses less is counted by the
@@ -97,33 +105,34 @@ impl QuotaCheck<'_> {
         new: &Value,
         subresource: Subresource,
     ) -> Result<QuotaUpdates, RegistryError> {
-        let may_grow =
-            subresource == Subresource::Resize || RECHECKED_ON_UPDATE.contains(&key.kind);
-        if !may_grow || !self.has_quotas(&key.namespace) {
+        if !may_use_more(old, new, subresource) || !self.has_quotas(&key.namespace) {
             return Ok(QuotaUpdates::default());
         }
         let object = Object::from_value(key.kind, new.clone(), 0)?;
-        let before = usage(old);
-        let grown = |(name, amount): (String, Quantity)| {
-            let more = amount.minus(before.get(&name).copied().unwrap_or_default());
-            (more > Quantity::default()).then_some((name, more))
-        };
-        let more: Amounts = usage(&object).into_iter().filter_map(grown).collect();
-        if more.is_empty() {
-            return Ok(QuotaUpdates::default());
-        }
-        self.admit_more(key, &object, &more, true).await
+        self.charge(key, Some(old), &object, true).await
     }
 
-    async fn admit_more(
+    /// Charges each quota with what `object` uses beyond what that quota has counted of `old`.
+    async fn charge(
         &self,
         key: &ObjectKey,
+        old: Option<&Object>,
         object: &Object,
-        used: &Amounts,
         bypass_cache: bool,
     ) -> Result<QuotaUpdates, RegistryError> {
+        let all = usage(object);
+        let more = old.map(|old| growth(&usage(old), &all)).unwrap_or_default();
         let mut counted = QuotaUpdates::default();
         for quota in self.cache.list(&kinds::RESOURCE_QUOTA, Some(&key.namespace)) {
+            let is_counted = |quota: &ResourceQuota| old.is_some_and(|old| applies(quota, old));
+            let cached = quota.typed::<ResourceQuota>()?;
+            // Most updates change nothing for a quota, and are spared the read.
+            if old.is_some()
+                && more.is_empty()
+                && (is_counted(&cached) || !applies(&cached, object))
+            {
+                continue;
+            }
             let quota = if bypass_cache {
                 match read_object(self.sealer, &quota.key()).await {
                     Ok(current) => current,
@@ -138,7 +147,9 @@ impl QuotaCheck<'_> {
                 continue;
             }
             let known = self.cache.read(|view| known_usage(view, &typed));
-            let Some(new) = admit(&typed, known, used, object).map_err(|message| {
+            let enters = !is_counted(&typed);
+            let used = if enters { &all } else { &more };
+            let Some(new) = admit(&typed, known, used, object, enters).map_err(|message| {
                 let ObjectKey { kind, name, .. } = key;
                 RegistryError::Forbidden(format!(
                     "{} \"{name}\" is forbidden: {message}",
@@ -155,6 +166,15 @@ impl QuotaCheck<'_> {
         }
         Ok(counted)
     }
+}
+
+/// The amounts by which `after` exceeds `before`.
+fn growth(before: &Amounts, after: &Amounts) -> Amounts {
+    let grown = |(name, amount): (&String, &Quantity)| {
+        let more = amount.minus(before.get(name).copied().unwrap_or_default());
+        (more > Quantity::default()).then(|| (name.clone(), more))
+    };
+    after.iter().filter_map(grown).collect()
 }
 
 /// What an object uses of quotas.
@@ -270,7 +290,7 @@ fn in_scope(object: &Pod, scope: &str, operator: &str, values: &[String]) -> boo
         "NotBestEffort" => quality != Some("BestEffort"),
         "Terminating" => ends,
         "NotTerminating" => !ends,
-        "CrossNamespacePodAffinity" => false,
+        "CrossNamespacePodAffinity" => spec.is_some_and(has_cross_namespace_affinity),
         _ => {
             let class = spec.and_then(|spec| spec.priority_class_name.as_ref());
             match operator {
@@ -281,6 +301,26 @@ fn in_scope(object: &Pod, scope: &str, operator: &str, values: &[String]) -> boo
             }
         }
     }
+}
+
+/// Whether any term of the pod's affinity or anti-affinity names or selects namespaces.
+fn has_cross_namespace_affinity(spec: &PodSpec) -> bool {
+    let Some(affinity) = &spec.affinity else { return false };
+    let attracting = affinity.pod_affinity.iter().map(|terms| {
+        let required = &terms.required_during_scheduling_ignored_during_execution;
+        (required, &terms.preferred_during_scheduling_ignored_during_execution)
+    });
+    let repelling = affinity.pod_anti_affinity.iter().map(|terms| {
+        let required = &terms.required_during_scheduling_ignored_during_execution;
+        (required, &terms.preferred_during_scheduling_ignored_during_execution)
+    });
+    let crosses = |term: &PodAffinityTerm| {
+        term.namespace_selector.is_some() || term.namespaces.iter().flatten().next().is_some()
+    };
+    attracting.chain(repelling).any(|(required, preferred)| {
+        let preferred = preferred.iter().flatten().map(|weighted| &weighted.pod_affinity_term);
+        required.iter().flatten().chain(preferred).any(crosses)
+    })
 }
 
 /// What is used of a quota: what its status says, and for what it does not say, a count.
@@ -332,17 +372,18 @@ fn written(name: &str, amount: Quantity) -> ApiQuantity {
 }
 
 /// The quota's status with the new object; `None`: it does not count it. The error says, in
-/// Kubernetes' words, what is exceeded.
+/// Kubernetes' words, what is exceeded. `enters`: the quota has not counted the object before.
 fn admit(
     quota: &ResourceQuota,
     known: Amounts,
     new: &Amounts,
     object: &Object,
+    enters: bool,
 ) -> Result<Option<ResourceQuotaStatus>, String> {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
     let name = quota.metadata.name.as_deref().unwrap_or_default();
     if let Ok(pod) = object.typed::<Pod>() {
-        let missing = unspecified(&pod, &hard);
+        let missing = unspecified(&pod, &hard, enters);
         if !missing.is_empty() {
             return Err(format!("failed quota: {name}: must specify {}", missing.join("; ")));
         }
@@ -375,8 +416,9 @@ fn admit(
     Ok(Some(status(quota, &total)))
 }
 
-/// Resources that the quota bounds, and that neither the pod nor all of its containers name.
-fn unspecified(object: &Pod, hard: &Quantities) -> Vec<String> {
+/// Resources that the quota bounds, and that neither the pod nor all of its containers name. Init
+/// containers count only `with_init`: a stored pod cannot change most of theirs.
+fn unspecified(object: &Pod, hard: &Quantities, with_init: bool) -> Vec<String> {
     let mut missing = Vec::new();
     for resource in hard.keys() {
         let (bound, name) = match resource.split_once('.') {
@@ -390,7 +432,11 @@ fn unspecified(object: &Pod, hard: &Quantities) -> Vec<String> {
         }
         let lacks =
             |container: &&Container| bound.get(container.resources.as_ref(), name).is_none();
-        let containers = object.spec.iter().flat_map(|spec| &spec.containers);
+        let containers = object.spec.iter().flat_map(|spec| {
+            spec.containers
+                .iter()
+                .chain(spec.init_containers.iter().flatten().filter(|_| with_init))
+        });
         let names: Vec<&str> =
             containers.filter(lacks).map(|container| container.name.as_str()).collect();
         if !names.is_empty() {

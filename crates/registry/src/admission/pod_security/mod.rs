@@ -56,15 +56,22 @@ pub(crate) fn validate(
     };
     let pod = PodView::new(pod);
     let is_pod = *request.kind == kinds::POD;
-    // Images and ephemeral containers are all that an update can change about what a pod runs.
-    let unchanged = |old: &Value| PodView::new(old).images() == pod.images();
-    if (is_pod && request.old.is_some_and(unchanged)) || (!is_pod && request.internal) {
+    if !is_pod && request.internal {
         return Ok(());
     }
+    // A pod that predates the standard keeps its violations until it is to run something else. No
+    // update may add one.
+    let running = request.old.filter(|_| is_pod).map(PodView::new);
+    let running = running.filter(|old| old.images() == pod.images());
     let modes = modes_of(cache, defaults, request.namespace);
     let name = object["metadata"]["name"].as_str().unwrap_or(request.name);
     let violated = |standard: Standard| {
-        let all: Vec<String> = standard.check(&pod).iter().map(Violation::to_string).collect();
+        let mut all = standard.check(&pod);
+        if let Some(old) = running.as_ref().filter(|_| !all.is_empty()) {
+            let known = standard.check(old);
+            all.retain(|violation| !known.contains(violation));
+        }
+        let all: Vec<String> = all.iter().map(Violation::to_string).collect();
         (!all.is_empty()).then(|| format!("PodSecurity \"{standard}\": {}", all.join(", ")))
     };
     if !request.dry_run

@@ -147,3 +147,16 @@ async fn a_label_refuses_new_pods_and_warns_about_the_rest() {
     let warnings = options.warnings.take().join("\n");
     assert!(warnings.contains(r#"would violate PodSecurity "baseline:latest""#), "{warnings}");
 }
+
+#[tokio::test]
+async fn no_update_adds_a_violation() {
+    let fixture = fixture().await;
+    let (registry, options) = (&fixture.registry, WriteOptions::default());
+    let older = pod(json!({"hostPID": true}), json!({}));
+    let mut stored = registry.create(older, &options).await.unwrap().value();
+    enforce(registry, "baseline").await.unwrap();
+    let key = "container.apparmor.security.beta.kubernetes.io/c";
+    stored["metadata"]["annotations"] = json!({key: "unconfined"});
+    let refused = registry.update(stored, &options).await.unwrap_err().to_string();
+    assert!(refused.contains("AppArmor") && !refused.contains("hostPID"), "{refused}");
+}

@@ -96,7 +96,7 @@ impl fmt::Display for Standard {
 }
 
 /// A failed check.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Violation {
     pub reason: &'static str,
     pub detail: String,
