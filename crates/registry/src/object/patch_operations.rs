@@ -1,6 +1,7 @@
 //! JSON patch (RFC 6902), with limits on the work that one patch may cause.
 
 use json_patch::PatchOperation;
+use quorate_objects::count;
 use serde_json::Value;
 
 use super::lenient_patch;
@@ -31,7 +32,7 @@ pub(crate) fn operations(body: &Value) -> Result<&[Value], String> {
 
 /// Carries out a JSON patch, one operation at a time, within bounds.
 pub(crate) fn operate(value: &mut Value, patch: &[Value]) -> Result<(), String> {
-    let (mut copied, mut moved) = (0, 0);
+    let (mut copied, mut copied_values, mut moved) = (0, 0, 0);
     for (number, given) in patch.iter().enumerate() {
         let operation = lenient_patch::parse(given, value)
             .map_err(|error| format!("operation {number}: {error}"))?;
@@ -58,6 +59,13 @@ pub(crate) fn operate(value: &mut Value, patch: &[Value]) -> Result<(), String> 
             copied += source.to_string().len();
             if copied > MAX_COPIED {
                 return Err(format!("copy operations exceed {MAX_COPIED} bytes in total"));
+            }
+            copied_values = count::of_value(source).saturating_add(copied_values);
+            if copied_values > count::SMALL {
+                return Err(format!(
+                    "copy operations exceed {} values in total; add the values instead",
+                    count::SMALL
+                ));
             }
         }
         json_patch::patch(value, std::slice::from_ref(operation))

@@ -220,9 +220,13 @@ fn copies_are_bounded() {
     // Each doubles the whole.
     let bomb: Vec<Value> = (0..40).map(|number| copy(&format!("/c{number}"))).collect();
     let text = apply_to(start(), bomb.into()).unwrap_err().to_string();
+    assert!(text.contains("copy operations exceed 20000 values in total"), "{text}");
+    let large = json!({"metadata": {}, "x": "x".repeat(2 << 20)});
+    let text = apply_to(large, json!([copy("/a"), copy("/b")])).unwrap_err().to_string();
     assert!(text.contains("copy operations exceed 3145728 bytes in total"), "{text}");
-    // Each nests the whole once more; no stack is deep enough for what a body can ask for.
-    let deep: Vec<Value> = (0..200).map(|number| copy(&"/a".repeat(number + 1))).collect();
+    // The copy doubles the depth; no stack is deep enough for what a body can ask for.
+    let nest = |levels: usize| json!({"op": "add", "path": "/a".repeat(levels), "value": {}});
+    let deep: Vec<Value> = (1..=60).map(nest).chain([copy(&"/a".repeat(61))]).collect();
     let text = apply_to(start(), deep.into()).unwrap_err().to_string();
     assert!(text.contains("nests deeper than 100 levels"), "{text}");
     let many: Vec<Value> =
