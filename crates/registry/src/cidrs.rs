@@ -68,9 +68,9 @@ pub(crate) async fn resolve(
         let mut txn = TxnBuilder::default();
         txn.essential = true;
         txn.expect(key.clone(), 0);
-        txn.put(key, configured.to_string().into());
-        if let Outcome::Failed(mut others) = txn.commit(proposer, None).await? {
-            found = others.pop().flatten();
+        txn.put(key.clone(), configured.to_string().into());
+        if let Outcome::Failed(other) = txn.commit(proposer, None).await? {
+            found = other.get(&key).cloned();
         }
     }
     let stored = found.as_ref().map_or(Ok(configured), parse)?;

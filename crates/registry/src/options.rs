@@ -34,6 +34,8 @@ pub struct RegistryOptions {
     pub bookmark_interval: Duration,
     /// Pod Security levels of namespaces without labels.
     pub pod_security: PodSecurityDefaults,
+    /// Refuses writes that add to a Service's `externalIPs`.
+    pub deny_external_ips: bool,
     /// The keys that encrypt Secrets at rest.
     pub keys: Keys,
 }
@@ -47,6 +49,7 @@ impl Default for RegistryOptions {
             request_timeout: Duration::from_secs(10),
             bookmark_interval: Duration::from_secs(10),
             pod_security: PodSecurityDefaults::default(),
+            deny_external_ips: false,
             keys: Keys::default(),
         }
     }
@@ -55,8 +58,8 @@ impl Default for RegistryOptions {
 /// Options of a write.
 #[derive(Clone, Debug, Default)]
 pub struct WriteOptions {
-    /// Carry it out only while this term is the newest: leader work sets it.
-    pub fence: Option<Term>,
+    /// Whether the leader makes the write.
+    pub origin: Origin,
     /// Check everything, write nothing.
     pub dry_run: bool,
     /// What unknown fields cause.
@@ -79,6 +82,43 @@ pub struct WriteOptions {
     pub request_version: Option<GroupVersion>,
     /// Makes the write idempotent. It covers one object.
     pub request_id: Option<RequestId>,
+}
+
+/// On whose authority a write is made.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Origin {
+    /// Any master's, whichever leads: client requests, for example.
+    #[default]
+    AnyMaster,
+    /// The leader's of this term: its controllers, scheduler and agent sessions.
+    Leader(Term),
+}
+
+impl Origin {
+    /// The term after which the store refuses the write.
+    pub(crate) fn fence(self) -> Option<Term> {
+        match self {
+            Self::AnyMaster => None,
+            Self::Leader(term) => Some(term),
+        }
+    }
+
+    /// Whether the write is accepted at the storage quota, because it keeps workloads running.
+    pub(crate) fn is_essential(self) -> bool {
+        matches!(self, Self::Leader(_))
+    }
+
+    /// Whether new workloads and claims are copies of stored templates, which may predate a rule of
+    /// validation. A client cannot claim this.
+    pub(crate) fn copies_templates(self) -> bool {
+        matches!(self, Self::Leader(_))
+    }
+}
+
+impl From<Option<Term>> for Origin {
+    fn from(fence: Option<Term>) -> Self {
+        fence.map_or(Self::AnyMaster, Self::Leader)
+    }
 }
 
 /// An API group, and a version of it.
@@ -109,7 +149,7 @@ impl WriteOptions {
     /// Of the leader's work in `term`.
     #[must_use]
     pub fn fenced(term: Term) -> Self {
-        Self { fence: Some(term), ..Self::default() }
+        Self { origin: Origin::Leader(term), ..Self::default() }
     }
 
     /// Whether the request, in this attempt or an earlier one, has created its object.
@@ -147,7 +187,7 @@ pub struct DeleteOptions {
     pub grace_seconds: Option<u32>,
     /// What happens to what it owns.
     pub propagation: Propagation,
-    /// As in [`WriteOptions`].
+    /// Only while this term is the newest.
     pub fence: Option<Term>,
     /// Check everything, delete nothing.
     pub dry_run: bool,

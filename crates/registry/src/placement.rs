@@ -83,7 +83,7 @@ impl PlacementChannel {
             return None;
         }
         let placement = self.ask(pod).await?;
-        if options.fence.is_some_and(|fence| fence != placement.fence) {
+        if options.origin.fence().is_some_and(|fence| fence != placement.fence) {
             // Either its term is over or the writer's.
             let _ = placement.written.send(false);
             return None;

@@ -56,8 +56,7 @@ async fn a_new_cluster_seals_secrets_and_every_read_path_opens_them() {
     else {
         panic!("the Secret exists");
     };
-    assert_eq!(found.len(), 1);
-    assert!(found[0].as_ref().unwrap().value.starts_with(b"{"));
+    assert!(found.get(KEY).unwrap().value.starts_with(b"{"));
 }
 
 #[tokio::test]

@@ -17,8 +17,6 @@ use super::status::{Addresses, DRAINING, NO_NODES, Outcome, Problem, READY, ingr
 /// Kubernetes' label for nodes that load balancers leave out.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 pub const HOLLOW: &str = "quorate.dev/hollow";
-/// The default ports of masters and of the overlay, which must never be redirected.
-const RESERVED: [(i32, &str); 3] = [(7001, "TCP"), (7101, "TCP"), (7201, "UDP")];
 
 /// What a plan is made from.
 pub struct Inputs<'a> {
@@ -120,7 +118,10 @@ impl<'a> Planner<'a> {
             requested: HashSet::new(),
             unvisited: Box::new(pool.into_iter().flat_map(|pool| pool.addresses())),
             load: HashMap::new(),
-            ports: RESERVED.iter().map(|port| (*port, "Quorate itself".to_owned())).collect(),
+            ports: quorate_objects::load_balancer::RESERVED_PORTS
+                .into_iter()
+                .map(|(port, protocol)| ((i32::from(port), protocol), "Quorate itself".to_owned()))
+                .collect(),
         };
         for (ip, user) in inputs.in_flight {
             planner.users.entry(*ip).or_default().insert(user.as_str());

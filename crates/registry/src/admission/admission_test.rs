@@ -330,6 +330,83 @@ async fn quotas_count_sidecars_and_overhead() {
     assert_eq!(of("limits.cpu"), None);
 }
 
+#[tokio::test]
+async fn init_containers_must_specify_what_a_quota_bounds() {
+    let f = fixture().await;
+    f.create(quota(json!({"limits.memory": "100Mi"}))).await.unwrap();
+    for policy in [None, Some("Always")] {
+        let mut pod = pod_of("p", json!({"limits": {"memory": "10Mi"}}));
+        pod["spec"]["initContainers"] =
+            json!([{"name": "i", "image": "i:1", "restartPolicy": policy}]);
+        let error = f.create(pod).await.unwrap_err().to_string();
+        assert!(error.ends_with("must specify limits.memory for: i"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_quota_can_forbid_affinity_across_namespaces() {
+    let f = fixture().await;
+    let mut none = quota(json!({"pods": "0"}));
+    none["spec"]["scopes"] = json!(["CrossNamespacePodAffinity"]);
+    f.create(none).await.unwrap();
+    let own = json!({"topologyKey": "zone", "labelSelector": {}});
+    let (mut named, mut selected) = (own.clone(), own.clone());
+    named["namespaces"] = json!(["other"]);
+    selected["namespaceSelector"] = json!({});
+    let mut count = 0;
+    for (term, crosses) in [(own, false), (named, true), (selected, true)] {
+        let weighted = json!({"weight": 1, "podAffinityTerm": term});
+        for (when, term) in [("required", &term), ("preferred", &weighted)] {
+            for side in ["podAffinity", "podAntiAffinity"] {
+                count += 1;
+                let mut pod = pod_of(&format!("p{count}"), json!({}));
+                let list = format!("{when}DuringSchedulingIgnoredDuringExecution");
+                pod["spec"]["affinity"] = json!({side: {list: [term]}});
+                let error = f.create(pod).await.err().map(|error| error.to_string());
+                let exceeded = error.map(|text| text.contains("exceeded quota"));
+                assert_eq!(exceeded, crosses.then_some(true), "{side} {when} {term}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_enters_a_scope_is_charged_once() {
+    let f = fixture().await;
+    let mut one = quota(json!({"pods": "1"}));
+    one["spec"]["scopes"] = json!(["Terminating"]);
+    f.create(one).await.unwrap();
+    for name in ["a", "b"] {
+        f.create(pod_of(name, json!({}))).await.unwrap();
+    }
+    for (name, seconds, admitted) in [("a", 60, true), ("a", 30, true), ("b", 60, false)] {
+        let mut pod = f.get(&kinds::POD, name).await;
+        pod["spec"]["activeDeadlineSeconds"] = json!(seconds);
+        let updated = f.registry.update(pod, &WriteOptions::default()).await;
+        assert_eq!(updated.is_ok(), admitted, "{name}: {updated:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_limit_range_bounds_the_expansion_of_a_claim() {
+    let f = fixture().await;
+    let spec = json!({
+        "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}},
+    });
+    f.create(named("v1", "PersistentVolumeClaim", "data", spec)).await.unwrap();
+    let limits = json!({"limits": [{"type": "PersistentVolumeClaim", "max": {"storage": "1Gi"}}]});
+    f.create(named("v1", "LimitRange", "small", limits)).await.unwrap();
+    let options = WriteOptions::default();
+    let mut claim = f.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
+    claim["status"]["phase"] = json!("Bound");
+    let mut claim = f.registry.update_status(claim, &options).await.unwrap().value();
+    claim["metadata"]["labels"] = json!({"predates": "the-range"});
+    let mut claim = f.registry.update(claim, &options).await.unwrap().value();
+    claim["spec"]["resources"]["requests"]["storage"] = json!("3Gi");
+    let error = f.registry.update(claim, &options).await.unwrap_err().to_string();
+    assert!(error.contains("maximum storage usage"), "{error}");
+}
+
 /// It would count as less than nothing, and leave others more than there is.
 #[tokio::test]
 async fn no_overhead_gives_anything_back_to_a_quota() {

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
-use quorate_objects::quantity::parsed;
+use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::{Kind, Typed, fields, kinds, pod, storage};
 use serde_json::{Value, json};
 
@@ -18,6 +18,7 @@ use super::network;
 use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::object::Object;
+use crate::options::Subresource;
 use crate::warnings::Warnings;
 
 type Quantities = BTreeMap<String, ApiQuantity>;
@@ -96,13 +97,25 @@ impl Admitter<'_> {
         Ok(())
     }
 
-    /// Checks a new or resized object against the LimitRanges of its namespace, after all mutations.
-    pub(crate) fn validate(&self, kind: &'static Kind, value: &Value) -> Result<(), RegistryError> {
+    /// Checks an object against the LimitRanges of its namespace, after all mutations. An update is
+    /// checked only if it resizes the object, so that one that predates a range stays editable.
+    pub(crate) fn validate(
+        &self,
+        kind: &'static Kind,
+        subresource: Subresource,
+        old: Option<&Value>,
+        value: &Value,
+    ) -> Result<(), RegistryError> {
+        let size = |claim: &Value| {
+            Quantity::parse(claim["spec"]["resources"]["requests"]["storage"].as_str()?).ok()
+        };
         if !value["spec"].is_object() {
             Ok(())
-        } else if *kind == kinds::POD {
+        } else if *kind == kinds::POD && (old.is_none() || subresource == Subresource::Resize) {
             self.limit_pod(value)
-        } else if *kind == kinds::PERSISTENT_VOLUME_CLAIM {
+        } else if *kind == kinds::PERSISTENT_VOLUME_CLAIM
+            && old.is_none_or(|old| size(old) != size(value))
+        {
             self.limit_claim(value)
         } else {
             Ok(())

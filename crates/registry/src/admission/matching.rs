@@ -131,6 +131,7 @@ pub(crate) fn request_json(request: &AdmissionRequest<'_>, sent: &'static str) -
         let (group, version, kind) = match request.subresource {
             "scale" => ("autoscaling", "v1", "Scale"),
             "eviction" => ("policy", "v1", "Eviction"),
+            "token" => ("authentication.k8s.io", "v1", "TokenRequest"),
             "binding" => ("", "v1", "Binding"),
             "exec" => ("", "v1", "PodExecOptions"),
             "attach" => ("", "v1", "PodAttachOptions"),

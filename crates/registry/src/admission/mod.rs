@@ -2,7 +2,7 @@
 //!
 //! 1. defaults, then the built-in mutations (`builtin.rs`, `runtime_class.rs`);
 //! 2. mutating webhooks, and step 1 again if they changed the object;
-//! 3. LimitRanges, the kind's validation and the RBAC escalation check;
+//! 3. the kind's validation, LimitRanges and the RBAC escalation check;
 //! 4. Pod Security, validating policies and validating webhooks;
 //! 5. ResourceQuotas (`quota.rs`), the only step that runs under a lock.
 //!
@@ -10,6 +10,7 @@
 
 pub(crate) mod builtin;
 pub(crate) mod chain;
+pub(crate) mod external_ips;
 pub(crate) mod locks;
 pub(crate) mod matching;
 mod network;

@@ -13,7 +13,7 @@ const MAX_ANNOTATION_CHARS: usize = 10 << 10;
 /// What a request does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Creates an object, an eviction or a binding.
+    /// Creates an object, an eviction, a binding or a token.
     Create,
     /// Updates, patches or applies to an existing object.
     Update,

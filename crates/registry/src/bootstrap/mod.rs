@@ -84,7 +84,8 @@ impl Registry {
     /// # Errors
     /// Those of [`Registry::create`].
     pub async fn ensure_system_objects(&self, fence: Option<Term>) -> Result<(), RegistryError> {
-        let options = WriteOptions { fence, skip_plugins: true, ..WriteOptions::default() };
+        let options =
+            WriteOptions { origin: fence.into(), skip_plugins: true, ..WriteOptions::default() };
         Box::pin(self.inner.proposer.encrypt_new_cluster(fence)).await?;
         for object in objects::required() {
             self.create_if_missing(object, &options).await?;
@@ -129,7 +130,8 @@ impl Registry {
     /// # Errors
     /// Those of [`Registry::create`] and [`Registry::update`].
     pub async fn ensure_system_roles(&self, fence: Option<Term>) -> Result<(), RegistryError> {
-        let options = WriteOptions { fence, skip_plugins: true, ..WriteOptions::default() };
+        let options =
+            WriteOptions { origin: fence.into(), skip_plugins: true, ..WriteOptions::default() };
         for wanted in roles::all() {
             let kind = kind_of(&wanted)?;
             let name = wanted["metadata"]["name"].as_str().unwrap_or_default();

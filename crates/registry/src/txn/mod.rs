@@ -74,12 +74,12 @@ impl TxnBuilder {
             record.iter().for_each(Record::committed);
             return Ok(Outcome::Done(response.revision));
         }
-        let found = response.responses.into_iter().map(|response| match response.result {
+        let found = response.responses.into_iter().filter_map(|response| match response.result {
             Some(OpResult::Range(range)) => range.kvs.into_iter().next(),
             _ => None,
         });
-        let mut found: Vec<_> = found.collect();
-        if record.is_some() && found.pop().flatten().is_some() {
+        let found = Found(found.collect());
+        if record.is_some_and(|record| found.get(&record.key()).is_some()) {
             return Err(Record::repeated());
         }
         Ok(Outcome::Failed(found))
@@ -90,8 +90,24 @@ impl TxnBuilder {
 pub(crate) enum Outcome {
     /// Done, at this revision.
     Done(u64),
-    /// Something was not as expected: what is there, in the order of the expectations.
-    Failed(Vec<Option<KeyValue>>),
+    /// A key was not at its expected revision.
+    Failed(Found),
+}
+
+/// What a failed transaction found under the keys that it had expectations of.
+pub(crate) struct Found(Vec<KeyValue>);
+
+impl Found {
+    /// The record of an expected key; `None` if the key does not exist.
+    pub fn get(&self, key: &[u8]) -> Option<&KeyValue> {
+        self.0.iter().find(|record| record.key == key)
+    }
+
+    /// [`Self::get`] for an object.
+    pub fn object(&self, key: &ObjectKey) -> Result<Option<Arc<Object>>, RegistryError> {
+        let decode = |kv: &KeyValue| Object::decode(key.kind, &kv.value, kv.mod_revision);
+        Ok(self.get(&key.store_key()).map(decode).transpose()?.map(Arc::new))
+    }
 }
 
 /// Reads an object from the store with a linearizable read, bypassing the cache.
@@ -111,13 +127,6 @@ pub(crate) struct Loaded {
     pub object: Arc<Object>,
     /// Was it read from the store in this request? The cache may lag.
     pub verified: bool,
-}
-
-pub(crate) fn decode_kv(
-    key: &ObjectKey,
-    kv: Option<&KeyValue>,
-) -> Result<Option<Arc<Object>>, RegistryError> {
-    kv.map(|kv| Object::decode(key.kind, &kv.value, kv.mod_revision).map(Arc::new)).transpose()
 }
 
 /// The bytes to store: without the resourceVersion, which is the key's revision.

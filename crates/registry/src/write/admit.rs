@@ -1,9 +1,11 @@
-//! Admission of updates, and of the subresources whose requests are not stored objects.
+//! Admission on the write path: the steps that creations and updates share, the order of those of an
+//! update, and the subresources whose requests are not stored objects.
 
-use quorate_objects::{FieldValidation, decode_with};
+use quorate_objects::{FieldValidation, Invalid, Kind, decode_with};
 use serde_json::Value;
 
-use super::prepare::{finish_update, merge_update, set_or_remove};
+use super::prepare::{finish_update, is_plain_part, merge_update, set_or_remove, take_part};
+use super::{Replacement, strategy};
 use crate::admission::Operation;
 use crate::admission::chain::{Chain, Requester, Subject, bad_mutation};
 use crate::error::RegistryError;
@@ -13,7 +15,99 @@ use crate::options::{Subresource, WriteOptions};
 use crate::registry::Registry;
 use crate::txn::{Loaded, check_size};
 
+/// A valid object that is about to be stored.
+#[derive(Clone, Copy)]
+pub(super) struct Candidate<'a> {
+    pub kind: &'static Kind,
+    pub name: &'a str,
+    pub subresource: Subresource,
+    /// The stored object, for an update.
+    pub old: Option<&'a Value>,
+    pub new: &'a Value,
+}
+
 impl Registry {
+    /// The validating phase of every creation and update: the kind's strategy, LimitRanges, the
+    /// permission checks of the options, and the plugins of `chain`.
+    pub(super) async fn validate(
+        &self,
+        chain: Option<&Chain<'_>>,
+        candidate: Candidate<'_>,
+        options: &WriteOptions,
+    ) -> Result<(), RegistryError> {
+        let Candidate { kind, name, subresource, old, new } = candidate;
+        strategy::of(kind).check(self, candidate)?;
+        self.admitter().validate(kind, subresource, old, new)?;
+        options.admit(new)?;
+        match chain.filter(|chain| chain.is_active()) {
+            Some(chain) => Box::pin(chain.validate(name, old, Some(new))).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Prepares and admits an update; `None` if it changes nothing.
+    pub(super) async fn admit_update(
+        &self,
+        chain: Option<&Chain<'_>>,
+        stored: &Object,
+        edited: Edited,
+        subresource: Subresource,
+        options: &WriteOptions,
+    ) -> Result<Option<Replacement>, RegistryError> {
+        let mut given = match edited {
+            Edited::Object(value) => value,
+            Edited::PodStatusPatch(part) => {
+                if chain.is_none()
+                    && let Some(text) = stored.splice_status(&part)
+                {
+                    return Ok(text.map(Replacement::Text));
+                }
+                part.value()
+            }
+        };
+        let (kind, name, mut old) = (stored.kind, stored.name(), stored.value());
+        let manager = options.field_manager.as_deref();
+        if chain.is_none() && is_plain_part(kind, &given, subresource, manager) {
+            let changed = take_part(&mut old, &mut given, subresource);
+            return Ok(changed.then_some(Replacement::Object(old)));
+        }
+        let mut new = merge_update(kind, given, &old, subresource, manager)?;
+        if let Some(chain) = chain.filter(|chain| chain.has_webhooks())
+            && let Some(mutated) = Box::pin(mutate(chain, name, Some(&old), new.clone())).await?
+        {
+            let mutated = decode_with(mutated, kind, FieldValidation::Ignore).map_err(malformed)?;
+            let before = new;
+            new = merge_update(kind, mutated, &old, subresource, None)?;
+            keep_owners(&mut new, &before);
+        }
+        let Some(new) = finish_update(kind, new, &old, subresource)? else { return Ok(None) };
+        let candidate = Candidate { kind, name, subresource, old: Some(&old), new: &new };
+        self.validate(chain, candidate, options).await?;
+        Ok(Some(Replacement::Object(new)))
+    }
+
+    /// Admits a TokenRequest for the ServiceAccount `key`. Webhooks may change its audiences and its
+    /// lifetime.
+    ///
+    /// # Errors
+    /// [`RegistryError::Denied`]
+    pub async fn admit_token(
+        &self,
+        key: &ObjectKey,
+        request: &mut Value,
+        options: &WriteOptions,
+    ) -> Result<(), RegistryError> {
+        let chain = self.active_chain(Operation::Create, key, "token", options.into()).await?;
+        let Some(chain) = chain else { return Ok(()) };
+        if let Some(mutated) = Box::pin(mutate(&chain, &key.name, None, request.clone())).await? {
+            if mutated["spec"]["boundObjectRef"] != request["spec"]["boundObjectRef"] {
+                return Err(bad_mutation("changed spec.boundObjectRef of a TokenRequest"));
+            }
+            *request = mutated;
+        }
+        Box::pin(chain.validate(&key.name, None, Some(&*request))).await
+    }
+
     /// Admits a connection to an object's `exec`, `attach`, `portforward` or `proxy` subresource.
     /// `connection` is its options object, such as a PodExecOptions.
     ///
@@ -98,34 +192,27 @@ impl Registry {
     }
 }
 
-/// Prepares an update and passes it through the chain; `None` if it changes nothing.
-pub(super) async fn update(
+/// The mutating webhooks of a creation or an update. Returns the object if they have changed it.
+pub(super) async fn mutate(
     chain: &Chain<'_>,
-    stored: &Object,
-    edited: Edited,
-    subresource: Subresource,
-    options: &WriteOptions,
+    name: &str,
+    old: Option<&Value>,
+    mut object: Value,
 ) -> Result<Option<Value>, RegistryError> {
-    let (kind, name, old) = (stored.kind, stored.name(), stored.value());
-    let given = match edited {
-        Edited::Object(value) => value,
-        Edited::PodStatusPatch(part) => part.value(),
-    };
-    let mut new = merge_update(kind, given, &old, subresource, options.field_manager.as_deref())?;
-    if chain.has_webhooks() {
-        let mut mutated = new.clone();
-        if chain.mutate(name, Some(&old), &mut mutated).await? {
-            check_size(&mut mutated)?;
-            let mutated = decode_with(mutated, kind, FieldValidation::Ignore)
-                .map_err(|error| bad_mutation(&format!("returned a malformed object: {error}")))?;
-            // No manager owns what webhooks add.
-            let managed = new["metadata"].get("managedFields").cloned();
-            new = merge_update(kind, mutated, &old, subresource, None)?;
-            set_or_remove(&mut new["metadata"], "managedFields", managed);
-        }
+    if !chain.mutate(name, old, &mut object).await? {
+        return Ok(None);
     }
-    let Some(new) = finish_update(kind, new, &old, subresource)? else { return Ok(None) };
-    options.admit(&new)?;
-    chain.validate(name, Some(&old), Some(&new)).await?;
-    Ok(Some(new))
+    check_size(&mut object)?;
+    Ok(Some(object))
+}
+
+/// Restores the field owners of a mutated object: no manager owns what webhooks add.
+pub(super) fn keep_owners(mutated: &mut Value, before: &Value) {
+    let managed = before["metadata"].get("managedFields").cloned();
+    set_or_remove(&mut mutated["metadata"], "managedFields", managed);
+}
+
+/// The error for a mutated object that cannot be decoded.
+pub(super) fn malformed(error: Invalid) -> RegistryError {
+    bad_mutation(&format!("returned a malformed object: {error}"))
 }

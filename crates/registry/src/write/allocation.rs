@@ -8,14 +8,13 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use quorate_objects::{FieldError, Invalid, Kind, kinds};
-use quorate_store::KeyValue;
+use quorate_objects::{FieldError, Invalid, kinds};
 use serde_json::Value;
 
 use crate::error::RegistryError;
 use crate::object::ObjectKey;
 use crate::registry::Registry;
-use crate::txn::TxnBuilder;
+use crate::txn::{Found, TxnBuilder};
 
 /// Random picks before the range is searched sequentially.
 const RANDOM_ATTEMPTS: usize = 64;
@@ -36,25 +35,13 @@ pub(crate) struct Allocations {
 }
 
 impl Allocations {
-    pub fn for_create(
+    /// Fills in what the Service `new` needs beyond what `old` holds, which is null for a new one.
+    pub fn choose(
         registry: &Registry,
-        kind: &'static Kind,
-        value: &mut Value,
-    ) -> Result<Self, RegistryError> {
-        Self::for_update(registry, kind, value, &Value::Null)
-    }
-
-    /// Fills in what `new` needs beyond what `old` holds.
-    pub fn for_update(
-        registry: &Registry,
-        kind: &'static Kind,
         new: &mut Value,
         old: &Value,
     ) -> Result<Self, RegistryError> {
         let mut allocations = Self::default();
-        if kind != &kinds::SERVICE {
-            return Ok(allocations);
-        }
         let held = held_keys(old);
         allocations.address(registry, new, &held)?;
         allocations.ports(registry, new, &held)?;
@@ -64,7 +51,6 @@ impl Allocations {
         Ok(allocations)
     }
 
-    /// The expectations come after those that the caller has made.
     pub fn add_to(&self, txn: &mut TxnBuilder, owner: &ObjectKey) {
         for taken in &self.take {
             txn.expect(taken.key.clone(), 0);
@@ -75,25 +61,12 @@ impl Allocations {
         }
     }
 
-    /// Releases everything that a deleted object holds (what an update in the same transaction
-    /// releases already excepted).
-    pub fn release_all(kind: &Kind, old: &Value, txn: &mut TxnBuilder) {
-        if kind == &kinds::SERVICE {
-            held_keys(old).into_iter().for_each(|key| txn.delete(key));
-        }
-    }
-
-    /// An allotment that the user asked for and that is taken is an error; one that was chosen
+    /// An allocation that the user asked for and that is taken is an error; one that was chosen
     /// is chosen anew.
-    pub fn check_conflicts(
-        &self,
-        kind: &Kind,
-        key: &ObjectKey,
-        found: &[Option<KeyValue>],
-    ) -> Result<(), RegistryError> {
+    pub fn check_conflicts(&self, key: &ObjectKey, found: &Found) -> Result<(), RegistryError> {
         let mut errors = Vec::new();
-        for (taken, found) in self.take.iter().zip(found) {
-            if let (Some((path, value)), Some(_)) = (&taken.asked_at, found) {
+        for taken in &self.take {
+            if let (Some((path, value)), Some(_)) = (&taken.asked_at, found.get(&taken.key)) {
                 let message = format!("provided {} is already allocated", taken.what);
                 errors.push(FieldError::invalid(path.clone(), value, message));
             }
@@ -101,7 +74,7 @@ impl Allocations {
         if errors.is_empty() {
             return Ok(());
         }
-        Err(Invalid::new(kind, &key.name, errors).into())
+        Err(Invalid::new(key.kind, &key.name, errors).into())
     }
 
     fn address(
@@ -239,10 +212,7 @@ impl Allocations {
 
 /// An update that leaves out what was allotted keeps it, as far as its type of Service has such a
 /// thing.
-pub(crate) fn keep(kind: &Kind, new: &mut Value, old: &Value) {
-    if kind != &kinds::SERVICE {
-        return;
-    }
+pub(super) fn keep(new: &mut Value, old: &Value) {
     drop_useless(new, old);
     let empty = new["spec"]["clusterIP"].as_str().unwrap_or_default().is_empty();
     if empty && !is_external(new) && !is_external(old) {

@@ -41,7 +41,7 @@ impl Registry {
         write: Write,
         fence: Option<Term>,
     ) -> Result<Arc<Object>, RegistryError> {
-        let options = WriteOptions { fence, ..WriteOptions::default() };
+        let options = WriteOptions { origin: fence.into(), ..WriteOptions::default() };
         match write {
             Write::Create(value) => self.create(value, &options).await,
             Write::UpdateStatus(value) => self.update_status(value, &options).await,

@@ -5,29 +5,28 @@ use std::sync::Arc;
 use quorate_objects::{
     Decoded, Defaulted, FieldValidation, Kind, Typed, decode_complete, decode_with, kinds,
 };
-use quorate_store::KeyValue;
 use serde_json::Value;
 
+use super::admit::{Candidate, keep_owners, malformed, mutate};
 use super::allocation::Allocations;
 use super::prepare::{keep_metadata, prepare_create, set_or_remove};
 use super::request_id::WriteEffect;
-use super::{MAX_ATTEMPTS, kind_of, to_value};
+use super::{MAX_ATTEMPTS, kind_of, strategy, to_value};
 use crate::admission::Operation;
-use crate::admission::chain::{Chain, Subject, bad_mutation};
+use crate::admission::chain::{Chain, Subject};
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey, metadata_mut};
-use crate::options::{Subresource, WriteOptions};
+use crate::options::{Origin, Subresource, WriteOptions};
 use crate::placement::as_pod;
 use crate::registry::Registry;
-use crate::txn::{Outcome, TxnBuilder, check_size, decode_kv, encode};
+use crate::txn::{Found, Outcome, TxnBuilder, check_size, encode};
 
 const NAME_SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-/// Whether a controller creates the object from a stored template. Only the leader's own writes
-/// carry a fence, so a client cannot claim this.
+/// Whether a controller creates the object from a stored template.
 fn is_derived(kind: &Kind, options: &WriteOptions) -> bool {
     let derived = [&kinds::POD, &kinds::REPLICA_SET, &kinds::JOB, &kinds::PERSISTENT_VOLUME_CLAIM];
-    options.fence.is_some() && derived.contains(&kind)
+    options.origin.copies_templates() && derived.contains(&kind)
 }
 
 /// A new object that has passed all of admission but quota.
@@ -161,13 +160,11 @@ impl Registry {
             if chain.has_webhooks() {
                 Box::pin(self.mutate_create(&chain, &key, generated, &mut value)).await?;
             }
-            self.admitter().validate(kind, &value)?;
             kind.validate_except(&value, &inherited)?;
         }
-        options.admit(&value)?;
-        if chain.is_active() {
-            Box::pin(chain.validate(&key.name, None, Some(&value))).await?;
-        }
+        let (name, subresource) = (key.name.as_str(), Subresource::Main);
+        let candidate = Candidate { kind, name, subresource, old: None, new: &value };
+        self.validate(Some(&chain), candidate, options).await?;
         Ok(Admitted { key, value, decoded, namespace_revision })
     }
 
@@ -179,25 +176,19 @@ impl Registry {
         generated: bool,
         value: &mut Value,
     ) -> Result<(), RegistryError> {
-        let (kind, mut mutated) = (key.kind, value.clone());
+        let (kind, mut sent) = (key.kind, value.clone());
         if generated {
-            metadata_mut(&mut mutated).remove("name");
+            metadata_mut(&mut sent).remove("name");
         }
         let name = if generated { "" } else { key.name.as_str() };
-        if !chain.mutate(name, None, &mut mutated).await? {
-            return Ok(());
-        }
-        check_size(&mut mutated)?;
+        let Some(mut mutated) = mutate(chain, name, None, sent).await? else { return Ok(()) };
         keep_metadata(&mut mutated, value);
-        let managed = value["metadata"].get("managedFields").cloned();
-        set_or_remove(&mut mutated["metadata"], "managedFields", managed);
+        keep_owners(&mut mutated, value);
         if kind.has_status {
             // The initial status derives from the spec: a pod's QoS class, for example.
             set_or_remove(&mut mutated, "status", None);
         }
-        *value = decode_complete(&mutated, kind, FieldValidation::Ignore)
-            .map_err(|error| bad_mutation(&format!("returned a malformed object: {error}")))?
-            .value;
+        *value = decode_complete(&mutated, kind, FieldValidation::Ignore).map_err(malformed)?.value;
         self.admitter().mutate(kind, value)?;
         chain.apply_runtime_class(&key.name, value)
     }
@@ -209,9 +200,6 @@ impl Registry {
         mut new: Admitted,
         options: &WriteOptions,
     ) -> Result<Attempt, RegistryError> {
-        if new.key.kind == &kinds::SERVICE {
-            self.service_cidr().await?;
-        }
         let namespace = new.key.namespace.as_str();
         let lock =
             self.quotas().has_quotas(namespace).then(|| self.inner.quota_locks.of(namespace));
@@ -220,14 +208,9 @@ impl Registry {
             None => None,
         };
         for round in 0..MAX_ATTEMPTS {
-            // An attempt fills in allocations, which the next one has to choose again.
-            let unallocated = (new.key.kind == &kinds::SERVICE).then(|| new.value.clone());
             match self.create_once(&mut new, round > 0, options).await? {
                 Attempt::Conflict => {}
                 settled => return Ok(settled),
-            }
-            if let Some(value) = unallocated {
-                new.value = value;
             }
         }
         Ok(Attempt::Conflict)
@@ -239,13 +222,13 @@ impl Registry {
         bypass_cache: bool,
         options: &WriteOptions,
     ) -> Result<Attempt, RegistryError> {
-        let (key, value, kind) = (&new.key, &mut new.value, new.key.kind);
-        let allocations = Allocations::for_create(self, kind, value)?;
-        if kind == &kinds::SERVICE {
-            kind.validate(value)?;
-        }
+        let (key, kind) = (&new.key, new.key.kind);
+        let (mut allocated, allocations) =
+            strategy::of(kind).allocate(self, &new.value, None).await?.unzip();
+        let (value, allocations) =
+            (allocated.as_mut().unwrap_or(&mut new.value), allocations.unwrap_or_default());
         let mut txn = TxnBuilder::default();
-        txn.essential = options.fence.is_some();
+        txn.essential = options.origin.is_essential();
         txn.record = self.record(options.request_id.as_ref(), WriteEffect::Created, key);
         txn.expect(key.store_key(), 0);
         if kind.namespaced {
@@ -256,9 +239,7 @@ impl Registry {
             txn.expect(ns_key.store_key(), revision);
         }
         allocations.add_to(&mut txn, key);
-        // After the allocations: what is found there is looked at by its place.
         self.quotas().count(key, value, bypass_cache).await?.add_to(&mut txn)?;
-        // Last: nobody looks at what is found there.
         if let Some((definition, revision)) = self.definition_revision(key, bypass_cache).await? {
             txn.expect(definition.store_key(), revision);
         }
@@ -283,14 +264,14 @@ impl Registry {
             }
             return Ok(Attempt::Created(Arc::new(Object::decode(kind, &stored, 0)?)));
         }
-        let fence = options.fence.or(placement.as_ref().map(|placement| placement.fence));
+        let fence = options.origin.fence().or(placement.as_ref().map(|placement| placement.fence));
         let written = self.commit_object(key, txn, &stored, pod, fence).await;
         if let Some(placement) = placement {
             placement.report_outcome(&written);
         }
         let (outcome, seen) = match written {
-            // It is the placement's term that is over.
-            Err(RegistryError::Fenced(_)) if options.fence.is_none() => {
+            // The only fence was the placement's, and the pod can do without it.
+            Err(RegistryError::Fenced(_)) if options.origin == Origin::AnyMaster => {
                 return Ok(Attempt::Conflict);
             }
             written => written?,
@@ -300,16 +281,7 @@ impl Registry {
                 Ok(Attempt::Created(Arc::new(Object::of_stored(kind, seen, &stored, revision)?)))
             }
             Outcome::Failed(found) => {
-                if found.first().is_some_and(Option::is_some) {
-                    return Err(already_exists(key));
-                }
-                let skip = 1 + usize::from(kind.namespaced);
-                allocations.check_conflicts(kind, key, found.get(skip..).unwrap_or_default())?;
-                // The cache's idea of the namespace may be old: look at the store's.
-                if let Some(namespace) = found.get(1).filter(|_| kind.namespaced) {
-                    check_namespace(key, namespace.as_ref())?;
-                }
-                Ok(Attempt::Conflict)
+                check_found(key, &allocations, &found).map(|()| Attempt::Conflict)
             }
         }
     }
@@ -364,9 +336,21 @@ fn random_suffix() -> String {
         .collect()
 }
 
-fn check_namespace(key: &ObjectKey, found: Option<&KeyValue>) -> Result<(), RegistryError> {
+/// The error of a failed creation, unless another attempt can succeed.
+fn check_found(
+    key: &ObjectKey,
+    allocations: &Allocations,
+    found: &Found,
+) -> Result<(), RegistryError> {
+    if found.get(&key.store_key()).is_some() {
+        return Err(already_exists(key));
+    }
+    allocations.check_conflicts(key, found)?;
+    if !key.kind.namespaced {
+        return Ok(());
+    }
     let ns_key = ObjectKey::new(&kinds::NAMESPACE, "", &key.namespace);
-    let namespace = decode_kv(&ns_key, found)?.ok_or_else(|| ns_key.not_found())?;
+    let namespace = found.object(&ns_key)?.ok_or_else(|| ns_key.not_found())?;
     if namespace.is_deleting() { Err(terminating(key)) } else { Ok(()) }
 }
 

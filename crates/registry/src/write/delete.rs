@@ -13,18 +13,14 @@ use crate::object::precondition::uid_mismatch;
 use crate::object::{Object, ObjectKey, metadata_mut};
 use crate::options::{DeleteOptions, Propagation, Subresource, WriteOptions};
 use crate::registry::Registry;
-use crate::txn::{Loaded, Outcome, TxnBuilder, decode_kv, encode};
-use crate::write::allocation::Allocations;
+use crate::txn::{Loaded, Outcome, TxnBuilder, encode};
 use crate::write::prepare::can_delete;
 use crate::write::request_id::WriteEffect;
-
-/// Namespaces that always exist and cannot be deleted.
-const SYSTEM_NAMESPACES: [&str; 3] = ["default", "kube-public", "kube-system"];
+use crate::write::strategy;
 
 const MAX_ATTEMPTS: usize = 32;
 /// The finalizer that keeps a namespace until its contents are deleted.
 const NAMESPACE_FINALIZER: &str = "kubernetes";
-const DEFAULT_GRACE: u64 = 30;
 
 /// What came of a deletion.
 #[derive(Clone, Debug)]
@@ -71,11 +67,7 @@ impl Registry {
         options: &DeleteOptions,
     ) -> Result<Deleted, RegistryError> {
         let key = ObjectKey::new(kind, namespace, name);
-        if kind == &kinds::NAMESPACE && SYSTEM_NAMESPACES.contains(&name) {
-            return Err(RegistryError::Forbidden(format!(
-                "namespaces \"{name}\" is forbidden: this namespace may not be deleted"
-            )));
-        }
+        strategy::of(kind).check_delete(name)?;
         let chain = self.active_chain(Operation::Delete, &key, "", options.into()).await?;
         let mut base = self.load_for(&key, chain.as_ref()).await?;
         for _ in 0..MAX_ATTEMPTS {
@@ -125,8 +117,7 @@ impl Registry {
         txn.expect(key.store_key(), old.revision);
         if gone {
             txn.delete(key.store_key());
-            Allocations::release_all(key.kind, &old.value(), &mut txn);
-            self.revoke_node(key, &mut txn).await?;
+            strategy::of(key.kind).release(self, old, &mut txn).await?;
         } else {
             txn.put(key.store_key(), encode(&mut new)?);
         }
@@ -138,9 +129,7 @@ impl Registry {
             Outcome::Done(revision) => {
                 Ok(Ok(Arc::new(Object::from_value(key.kind, new, revision)?)))
             }
-            Outcome::Failed(found) => {
-                decode_kv(key, found.first().and_then(Option::as_ref)).map(Err)
-            }
+            Outcome::Failed(found) => found.object(key).map(Err),
         }
     }
 
@@ -181,7 +170,7 @@ impl Registry {
             return Ok(false);
         }
         // Others may have reasons of their own to keep it.
-        let options = WriteOptions { fence, ..WriteOptions::default() };
+        let options = WriteOptions { origin: fence.into(), ..WriteOptions::default() };
         let mut finalize = |old: &Object| {
             let mut new = old.value();
             let list = new["spec"]["finalizers"].as_array_mut();
@@ -217,7 +206,8 @@ pub(crate) fn check_preconditions(
 /// The object with the marks of its deletion.
 fn marked(kind: &Kind, old: &Value, options: &DeleteOptions) -> Value {
     let mut new = old.clone();
-    let grace = grace(kind, old, options);
+    let strategy = strategy::of(kind);
+    let grace = strategy.grace_seconds(old, options);
     let meta = metadata_mut(&mut new);
     let before = meta.get("deletionGracePeriodSeconds").and_then(Value::as_u64).unwrap_or(0);
     let deleting = meta.contains_key("deletionTimestamp");
@@ -243,23 +233,8 @@ fn marked(kind: &Kind, old: &Value, options: &DeleteOptions) -> Value {
             list.push(finalizer.into());
         }
     }
-    if kind == &kinds::NAMESPACE {
-        new["status"]["phase"] = "Terminating".into();
-    }
+    strategy.mark_deleted(&mut new);
     new
-}
-
-/// Seconds that the object gets; only pods that run somewhere get any.
-fn grace(kind: &Kind, old: &Value, options: &DeleteOptions) -> u64 {
-    let bound = old["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
-    let ended = matches!(old["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));
-    if kind != &kinds::POD || !bound || ended {
-        return 0;
-    }
-    if let Some(seconds) = options.grace_seconds {
-        return seconds.into();
-    }
-    old["spec"]["terminationGracePeriodSeconds"].as_u64().unwrap_or(DEFAULT_GRACE)
 }
 
 #[cfg(test)]

@@ -12,8 +12,7 @@ async fn a_full_store_still_takes_deletions_scaling_down_and_the_leaders_writes(
     let store = MemoryStore::new();
     let registry =
         Registry::start(store.clone(), RegistryOptions::default(), CancellationToken::new());
-    let (user, leader) =
-        (WriteOptions::default(), WriteOptions { fence: Some(1), ..Default::default() });
+    let (user, leader) = (WriteOptions::default(), WriteOptions::fenced(1));
     let meta = |name: &str| json!({"name": name, "namespace": "full"});
     let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]});
     let pod =

@@ -193,7 +193,7 @@ async fn write(
     record: EventRecord,
     count: i32,
 ) -> Result<String, RegistryError> {
-    let options = WriteOptions { fence: record.fence, ..WriteOptions::default() };
+    let options = WriteOptions { origin: record.fence.into(), ..WriteOptions::default() };
     let namespace = namespace_of(&record);
     if let Some(name) = &known {
         let counted = registry

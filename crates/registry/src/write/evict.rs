@@ -90,7 +90,7 @@ impl Registry {
     ) -> Result<Deleted, RegistryError> {
         if needs_budget(object) && !options.dry_run {
             let DeleteOptions { fence, revision, .. } = options;
-            let write = WriteOptions { fence, revision, ..WriteOptions::default() };
+            let write = WriteOptions { origin: fence.into(), revision, ..WriteOptions::default() };
             let marked = self.mark_disrupted(object, EVICTION_CONDITION, &write).await?;
             // The mark is a change, too.
             options.revision = (!granted).then_some(marked.revision);
@@ -132,7 +132,7 @@ impl Registry {
             let value =
                 counted.to_value().map_err(|error| RegistryError::Internal(error.to_string()))?;
             let write = WriteOptions {
-                fence: options.fence,
+                origin: options.fence.into(),
                 dry_run: options.dry_run,
                 ..WriteOptions::default()
             };

@@ -12,6 +12,7 @@ mod prepare;
 pub(crate) mod request_id;
 mod resize;
 pub(crate) mod revocation;
+mod strategy;
 
 use std::sync::Arc;
 
@@ -20,7 +21,7 @@ use quorate_objects::{FieldError, Invalid, Kind, Typed, decode_with, kinds};
 use serde_json::Value;
 
 use self::allocation::Allocations;
-use self::prepare::{can_delete, prepare_update};
+use self::prepare::can_delete;
 use self::request_id::WriteEffect;
 use crate::admission::builtin::Admitter;
 use crate::admission::quota::QuotaCheck;
@@ -30,7 +31,7 @@ use crate::object::precondition::{self, MODIFIED_MESSAGE, uid_mismatch};
 use crate::object::{Object, ObjectKey};
 use crate::options::{Subresource, WriteOptions};
 use crate::registry::Registry;
-use crate::txn::{Loaded, Outcome, TxnBuilder, check_length, check_size, decode_kv, encode};
+use crate::txn::{Loaded, Outcome, TxnBuilder, check_length, check_size, encode};
 
 /// Attempts of one request when it conflicts with concurrent writers.
 const MAX_ATTEMPTS: usize = 32;
@@ -198,13 +199,8 @@ impl Registry {
                 }
                 Err(error) => return Err(error),
             };
-            let new = match &chain {
-                Some(chain) => {
-                    let update = admit::update(chain, &base.object, edited, subresource, options);
-                    Box::pin(update).await.map(|new| new.map(Replacement::Object))
-                }
-                None => changed(key.kind, &base.object, edited, subresource, options),
-            };
+            let new =
+                self.admit_update(chain.as_ref(), &base.object, edited, subresource, options).await;
             let new = match new {
                 Ok(Some(new)) => new,
                 // Storage migration relies on a write without changes to store the new version.
@@ -216,10 +212,6 @@ impl Registry {
                     continue;
                 }
             };
-            if let (Subresource::Resize, Replacement::Object(new)) = (subresource, &new) {
-                resize::check_node(&self.inner.cache, new, &base.object)?;
-                self.admitter().validate(key.kind, new)?;
-            }
             match self.write(key, &base.object, new, subresource, options).await? {
                 Ok(written) => return Ok(done(written)),
                 Err(None) => return Err(key.not_found()),
@@ -239,7 +231,7 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
         let record = |effect| self.record(options.request_id.as_ref(), effect, key);
-        let mut new = match new {
+        let new = match new {
             Replacement::Object(new) => new,
             Replacement::Text(stored) => {
                 check_length(key.kind.kind, &stored)?;
@@ -252,13 +244,9 @@ impl Registry {
                 return self.finish(key, old, txn, &stored, &allocations, options).await;
             }
         };
-        // Only Services hold allotments; the others are spared the parsing.
-        let mut old_value = Value::Null;
-        if key.kind == &kinds::SERVICE {
-            self.service_cidr().await?;
-            old_value = old.value();
-        }
-        let allocations = Allocations::for_update(self, key.kind, &mut new, &old_value)?;
+        let strategy = strategy::of(key.kind);
+        let allocated = strategy.allocate(self, &new, Some(old)).await?;
+        let (mut new, allocations) = allocated.unwrap_or_else(|| (new, Allocations::default()));
         let gone = can_delete(key.kind, &new);
         let mut txn = TxnBuilder::default();
         txn.essential = is_essential(old, &new, options);
@@ -267,11 +255,9 @@ impl Registry {
         let stored = encode(&mut new)?;
         if gone {
             txn.delete(key.store_key());
-            Allocations::release_all(key.kind, &old_value, &mut txn);
-            self.revoke_node(key, &mut txn).await?;
+            strategy.release(self, old, &mut txn).await?;
         } else {
             allocations.add_to(&mut txn, key);
-            // After the allocations: what is found there is looked at by its place.
             self.quotas().count_change(key, old, &new, subresource).await?.add_to(&mut txn)?;
             txn.put(key.store_key(), stored.clone());
         }
@@ -290,16 +276,16 @@ impl Registry {
         if options.dry_run {
             return Ok(Ok(Arc::new(Object::decode(key.kind, stored, old.revision)?)));
         }
-        let (outcome, seen) = self.commit_object(key, txn, stored, None, options.fence).await?;
+        let fence = options.origin.fence();
+        let (outcome, seen) = self.commit_object(key, txn, stored, None, fence).await?;
         match outcome {
             Outcome::Done(revision) => {
                 Ok(Ok(Arc::new(Object::of_stored(key.kind, seen, stored, revision)?)))
             }
             Outcome::Failed(found) => {
-                let current = decode_kv(key, found.first().and_then(Option::as_ref))?;
+                let current = found.object(key)?;
                 if current.as_ref().is_some_and(|current| current.revision == old.revision) {
-                    let found = found.get(1..).unwrap_or_default();
-                    allocations.check_conflicts(key.kind, key, found)?;
+                    allocations.check_conflicts(key, &found)?;
                 }
                 Ok(Err(current))
             }
@@ -311,33 +297,10 @@ impl Registry {
 /// running, and those that it takes to delete, drain or scale down.
 fn is_essential(old: &Object, new: &Value, options: &WriteOptions) -> bool {
     let replicas = |object: &Value| object["spec"]["replicas"].as_u64();
-    options.fence.is_some()
+    options.origin.is_essential()
         || old.is_deleting()
         || [&kinds::NODE, &kinds::POD_DISRUPTION_BUDGET].contains(&old.kind)
         || replicas(new).is_some_and(|new| Some(new) < replicas(&old.value()))
-}
-
-/// What an edit makes of `old`; `None` when nothing is different.
-fn changed(
-    kind: &'static Kind,
-    old: &Object,
-    edited: Edited,
-    subresource: Subresource,
-    options: &WriteOptions,
-) -> Result<Option<Replacement>, RegistryError> {
-    let value = match edited {
-        Edited::Object(value) => value,
-        Edited::PodStatusPatch(part) => match old.splice_status(&part) {
-            Some(text) => return Ok(text.map(Replacement::Text)),
-            None => part.value(),
-        },
-    };
-    let manager = options.field_manager.as_deref();
-    let Some(new) = prepare_update(kind, value, old.value(), subresource, manager)? else {
-        return Ok(None);
-    };
-    options.admit(&new)?;
-    Ok(Some(Replacement::Object(new)))
 }
 
 fn change_typed<T: Typed>(

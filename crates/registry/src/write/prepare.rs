@@ -1,10 +1,10 @@
 //! Write preparation: sets server-managed fields on create, and preserves the fields that an update
 //! may not change.
 
-use quorate_objects::{FieldError, Invalid, Kind, kinds, semantic};
+use quorate_objects::{FieldError, Invalid, Kind, count, semantic};
 use serde_json::Value;
 
-use super::resize;
+use super::{resize, strategy};
 use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
 use crate::options::Subresource;
@@ -34,22 +34,18 @@ pub(crate) fn prepare_create(kind: &Kind, value: &mut Value) -> Option<String> {
     prefix.filter(|_| !named).map(|prefix| prefix.chars().take(58).collect())
 }
 
-/// `new` with what may not change taken from `old`, checked; `None` when nothing is different.
-pub(crate) fn prepare_update(
-    kind: &'static Kind,
-    mut new: Value,
-    mut old: Value,
+/// Whether an update is one of the control plane's status writes or bindings. They are so many that
+/// [`take_part`] is all that is done for them: the rest is neither copied nor compared.
+pub(super) fn is_plain_part(
+    kind: &Kind,
+    new: &Value,
     subresource: Subresource,
     manager: Option<&str>,
-) -> Result<Option<Value>, RegistryError> {
-    let part = matches!(subresource, Subresource::Status | Subresource::Bind);
-    if part && !kind.is_custom() && manager.is_none() && new["metadata"]["managedFields"].is_null()
-    {
-        // The cluster's own writes of these change so little, and are so many, that the rest is
-        // neither copied nor compared.
-        return Ok(take_part(&mut old, &mut new, subresource).then_some(old));
-    }
-    finish_update(kind, merge_update(kind, new, &old, subresource, manager)?, &old, subresource)
+) -> bool {
+    matches!(subresource, Subresource::Status | Subresource::Bind)
+        && !kind.is_custom()
+        && manager.is_none()
+        && new["metadata"]["managedFields"].is_null()
 }
 
 /// `new` with its defaults and field owners, and with what may not change taken from `old`.
@@ -60,6 +56,7 @@ pub(super) fn merge_update(
     subresource: Subresource,
     manager: Option<&str>,
 ) -> Result<Value, RegistryError> {
+    count::check_update(kind, &new, old)?;
     let managed = managed_fields(&new, old);
     // A template that the update does not touch gets no new defaults: a leader of the previous
     // release, during an upgrade or after a rollback, would roll the workload.
@@ -91,11 +88,7 @@ pub(super) fn merge_update(
             }
             keep_metadata(&mut new, old);
             kind.default(&mut new)?;
-            if kind == &kinds::NAMESPACE {
-                // They are changed by `finalize` only.
-                new["spec"]["finalizers"] = old["spec"]["finalizers"].clone();
-            }
-            crate::write::allocation::keep(kind, &mut new, old);
+            strategy::of(kind).keep(&mut new, old);
         }
     }
     if let Some(meta) = new.get_mut("metadata") {
@@ -150,7 +143,7 @@ pub(super) fn finish_update(
 
 /// Moves what a write of the status or of the node is about from `new` to `old`. Says whether
 /// that changes anything.
-fn take_part(old: &mut Value, new: &mut Value, subresource: Subresource) -> bool {
+pub(super) fn take_part(old: &mut Value, new: &mut Value, subresource: Subresource) -> bool {
     let mut changed = take_over(old, "status", new);
     if subresource == Subresource::Bind {
         changed |= take_over(&mut old["spec"], "nodeName", &mut new["spec"]);
@@ -252,9 +245,8 @@ pub(super) fn set_or_remove(value: &mut Value, field: &str, content: Option<Valu
 /// Whether an object in this state is to be removed from the store now.
 pub(crate) fn can_delete(kind: &Kind, value: &Value) -> bool {
     let meta = &value["metadata"];
-    let empty = |list: &Value| list.as_array().is_none_or(Vec::is_empty);
     meta["deletionTimestamp"].is_string()
         && meta["deletionGracePeriodSeconds"].as_u64().unwrap_or(0) == 0
-        && empty(&meta["finalizers"])
-        && (kind != &kinds::NAMESPACE || empty(&value["spec"]["finalizers"]))
+        && meta["finalizers"].as_array().is_none_or(Vec::is_empty)
+        && !strategy::of(kind).is_held(value)
 }

@@ -8,7 +8,6 @@ use serde_json::Value;
 use super::prepare::set_or_remove;
 use crate::cache::Cache;
 use crate::error::RegistryError;
-use crate::object::Object;
 
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 /// How the version of an agent that cannot resize containers starts.
@@ -104,7 +103,7 @@ fn check_container(new: &Container, old: &Container, path: &str, errors: &mut Ve
 }
 
 /// Refuses a resize that the pod's node could never carry out.
-pub(super) fn check_node(cache: &Cache, new: &Value, old: &Object) -> Result<(), RegistryError> {
+pub(super) fn check_node(cache: &Cache, new: &Value, old: &Value) -> Result<(), RegistryError> {
     let resized = decode(new)?;
     let Some(name) = pod::node_name(&resized) else { return Ok(()) };
     let Some(node) = cache.get(&kinds::NODE, "", name) else { return Ok(()) };
@@ -117,7 +116,7 @@ pub(super) fn check_node(cache: &Cache, new: &Value, old: &Object) -> Result<(),
             "the agent of node {name} ({version}) cannot resize pods; upgrade it, or replace the pod"
         ));
     }
-    let (wanted, before) = (pod::requests(&resized), pod::requests(&*old.typed::<Pod>()?));
+    let (wanted, before) = (pod::requests(&resized), pod::requests(&decode(old)?));
     let allocatable = |resource: &str| status.allocatable.as_ref()?.get(resource);
     let cpu = allocatable("cpu").map(quantity::cpu_millis);
     let memory = allocatable("memory").map(quantity::bytes);

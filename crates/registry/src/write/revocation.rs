@@ -1,11 +1,10 @@
 //! Certificate revocation by name. Removing a Node revokes its certificates in the same transaction.
 
 use bytes::Bytes;
-use quorate_objects::{kinds, time};
+use quorate_objects::time;
 use quorate_store::{Consistency, Feature, RangeRequest};
 
 use crate::error::RegistryError;
-use crate::object::ObjectKey;
 use crate::registry::Registry;
 use crate::txn::TxnBuilder;
 
@@ -57,18 +56,15 @@ impl Issuance {
 }
 
 impl Registry {
-    /// If `key` is a Node, adds the revocation of its certificates to the transaction that removes
-    /// it. The transaction fails, and is built again, if a certificate is issued meanwhile.
-    pub(crate) async fn revoke_node(
+    /// Adds the revocation of a node's certificates to the transaction that removes its Node. The
+    /// transaction fails, and is built again, if a certificate is issued meanwhile.
+    pub(super) async fn revoke_node(
         &self,
-        key: &ObjectKey,
+        name: &str,
         txn: &mut TxnBuilder,
     ) -> Result<(), RegistryError> {
-        if key.kind != &kinds::NODE {
-            return Ok(());
-        }
         let store = &self.inner.store;
-        let record = Bytes::from(Issuance::key(&format!("system:node:{}", key.name)));
+        let record = Bytes::from(Issuance::key(&format!("system:node:{name}")));
         // Linearizable, so that the cluster version below is current too.
         let read = store.range(RangeRequest::key(record.clone()), Consistency::Linearizable);
         let found = read.await?.kvs.pop();
