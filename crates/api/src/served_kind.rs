@@ -85,6 +85,28 @@ impl ServedKind {
         Box::pin(registry.convert_value(value, self.stored)).await
     }
 
+    /// [`Self::for_storage`] for an apply configuration. That is only part of an object, which a
+    /// webhook cannot be expected to convert.
+    pub async fn applied_for_storage(
+        &self,
+        registry: &Registry,
+        mut applied: Value,
+        validation: FieldValidation,
+    ) -> Result<Value> {
+        let Some(version) = self.custom_version() else { return Ok(applied) };
+        if custom::converts_by_webhook(self.stored) {
+            return Err(RegistryError::BadRequest(format!(
+                "server-side apply of {} is supported only in the storage version, because the CRD \
+                 has a conversion webhook; apply it as {}, or use client-side apply",
+                self.stored.resource(),
+                self.stored.api_version()
+            )));
+        }
+        decode_with(applied.clone(), version, validation)?;
+        custom::prune(version, &mut applied);
+        Box::pin(registry.convert_value(applied, self.stored)).await
+    }
+
     /// Validates the object that the write would leave.
     async fn validate_version(
         &self,

@@ -109,6 +109,13 @@ pub(crate) struct TokenRequest {
     pub secret: Option<(String, String)>,
 }
 
+impl TokenRequest {
+    /// The seconds that the token is to be valid.
+    pub(crate) fn lifetime(&self) -> i64 {
+        self.seconds.unwrap_or(DEFAULT_SECONDS)
+    }
+}
+
 /// A token and its expiry.
 #[derive(Clone, Debug)]
 pub(crate) struct IssuedToken {
@@ -295,7 +302,7 @@ impl Tokens {
         wanted: &TokenRequest,
         node: Option<&str>,
     ) -> Result<IssuedToken, TokenError> {
-        let seconds = wanted.seconds.unwrap_or(DEFAULT_SECONDS);
+        let seconds = wanted.lifetime();
         let wrong = |message: &str| TokenError::Request {
             field: "spec.expirationSeconds",
             value: seconds.to_string(),
@@ -359,11 +366,18 @@ impl Tokens {
                 None => Ok(None),
             };
         };
-        let pod = self.existing(&kinds::POD, &wanted.namespace, name).await?;
-        if node.is_some_and(|node| pod.field("spec.nodeName") != Some(node)) {
-            let text = "node requested token bound to a pod scheduled on a different node";
+        let pod = self.existing(&kinds::POD, &wanted.namespace, name).await;
+        // A node must not learn which pods exist elsewhere.
+        let is_foreign = |node| match &pod {
+            Ok(pod) => pod.field("spec.nodeName") != Some(node),
+            Err(error) => error.is_not_found(),
+        };
+        if node.is_some_and(is_foreign) {
+            let text = "node requested token bound to a pod that does not exist or is scheduled on \
+                        a different node";
             return Err(forbidden(wanted, text));
         }
+        let pod = pod?;
         let reference = Reference::to(&pod, uid)?;
         let own = account_of(&pod)?;
         if own != wanted.account {

@@ -34,12 +34,14 @@ impl ClusterService {
             let text = "a node can remove itself only after `quorate upgrade finalize`";
             return Err(status(Code::PermissionDenied, "Forbidden", text));
         }
+        // Policies and webhooks see the node, not the control plane.
+        let user = caller.as_deref().map(User::admission_info);
+        let options = DeleteOptions { user, ..DeleteOptions::default() };
         let remaining = if request.delete {
-            let options = DeleteOptions::default();
             let deleted = Box::pin(self.registry.delete(&kinds::NODE, "", name, &options)).await;
             deleted.map(|_| Vec::new())
         } else {
-            self.drain(name).await
+            self.drain(name, &options).await
         };
         match remaining {
             Ok(remaining_pods) => Ok(v1::LeaveResponse { remaining_pods }),
@@ -49,8 +51,13 @@ impl ClusterService {
     }
 
     /// Cordons a node and evicts its pods. Returns those that are still there.
-    async fn drain(&self, name: &str) -> Result<Vec<String>, RegistryError> {
-        let (registry, options) = (&self.registry, WriteOptions::default());
+    async fn drain(
+        &self,
+        name: &str,
+        delete: &DeleteOptions,
+    ) -> Result<Vec<String>, RegistryError> {
+        let registry = &self.registry;
+        let options = WriteOptions { user: delete.user.clone(), ..WriteOptions::default() };
         let cordon = |node: &mut Node| {
             node.spec.get_or_insert_default().unschedulable.replace(true) != Some(true)
         };
@@ -68,7 +75,7 @@ impl ClusterService {
             } else if Instant::now() >= deadline {
                 "not evicted yet".to_owned()
             } else {
-                self.evict(&pod).await
+                self.evict(&pod, delete).await
             };
             remaining.push(format!("{}/{} ({state})", pod.namespace(), pod.name()));
         }
@@ -76,8 +83,8 @@ impl ClusterService {
     }
 
     /// Evicts a pod, and describes the outcome. A refusal must not keep the other pods.
-    async fn evict(&self, pod: &Object) -> String {
-        let options = DeleteOptions { uid: Some(pod.uid().to_owned()), ..DeleteOptions::default() };
+    async fn evict(&self, pod: &Object, options: &DeleteOptions) -> String {
+        let options = DeleteOptions { uid: Some(pod.uid().to_owned()), ..options.clone() };
         match Box::pin(self.registry.evict(pod.namespace(), pod.name(), &options)).await {
             Ok(_) => "terminating".to_owned(),
             Err(error) => error.to_string(),

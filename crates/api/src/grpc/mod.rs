@@ -32,7 +32,15 @@ pub(crate) fn caller<T>(request: &Request<T>) -> Option<Arc<User>> {
 
 /// The authenticated caller. Without one nothing is allowed.
 fn authenticated(caller: Option<&User>) -> Result<&User, Status> {
-    caller.ok_or_else(|| status(Code::Unauthenticated, "Unauthorized", "Unauthorized"))
+    caller.ok_or_else(unauthenticated)
+}
+
+fn unauthenticated() -> Status {
+    status(Code::Unauthenticated, "Unauthorized", "Unauthorized")
+}
+
+fn forbidden(text: String) -> Status {
+    status(Code::PermissionDenied, "Forbidden", text)
 }
 
 /// Fails unless the caller may do this.
@@ -41,6 +49,5 @@ pub(crate) fn require(
     caller: Option<&User>,
     wanted: &Attributes,
 ) -> Result<(), Status> {
-    auth.require(authenticated(caller)?, wanted)
-        .map_err(|text| status(Code::PermissionDenied, "Forbidden", text))
+    auth.require(authenticated(caller)?, wanted).map_err(forbidden)
 }

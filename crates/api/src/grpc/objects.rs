@@ -1,5 +1,5 @@
 //! gRPC service `quorate.v1.Objects`: get, list, watch and write Kubernetes objects. Handlers
-//! decode and authorize the request, call the registry and encode the result.
+//! decode the request, call the registry or the write service, and encode the result.
 
 use std::sync::Arc;
 
@@ -9,8 +9,8 @@ use quorate_objects::{Kind, custom, kinds};
 use quorate_proto::v1;
 use quorate_proto::v1::objects_server::Objects;
 use quorate_registry::{
-    Consistency, DeleteOptions, ListOptions, Object, ObjectKey, Registry, RegistryError, RequestId,
-    Warnings, WatchOptions, WriteOptions,
+    Consistency, DeleteOptions, Deleted, ListOptions, Object, ObjectKey, Registry, RegistryError,
+    RequestId, Warnings, WatchOptions, WriteOptions,
 };
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -22,13 +22,17 @@ use super::convert::{
     Body, Encoder, consistency, field_validation, fields, kind_of, labels, patch_kind, propagation,
     some, some_revision, subresource,
 };
-use super::{authenticated, caller, discovery, objects_list, objects_watch, require};
+use super::{
+    authenticated, caller, discovery, forbidden, objects_list, objects_watch, require,
+    unauthenticated,
+};
 use crate::auth::{Attributes, Auth, User, authorization_namespace};
 use crate::error::{bad_request, registry_status, status};
 use crate::idempotency;
 use crate::limits::{Effect, admission_timeout, deadline, within, within_limit};
-use crate::offload::Cost;
+use crate::offload::{Cost, Size};
 use crate::served_kind::ServedKind;
+use crate::writes::{Grant, Writer};
 
 pub(crate) struct ObjectsService {
     pub registry: Registry,
@@ -118,17 +122,13 @@ impl Objects for ObjectsService {
             let mut value = body.parse()?;
             let kind = self.kind(&metadata, Some(&kind_of(&value)), false).await?;
             let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default();
-            self.require(caller.as_deref(), kind, ["create", namespace, "", ""])?;
-            let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
-            let options = WriteOptions { request_id: request_id.clone(), ..options };
+            let grant = self.grant(caller, kind, ["create", namespace, "", ""])?;
+            let writer = self.writer(&grant, kind, r.dry_run, validation, request_id.as_ref());
             kind.store(&mut value);
-            let created = async {
-                let value = kind.for_storage(&self.registry, value, None, options.field_validation);
-                self.registry.create(value.await?, &options).await
-            };
-            self.written(created.await, body.encoder(kind), &options.warnings).await
+            written(writer.create(value).await, body.encoder(kind), &writer)
         };
-        self.limited(&metadata, request_id.as_ref(), self.cost_of_object(&body.json), write).await
+        let cost = Cost::of_object(&self.registry, &body.json).map_err(registry_status)?;
+        self.limited(&metadata, request_id.as_ref(), cost, write).await
     }
 
     async fn update(
@@ -144,19 +144,14 @@ impl Objects for ObjectsService {
             let mut value = body.parse()?;
             let kind = self.kind(&metadata, Some(&kind_of(&value)), false).await?;
             let ObjectKey { namespace, name, .. } = kind.key_of(&value);
-            self.require(caller.as_deref(), kind, ["update", &namespace, &name, &r.subresource])?;
+            let grant = self.grant(caller, kind, ["update", &namespace, &name, &r.subresource])?;
             let part = subresource(&r.subresource)?;
-            let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
-            let options = WriteOptions { request_id: request_id.clone(), ..options };
+            let writer = self.writer(&grant, kind, r.dry_run, validation, request_id.as_ref());
             kind.store(&mut value);
-            let updated = async {
-                let validation = options.field_validation;
-                let value = kind.for_storage(&self.registry, value, Some(part), validation);
-                self.registry.replace(value.await?, part, &options).await
-            };
-            self.written(updated.await, body.encoder(kind), &options.warnings).await
+            written(writer.update(value, part).await, body.encoder(kind), &writer)
         };
-        self.limited(&metadata, request_id.as_ref(), self.cost_of_object(&body.json), write).await
+        let cost = Cost::of_object(&self.registry, &body.json).map_err(registry_status)?;
+        self.limited(&metadata, request_id.as_ref(), cost, write).await
     }
 
     async fn patch(
@@ -167,21 +162,19 @@ impl Objects for ObjectsService {
         let request_id = request_id(&request, caller.as_deref(), "Patch")?;
         let (metadata, _, r) = request.into_parts();
         let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
-        self.require(caller.as_deref(), kind, ["patch", &r.namespace, &r.name, &r.subresource])?;
+        let grant = self.grant(caller, kind, ["patch", &r.namespace, &r.name, &r.subresource])?;
         let how = patch_kind(r.r#type())?;
         let part = subresource(&r.subresource)?;
         let body = Body::new("patch", r.patch, r.content)?;
-        let key = ObjectKey::new(kind.stored, &r.namespace, &r.name);
         let write = async {
             let strict = v1::FieldValidation::Strict;
-            let mut options = self.write_options(caller.as_ref(), kind, r.dry_run, strict).await?;
-            options.revision = some_revision(r.revision);
-            options.request_id.clone_from(&request_id);
-            let patched = kind.patch(&self.registry, &key, (how, &body.json), part, &options).await;
-            self.written(patched, body.encoder(kind), &options.warnings).await
+            let writer = self.writer(&grant, kind, r.dry_run, strict, request_id.as_ref());
+            let patched = writer.patch((how, &body.json), part, some_revision(r.revision)).await;
+            written(patched, body.encoder(kind), &writer)
         };
-        let cost =
-            Cost::of_write(&self.registry, key.kind, &key.namespace, &key.name, body.json.len());
+        let size = Size::of_json(&body.json);
+        let cost = Cost::of_write(&self.registry, kind.stored, &r.namespace, &r.name, size)
+            .map_err(registry_status)?;
         self.limited(&metadata, request_id.as_ref(), cost, write).await
     }
 
@@ -198,23 +191,16 @@ impl Objects for ObjectsService {
             let manifest = body.parse()?;
             let kind = self.kind(&metadata, Some(&kind_of(&manifest)), false).await?;
             let key = named_key(kind, &manifest)?;
-            let wanted = attributes(kind, ["patch", &key.namespace, &key.name, ""]);
-            require(&self.auth, caller.as_deref(), &wanted)?;
-            let user = authenticated(caller.as_deref())?;
-            let deny_create = self.auth.require_create(user, wanted).err();
-            let options = self.write_options(caller.as_ref(), kind, r.dry_run, validation).await?;
-            let options = &WriteOptions { request_id: request_id.clone(), ..options };
-            let apply =
-                Apply { registry: &self.registry, kind, key, manifest, options, deny_create };
-            let (object, change) =
-                apply.run().await.map_err(|error| refusal(error, &options.warnings))?;
+            let grant = self.grant(caller, kind, ["patch", &key.namespace, &key.name, ""])?;
+            let writer = self.writer(&grant, kind, r.dry_run, validation, request_id.as_ref());
+            let (apply, warnings) =
+                (Apply { writer: &writer, manifest }, &writer.options().warnings);
+            let (object, change) = apply.run().await.map_err(|error| refusal(error, warnings))?;
             let object = Some(body.encoder(kind).object(&object));
-            Ok(with_warnings(
-                v1::ApplyResponse { object, change: change.into() },
-                &options.warnings,
-            ))
+            Ok(with_warnings(v1::ApplyResponse { object, change: change.into() }, warnings))
         };
-        self.limited(&metadata, request_id.as_ref(), self.cost_of_object(&body.json), write).await
+        let cost = Cost::of_object(&self.registry, &body.json).map_err(registry_status)?;
+        self.limited(&metadata, request_id.as_ref(), cost, write).await
     }
 
     async fn delete(
@@ -226,17 +212,13 @@ impl Objects for ObjectsService {
         let (metadata, _, r) = request.into_parts();
         let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         let (verb, part) = if r.evict { ("create", "eviction") } else { ("delete", "") };
-        self.require(caller.as_deref(), kind, [verb, &r.namespace, &r.name, part])?;
+        let grant = self.grant(caller, kind, [verb, &r.namespace, &r.name, part])?;
         let options = DeleteOptions {
             uid: some(r.uid),
             revision: some_revision(r.revision),
             grace_seconds: r.grace_seconds,
             propagation: propagation(&r.propagation)?,
             dry_run: r.dry_run,
-            user: caller.as_deref().map(User::admission_info),
-            warnings: warnings(kind),
-            request_version: kind.version.map(|version| (version.group, version.version)),
-            request_id: request_id.clone(),
             ..DeleteOptions::default()
         };
         if r.evict && *kind.stored != kinds::POD {
@@ -244,18 +226,19 @@ impl Objects for ObjectsService {
             return Err(bad_request(format!("only pods can be evicted, not {plural}")));
         }
         let write = async {
-            let deleted = if r.evict {
-                self.registry.evict(&r.namespace, &r.name, &options).await
-            } else {
-                self.registry.delete(kind.stored, &r.namespace, &r.name, &options).await
-            };
-            let deleted = deleted.map_err(|error| refusal(error, &options.warnings))?;
+            let validation = v1::FieldValidation::Unspecified;
+            let writer = self.writer(&grant, kind, r.dry_run, validation, request_id.as_ref());
+            let deleted =
+                if r.evict { writer.evict(options).await } else { writer.delete(options).await };
+            let Deleted { object, gone } =
+                deleted.map_err(|error| refusal(error, &writer.options().warnings))?;
             let encoder = Encoder { kind, structured: r.structured };
-            let response = self.written(Ok(deleted.object), encoder, &options.warnings).await?;
-            Ok(response
-                .map(|object| v1::DeleteResponse { object: Some(object), gone: deleted.gone }))
+            let response = written(writer.served(object).await, encoder, &writer)?;
+            Ok(response.map(|object| v1::DeleteResponse { object: Some(object), gone }))
         };
-        let cost = Cost::of_write(&self.registry, kind.stored, &r.namespace, &r.name, 0);
+        let cost =
+            Cost::of_write(&self.registry, kind.stored, &r.namespace, &r.name, Size::default())
+                .map_err(registry_status)?;
         self.limited(&metadata, request_id.as_ref(), cost, write).await
     }
 
@@ -318,35 +301,7 @@ impl ObjectsService {
         within_limit(metadata, admission_timeout(&self.registry), Effect::Write, write)
     }
 
-    /// The cost of writing this JSON. Only a small one is parsed before it has its permits.
-    fn cost_of_object(&self, json: &[u8]) -> Cost {
-        #[derive(Default, serde::Deserialize)]
-        #[serde(default, rename_all = "camelCase")]
-        struct ObjectHeader {
-            api_version: String,
-            kind: String,
-            metadata: ObjectNames,
-        }
-        #[derive(Default, serde::Deserialize)]
-        #[serde(default)]
-        struct ObjectNames {
-            namespace: Option<String>,
-            name: Option<String>,
-        }
-        let by_size = Cost::of_bytes(json.len());
-        if by_size >= Cost::MIN_EXPENSIVE {
-            return by_size;
-        }
-        let Ok(head) = serde_json::from_slice::<ObjectHeader>(json) else {
-            return Cost::MIN_EXPENSIVE;
-        };
-        let Some(kind) = ServedKind::find(&head.api_version, &head.kind) else { return by_size };
-        let [namespace, name] =
-            [head.metadata.namespace, head.metadata.name].map(Option::unwrap_or_default);
-        Cost::of_write(&self.registry, kind.stored, &namespace, &name, json.len())
-    }
-
-    /// Authorizes a request. `target`: verb, namespace, name, subresource.
+    /// Authorizes a read. `target`: verb, namespace, name, subresource.
     fn require(
         &self,
         caller: Option<&User>,
@@ -356,40 +311,45 @@ impl ObjectsService {
         require(&self.auth, caller, &attributes(kind, target))
     }
 
-    /// The options of a caller's write, including the check against privilege escalation.
-    async fn write_options(
+    /// Authorizes a write. `target`: verb, namespace, name, subresource.
+    fn grant(
         &self,
-        caller: Option<&Arc<User>>,
+        caller: Option<Arc<User>>,
+        kind: ServedKind,
+        target: [&str; 4],
+    ) -> Result<Grant, Status> {
+        let user = caller.ok_or_else(unauthenticated)?;
+        Grant::new(&self.auth, user, attributes(kind, target), |text, _| forbidden(text))
+    }
+
+    fn writer<'a>(
+        &'a self,
+        grant: &'a Grant,
         kind: ServedKind,
         dry_run: bool,
         validation: v1::FieldValidation,
-    ) -> Result<WriteOptions, Status> {
-        let admission = match caller {
-            Some(user) => self.auth.admission(user, kind.stored).await.map_err(registry_status)?,
-            None => None,
-        };
-        Ok(WriteOptions {
+        request_id: Option<&RequestId>,
+    ) -> Writer<'a> {
+        let options = WriteOptions {
             dry_run,
             field_validation: field_validation(validation),
-            admission,
-            user: caller.map(|user| user.admission_info()),
             warnings: warnings(kind),
-            request_version: kind.version.map(|version| (version.group, version.version)),
+            request_id: request_id.cloned(),
             ..WriteOptions::default()
-        })
+        };
+        Writer::new(&self.registry, &self.auth, grant, kind, options)
     }
+}
 
-    /// The response to a write.
-    async fn written(
-        &self,
-        result: Result<Arc<Object>, RegistryError>,
-        encoder: Encoder,
-        warnings: &Warnings,
-    ) -> Result<Response<v1::Object>, Status> {
-        let served = async { self.registry.convert(result?, encoder.kind.requested()).await };
-        let served = served.await.map_err(|error| refusal(error, warnings))?;
-        Ok(with_warnings(encoder.object(&served), warnings))
-    }
+/// The response to a write.
+fn written(
+    result: Result<Arc<Object>, RegistryError>,
+    encoder: Encoder,
+    writer: &Writer<'_>,
+) -> Result<Response<v1::Object>, Status> {
+    let warnings = &writer.options().warnings;
+    let object = result.map_err(|error| refusal(error, warnings))?;
+    Ok(with_warnings(encoder.object(&object), warnings))
 }
 
 /// The ID of a call of `method` that has an idempotency key.

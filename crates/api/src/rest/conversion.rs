@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::http::StatusCode;
-use quorate_objects::{FieldError, Kind, custom, decode_with};
-use quorate_registry::{Object, RegistryError, Subresource};
+use quorate_objects::{FieldError, Kind, custom};
+use quorate_registry::Object;
 use serde_json::Value;
 
 use super::Call;
@@ -30,35 +30,6 @@ impl Call {
     /// [`Self::served`] for a list.
     pub(super) async fn all_served(&self, objects: Vec<Arc<Object>>) -> Result<Vec<Arc<Object>>> {
         Ok(self.rest.registry.convert_all(objects, self.requested_kind()).await?)
-    }
-
-    /// See [`ServedKind::for_storage`].
-    pub(super) async fn for_storage(
-        &self,
-        value: Value,
-        part: Option<Subresource>,
-    ) -> Result<Value> {
-        let validation = self.query.validation()?.of_registry();
-        Ok(self.served_kind().for_storage(&self.rest.registry, value, part, validation).await?)
-    }
-
-    /// [`Self::for_storage`] for an apply configuration. That is only part of an object, which a
-    /// webhook cannot be expected to convert.
-    pub(super) async fn applied_for_storage(&self, applied: Value) -> Result<Value> {
-        let Some(version) = self.served_kind().custom_version() else { return Ok(applied) };
-        if custom::converts_by_webhook(self.kind) {
-            return Err(StatusError::bad_request(format!(
-                "server-side apply of {} is supported only in the storage version, because the CRD \
-                 has a conversion webhook; apply it as {}, or use client-side apply",
-                self.kind.resource(),
-                self.kind.api_version()
-            )));
-        }
-        let validation = self.query.validation()?.of_registry();
-        decode_with(applied.clone(), version, validation).map_err(RegistryError::from)?;
-        let mut applied = applied;
-        custom::prune(version, &mut applied);
-        Ok(Box::pin(self.rest.registry.convert_value(applied, self.kind)).await?)
     }
 
     /// Custom resources and the kinds of some groups have no unconditional update.

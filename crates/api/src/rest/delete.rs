@@ -25,8 +25,7 @@ const OPTIONS: &str = "DeleteOptions.meta.k8s.io";
 impl Call {
     pub(super) async fn delete(&self, body: &[u8]) -> Result<Response> {
         let options = self.delete_options(body)?;
-        let (namespace, name) = (&self.request.namespace, &self.request.name);
-        let deleted = self.rest.registry.delete(self.kind, namespace, name, &options).await?;
+        let deleted = self.writer(WriteOptions::default()).delete(options).await?;
         if deleted.gone && !returns_object(self.kind) {
             return self.success(&deleted.object);
         }
@@ -36,7 +35,7 @@ impl Call {
     }
 
     pub(super) async fn delete_collection(&self, body: &[u8]) -> Result<Response> {
-        let options = &DeleteOptions { request_id: None, ..self.delete_options(body)? };
+        let options = &self.delete_options(body)?;
         if self.request_id.get().is_some() {
             self.warnings.add("Idempotency-Key has no effect on deletecollection");
         }
@@ -47,12 +46,11 @@ impl Call {
         let namespace = Some(self.request.namespace.as_str());
         let fresh = Consistency::Linearizable;
         let list = registry.list(self.kind, namespace, &selection, fresh).await?;
-        let deletions = list.items.into_iter().map(|object| async move {
-            // Another object of the same name is not meant.
-            let uid = Some(object.uid().to_owned());
-            let options = DeleteOptions { uid, ..options.clone() };
-            registry.delete(self.kind, object.namespace(), object.name(), &options).await
-        });
+        let writer = &self.writer(WriteOptions::default());
+        let deletions = list
+            .items
+            .into_iter()
+            .map(|object| async move { writer.delete_item(&object, options.clone()).await });
         let results: Vec<_> =
             futures::stream::iter(deletions).buffered(CONCURRENCY).collect().await;
         let mut deleted: Vec<Arc<Object>> = Vec::new();
@@ -82,14 +80,7 @@ impl Call {
             options.propagation = Propagation::Orphan;
         }
         options.dry_run |= self.query.dry_run(OPTIONS)?;
-        Ok(self.by_client(options))
-    }
-
-    /// [`Self::client_options`] for a deletion.
-    pub(super) fn by_client(&self, options: DeleteOptions) -> DeleteOptions {
-        let WriteOptions { user, request_version, warnings, request_id, .. } =
-            self.client_options();
-        DeleteOptions { user, request_version, warnings, request_id, ..options }
+        Ok(options)
     }
 
     fn success(&self, object: &Object) -> Result<Response> {

@@ -1,8 +1,8 @@
 //! Kubernetes REST API: one set of generic handlers for all resource kinds.
 //!
 //! [`Rest::serve`] parses the path, looks up the kind and dispatches on the verb. Handlers decode
-//! the request, call the registry and render the result. Kind-specific behaviour belongs to the
-//! kind's definition; only subresources are special-cased here.
+//! the request, call the registry or the write service, and render the result. Kind-specific
+//! behaviour belongs to the kind's definition; only subresources are special-cased here.
 
 mod accept;
 mod aggregation;
@@ -65,6 +65,7 @@ use crate::etcd::ETCD_VERSION;
 use crate::limits::{REQUEST_TIMEOUT, admission_timeout};
 use crate::offload::{Cost, Overloaded};
 use crate::outbound::Outbound;
+use crate::writes::Grant;
 use crate::{idempotency, nodes, ui};
 
 /// The version of Kubernetes whose API this is.
@@ -103,6 +104,7 @@ struct Call {
     query: Query,
     headers: HeaderMap,
     user: Arc<User>,
+    grant: Grant,
     /// Sent with the response, whether the request succeeds or fails.
     warnings: Warnings,
     /// Set once the body of a write with an `Idempotency-Key` has been read.
@@ -128,18 +130,18 @@ impl Rest {
         let (parts, body) = request.into_parts();
         let query = Query::of(&parts.uri);
         let target = Target::parse(&parts.method, &parts.uri, &query)?;
-        let user = parts.extensions.get::<Arc<User>>().cloned();
-        self.authorize(user.as_deref(), target.as_ref(), &query, &parts)?;
+        // The middleware has authorized paths that are not below `/api`.
         let Some(target) = target else {
             return self.plain(&parts, &query).await;
         };
+        let grant = self.authorize(&target, &query, &parts)?;
         if let Some(backend) = self.backend_for(&target) {
             let response = Box::pin(self.aggregate(backend, parts, body)).await;
             return Ok(([(NO_RETRY, "true")], response).into_response());
         }
         let target = match target {
             Target::Resource(request) => {
-                return Box::pin(self.resource(request, query, parts, body)).await;
+                return Box::pin(self.resource(request, grant, query, parts, body)).await;
             }
             other => other,
         };
@@ -159,23 +161,14 @@ impl Rest {
         }
     }
 
-    /// May the caller do this? What is public needs no caller.
-    fn authorize(
-        &self,
-        user: Option<&User>,
-        target: Option<&Target>,
-        query: &Query,
-        parts: &Parts,
-    ) -> Result<()> {
-        let path = parts.uri.path();
+    fn authorize(&self, target: &Target, query: &Query, parts: &Parts) -> Result<Grant> {
         let wanted = match target {
-            Some(Target::Resource(request)) => request.attributes(query),
-            // The middleware has authorized paths that are not below `/api`.
-            None => return Ok(()),
-            Some(_) => Attributes::path(&parts.method.as_str().to_ascii_lowercase(), path),
+            Target::Resource(request) => request.attributes(query),
+            _ => Attributes::path(&parts.method.as_str().to_ascii_lowercase(), parts.uri.path()),
         };
         let unknown = || StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", "Unauthorized");
-        self.auth.require(user.ok_or_else(unknown)?, &wanted).map_err(|text| {
+        let user = parts.extensions.get::<Arc<User>>().cloned().ok_or_else(unknown)?;
+        Grant::new(&self.auth, user, wanted, |text, wanted| {
             StatusError::forbidden(text).about(&wanted.resource_and_group(), &wanted.name)
         })
     }
@@ -223,11 +216,12 @@ impl Rest {
     async fn resource(
         self: Arc<Self>,
         request: ResourceRequest,
+        grant: Grant,
         mut query: Query,
         parts: Parts,
         body: Body,
     ) -> Result<Response> {
-        let user = parts.extensions.get::<Arc<User>>().cloned().unwrap_or_default();
+        let user = Arc::clone(grant.user());
         if let Some(review) = Review::of(&request.group, &request.version, &request.resource) {
             return self.review(review, &user, &request, &parts, body).await;
         }
@@ -253,8 +247,18 @@ impl Rest {
         }
         let (headers, warnings) = (parts.headers.clone(), Warnings::collecting());
         let (rest, version, request_id) = (self, other, OnceLock::new());
-        let call =
-            Call { rest, request, kind, version, query, headers, user, warnings, request_id };
+        let call = Call {
+            rest,
+            request,
+            kind,
+            version,
+            query,
+            headers,
+            user,
+            grant,
+            warnings,
+            request_id,
+        };
         if measures {
             return within("nothing was changed", call.measure()).await;
         }
@@ -313,7 +317,7 @@ impl Call {
             if let Some(id) = idempotency::request_id(&self.headers, &self.user, request)? {
                 self.request_id.get_or_init(|| id);
             }
-            let result = self.cost(&body).run(self.write(&body)).await?;
+            let result = self.cost(&body)?.run(self.write(&body)).await?;
             self.rest.registry.conclude(self.request_id.get()).await?;
             result
         };
@@ -332,10 +336,10 @@ impl Call {
         }
     }
 
-    fn cost(&self, body: &[u8]) -> Cost {
+    fn cost(&self, body: &[u8]) -> Result<Cost> {
         let ResourceRequest { namespace, name, .. } = &self.request;
-        let cost = Cost::of_write(&self.rest.registry, self.kind, namespace, name, body.len());
-        cost.max(body::cost(&self.headers, body))
+        let size = body::size(&self.headers, body);
+        Ok(Cost::of_write(&self.rest.registry, self.kind, namespace, name, size)?)
     }
 
     async fn write(&self, body: &Bytes) -> Result<Response> {

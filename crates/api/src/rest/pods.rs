@@ -6,7 +6,7 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
 use quorate_objects::kinds;
-use quorate_registry::{ObjectKey, Subresource, WriteOptions};
+use quorate_registry::{Subresource, WriteOptions};
 use serde_json::json;
 
 use super::Call;
@@ -64,10 +64,8 @@ impl Call {
             return Err(StatusError::invalid("Binding", &self.request.name, error));
         }
         let uid = binding["metadata"]["uid"].as_str().unwrap_or_default();
-        let options =
-            WriteOptions { dry_run: self.query.dry_run(CREATE_OPTIONS)?, ..self.client_options() };
-        let key = ObjectKey::new(&kinds::POD, &self.request.namespace, &self.request.name);
-        self.rest.registry.bind(&key, uid, node, &options).await?;
+        let dry_run = self.query.dry_run(CREATE_OPTIONS)?;
+        self.writer(WriteOptions { dry_run, ..WriteOptions::default() }).bind(uid, node).await?;
         self.done(StatusCode::CREATED)
     }
 
@@ -75,9 +73,7 @@ impl Call {
         let eviction = decode(media_type(&self.headers), body, Validation::Ignore)?;
         let mut options = parse_options(&eviction["deleteOptions"])?;
         options.dry_run |= self.query.dry_run(CREATE_OPTIONS)?;
-        let options = self.by_client(options);
-        let (namespace, name) = (&self.request.namespace, &self.request.name);
-        self.rest.registry.evict(namespace, name, &options).await?;
+        self.writer(WriteOptions::default()).evict(options).await?;
         self.done(StatusCode::CREATED)
     }
 

@@ -18,6 +18,8 @@ use super::render::respond;
 use super::status::{Result, StatusError};
 use super::{Call, Rest};
 use crate::auth::{Review, TokenError, TokenRequest, User};
+use crate::offload::Cost;
+use crate::writes::issue_token;
 
 impl Rest {
     pub(super) async fn review(
@@ -38,7 +40,7 @@ impl Rest {
                 .review(review, user, &request.namespace, value)
                 .map_err(StatusError::bad_request)
         };
-        let answer = body::cost(&parts.headers, &body).run(answer).await??;
+        let answer = Cost::of_body(body::size(&parts.headers, &body))?.run(answer).await??;
         let accept = Accept::of(&parts.headers)?;
         respond(accept, StatusCode::CREATED, answer.to_string().into_bytes())
     }
@@ -77,7 +79,9 @@ impl Call {
             pod,
             secret,
         };
-        let issued = self.rest.auth.issue(&self.user, &wanted).await.map_err(failure)?;
+        let Rest { registry, auth, .. } = &*self.rest;
+        let issued = issue_token(registry, auth, &self.user, wanted, &self.warnings);
+        let issued = issued.await.map_err(failure)?;
         value["apiVersion"] = "authentication.k8s.io/v1".into();
         value["kind"] = "TokenRequest".into();
         value["metadata"] = json!({

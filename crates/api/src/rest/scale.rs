@@ -7,7 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use quorate_objects::{FieldError, ScalePaths, Selector};
-use quorate_registry::{Object, PatchKind, Subresource, WriteOptions, apply_patch};
+use quorate_registry::{Object, PatchKind, apply_patch};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -15,6 +15,7 @@ use super::body::{decode, media_type};
 use super::query::Validation;
 use super::render::respond;
 use super::status::{Result, StatusError};
+use crate::writes::Writer;
 
 const KIND: &str = "Scale.autoscaling";
 /// Attempts of one update when the object changes during admission.
@@ -30,12 +31,12 @@ impl Call {
         if self.request.verb == "get" {
             return response(scale_of(&object, paths));
         }
-        let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
+        let writer = self.object_writer("UpdateOptions.meta.k8s.io")?;
         let mut left = MAX_ATTEMPTS;
         loop {
             left -= 1;
             let wanted = self.wanted_scale(&object, paths, body)?;
-            match self.set_scale(&object, paths, &wanted, &options).await {
+            match set_scale(&writer, &object, paths, &wanted).await {
                 Ok(scale) => return response(scale),
                 Err(error) if error.code == StatusCode::CONFLICT && left > 0 => {
                     let newer = self.load().await?;
@@ -71,43 +72,26 @@ impl Call {
             _ => Err(StatusError::method_not_allowed()),
         }
     }
+}
 
-    async fn set_scale(
-        &self,
-        object: &Object,
-        paths: ScalePaths,
-        wanted: &Value,
-        options: &WriteOptions,
-    ) -> Result<Value> {
-        let registry = &self.rest.registry;
-        let old = scale_of(object, paths);
-        let mut new = old.clone();
-        new["spec"]["replicas"] = replicas_of(wanted, object.name())?.into();
-        let reviewed = registry.admit_scale(&object.key(), &old, &mut new, options).await?;
-        let mut patch = nested(paths.spec_replicas, replicas_of(&new, object.name())?.into());
+async fn set_scale(
+    writer: &Writer<'_>,
+    object: &Object,
+    paths: ScalePaths,
+    wanted: &Value,
+) -> Result<Value> {
+    let old = scale_of(object, paths);
+    let mut new = old.clone();
+    new["spec"]["replicas"] = replicas_of(wanted, object.name())?.into();
+    let patch_for = |admitted: &Value| -> Result<Value> {
+        let mut patch = nested(paths.spec_replicas, replicas_of(admitted, object.name())?.into());
         let revision = &wanted["metadata"]["resourceVersion"];
         if revision.as_str().is_some_and(|text| !text.is_empty()) {
             patch["metadata"] = json!({"resourceVersion": revision});
         }
-        // As in Kubernetes, plugins see the Scale and not also the object.
-        let options = WriteOptions {
-            revision: reviewed.then_some(object.revision),
-            skip_plugins: true,
-            ..options.clone()
-        };
-        let (namespace, name) = (object.namespace(), object.name());
-        let (body, part) = (patch.to_string(), Subresource::Main);
-        let write = registry.patch(
-            self.kind,
-            namespace,
-            name,
-            PatchKind::Merge,
-            body.as_bytes(),
-            part,
-            &options,
-        );
-        Ok(scale_of(&*write.await?, paths))
-    }
+        Ok(patch)
+    };
+    Ok(scale_of(&*writer.scale(object, &old, new, patch_for).await?, paths))
 }
 
 fn replicas_of(scale: &Value, name: &str) -> Result<i64> {

@@ -8,8 +8,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use quorate_objects::{FieldErrorKind, FieldValidation, Kind, decode_with, manifest, rbac};
 use quorate_registry::{
-    ApplyOptions, Object, ObjectKey, PatchKind, RegistryError, Subresource, WriteOptions,
-    check_manager,
+    Object, PatchKind, RegistryError, Subresource, WriteOptions, check_manager,
 };
 use serde_json::Value;
 
@@ -17,6 +16,7 @@ use super::Call;
 use super::body::{decode, media_type};
 use super::query::Validation;
 use super::status::{Result, StatusError};
+use crate::writes::{self, Writer};
 
 /// The media type of configurations that are applied.
 const APPLY: &str = "application/apply-patch+yaml";
@@ -29,10 +29,7 @@ impl Call {
         let mut value = self.object(body)?;
         self.set_namespace(&mut value)?;
         let unknown = self.unknown_fields(&value)?;
-        let value = self.for_storage(value, None).await?;
-        let options = self.write_options("CreateOptions.meta.k8s.io").await?;
-        let created = self.rest.registry.create(value, &options).await?;
-        let created = self.served(created).await?;
+        let created = self.object_writer("CreateOptions.meta.k8s.io")?.create(value).await?;
         self.written(StatusCode::CREATED, &created, &unknown)
     }
 
@@ -42,33 +39,28 @@ impl Call {
         self.check_name(&mut value)?;
         let unknown = self.unknown_fields(&value)?;
         self.require_resource_version(&value).await?;
-        let value = self.for_storage(value, Some(part)).await?;
-        let options = self.write_options("UpdateOptions.meta.k8s.io").await?;
+        let writer = self.object_writer("UpdateOptions.meta.k8s.io")?;
         let creates = part == Subresource::Main && may_create_on_update(self.kind, &value);
         let new = creates.then(|| value.clone());
-        let (code, object) = match (self.rest.registry.replace(value, part, &options).await, new) {
+        let (code, object) = match (writer.update(value, part).await, new) {
             (Err(RegistryError::NotFound { resource, .. }), Some(new))
                 if resource == self.kind.resource() =>
             {
-                (StatusCode::CREATED, Box::pin(self.create_on_update(new, &options)).await?)
+                (StatusCode::CREATED, self.create_on_update(&writer, new).await?)
             }
-            (repeated, _) if options.has_created() => (StatusCode::CREATED, repeated?),
+            (repeated, _) if writer.options().has_created() => (StatusCode::CREATED, repeated?),
             (updated, _) => (StatusCode::OK, updated?),
         };
-        let object = self.served(object).await?;
         self.written(code, &object, &unknown)
     }
 
-    /// Creates the object of a PUT, which needs the `create` permission as well.
-    async fn create_on_update(&self, value: Value, options: &WriteOptions) -> Result<Arc<Object>> {
-        self.require_create().map_err(|denied| {
-            StatusError::from(denied).about(&self.kind.resource(), &self.request.name)
-        })?;
-        Ok(self.rest.registry.create(value, options).await?)
-    }
-
-    fn require_create(&self) -> std::result::Result<(), RegistryError> {
-        self.rest.auth.require_create(&self.user, self.request.attributes(&self.query))
+    async fn create_on_update(&self, writer: &Writer<'_>, value: Value) -> Result<Arc<Object>> {
+        writer.create_missing(value).await.map_err(|error| match error {
+            RegistryError::Forbidden(_) => {
+                StatusError::from(error).about(&self.kind.resource(), &self.request.name)
+            }
+            other => other.into(),
+        })
     }
 
     pub(super) async fn patch(&self, body: &Bytes, part: Subresource) -> Result<Response> {
@@ -76,11 +68,8 @@ impl Call {
             return self.apply(body, part).await;
         }
         let how = self.patch_kind(body)?;
-        let options = self.write_options("PatchOptions.meta.k8s.io").await?;
-        let key = ObjectKey::new(self.kind, &self.request.namespace, &self.request.name);
-        let kind = self.served_kind();
-        let patched = kind.patch(&self.rest.registry, &key, (how, body), part, &options).await?;
-        self.written(StatusCode::OK, &*self.served(patched).await?, &[])
+        let writer = self.object_writer("PatchOptions.meta.k8s.io")?;
+        self.written(StatusCode::OK, &*writer.patch((how, body), part, None).await?, &[])
     }
 
     /// Server-side apply.
@@ -92,16 +81,10 @@ impl Call {
         }
         let applied = self.stored(applied)?;
         let unknown = self.unknown_fields(&applied)?;
-        let applied = self.applied_for_storage(applied).await?;
-        let options = ApplyOptions {
-            manager: self.query.get("fieldManager").unwrap_or_default().to_owned(),
-            force: self.query.flag("force")?,
-            deny_create: self.require_create().err(),
-            write: self.write_options("PatchOptions.meta.k8s.io").await?,
-        };
-        let (namespace, name) = (&self.request.namespace, &self.request.name);
-        let registry = &self.rest.registry;
-        let done = registry.apply(self.kind, namespace, name, &applied, part, &options).await?;
+        let manager = self.query.get("fieldManager").unwrap_or_default().to_owned();
+        let force = self.query.flag("force")?;
+        let writer = self.object_writer("PatchOptions.meta.k8s.io")?;
+        let done = writer.apply(applied, part, manager, force).await?;
         let code = if done.created { StatusCode::CREATED } else { StatusCode::OK };
         self.written(code, &done.object, &unknown)
     }
@@ -211,25 +194,26 @@ impl Call {
         Ok(manager.to_owned())
     }
 
-    pub(super) async fn write_options(&self, kind: &str) -> Result<WriteOptions> {
-        Ok(WriteOptions {
+    /// The writer of a request that changes an object's fields. `kind` names its options in errors.
+    pub(super) fn object_writer(&self, kind: &str) -> Result<Writer<'_>> {
+        Ok(self.writer(WriteOptions {
             dry_run: self.query.dry_run(kind)?,
             field_validation: self.query.validation()?.of_registry(),
             field_manager: Some(self.field_manager()?),
-            admission: self.rest.auth.admission(&self.user, self.kind).await?,
-            ..self.client_options()
-        })
+            ..WriteOptions::default()
+        }))
     }
 
-    /// Options that identify the client to admission, and collect warnings for it.
+    pub(super) fn writer(&self, options: WriteOptions) -> Writer<'_> {
+        let (warnings, request_id) = (self.warnings.clone(), self.request_id.get().cloned());
+        let options = WriteOptions { warnings, request_id, ..options };
+        Writer::new(&self.rest.registry, &self.rest.auth, &self.grant, self.served_kind(), options)
+    }
+
+    /// Options for the admission of a connection: they identify the client, and collect warnings.
     pub(super) fn client_options(&self) -> WriteOptions {
-        WriteOptions {
-            user: Some(self.user.admission_info()),
-            request_version: self.version.map(|version| (version.group, version.version)),
-            warnings: self.warnings.clone(),
-            request_id: self.request_id.get().cloned(),
-            ..WriteOptions::default()
-        }
+        let options = WriteOptions { warnings: self.warnings.clone(), ..WriteOptions::default() };
+        writes::client_options(&self.user, self.served_kind(), options)
     }
 
     /// The response to a write, with warnings about `unknown` fields after those of admission.

@@ -7,6 +7,7 @@ mod agent;
 mod aggregation;
 mod custom;
 mod dashboard;
+mod deny_all;
 mod extension_server;
 mod faults;
 mod limits;

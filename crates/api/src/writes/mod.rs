@@ -1,0 +1,177 @@
+//! Write service: the one path from the REST and gRPC handlers to the registry.
+//!
+//! A write is authorized ([`Grant`]), converted to the storage version, admitted, stored, and
+//! converted back. The handlers only decode requests and encode responses.
+//!
+//! Invariant: a [`Writer`] needs a [`Grant`], and names the grant's user to admission, so no route
+//! can skip authorization, policies or webhooks. `tests/api/deny_all.rs`.
+
+mod grant;
+mod token;
+
+use std::sync::Arc;
+
+use quorate_registry::{
+    Applied, ApplyOptions, DeleteOptions, Deleted, Object, ObjectKey, PatchKind, Registry,
+    RegistryError, Subresource, WriteOptions,
+};
+use serde_json::Value;
+
+pub(crate) use self::grant::Grant;
+pub(crate) use self::token::issue_token;
+use crate::auth::{Auth, User};
+use crate::served_kind::ServedKind;
+
+type Result<T> = std::result::Result<T, RegistryError>;
+
+/// `options` with what identifies a client to admission.
+pub(crate) fn client_options(user: &User, kind: ServedKind, options: WriteOptions) -> WriteOptions {
+    WriteOptions {
+        user: Some(user.admission_info()),
+        request_version: kind.version.map(|version| (version.group, version.version)),
+        ..options
+    }
+}
+
+/// Carries out one authorized request. It takes objects that have passed [`ServedKind::store`], and
+/// returns those that have passed [`Registry::convert`].
+pub(crate) struct Writer<'a> {
+    pub registry: &'a Registry,
+    pub kind: ServedKind,
+    auth: &'a Arc<Auth>,
+    grant: &'a Grant,
+    options: WriteOptions,
+}
+
+impl<'a> Writer<'a> {
+    /// `options` are those that the request itself sets.
+    pub fn new(
+        registry: &'a Registry,
+        auth: &'a Arc<Auth>,
+        grant: &'a Grant,
+        kind: ServedKind,
+        options: WriteOptions,
+    ) -> Self {
+        Self { registry, kind, auth, grant, options: client_options(grant.user(), kind, options) }
+    }
+
+    /// The object that the request is authorized for.
+    pub fn key(&self) -> ObjectKey {
+        self.grant.key(self.kind.stored)
+    }
+
+    pub fn options(&self) -> &WriteOptions {
+        &self.options
+    }
+
+    pub async fn create(&self, value: Value) -> Result<Arc<Object>> {
+        let value = self.for_storage(value, None).await?;
+        let options = self.checked_options().await?;
+        self.served(self.registry.create(value, &options).await?).await
+    }
+
+    /// Creates the object of an update or an apply, which needs the `create` permission as well.
+    pub async fn create_missing(&self, value: Value) -> Result<Arc<Object>> {
+        self.grant.require_create(self.auth)?;
+        Box::pin(self.create(value)).await
+    }
+
+    pub async fn update(&self, value: Value, part: Subresource) -> Result<Arc<Object>> {
+        let value = self.for_storage(value, Some(part)).await?;
+        let options = self.checked_options().await?;
+        self.served(self.registry.replace(value, part, &options).await?).await
+    }
+
+    /// Patches the object as the client sees it; with a `revision`, only that one.
+    pub async fn patch(
+        &self,
+        patch: (PatchKind, &[u8]),
+        part: Subresource,
+        revision: Option<u64>,
+    ) -> Result<Arc<Object>> {
+        let options = WriteOptions { revision, ..self.checked_options().await? };
+        self.served(self.kind.patch(self.registry, &self.key(), patch, part, &options).await?).await
+    }
+
+    /// Server-side apply. The result is in the storage version.
+    pub async fn apply(
+        &self,
+        applied: Value,
+        part: Subresource,
+        manager: String,
+        force: bool,
+    ) -> Result<Applied> {
+        let validation = self.options.field_validation;
+        let applied = self.kind.applied_for_storage(self.registry, applied, validation).await?;
+        let deny_create = self.grant.require_create(self.auth).err();
+        let options =
+            ApplyOptions { manager, force, deny_create, write: self.checked_options().await? };
+        let ObjectKey { kind, namespace, name } = self.key();
+        self.registry.apply(kind, &namespace, &name, &applied, part, &options).await
+    }
+
+    /// Admits a change of the Scale of `object`, and stores the merge patch that `patch_for` makes of
+    /// the admitted Scale. The result is in the storage version.
+    pub async fn scale<E: From<RegistryError>>(
+        &self,
+        object: &Object,
+        old: &Value,
+        mut new: Value,
+        patch_for: impl FnOnce(&Value) -> std::result::Result<Value, E>,
+    ) -> std::result::Result<Arc<Object>, E> {
+        let (key, options) = (self.key(), self.checked_options().await?);
+        let reviewed = self.registry.admit_scale(&key, old, &mut new, &options).await?;
+        let patch = patch_for(&new)?.to_string();
+        // As in Kubernetes, plugins see the Scale and not also the object.
+        let revision = reviewed.then_some(object.revision);
+        let options = WriteOptions { revision, skip_plugins: true, ..options };
+        let ObjectKey { kind, namespace, name } = &key;
+        let (how, body, part) = (PatchKind::Merge, patch.as_bytes(), Subresource::Main);
+        Ok(self.registry.patch(kind, namespace, name, how, body, part, &options).await?)
+    }
+
+    /// Binds the pod; `uid` is a precondition unless it is empty.
+    pub async fn bind(&self, uid: &str, node: &str) -> Result<Arc<Object>> {
+        self.registry.bind(&self.key(), uid, node, &self.options).await
+    }
+
+    /// Deletes the object. The result is as it was stored, because a response may not need it.
+    pub async fn delete(&self, options: DeleteOptions) -> Result<Deleted> {
+        let ObjectKey { kind, namespace, name } = self.key();
+        self.registry.delete(kind, &namespace, &name, &self.delete_options(options)).await
+    }
+
+    /// Deletes one object of the collection that the request is authorized for.
+    pub async fn delete_item(&self, item: &Object, options: DeleteOptions) -> Result<Deleted> {
+        // Another object of the same name is not meant, and a request ID covers only one object.
+        let uid = Some(item.uid().to_owned());
+        let options = DeleteOptions { uid, request_id: None, ..self.delete_options(options) };
+        let ObjectKey { kind, namespace, .. } = self.key();
+        self.registry.delete(kind, &namespace, item.name(), &options).await
+    }
+
+    pub async fn evict(&self, options: DeleteOptions) -> Result<Deleted> {
+        let ObjectKey { namespace, name, .. } = self.key();
+        self.registry.evict(&namespace, &name, &self.delete_options(options)).await
+    }
+
+    /// An object for the response, converted if its CRD has a webhook.
+    pub async fn served(&self, object: Arc<Object>) -> Result<Arc<Object>> {
+        self.registry.convert(object, self.kind.requested()).await
+    }
+
+    async fn for_storage(&self, value: Value, part: Option<Subresource>) -> Result<Value> {
+        self.kind.for_storage(self.registry, value, part, self.options.field_validation).await
+    }
+
+    /// The options with the check against privilege escalation.
+    async fn checked_options(&self) -> Result<WriteOptions> {
+        let admission = self.auth.admission(self.grant.user(), self.kind.stored).await?;
+        Ok(WriteOptions { admission, ..self.options.clone() })
+    }
+
+    fn delete_options(&self, options: DeleteOptions) -> DeleteOptions {
+        let WriteOptions { user, request_version, warnings, request_id, .. } = self.options.clone();
+        DeleteOptions { user, request_version, warnings, request_id, ..options }
+    }
+}
