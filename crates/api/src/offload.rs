@@ -7,17 +7,20 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::time::Duration;
 
-use quorate_objects::{Kind, kinds};
-use quorate_registry::Registry;
+use quorate_objects::{Kind, count, kinds};
+use quorate_registry::{Registry, RegistryError};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
-/// A write of more bytes than this, in its body and the stored object together, is expensive.
-const CHEAP_BYTES: usize = 16 << 10;
-/// Expensive writes at once. Each takes a permit for every [`PERMIT_BYTES`], since a parsed object
-/// can take a hundred times the memory of its text.
+use crate::served_kind::ServedKind;
+
+/// A write that exceeds this, in its body and the stored object together, is expensive.
+const CHEAP: Size = Size { bytes: 16 << 10, values: 8 << 10 };
+/// Expensive writes at once. Each takes a permit for every [`PERMIT`] of its bytes or of its values,
+/// whichever gives more.
 const PERMITS: u32 = 16;
-const PERMIT_BYTES: usize = 256 << 10;
+/// Two bodies at their limits take all permits.
+const PERMIT: Size = Size { bytes: 256 << 10, values: count::MAX / 8 };
 /// Time that a write waits for its permits.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time after which a small write that may be waiting for a webhook returns its permit.
@@ -30,8 +33,22 @@ static WRITE_PERMITS: Semaphore = Semaphore::const_new(PERMITS as usize);
 #[error("too many large writes are in flight; try again in a moment")]
 pub(crate) struct Overloaded;
 
+/// The size of a body or a stored object.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Size {
+    pub bytes: usize,
+    /// See [`count`].
+    pub values: usize,
+}
+
+impl Size {
+    pub fn of_json(text: &[u8]) -> Self {
+        Self { bytes: text.len(), values: count::of_json(text) }
+    }
+}
+
 /// What a write is expected to cost, in permits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cost {
     permits: u32,
     /// Whether the write keeps them however long it takes.
@@ -42,29 +59,68 @@ impl Cost {
     /// Cost of the cheapest write that counts as expensive.
     pub const MIN_EXPENSIVE: Self = Self { permits: 1, kept: true };
 
-    /// Of working on so many bytes.
-    pub fn of_bytes(bytes: usize) -> Self {
-        let permits = if bytes > CHEAP_BYTES { bytes.div_ceil(PERMIT_BYTES) } else { 0 };
-        Self { permits: u32::try_from(permits).unwrap_or(PERMITS).min(PERMITS), kept: true }
+    /// Of a request that changes no stored object. Like the other constructors, it refuses a body
+    /// with too many values.
+    pub fn of_body(body: Size) -> Result<Self, RegistryError> {
+        Self::of_sizes(body, Size::default())
     }
 
-    /// Of a write with a body of `bytes` to an object that may exist. Schemas and their patterns can
-    /// make the smallest one expensive.
+    /// Of a write to an object that may exist. Schemas and their patterns can make the smallest one
+    /// expensive.
     pub fn of_write(
         registry: &Registry,
         kind: &'static Kind,
         namespace: &str,
         name: &str,
-        bytes: usize,
-    ) -> Self {
+        body: Size,
+    ) -> Result<Self, RegistryError> {
         let stored = registry.cache().get(kind, namespace, name);
+        let stored = stored.map(|object| Size::of_json(&object.json)).unwrap_or_default();
         let schema = kind.is_custom() || *kind == kinds::CUSTOM_RESOURCE_DEFINITION;
-        let by_size = Self::of_bytes(bytes + stored.map_or(0, |object| object.json.len()));
+        let by_size = Self::of_sizes(body, stored)?;
         if by_size.permits > 0 || !schema {
-            return by_size;
+            return Ok(by_size);
         }
         // Writes behind a hanging webhook must not block those of all other custom resources.
-        Self { permits: 1, kept: !registry.has_webhooks() }
+        Ok(Self { permits: 1, kept: !registry.has_webhooks() })
+    }
+
+    /// Of writing the object that this JSON text names.
+    pub fn of_object(registry: &Registry, json: &[u8]) -> Result<Self, RegistryError> {
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        struct Header {
+            api_version: String,
+            kind: String,
+            metadata: Names,
+        }
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default)]
+        struct Names {
+            namespace: Option<String>,
+            name: Option<String>,
+        }
+        let size = Size::of_json(json);
+        let Ok(Header { api_version, kind, metadata }) = serde_json::from_slice(json) else {
+            let permits = Self::of_body(size)?.permits.max(Self::MIN_EXPENSIVE.permits);
+            return Ok(Self { permits, kept: true });
+        };
+        let Some(kind) = ServedKind::find(&api_version, &kind) else { return Self::of_body(size) };
+        let [namespace, name] = [metadata.namespace, metadata.name].map(Option::unwrap_or_default);
+        Self::of_write(registry, kind.stored, &namespace, &name, size)
+    }
+
+    fn of_sizes(body: Size, stored: Size) -> Result<Self, RegistryError> {
+        count::check_body(body.values, stored.values)
+            .map_err(|error| RegistryError::BadRequest(format!("the request body has {error}")))?;
+        let bytes = body.bytes.saturating_add(stored.bytes);
+        let values = body.values.saturating_add(stored.values);
+        let permits = if bytes > CHEAP.bytes || values > CHEAP.values {
+            bytes.div_ceil(PERMIT.bytes).max(values.div_ceil(PERMIT.values))
+        } else {
+            0
+        };
+        Ok(Self { permits: u32::try_from(permits).unwrap_or(PERMITS).min(PERMITS), kept: true })
     }
 
     /// Runs `work`, which must not ask for permits itself.
@@ -126,8 +182,10 @@ mod tests {
     }
 
     #[test]
-    fn cost_grows_with_size() {
-        let costs = [CHEAP_BYTES, CHEAP_BYTES + 1, 2 << 20, usize::MAX].map(Cost::of_bytes);
-        assert_eq!(costs.map(|cost| cost.permits), [0, 1, 8, PERMITS]);
+    fn cost_grows_with_bytes_and_values() {
+        let permits = |bytes, values| Cost::of_body(Size { bytes, values }).unwrap().permits;
+        let by_bytes = [CHEAP.bytes, CHEAP.bytes + 1, 2 << 20, usize::MAX].map(|n| permits(n, 0));
+        assert_eq!(by_bytes, [0, 1, 8, PERMITS]);
+        assert_eq!([CHEAP.values, CHEAP.values + 1, count::MAX].map(|n| permits(0, n)), [0, 1, 8]);
     }
 }

@@ -6,8 +6,10 @@ use crate::kind::Kind;
 use crate::semantic;
 use crate::validation::names::Check;
 
-/// Errors of one object after which open-ended checks stop looking for more.
+/// Errors that are kept of one object. Open-ended checks stop looking for more.
 pub(crate) const MAX_ERRORS: usize = 100;
+/// Bytes that are kept of an error's path, value and message. Each may quote the object.
+const MAX_TEXT_BYTES: usize = 6 << 10;
 
 /// What is wrong with a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +118,12 @@ impl FieldError {
     }
 }
 
+fn cut(text: &mut String) {
+    if text.len() > MAX_TEXT_BYTES {
+        *text = format!("{}...", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)]);
+    }
+}
+
 fn json(value: &impl serde::Serialize) -> String {
     serde_json::to_string(value).unwrap_or_else(|_| "?".into())
 }
@@ -140,7 +148,7 @@ pub struct Invalid {
     pub kind: String,
     /// The object's name, when it has one.
     pub name: String,
-    /// All that is wrong; never empty.
+    /// What is wrong, up to the first 100 errors; never empty.
     pub errors: Vec<FieldError>,
 }
 
@@ -163,14 +171,36 @@ impl fmt::Display for Invalid {
     }
 }
 
-/// Collects the errors of one object.
+/// Collects the first errors of one object.
 #[derive(Debug, Default)]
-pub struct Errors(pub Vec<FieldError>);
+pub struct Errors(pub Vec<FieldError>, Keep);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+enum Keep {
+    #[default]
+    First,
+    All,
+}
 
 impl Errors {
-    /// Adds one.
-    pub fn push(&mut self, error: FieldError) {
+    /// A collector without limits, for errors that are compared instead of reported.
+    pub(crate) fn unbounded() -> Self {
+        Self(Vec::new(), Keep::All)
+    }
+
+    /// Adds one, unless there are enough.
+    pub fn push(&mut self, mut error: FieldError) {
+        if self.is_full() {
+            return;
+        }
+        if self.1 == Keep::First {
+            [&mut error.path, &mut error.message].into_iter().chain(&mut error.value).for_each(cut);
+        }
         self.0.push(error);
+    }
+
+    fn is_full(&self) -> bool {
+        self.1 == Keep::First && self.0.len() >= MAX_ERRORS
     }
 
     /// The field is missing.
@@ -185,7 +215,10 @@ impl Errors {
         value: impl serde::Serialize,
         message: impl Into<String>,
     ) {
-        self.push(FieldError::invalid(path, value, message));
+        // The value may be large, and the same for every item of a list.
+        if !self.is_full() {
+            self.push(FieldError::invalid(path, value, message));
+        }
     }
 
     /// The value, when given, must be one of `supported`.

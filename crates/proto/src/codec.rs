@@ -2,9 +2,13 @@
 
 use std::marker::PhantomData;
 
+use bytes::Buf as _;
 use prost::Message;
-use tonic::codec::BufferSettings;
+use tonic::Status;
+use tonic::codec::{BufferSettings, DecodeBuf};
 use tonic_prost::{ProstDecoder, ProstEncoder};
+
+use crate::struct_limit;
 
 /// Each call gets two buffers, and what is decoded keeps its own alive. At tonic's 8 KiB those of some
 /// hundred calls fill the processor's caches.
@@ -25,13 +29,31 @@ impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec f
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = Decoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
         ProstEncoder::new(BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES))
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstDecoder::new(BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES))
+        Decoder(ProstDecoder::new(BufferSettings::new(FIRST_BYTES, TOGETHER_BYTES)))
+    }
+}
+
+/// Checks [`struct_limit`] before it decodes.
+pub(crate) struct Decoder<U>(ProstDecoder<U>);
+
+impl<U: Message + Default + 'static> tonic::codec::Decoder for Decoder<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        // tonic holds a message in one chunk.
+        struct_limit::check::<U>(buffer.chunk())?;
+        self.0.decode(buffer)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        self.0.buffer_settings()
     }
 }

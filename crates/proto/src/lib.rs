@@ -3,6 +3,7 @@
 
 mod codec;
 pub mod failover;
+mod struct_limit;
 
 /// The public API, `quorate.v1`.
 #[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]

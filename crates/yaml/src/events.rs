@@ -68,10 +68,12 @@ impl Events {
     }
 
     /// The events of the next document, or `None` at the end. Must not be called after an error.
-    pub fn next_document(&mut self) -> Result<Option<Vec<Event>>, Error> {
-        let (mut events, mut anchors) = (Vec::new(), HashMap::new());
+    pub fn next_document(&mut self, max_values: usize) -> Result<Option<Vec<Event>>, Error> {
+        let (mut events, mut anchors) = (Vec::<Event>::new(), HashMap::new());
         // The indexes of the collections that have not ended.
-        let mut open = Vec::new();
+        let mut open: Vec<usize> = Vec::new();
+        // A key and its value are half a value each.
+        let mut half_values = 0_usize;
         loop {
             let event = self.parser.parse().map_err(|error| syntax_error(&error))?;
             let at = Position::from(event.start_mark);
@@ -99,6 +101,16 @@ impl Events {
                 EventData::MappingStart { anchor, tag, .. } => (anchor, tag, Kind::Mapping),
                 EventData::SequenceEnd | EventData::MappingEnd => (None, None, Kind::End),
             };
+            if !matches!(kind, Kind::End) {
+                let in_map =
+                    open.last().is_some_and(|at| matches!(events[*at].kind, Kind::Mapping));
+                half_values += if in_map { 1 } else { 2 };
+                if half_values / 2 > max_values {
+                    return Err(at.error(format!(
+                        "more than {max_values} values; split the document into smaller ones"
+                    )));
+                }
+            }
             match kind {
                 Kind::Sequence | Kind::Mapping if open.len() == MAX_DEPTH => {
                     return Err(too_deep(at));

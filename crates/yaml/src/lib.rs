@@ -13,6 +13,6 @@ mod write;
 pub use encoding::decode;
 pub use error::Error;
 pub use node::{Entry, Node, Value};
-pub use read::documents;
+pub use read::{documents, documents_within};
 pub use scalar::Dialect;
 pub use write::to_string;

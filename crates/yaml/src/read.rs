@@ -15,7 +15,16 @@ pub fn documents(
     text: &str,
     dialect: Dialect,
 ) -> impl Iterator<Item = Result<Node, Error>> + use<> {
-    let mut budget = Budget::new(text.len());
+    documents_within(text, dialect, usize::MAX)
+}
+
+/// Like [`documents`], but stops reading at a document of more than `max_values` values.
+pub fn documents_within(
+    text: &str,
+    dialect: Dialect,
+    max_values: usize,
+) -> impl Iterator<Item = Result<Node, Error>> + use<> {
+    let mut budget = Budget::new(text.len(), max_values);
     let mut source = Some(Events::new(text));
     std::iter::from_fn(move || {
         let result = source.take()?.and_then(|mut events| {
@@ -32,7 +41,7 @@ fn next_document(
     dialect: Dialect,
     budget: &mut Budget,
 ) -> Result<Option<Node>, Error> {
-    while let Some(events) = source.next_document()? {
+    while let Some(events) = source.next_document(budget.max_values)? {
         let node = Builder { events: &events, dialect, budget }.node(&mut 0, 0)?;
         if !node.is_null() {
             return Ok(Some(node));
@@ -45,6 +54,7 @@ fn next_document(
 /// text could otherwise exhaust memory.
 struct Budget {
     limit: usize,
+    max_values: usize,
     bytes: usize,
     values: usize,
     /// Counted apart, as the smallest JSON map takes over 600 bytes of memory.
@@ -62,14 +72,15 @@ impl Budget {
     const MIN_VALUES: usize = Self::MIN_BYTES / Self::ITEM_COST;
     const MIN_MAPS: usize = 20_000;
 
-    fn new(len: usize) -> Self {
+    fn new(len: usize, max_values: usize) -> Self {
         let limit = len.saturating_mul(Self::EXPANSION_FACTOR).max(Self::MIN_BYTES);
         // A value that is written out takes at least two bytes.
         let written = len / 2 + 1;
         Self {
             limit,
+            max_values,
             bytes: limit,
-            values: written.max(Self::MIN_VALUES),
+            values: written.max(Self::MIN_VALUES).min(max_values),
             maps: written.max(Self::MIN_MAPS),
         }
     }

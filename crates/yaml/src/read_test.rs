@@ -168,3 +168,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn reading_stops_at_the_value_limit() {
+    let read = |text: &str| documents_within(text, Dialect::Kubernetes, 5).next().unwrap();
+    assert!(read("{a: 1, b: [2, 3]}").is_ok());
+    let malformed_later = "- 1\n".repeat(10) + "- @";
+    assert!(read(&malformed_later).unwrap_err().message.starts_with("more than 5 values"));
+    assert_eq!(read("[&a [1, 2], *a]").unwrap_err().message, "aliases expand to too many values");
+}

@@ -13,7 +13,7 @@ pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 const MAGIC: &[u8] = b"k8s\0";
 /// Messages within messages; the deepest of Kubernetes' is at 12.
-const MAX_DEPTH: usize = 32;
+pub(super) const MAX_DEPTH: usize = 32;
 
 /// Why a body cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,29 +52,49 @@ fn field_suffix(path: &str) -> String {
 /// # Errors
 /// [`DecodeError`]; it says where.
 pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
-    let inner = body.strip_prefix(MAGIC).ok_or(DecodeError::Magic)?;
-    let schema = Schema::get();
-    let unknown = |api_version: &str, kind: &str| DecodeError::UnknownKind {
-        api_version: api_version.to_owned(),
-        kind: kind.to_owned(),
-    };
-    let Some(envelope) = schema.envelope() else { return Err(unknown("", "")) };
-    let mut decoder = Decoder { schema, path: Vec::new() };
-    let outer = decoder.message(envelope, inner, MAGIC.len())?;
-    let types = outer.get("typeMeta").cloned().unwrap_or_default();
-    let text = |field: &str| types[field].as_str().unwrap_or_default();
-    let (api_version, kind) = (text("apiVersion"), text("kind"));
-    let encoding = outer.get("contentEncoding").and_then(Value::as_str).unwrap_or_default();
-    if !encoding.is_empty() {
-        let problem = format!("the content encoding {encoding:?} is not supported");
-        return Err(decoder.broken(MAGIC.len(), problem));
-    }
-    let root = schema.root(api_version, kind).ok_or_else(|| unknown(api_version, kind))?;
-    let (raw, base) = raw(inner);
+    let Envelope { api_version, kind, root, raw, base } = Envelope::open(body)?;
+    let mut decoder = Decoder { schema: Schema::get(), path: Vec::new() };
     let mut object = decoder.message(root, raw, base)?;
     object.insert("apiVersion".into(), api_version.into());
     object.insert("kind".into(), kind.into());
     Ok(Value::Object(object))
+}
+
+/// A body whose object is still encoded.
+pub(super) struct Envelope<'a> {
+    api_version: String,
+    kind: String,
+    /// The object's type.
+    pub root: &'static Message,
+    /// The object.
+    pub raw: &'a [u8],
+    /// Where `raw` begins in the body.
+    base: usize,
+}
+
+impl<'a> Envelope<'a> {
+    pub fn open(body: &'a [u8]) -> Result<Self, DecodeError> {
+        let inner = body.strip_prefix(MAGIC).ok_or(DecodeError::Magic)?;
+        let schema = Schema::get();
+        let unknown = |api_version: &str, kind: &str| DecodeError::UnknownKind {
+            api_version: api_version.to_owned(),
+            kind: kind.to_owned(),
+        };
+        let Some(envelope) = schema.envelope() else { return Err(unknown("", "")) };
+        let mut decoder = Decoder { schema, path: Vec::new() };
+        let outer = decoder.message(envelope, inner, MAGIC.len())?;
+        let types = outer.get("typeMeta").cloned().unwrap_or_default();
+        let text = |field: &str| types[field].as_str().unwrap_or_default().to_owned();
+        let (api_version, kind) = (text("apiVersion"), text("kind"));
+        let encoding = outer.get("contentEncoding").and_then(Value::as_str).unwrap_or_default();
+        if !encoding.is_empty() {
+            let problem = format!("the content encoding {encoding:?} is not supported");
+            return Err(decoder.broken(MAGIC.len(), problem));
+        }
+        let root = schema.root(&api_version, &kind).ok_or_else(|| unknown(&api_version, &kind))?;
+        let (raw, base) = raw(inner);
+        Ok(Self { api_version, kind, root, raw, base })
+    }
 }
 
 /// The object's bytes in the envelope, which has been decoded already, and where they begin.

@@ -43,6 +43,19 @@ fn pod(spec: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+fn values_are_counted_without_decoding() {
+    use quorate_objects::count::{MAX, of_value};
+
+    use super::count::of_body;
+    for case in serde_json::from_str::<Vec<Value>>(BODIES).unwrap() {
+        let body = STANDARD.decode(case["body"].as_str().unwrap()).unwrap();
+        assert!(of_body(&body) >= of_value(&case["json"]) * 2 / 3, "{}", case["command"]);
+    }
+    let containers = |count: usize| of_body(&pod(&bytes(2, &[]).repeat(count)));
+    assert!(containers(30_000) < MAX && containers(32_000) > MAX);
+}
+
+#[test]
 fn kubectls_bodies_are_what_it_prints_as_json() {
     let cases: Vec<Value> = serde_json::from_str(BODIES).unwrap();
     assert!(cases.len() > 20);

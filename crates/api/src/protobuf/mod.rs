@@ -4,6 +4,7 @@
 //! object's message. [`decode`] converts it to the equivalent JSON. Responses are always JSON, which
 //! every client accepts. `proto/kubernetes/*.proto` hold the field numbers.
 
+pub(crate) mod count;
 mod decode;
 mod schema;
 mod wire;

@@ -5,14 +5,14 @@ use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
-use quorate_objects::manifest;
+use quorate_objects::{count, manifest};
 use serde_json::{Map, Value};
 
 use super::accept::MediaType;
 use super::query::Validation;
 use super::status::{Result, StatusError};
 use crate::limits::MAX_REQUEST_BYTES;
-use crate::offload::Cost;
+use crate::offload::Size;
 use crate::protobuf::{self, MEDIA_TYPE as PROTOBUF};
 
 /// Reads the body.
@@ -40,11 +40,15 @@ pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     MediaType::parse(text.unwrap_or_default()).essence
 }
 
-/// What decoding a body costs.
-pub(crate) fn cost(headers: &HeaderMap, body: &[u8]) -> Cost {
-    let by_size = Cost::of_bytes(body.len());
-    // Aliases and nesting can make a small YAML text expensive.
-    if media_type(headers).ends_with("yaml") { by_size.max(Cost::MIN_EXPENSIVE) } else { by_size }
+/// Measures a body without decoding it.
+pub(crate) fn size(headers: &HeaderMap, body: &[u8]) -> Size {
+    let values = match media_type(headers) {
+        yaml if yaml.ends_with("yaml") => count::of_yaml(body),
+        // A handler that takes only JSON may parse it before it looks at the media type.
+        PROTOBUF => protobuf::count::of_body(body).max(count::of_json(body)),
+        _ => count::of_json(body),
+    };
+    Size { bytes: body.len(), values }
 }
 
 /// Decodes a body that holds one object.

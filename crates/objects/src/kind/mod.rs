@@ -17,7 +17,7 @@ use serde_json::Value;
 
 pub(crate) use self::ops::{Checked, Ops};
 use crate::custom::Custom;
-use crate::error::{Errors, FieldError, Invalid};
+use crate::error::{Errors, FieldError, Invalid, MAX_ERRORS};
 
 /// A column of `get`'s table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -257,7 +257,12 @@ impl Kind {
     /// All other errors.
     pub fn validate_except(&self, value: &Value, inherited: &[FieldError]) -> Result<(), Invalid> {
         let Err(mut invalid) = self.validate(value) else { return Ok(()) };
+        let is_truncated = invalid.errors.len() >= MAX_ERRORS;
         crate::validation::ratchet::remove_known(&mut invalid.errors, inherited);
+        if is_truncated && invalid.errors.is_empty() {
+            // The inherited errors may have crowded out others.
+            return self.validate_derived(value);
+        }
         self.verdict(value, invalid.errors)
     }
 

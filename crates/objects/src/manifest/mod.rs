@@ -10,6 +10,7 @@ use serde_json::Value;
 pub use self::json::parse_json;
 use self::split::Part;
 use self::typing::{Typing, UnknownKinds};
+use crate::count;
 use crate::error::Invalid;
 use crate::kind::Kind;
 
@@ -148,20 +149,25 @@ fn object(value: Value) -> Result<(Value, Option<&'static Kind>), Problem> {
 /// Parses a request body: one YAML document, or null if there is none.
 ///
 /// # Errors
-/// When it is not one valid document, a key is repeated or is not a scalar, or nesting or alias
-/// expansion exceeds its limit.
+/// When it is not one valid document, a key is repeated or is not a scalar, or nesting, alias
+/// expansion or the [`count`] exceeds its limit. The count of plain JSON is the caller's to check,
+/// because it can be taken without parsing.
 pub fn parse_yaml(body: &[u8]) -> Result<Value, quorate_yaml::Error> {
     let text = quorate_yaml::decode(body)?;
     // Clients send JSON for server-side apply, and its own parser is faster.
     if text.trim_start().starts_with('{')
+        && (text.as_bytes() == body || count::of_json(text.as_bytes()) <= count::MAX)
         && let Ok(value) = parse_json(text.as_bytes())
     {
         return Ok(value);
     }
-    let mut documents = quorate_yaml::documents(&text, Dialect::Kubernetes);
+    let mut documents = quorate_yaml::documents_within(&text, Dialect::Kubernetes, count::MAX);
     let Some(node) = documents.next().transpose()? else { return Ok(Value::Null) };
     if let Some(second) = documents.next().transpose()? {
         return Err(typing::error_at(&second, "a request can hold only one document".into()));
+    }
+    if count::of_node(&node, false) > count::MAX {
+        return Err(typing::error_at(&node, count::TooMany.to_string()));
     }
     Typing::new(UnknownKinds::AsYaml12).document(&node)
 }

@@ -11,16 +11,20 @@ pub(crate) fn validate<T>(
     check: impl Fn(&T, &mut Errors),
     errors: &mut Errors,
 ) {
-    let found = |object: &T| {
-        let mut found = Errors::default();
+    let found = |object: &T, mut found: Errors| {
         check(object, &mut found);
         found.0
     };
-    let mut current = found(new);
+    let mut current = found(new, Errors::default());
     if let Some(old) = old.filter(|_| !current.is_empty()) {
-        remove_known(&mut current, &found(old));
+        let known = found(old, Errors::unbounded());
+        if !known.is_empty() {
+            // Known errors must not crowd out a new one.
+            current = found(new, Errors::unbounded());
+            remove_known(&mut current, &known);
+        }
     }
-    errors.0.extend(current);
+    current.into_iter().for_each(|error| errors.push(error));
 }
 
 /// Removes the errors that are also in `known`. List indices are ignored, so that an item may
