@@ -60,12 +60,22 @@ pub(crate) fn check(auth: &Arc<Auth>, user: &User, new: &Value) -> Result<(), Re
         name: wanted.name,
     })?;
     let own = auth.registry.cache().read(|view| rbac::rules_of(view, user, &namespace));
-    let missing: Vec<&PolicyRule> = rules.iter().filter(|rule| !rbac::covers(&own, rule)).collect();
+    let plural = format!("{}s.{GROUP}", kind.to_ascii_lowercase());
+    let (mut coverage, mut missing) = (rbac::Coverage::new(&own), Vec::new());
+    for rule in &rules {
+        let covered = coverage.covers(rule).map_err(|error| {
+            RegistryError::Forbidden(format!(
+                "{plural} {name:?} is forbidden: {error}; split the role, or have a user with the \
+                 {verb:?} verb write it"
+            ))
+        })?;
+        if !covered {
+            missing.push(shown(rule));
+        }
+    }
     if missing.is_empty() {
         return Ok(());
     }
-    let missing: Vec<String> = missing.into_iter().map(shown).collect();
-    let plural = format!("{}s.{GROUP}", kind.to_ascii_lowercase());
     Err(RegistryError::Forbidden(format!(
         "{plural} {name:?} is forbidden: user {:?} (groups={:?}) is attempting to grant RBAC \
          permissions not currently held:\n{}",

@@ -1,5 +1,7 @@
 //! RBAC authorizer: evaluates Roles, ClusterRoles and their bindings from the watch cache.
 
+mod coverage;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::ControlFlow;
@@ -10,6 +12,7 @@ use k8s_openapi::api::rbac::v1::{
 use quorate_objects::{Selector, kinds};
 use quorate_registry::{Registry, View};
 
+pub(crate) use self::coverage::Coverage;
 use super::{Attributes, Decision, SERVICE_ACCOUNT_PREFIX, User};
 
 /// What gave a rule to a user.
@@ -31,6 +34,13 @@ impl fmt::Display for Source<'_> {
         write!(f, "{kind} \"{name}{slash}{namespace}\" of {} {:?}", role.kind, role.name)?;
         write!(f, " to {} {:?}", subject.kind, subject.name)
     }
+}
+
+/// The roles whose rules have been visited. Each is visited once, however many bindings name it.
+#[derive(Default)]
+struct Visited {
+    roles: BTreeSet<String>,
+    cluster_roles: BTreeSet<String>,
 }
 
 /// Called for each rule until it returns `Break`.
@@ -62,13 +72,14 @@ pub(crate) fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<PolicyR
 }
 
 fn visit(view: &View, user: &User, namespace: &str, take: RuleVisitor<'_>) -> ControlFlow<()> {
+    let visited = &mut Visited::default();
     for object in view.iter(&kinds::CLUSTER_ROLE_BINDING, None) {
         let Ok(binding) = object.typed::<ClusterRoleBinding>() else { continue };
         let subjects = binding.subjects.iter().flatten();
         for subject in subjects.filter(|subject| is_subject(user, subject, "")).take(1) {
             let (kind, namespace, name) = ("ClusterRoleBinding", "", object.name());
             let source = Source { kind, namespace, name, role: &binding.role_ref, subject };
-            visit_role(view, &binding.role_ref, "", &mut |rule| take(rule, &source))?;
+            visit_role(view, &binding.role_ref, "", visited, &mut |rule| take(rule, &source))?;
         }
     }
     if namespace.is_empty() {
@@ -80,7 +91,9 @@ fn visit(view: &View, user: &User, namespace: &str, take: RuleVisitor<'_>) -> Co
         for subject in subjects.filter(|subject| is_subject(user, subject, namespace)).take(1) {
             let (kind, name) = ("RoleBinding", object.name());
             let source = Source { kind, namespace, name, role: &binding.role_ref, subject };
-            visit_role(view, &binding.role_ref, namespace, &mut |rule| take(rule, &source))?;
+            visit_role(view, &binding.role_ref, namespace, visited, &mut |rule| {
+                take(rule, &source)
+            })?;
         }
     }
     ControlFlow::Continue(())
@@ -98,7 +111,7 @@ pub(crate) fn rules_of_role(
     };
     view.get(kind, place, &role.name)?;
     let mut rules = Vec::new();
-    let _ = visit_role(view, role, namespace, &mut |rule| {
+    let _ = visit_role(view, role, namespace, &mut Visited::default(), &mut |rule| {
         rules.push(rule.clone());
         ControlFlow::Continue(())
     });
@@ -110,10 +123,14 @@ fn visit_role(
     view: &View,
     role: &RoleRef,
     namespace: &str,
+    visited: &mut Visited,
     take: &mut dyn FnMut(&PolicyRule) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
     if role.kind != "Role" {
-        return visit_cluster_role(view, &role.name, &mut BTreeSet::new(), take);
+        return visit_cluster_role(view, &role.name, &mut visited.cluster_roles, take);
+    }
+    if !visited.roles.insert(role.name.clone()) {
+        return ControlFlow::Continue(());
     }
     let Some(object) = view.get(&kinds::ROLE, namespace, &role.name) else {
         return ControlFlow::Continue(());
@@ -168,17 +185,22 @@ fn any(list: Option<&Vec<String>>, fits: impl Fn(&str) -> bool) -> bool {
     list.into_iter().flatten().any(|one| fits(one))
 }
 
+fn value_matches(held: &str, wanted: &str) -> bool {
+    held == "*" || held == wanted
+}
+
+fn url_matches(held: &str, wanted: &str) -> bool {
+    held.strip_suffix('*').map_or(held == wanted, |prefix| wanted.starts_with(prefix))
+}
+
 /// Does the rule allow this?
 pub(crate) fn allows(rule: &PolicyRule, wanted: &Attributes) -> bool {
-    let verb = rule.verbs.iter().any(|verb| verb == "*" || *verb == wanted.verb);
+    let verb = rule.verbs.iter().any(|verb| value_matches(verb, &wanted.verb));
     if !verb {
         return false;
     }
     if wanted.resource.is_empty() {
-        return any(rule.non_resource_urls.as_ref(), |url| match url.strip_suffix('*') {
-            Some(prefix) => wanted.path.starts_with(prefix),
-            None => url == wanted.path,
-        });
+        return any(rule.non_resource_urls.as_ref(), |url| url_matches(url, &wanted.path));
     }
     let full = wanted.full_resource();
     let fits = |resource: &str| {
@@ -187,46 +209,8 @@ pub(crate) fn allows(rule: &PolicyRule, wanted: &Attributes) -> bool {
             || (!wanted.subresource.is_empty()
                 && resource.strip_prefix("*/") == Some(wanted.subresource.as_str()))
     };
-    any(rule.api_groups.as_ref(), |group| group == "*" || group == wanted.group)
+    any(rule.api_groups.as_ref(), |group| value_matches(group, &wanted.group))
         && any(rule.resources.as_ref(), fits)
         && (rule.resource_names.as_ref().is_none_or(Vec::is_empty)
             || any(rule.resource_names.as_ref(), |name| name == wanted.name))
-}
-
-/// Is everything that `rule` allows allowed by `own` as well? Each combination is looked at on
-/// its own, as Kubernetes does.
-pub(crate) fn covers(own: &[PolicyRule], rule: &PolicyRule) -> bool {
-    let empty = Vec::new();
-    let list = |list: &Option<Vec<String>>| list.clone().unwrap_or_default();
-    let covered = |wanted: &Attributes| own.iter().any(|own| allows(own, wanted));
-    for verb in &rule.verbs {
-        for path in rule.non_resource_urls.as_ref().unwrap_or(&empty) {
-            if !covered(&Attributes::path(verb, path)) {
-                return false;
-            }
-        }
-        let mut names = list(&rule.resource_names);
-        if names.is_empty() {
-            names.push(String::new());
-        }
-        for group in rule.api_groups.iter().flatten() {
-            for resource in rule.resources.iter().flatten() {
-                let (resource, subresource) = resource.split_once('/').unwrap_or((resource, ""));
-                for name in &names {
-                    let wanted = Attributes {
-                        verb: verb.clone(),
-                        group: group.clone(),
-                        resource: resource.into(),
-                        subresource: subresource.into(),
-                        name: name.clone(),
-                        ..Attributes::default()
-                    };
-                    if !covered(&wanted) {
-                        return false;
-                    }
-                }
-            }
-        }
-    }
-    true
 }
