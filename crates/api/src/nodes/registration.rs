@@ -5,10 +5,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use quorate_objects::{kinds, node};
+use quorate_objects::{count, kinds, node};
 use quorate_proto::v1;
-use quorate_registry::{Consistency, Object, Registry, RegistryError, WriteOptions};
+use quorate_registry::{
+    Consistency, EventRecord, EventType, Object, Registry, RegistryError, WriteOptions,
+};
 use quorate_store::{AlarmKind, Term};
+use serde_json::Value;
 use tonic::Status;
 
 use super::Shared;
@@ -18,10 +21,14 @@ use crate::grpc::convert::json;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Labels in this domain are for administrators, as under Kubernetes' NodeRestriction.
+const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 
 /// What an agent said of its node. Remembered by every master, written by the ready leader.
 pub(crate) struct Registration {
     node: Node,
+    /// Labels that were left out. Refusing the agent for them would take its node down.
+    reserved_labels: Vec<String>,
     /// Which agent it is.
     pub claim: NodeClaim,
     /// The claim that admission allowed it to replace.
@@ -30,17 +37,23 @@ pub(crate) struct Registration {
 
 impl Registration {
     pub fn decode(register: &v1::Register, cluster: &str) -> Result<Self, Status> {
+        count::check_body(count::of_json(&register.node_json), 0)
+            .map_err(|error| bad_request(format!("node_json has {error}")))?;
         let value = if register.node_json.is_empty() {
             serde_json::json!({})
         } else {
             json(&register.node_json, "node_json")?
         };
+        check_fields(&value)?;
         let mut node: Node = serde_json::from_slice(value.to_string().as_bytes())
             .map_err(|e| bad_request(format!("node_json is not a valid Node: {e}")))?;
         node.metadata.name = Some(register.node_name.clone());
         let claim = NodeClaim::new(cluster, register, &node)?;
         claim.record(&mut node.metadata);
-        Ok(Self { node, claim, replaces: None })
+        let labels = node.metadata.labels.iter_mut();
+        let reserved = labels.flat_map(|labels| labels.extract_if(.., |key, _| is_reserved(key)));
+        let reserved_labels = reserved.map(|(key, _)| key).collect();
+        Ok(Self { node, reserved_labels, claim, replaces: None })
     }
 
     /// Creates or updates the Node; tries until it is written or the caller drops this. The
@@ -79,6 +92,7 @@ impl Registration {
         let old = node.status.as_ref().unwrap_or(&none);
         let mut labels = labels.map(|(key, value)| object.labels().get(key) == Some(value));
         labels.all(|same| same)
+            && self.missing_reserved_label(&object).is_none()
             && NodeClaim::recorded(&object.meta, self.claim.cluster()).as_ref() == Some(&self.claim)
             && self.node.status.as_ref().is_none_or(|status| merged(old, status) == *old)
     }
@@ -112,10 +126,24 @@ impl Registration {
         if !self.may_claim(&node.meta) {
             return Ok(false);
         }
+        if let Some(label) = self.missing_reserved_label(&node) {
+            tracing::warn!(node = name, label, "ignored a reserved label of an agent");
+            let text =
+                format!("an agent cannot set the label {label:.317}; use `quorate label node`");
+            let (warning, source) = (EventType::Warning, "node-admission");
+            let event = EventRecord::about(&node, warning, "ReservedLabel", &text, source, None);
+            registry.events().record(event);
+        }
         if let Some(status) = &self.node.status {
             write_status(registry, name, status, term).await?;
         }
         Ok(true)
+    }
+
+    /// A reserved label that the agent asks for, and that no administrator has set.
+    fn missing_reserved_label(&self, node: &Object) -> Option<&str> {
+        let mut keys = self.reserved_labels.iter().map(String::as_str);
+        keys.find(|key| !node.labels().contains_key(*key))
     }
 
     /// The agent's labels win; labels, taints and settings that users made stay.
@@ -127,6 +155,27 @@ impl Registration {
         }
         changed
     }
+}
+
+/// Refuses what is not an agent's to set, such as another node's pod CIDR or a finalizer.
+fn check_fields(node: &Value) -> Result<(), Status> {
+    for (part, allowed) in [("metadata", &["name", "labels"][..]), ("spec", &["taints"])] {
+        let mut fields = node[part].as_object().into_iter().flatten();
+        if let Some((field, _)) =
+            fields.find(|(field, value)| !value.is_null() && !allowed.contains(&field.as_str()))
+        {
+            return Err(bad_request(format!(
+                "node_json: an agent cannot set {part}.{field:.100}; set it on the Node instead"
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn is_reserved(label: &str) -> bool {
+    let subdomain =
+        label.split_once('/').and_then(|(domain, _)| domain.strip_suffix(RESERVED_DOMAIN));
+    subdomain.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
 }
 
 /// Writes what an agent says of its node's status. Conditions are merged: `Ready` is the node

@@ -1,4 +1,5 @@
 use k8s_openapi::api::core::v1::NodeCondition;
+use serde_json::json;
 
 use super::*;
 
@@ -25,4 +26,34 @@ fn what_the_agent_leaves_out_stays() {
         ..NodeStatus::default()
     };
     assert_eq!(merged(&old, &NodeStatus::default()), old);
+}
+
+fn decode(node: &Value) -> Result<Registration, Status> {
+    let node_json = node.to_string().into();
+    let register = v1::Register { node_name: "n1".into(), node_json, ..Default::default() };
+    Registration::decode(&register, "cluster")
+}
+
+#[test]
+fn an_agent_sets_only_labels_and_taints() {
+    for (part, field, value) in [
+        ("spec", "podCIDR", json!("10.0.0.0/8")),
+        ("spec", "providerID", json!("other")),
+        ("metadata", "finalizers", json!(["example.com/forever"])),
+        ("metadata", "annotations", json!({"a": "b"})),
+    ] {
+        let error = decode(&json!({part: {field: value}})).err().unwrap();
+        assert!(error.message().contains(&format!("cannot set {part}.{field}")), "{error}");
+    }
+    let reserved = ["a.node-restriction.kubernetes.io/b", "node-restriction.kubernetes.io/pci"];
+    let registration = decode(&json!({
+        "metadata": {"labels": {
+            "disk": "ssd", "node-role.kubernetes.io/worker": "", reserved[0]: "", reserved[1]: "",
+        }},
+        "spec": {"taints": [{"key": "gpu", "effect": "NoSchedule"}]},
+    }));
+    let Registration { node, reserved_labels, .. } = registration.unwrap();
+    assert_eq!(reserved_labels, reserved);
+    assert!(node.metadata.labels.unwrap().keys().eq(["disk", "node-role.kubernetes.io/worker"]));
+    assert_eq!(node.spec.unwrap().taints.unwrap().len(), 1);
 }

@@ -1,12 +1,14 @@
 //! Tests of large lists and expensive requests.
 
 use axum::http::{Method, StatusCode};
-use quorate_client::ListOptions;
+use quorate_client::v1::nodes_client::NodesClient;
+use quorate_client::{Code, ListOptions, v1};
 use quorate_objects::{kinds, manifest};
 use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
-use crate::master::{Master, config_map};
+use crate::master::{Master, config_map, pod};
+use crate::permissions::grant;
 use crate::rest::{Http, TABLE};
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
@@ -86,4 +88,84 @@ async fn the_scale_subresource_has_the_replica_limit() {
     let (code, status) = Http::new(&master).call(Method::PUT, path, &scale).await;
     assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
     assert!(status["message"].as_str().unwrap().contains("less than or equal to 100000"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn too_many_values_are_refused_on_every_path() {
+    const PODS: &str = "/api/v1/namespaces/default/pods";
+    let master = Master::start().await;
+    master.add(pod("a", None)).await;
+    let http = Http::new(&master);
+    let mut large = pod("a", None);
+    large["spec"]["containers"] = vec![json!({}); 32_000].into();
+    let json = large.to_string();
+    let yaml = format!("# Not JSON\n{json}");
+    let operations = json!([{"op": "add", "path": "", "value": large}]).to_string();
+    let one = format!("{PODS}/a?fieldManager=test");
+    let review = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews";
+    for (method, path, media_type, body) in [
+        (Method::POST, PODS, "application/json", &json),
+        (Method::POST, PODS, "application/yaml", &yaml),
+        (Method::POST, review, "application/json", &json),
+        (Method::PUT, &one, "application/json", &json),
+        (Method::DELETE, &one, "application/json", &json),
+        (Method::PATCH, &one, "application/merge-patch+json", &json),
+        (Method::PATCH, &one, "application/json-patch+json", &operations),
+        (Method::PATCH, &one, "application/apply-patch+yaml", &json),
+    ] {
+        let request = http.request(method.clone(), path, &[("content-type", media_type)], body);
+        let (code, status) = http.send(request).await;
+        assert_eq!(code, StatusCode::BAD_REQUEST, "{method} {media_type}");
+        assert!(status["message"].as_str().unwrap().contains("than 500000 values"), "{status}");
+    }
+    let error = Box::pin(master.client().create(&large, &Default::default())).await.unwrap_err();
+    assert!(error.to_string().contains("more than 500000 values"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_object_over_the_value_limit_is_editable_but_cannot_grow() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    let endpoints = json!({
+        "apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "a", "namespace": "default"},
+        "subsets": [{"addresses": vec![json!({"ip": "10.0.0.1"}); 30_000]}],
+    });
+    master.add(endpoints).await;
+    let path = "/api/v1/namespaces/default/endpoints/a";
+    let (_, mut stored) = http.get(path).await;
+    stored["metadata"]["labels"] = json!({"a": "b"});
+    assert_eq!(http.call(Method::PUT, path, &stored).await.0, StatusCode::OK);
+    for (operation, expected) in [
+        (json!({"op": "add", "path": "/subsets/-", "value": {"addresses": []}}), "500000 values"),
+        (json!({"op": "copy", "from": "/subsets/0", "path": "/subsets/-"}), "20000 values"),
+    ] {
+        let (code, status) = http.call(Method::PATCH, path, &json!([operation])).await;
+        assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
+        assert!(status["message"].as_str().unwrap().contains(expected), "{status}");
+    }
+    assert_eq!(http.call(Method::DELETE, path, &json!({})).await.0, StatusCode::OK);
+}
+
+#[tokio::test]
+async fn a_refused_token_does_not_reveal_whether_its_pod_exists() {
+    let master = Master::start().await;
+    let client = NodesClient::connect(master.url()).await.unwrap();
+    let ask = async |user: &str, group: &str, pod: &str| {
+        let (namespace, pod) = ("default".into(), pod.into());
+        let message = v1::CreateTokenRequest { namespace, pod, ..Default::default() };
+        let mut request = tonic::Request::new(message);
+        request.metadata_mut().insert("impersonate-user", user.parse().unwrap());
+        request.metadata_mut().insert("impersonate-group", group.parse().unwrap());
+        let error = client.clone().create_token(request).await.unwrap_err();
+        (error.code(), error.message().to_owned())
+    };
+    let both = async || {
+        [ask("ann", "staff", "web").await, ask("system:node:n1", "system:nodes", "web").await]
+    };
+    let missing = both().await;
+    assert!(missing.iter().all(|(code, _)| *code == Code::PermissionDenied), "{missing:?}");
+    master.add(pod("web", Some("n2"))).await;
+    assert_eq!(both().await, missing);
+    grant(&master, "", "serviceaccounts/token", "create").await;
+    assert_eq!(ask("ann", "staff", "none").await.0, Code::NotFound);
 }
