@@ -1,8 +1,9 @@
-//! Fuzz targets for the parsers that read requests; `FUZZ_TARGET` selects one. See `fuzz/run`.
+//! Fuzz targets for the parsers of untrusted input; `FUZZ_TARGET` selects one. See `fuzz/run`.
 //!
 //! A target fails on a panic, a stack overflow, a broken property, or too much time or memory.
 #![no_main]
 
+mod dns;
 // Private modules of quorate-api that depend on nothing else in it.
 #[path = "../../crates/api/src/connections/h2_authority.rs"]
 mod h2_authority;
@@ -15,6 +16,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 
 use futures::FutureExt as _;
+use quorate_compose::translate::{TranslateOptions, translate};
+use quorate_compose::{MemoryFiles, Options};
 use quorate_objects::jsonpath::JsonPath;
 use quorate_objects::{FieldSelector, Selector, kinds, manifest};
 use quorate_registry::{ObjectKey, PatchKind, apply_patch};
@@ -28,6 +31,14 @@ static HEAP: cap::Cap<System> = cap::Cap::new(System, 192 << 20);
 
 static TARGET: LazyLock<fn(&[u8])> =
     LazyLock::new(|| match std::env::var("FUZZ_TARGET").unwrap_or_default().as_str() {
+        "cel" => {
+            // libFuzzer's hook aborts even on the panics of library functions that the evaluator
+            // catches. One that escapes still fails the target.
+            std::panic::set_hook(Box::new(|panic| eprintln!("{panic}")));
+            cel
+        }
+        "compose" => compose,
+        "dns" => dns::packet,
         "hpack" => hpack,
         "jsonpath" => jsonpath,
         "patch" => patch,
@@ -148,4 +159,24 @@ fn schema(input: &[u8]) {
         },
     });
     let _ = kinds::CUSTOM_RESOURCE_DEFINITION.validate(&definition);
+}
+
+fn cel(input: &[u8]) {
+    if let Ok(program) = quorate_objects::cel::compile(&String::from_utf8_lossy(input)) {
+        let _ = program.evaluate(&[("self", &POD), ("oldSelf", &Value::Null)]);
+    }
+}
+
+/// The input is up to three files, separated by NUL. A project is translated, or refused with a reason.
+fn compose(input: &[u8]) {
+    let names = ["/app/compose.yaml", "/app/.env", "/app/other.yaml"];
+    let files = names.into_iter().zip(input.split(|byte| *byte == 0));
+    let site = MemoryFiles::default().with("/app/site/index.html", "hello");
+    let files = files.fold(site, |files, (name, contents)| files.with(name, contents));
+    let options = Options { working_directory: "/app".into(), ..Options::default() };
+    let translated = quorate_compose::load(&options, &files)
+        .and_then(|project| translate(&project, &TranslateOptions::default(), &files));
+    if let Err(diagnostics) = translated {
+        assert!(!diagnostics.to_string().is_empty());
+    }
 }

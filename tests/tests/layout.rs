@@ -79,7 +79,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
     ("quorate-chaos", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
-    ("quorate-fuzz", &["quorate-api", "quorate-objects", "quorate-registry"]),
+    ("quorate-fuzz", &["quorate-api", "quorate-compose", "quorate-objects", "quorate-registry"]),
     ("quorate-tools", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     ("quorate-tests", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     (
