@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade test-failover test-outages reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade test-failover test-guards test-outages reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -58,11 +58,16 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 	$(CARGO) test --workspace --test unnoticed -- --ignored --nocapture
 	$(CARGO) test --workspace --test chaos -- --ignored ordinary_clients
 
+test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
+	$(CARGO_BUILD)
+	$(CARGO) test --workspace --test guards -- --ignored --nocapture
+	$(CARGO) test --workspace --test flood -- --ignored --nocapture
+
 reference: deps ## Regenerates docs/reference from the binary
 	$(CARGO_BUILD)
 	QUORATE_UPDATE_REFERENCE=1 $(CARGO) test --workspace --test reference
 
-fuzz: ## Fuzzes the request parsers for ten minutes
+fuzz: ## Fuzzes the parsers of untrusted input for ten minutes
 	fuzz/run
 
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
