@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 
@@ -143,12 +143,23 @@ fn a_late_removal_spares_the_next_pod_of_the_name() {
 }
 
 #[test]
-fn nothing_kept_is_an_empty_set_and_damage_is_an_error() {
+fn a_missing_or_damaged_cache_is_empty_and_a_damaged_object_is_left_out() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("assignments.json");
     assert!(uids(&Assignments::load(&file).unwrap()).is_empty());
     std::fs::write(&file, "{").unwrap();
-    assert!(Assignments::load(&file).is_err());
+    let empty = Assignments::load(&file).unwrap();
+    assert!(uids(&empty).is_empty() && !empty.is_confirmed());
+
+    let deep = format!("{}1{}", r#"{"f:a":"#.repeat(200), "}".repeat(200));
+    let fields = format!(r#"{{"name":"s","managedFields":[{{"fieldsV1":{deep}}}]}}"#);
+    let service = format!(r#"{{"kind":"Service","metadata":{fields}}}"#);
+    let pod = String::from_utf8(object("Pod", "a", "1").json.into()).unwrap();
+    let stored = format!(r#"{{"term":3,"revision":1,"objects":[{service},7,{pod}]}}"#);
+    std::fs::write(&file, stored).unwrap();
+    let all = Assignments::load(&file).unwrap();
+    assert_eq!((uids(&all), all.fence().term()), (vec!["1".to_owned()], 3));
+    assert_eq!(all.holding(3).unwrap().objects.len(), 1, "the leader sends the others again");
 }
 
 #[test]

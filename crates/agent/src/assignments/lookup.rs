@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::{
 /// What references lead to.
 pub trait Lookup {
     /// A ConfigMap of the pod's namespace.
-    fn config_map(&self, namespace: &str, name: &str) -> Option<ConfigMap>;
+    fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>>;
     /// A Secret of the pod's namespace.
-    fn secret(&self, namespace: &str, name: &str) -> Option<Secret>;
+    fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>>;
     /// A PersistentVolumeClaim of the pod's namespace.
     fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>>;
     /// The PersistentVolume that a claim is bound to.

@@ -5,6 +5,7 @@
 pub mod fence;
 pub mod lookup;
 pub mod policies;
+mod record;
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,12 +21,13 @@ use quorate_fs_util::replace_file;
 use quorate_proto::v1;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use tracing::warn;
+use serde_json::value::RawValue;
+use tracing::{error, warn};
 
 use self::fence::{Fence, Rejection};
 use self::lookup::Lookup;
 use self::policies::Policies;
+use self::record::Record;
 use self::secrets::SecretId;
 use crate::data_dir::PRIVATE_FILE_MODE;
 
@@ -79,7 +81,7 @@ pub struct Change {
 struct CachedObject<T> {
     typed: Arc<T>,
     /// Shared, because every save copies all objects while it holds the lock.
-    raw: Arc<Value>,
+    record: Arc<Record>,
 }
 
 /// All objects that concern the node.
@@ -117,21 +119,28 @@ struct Stored<T> {
 }
 
 impl Assignments {
-    /// Reads what the last run kept; empty when there is nothing.
+    /// Reads the stored cache. What is missing or damaged is left out, and the leader sends it again.
     ///
     /// # Errors
-    /// When the file cannot be read or understood.
+    /// When the file cannot be read.
     pub fn load(path: &Path) -> io::Result<Self> {
         let text = match std::fs::read(path) {
             Ok(text) => text,
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Self::default()),
             Err(e) => return Err(e),
         };
-        let stored: Stored<Value> = serde_json::from_slice(&text)?;
+        let stored: Stored<Box<RawValue>> = match serde_json::from_slice(&text) {
+            Ok(stored) => stored,
+            Err(error) => {
+                error!(path = %path.display(), %error, "discarded damaged assignment cache");
+                return Ok(Self::default());
+            }
+        };
         let mut all = Self { fence: stored.fence, routes: stored.routes, ..Self::default() };
         all.policies = stored.policies.map(Arc::new);
-        for object in stored.objects {
-            all.put(object, &mut Change::default());
+        for record in stored.objects.iter().filter_map(|json| Record::parse(json.get().as_bytes()))
+        {
+            all.put(record, &mut Change::default());
         }
         // Earlier releases stored Secrets among the objects.
         let on_disk = !all.secrets.is_empty();
@@ -152,8 +161,8 @@ impl Assignments {
     /// # Errors
     /// When the disk refuses.
     pub fn save(&self, path: &Path) -> io::Result<()> {
-        let (contents, objects): (Vec<&Value>, Vec<&Value>) =
-            self.raw().partition(|object| object["kind"] == "Secret");
+        let (contents, objects): (Vec<&Record>, Vec<&Record>) =
+            self.records().partition(|record| record.header.kind == "Secret");
         let in_memory = secrets::save(path, &contents);
         let ids = contents.into_iter().map(SecretId::of);
         let stored = Stored {
@@ -212,13 +221,8 @@ impl Assignments {
         for key in message.removed {
             self.remove(&key, &mut change);
         }
-        for object in message.set {
-            match serde_json::from_slice(&object.json) {
-                Ok(value) => self.put(value, &mut change),
-                Err(error) => {
-                    warn!(%error, name = object.name, "failed to parse assigned object as JSON")
-                }
-            }
+        for record in message.set.into_iter().filter_map(|object| Record::parse(&object.json)) {
+            self.put(record, &mut change);
         }
         Ok(change)
     }
@@ -227,7 +231,7 @@ impl Assignments {
     /// message. The term is not adopted: only assignments show whose leader it is.
     #[must_use]
     pub fn holding(&self, term: u64) -> Option<v1::Holding> {
-        let objects: Vec<v1::Held> = self.raw().map(held).collect();
+        let objects: Vec<v1::Held> = self.records().map(Record::held).collect();
         let fits = objects.iter().map(size).sum::<usize>() <= MAX_HOLDING_BYTES;
         fits.then_some(v1::Holding { term, objects })
     }
@@ -261,12 +265,12 @@ impl Assignments {
     }
 
     /// All objects as they came.
-    fn raw(&self) -> impl Iterator<Item = &Value> {
-        fn each<T>(map: &BTreeMap<Key, CachedObject<T>>) -> impl Iterator<Item = &Value> {
-            map.values().map(|held| &*held.raw)
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        fn each<T>(map: &BTreeMap<Key, CachedObject<T>>) -> impl Iterator<Item = &Record> {
+            map.values().map(|held| &*held.record)
         }
         each(&self.pods)
-            .chain(self.node.iter().map(|held| &*held.raw))
+            .chain(self.node.iter().map(|held| &*held.record))
             .chain(each(&self.services))
             .chain(each(&self.slices))
             .chain(each(&self.config_maps))
@@ -315,44 +319,43 @@ impl Assignments {
         }
     }
 
-    fn put(&mut self, raw: Value, change: &mut Change) {
-        fn hold<T: DeserializeOwned>(raw: Value) -> Option<(Key, CachedObject<T>)> {
-            let text = |field: &str| {
-                raw["metadata"][field].as_str().map(str::to_owned).unwrap_or_default()
-            };
-            let key = (text("namespace"), text("name"));
-            match T::deserialize(&raw) {
+    fn put(&mut self, record: Record, change: &mut Change) {
+        fn decode<T: DeserializeOwned>(record: Record) -> Option<CachedObject<T>> {
+            match serde_json::from_slice(record.json()) {
                 Ok(typed) => {
-                    Some((key, CachedObject { typed: Arc::new(typed), raw: Arc::new(raw) }))
+                    Some(CachedObject { typed: Arc::new(typed), record: Arc::new(record) })
                 }
                 Err(error) => {
-                    warn!(%error, name = key.1, "failed to decode assigned object");
+                    let name = &record.header.metadata.name;
+                    warn!(%error, name, "failed to decode assigned object");
                     None
                 }
             }
         }
         fn insert<T: DeserializeOwned>(
             map: &mut BTreeMap<Key, CachedObject<T>>,
-            raw: Value,
+            record: Record,
             flag: &mut bool,
         ) {
-            let Some((key, held)) = hold(raw) else { return };
-            if map.get(&key).is_some_and(|present| present.raw == held.raw) {
+            let metadata = &record.header.metadata;
+            let key = (metadata.namespace.clone(), metadata.name.clone());
+            if map.get(&key).is_some_and(|present| present.record.json() == record.json()) {
                 return;
             }
+            let Some(held) = decode(record) else { return };
             *flag = true;
             map.insert(key, held);
         }
-        match raw["kind"].as_str().unwrap_or_default() {
-            "Pod" => insert(&mut self.pods, raw, &mut change.pods),
-            "Service" => insert(&mut self.services, raw, &mut change.services),
-            "EndpointSlice" => insert(&mut self.slices, raw, &mut change.services),
-            "ConfigMap" => insert(&mut self.config_maps, raw, &mut change.configs),
-            "Secret" => insert(&mut self.secrets, raw, &mut change.configs),
-            "PersistentVolumeClaim" => insert(&mut self.claims, raw, &mut change.configs),
-            "PersistentVolume" => insert(&mut self.volumes, raw, &mut change.volumes),
+        match record.header.kind.as_str() {
+            "Pod" => insert(&mut self.pods, record, &mut change.pods),
+            "Service" => insert(&mut self.services, record, &mut change.services),
+            "EndpointSlice" => insert(&mut self.slices, record, &mut change.services),
+            "ConfigMap" => insert(&mut self.config_maps, record, &mut change.configs),
+            "Secret" => insert(&mut self.secrets, record, &mut change.configs),
+            "PersistentVolumeClaim" => insert(&mut self.claims, record, &mut change.configs),
+            "PersistentVolume" => insert(&mut self.volumes, record, &mut change.volumes),
             "Node" => {
-                if let Some((_, held)) = hold(raw) {
+                if let Some(held) = decode(record) {
                     change.node = true;
                     self.node = Some(held);
                 }
@@ -425,18 +428,6 @@ impl Assignments {
     }
 }
 
-fn held(raw: &Value) -> v1::Held {
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let meta = &raw["metadata"];
-    v1::Held {
-        kind: Some(v1::KindRef { api_version: text(&raw["apiVersion"]), kind: text(&raw["kind"]) }),
-        namespace: text(&meta["namespace"]),
-        name: text(&meta["name"]),
-        uid: text(&meta["uid"]),
-        revision: text(&meta["resourceVersion"]).parse().unwrap_or_default(),
-    }
-}
-
 /// Bytes that it takes in a message, or some more.
 fn size(held: &v1::Held) -> usize {
     let kind = held.kind.as_ref().map_or(0, |kind| kind.api_version.len() + kind.kind.len());
@@ -450,14 +441,14 @@ pub type SharedAssignments = Arc<parking_lot::RwLock<Assignments>>;
 pub struct SharedLookup(pub SharedAssignments);
 
 impl Lookup for SharedLookup {
-    fn config_map(&self, namespace: &str, name: &str) -> Option<ConfigMap> {
+    fn config_map(&self, namespace: &str, name: &str) -> Option<Arc<ConfigMap>> {
         let key = (namespace.to_owned(), name.to_owned());
-        self.0.read().config_maps.get(&key).map(|held| held.typed.as_ref().clone())
+        self.0.read().config_maps.get(&key).map(|held| held.typed.clone())
     }
 
-    fn secret(&self, namespace: &str, name: &str) -> Option<Secret> {
+    fn secret(&self, namespace: &str, name: &str) -> Option<Arc<Secret>> {
         let key = (namespace.to_owned(), name.to_owned());
-        self.0.read().secrets.get(&key).map(|held| held.typed.as_ref().clone())
+        self.0.read().secrets.get(&key).map(|held| held.typed.clone())
     }
 
     fn claim(&self, namespace: &str, name: &str) -> Option<Arc<PersistentVolumeClaim>> {

@@ -7,8 +7,9 @@ use std::path::Path;
 
 use quorate_fs_util::replace_file;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::value::RawValue;
 
+use super::record::Record;
 use crate::data_dir::{PRIVATE_FILE_MODE, create_memory_dir, memory_dir};
 
 const FILE: &str = "secrets.json";
@@ -22,21 +23,22 @@ pub(super) struct SecretId {
 }
 
 impl SecretId {
-    pub(super) fn of(secret: &Value) -> Self {
-        let text = |field: &str| secret["metadata"][field].as_str().unwrap_or_default().to_owned();
-        Self { namespace: text("namespace"), name: text("name"), uid: text("uid") }
+    pub(super) fn of(secret: &Record) -> Self {
+        let meta = &secret.header.metadata;
+        Self { namespace: meta.namespace.clone(), name: meta.name.clone(), uid: meta.uid.clone() }
     }
 }
 
 /// The Secrets that were saved with an assignments file; none after a reboot.
-pub(super) fn load(assignments: &Path) -> Vec<Value> {
+pub(super) fn load(assignments: &Path) -> Vec<Record> {
     let memory = assignments.parent().and_then(memory_dir);
     let text = memory.and_then(|memory| fs::read(memory.join(FILE)).ok());
-    text.and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+    let all: Option<Vec<Box<RawValue>>> = text.and_then(|text| serde_json::from_slice(&text).ok());
+    all.iter().flatten().filter_map(|json| Record::parse(json.get().as_bytes())).collect()
 }
 
 /// Replaces the Secrets that belong to an assignments file.
-pub(super) fn save(assignments: &Path, secrets: &[&Value]) -> io::Result<()> {
+pub(super) fn save(assignments: &Path, secrets: &[&Record]) -> io::Result<()> {
     let data_dir = assignments.parent().unwrap_or(Path::new("."));
     if secrets.is_empty() && memory_dir(data_dir).is_none() {
         return Ok(());

@@ -3,6 +3,7 @@
 //! and losing one never stops a pod. After a certificate renewal they move to new connections, one
 //! at a time.
 
+mod chunks;
 pub mod connections;
 mod rejection;
 pub mod resumable;

@@ -16,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tracing::{debug, error, info, warn};
 
+use super::chunks::Reassembly;
 use super::connections::Connection;
 use super::{Hello, LOG_INTERVAL, SessionEvent, rejection};
 
@@ -29,7 +30,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Capacity of the outgoing queue; only one status batch is in flight at a time.
 const CONTROL_QUEUE_LEN: usize = 8;
-/// Size limit of incoming messages: Assignments carry every Service of the cluster.
+/// Size limit of incoming messages. Masters before release 0.3 send all assignments in one.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// The version that the master chose, if this agent speaks it.
@@ -184,6 +185,7 @@ impl SessionTask {
             without_services: self.hello.without_services,
             tells_holding: true,
             resumable_streams: true,
+            chunked_assignments: true,
             protocol_min: *PROTOCOLS.start(),
             protocol_max: *PROTOCOLS.end(),
             identity: Some(self.hello.machine.identity()),
@@ -258,6 +260,7 @@ impl SessionTask {
         let turn = self.hello.connections.beat(&self.url);
         let mut turn = std::pin::pin!(turn.acquire_owned());
         let mut beating = None;
+        let mut chunks = Reassembly::default();
         loop {
             tokio::select! {
                 biased;
@@ -276,7 +279,8 @@ impl SessionTask {
                 }
                 received = incoming.message() => {
                     let Some(received) = received? else { return Ok(()) };
-                    let Some(message) = received.message else { continue };
+                    let message = received.message.and_then(|message| chunks.receive(message));
+                    let Some(message) = message else { continue };
                     if self.events.send(SessionEvent::Message { session, message }).await.is_err() {
                         return Ok(());
                     }

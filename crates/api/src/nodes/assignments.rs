@@ -14,11 +14,11 @@ use quorate_registry::{Cache, Object, ObjectKey, View};
 use quorate_store::Term;
 use tonic::Status;
 
-use super::Shared;
 use super::feeds::{Dirty, Subscription, cleanup_node, is_kind};
 use super::policy::{self, PolicyView};
 use super::sync_permit::SyncPermit;
 use super::table::Session;
+use super::{Shared, chunks, projection};
 use crate::grpc::convert;
 
 /// How long the cache may take to reach the store's applied revision.
@@ -64,10 +64,15 @@ pub(super) async fn send(
         });
         // It is not held while the agent is waited for.
         sync.release();
-        if let Some(message) = message
-            && session.send(ToAgent::Assignments(message)).await.is_none()
-        {
-            return session.reason();
+        known.policies.report_oversized(shared.registry.events(), term);
+        let messages = match message {
+            Some(message) if session.chunked_assignments => chunks::split(message),
+            message => Vec::from_iter(message),
+        };
+        for message in messages {
+            if session.send(ToAgent::Assignments(message)).await.is_none() {
+                return session.reason();
+            }
         }
         dirty = subscription.feed().changes().await;
         full = dirty == Dirty::All;
@@ -106,10 +111,11 @@ impl Delta {
             revision,
             full,
             complete,
-            set: self.set.values().map(|object| convert::object(object)).collect(),
+            set: self.set.values().map(|object| projection::object(object)).collect(),
             removed: removed.collect(),
             routes: self.routes.clone(),
             incarnation: None,
+            continued: false,
             policies: self.policies.clone(),
         }
     }

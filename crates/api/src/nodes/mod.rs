@@ -3,10 +3,12 @@
 
 mod admission;
 mod assignments;
+mod chunks;
 pub(crate) mod claim;
 pub(crate) mod connect;
 mod feeds;
 mod policy;
+mod projection;
 mod registration;
 mod routes;
 mod session;

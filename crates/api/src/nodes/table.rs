@@ -44,6 +44,7 @@ pub(crate) struct Session {
     /// Its node has no use for Services and EndpointSlices.
     pub without_services: bool,
     pub resumable_streams: bool,
+    pub chunked_assignments: bool,
     /// Tells sessions of one agent apart.
     id: u64,
     /// Boxed, because a channel allocates space for 32 messages at once.
@@ -203,6 +204,7 @@ impl SessionTable {
             reason: Mutex::default(),
             last_heartbeat: Mutex::new(Instant::now()),
             resumable_streams: register.resumable_streams,
+            chunked_assignments: register.chunked_assignments,
             tells_holding: register.tells_holding,
             holding: watch::Sender::default(),
             streams: Mutex::default(),
