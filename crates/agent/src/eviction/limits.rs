@@ -38,14 +38,14 @@ pub(super) fn has_ephemeral_limit(object: &Pod) -> bool {
     object.spec.as_ref().is_some_and(|spec| pod_limit(spec) > 0)
 }
 
-/// Bytes in the emptyDir volumes on disk. Memory-backed ones are measured too where the agent could
-/// not mount a tmpfs, but they are not ephemeral storage.
-pub(super) fn disk_volume_bytes(object: &Pod, storage: &PodStorage) -> u64 {
+/// Bytes in the pod's directory. Memory-backed emptyDirs are measured too where the agent could not
+/// mount a tmpfs, but they are not ephemeral storage.
+pub(super) fn directory_bytes(object: &Pod, storage: &PodStorage) -> u64 {
     let volumes = object.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes
         .filter(|v| v.empty_dir.as_ref().is_some_and(|dir| dir.medium.as_deref() != Some("Memory")))
         .filter_map(|volume| storage.volumes.get(&volume.name))
-        .sum()
+        .fold(storage.other, |sum, bytes| sum + bytes)
 }
 
 /// The eviction message, if an emptyDir volume is larger than its `sizeLimit`.
@@ -70,7 +70,7 @@ pub(super) fn ephemeral_excess(object: &Pod, storage: &PodStorage) -> Option<Str
         }
     }
     let containers: u64 = storage.layers.values().chain(storage.logs.values()).sum();
-    let (used, limit) = (containers + disk_volume_bytes(object, storage), pod_limit(spec));
+    let (used, limit) = (containers + directory_bytes(object, storage), pod_limit(spec));
     (limit > 0 && used > limit).then(|| {
         let limit = quantity::from_bytes(i64::try_from(limit).unwrap_or(i64::MAX)).0;
         format!("Pod ephemeral local storage usage exceeds the total limit of containers {limit}.")

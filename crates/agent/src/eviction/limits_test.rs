@@ -22,6 +22,7 @@ fn using(layer: u64, log: u64, volume: u64, free: u64) -> PodStorage {
         layers: BTreeMap::from([entry("a", layer)]),
         logs: BTreeMap::from([entry("a", log)]),
         volumes: BTreeMap::from([entry("v", volume), entry("free", free)]),
+        other: 0,
     }
 }
 
@@ -46,6 +47,8 @@ fn a_pod_is_also_charged_for_its_volumes() {
     let object = limited("100Ki", "0");
     assert_eq!(ephemeral_excess(&object, &using(50, 0, 50, 100)), None);
     assert!(ephemeral_excess(&object, &using(50, 0, 50, 101)).unwrap().ends_with(" 200Ki."));
+    let termination_log = PodStorage { other: 201 << 10, ..PodStorage::default() };
+    assert!(ephemeral_excess(&object, &termination_log).is_some());
 }
 
 #[test]

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 
+use crate::pods::volumes::safe_path;
+
 /// Unit of `st_blocks`, independent of the file system's block size.
 const BLOCK_BYTES: u64 = 512;
 /// A walk that takes longer than this reports what it has counted so far.
@@ -54,6 +56,8 @@ pub struct PodStorage {
     pub logs: BTreeMap<String, u64>,
     /// emptyDir volumes on disk, by volume name.
     pub volumes: BTreeMap<String, u64>,
+    /// The rest of the pod's directory, such as termination messages and `/etc/hosts`.
+    pub other: u64,
 }
 
 /// Disk usage of a directory tree.
@@ -72,35 +76,40 @@ pub fn tree_usage(root: &Path) -> TreeUsage {
     usage_since(root, Timestamp::MIN)
 }
 
+/// [`tree_usage`] without the directories `excluded`, which are inside `root`.
+#[must_use]
+pub fn usage_without<'a>(root: &Path, excluded: impl Iterator<Item = &'a Path>) -> TreeUsage {
+    let found = excluded.filter_map(|path| fs::symlink_metadata(path).ok());
+    measure(root, Timestamp::MIN, found.map(|found| (found.dev(), found.ino())).collect())
+}
+
 /// [`tree_usage`] of only the entries that were created or changed at `since` or later.
 #[must_use]
 pub fn usage_since(root: &Path, since: Timestamp) -> TreeUsage {
+    measure(root, since, HashSet::new())
+}
+
+/// `seen` has the device and inode numbers of what is not counted.
+fn measure(root: &Path, since: Timestamp, mut seen: HashSet<(u64, u64)>) -> TreeUsage {
     let since = (since.as_second(), i64::from(since.subsec_nanosecond()));
-    let Ok(top) = fs::symlink_metadata(root) else { return TreeUsage::default() };
-    let mut usage = TreeUsage { bytes: top.blocks() * BLOCK_BYTES, inodes: 1 };
-    let (started, mut linked) = (Instant::now(), HashSet::new());
-    // Not recursive: a container can nest directories deeper than the stack allows.
-    let mut pending = if top.is_dir() { vec![root.to_owned()] } else { Vec::new() };
-    while let Some(directory) = pending.pop() {
-        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
-            if started.elapsed() > WALK_TIMEOUT {
-                return usage;
-            }
-            let Ok(found) = entry.metadata() else { continue };
-            if found.is_dir() {
-                if found.dev() != top.dev() {
-                    continue;
-                }
-                pending.push(entry.path());
-            } else if found.nlink() > 1 && !linked.insert(found.ino()) {
-                continue;
-            }
-            if (found.ctime(), found.ctime_nsec()) >= since {
-                usage.bytes += found.blocks() * BLOCK_BYTES;
-                usage.inodes += 1;
-            }
+    let (mut usage, mut device, started) = (TreeUsage::default(), None, Instant::now());
+    // A walk that ends early reports what it has counted.
+    let _ = safe_path::walk(root, |_, found| {
+        if started.elapsed() > WALK_TIMEOUT {
+            return Err(io::ErrorKind::TimedOut.into());
         }
-    }
+        let (is_root, identity) = (device.is_none(), (found.dev(), found.ino()));
+        let skipped = if found.is_dir() {
+            *device.get_or_insert(found.dev()) != found.dev() || seen.contains(&identity)
+        } else {
+            found.nlink() > 1 && !seen.insert(identity)
+        };
+        if !skipped && (is_root || (found.ctime(), found.ctime_nsec()) >= since) {
+            usage.bytes += found.blocks() * BLOCK_BYTES;
+            usage.inodes += 1;
+        }
+        Ok(!skipped)
+    });
     usage
 }
 

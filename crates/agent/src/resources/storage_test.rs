@@ -53,3 +53,19 @@ fn a_log_includes_its_rotated_files() {
     }
     assert_eq!(log_bytes(&dir.path().join("c.log")), 321);
 }
+
+#[test]
+fn files_beyond_the_longest_path_count_and_excluded_directories_do_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let (tree, next) = (dir.path().join("tree"), dir.path().join("next"));
+    fs::create_dir(&tree).unwrap();
+    fs::write(tree.join("file"), vec![1; 1 << 20]).unwrap();
+    for _ in 0..40 {
+        fs::create_dir(&next).unwrap();
+        fs::rename(&tree, next.join("d".repeat(200))).unwrap();
+        fs::rename(&next, &tree).unwrap();
+    }
+    assert!(tree_usage(dir.path()).bytes >= 1 << 20);
+    assert_eq!(usage_without(dir.path(), [tree.as_path()].into_iter()).inodes, 1);
+    safe_path::remove(&tree).unwrap();
+}

@@ -8,10 +8,13 @@ use k8s_openapi::api::core::v1::Pod;
 use tracing::debug;
 
 use super::{Monitor, blocking, uid};
-use crate::eviction::limits::disk_volume_bytes;
+use crate::eviction::limits::directory_bytes;
 use crate::eviction::thresholds::Signal;
 use crate::pods::volumes::disk_volumes;
-use crate::resources::storage::{PodStorage, TreeUsage, log_bytes, tree_usage, usage_since};
+use crate::pods::volumes::paths::pod_dir;
+use crate::resources::storage::{
+    PodStorage, TreeUsage, log_bytes, tree_usage, usage_since, usage_without,
+};
 use crate::resources::{Cgroup, CgroupUsage};
 use crate::runtime::{ContainerInfo, Role};
 
@@ -61,7 +64,7 @@ impl Monitor {
                 let with_layers = self.is_engine_disk(signal);
                 let storage = self.measure_storage(pod, records, with_layers).await;
                 let engine: u64 = storage.layers.values().chain(storage.logs.values()).sum();
-                let volumes = disk_volume_bytes(pod, &storage);
+                let volumes = directory_bytes(pod, &storage);
                 engine * u64::from(with_layers) + volumes * u64::from(self.is_volume_disk(signal))
             }
         }
@@ -78,8 +81,7 @@ impl Monitor {
     fn inodes(&self, pod: &Pod, containers: &[ContainerInfo], signal: Signal) -> u64 {
         let mut trees = Vec::new();
         if self.is_volume_disk(signal) {
-            let volumes = disk_volumes(&self.data_dir, pod);
-            trees.extend(volumes.iter().map(|(_, path)| tree_usage(path)));
+            trees.push(tree_usage(&pod_dir(&self.data_dir, uid(pod))));
         }
         if self.is_engine_disk(signal) {
             trees.extend(containers.iter().filter_map(walk_layer));
@@ -122,8 +124,12 @@ impl Monitor {
         }
         let (data_dir, own) = (self.data_dir.clone(), Arc::clone(pod));
         let storage = blocking(move || {
-            let volumes = disk_volumes(&data_dir, &own).into_iter();
+            let volumes = disk_volumes(&data_dir, &own);
+            let measured = volumes.iter().map(|(_, path)| path.as_path());
+            let other = usage_without(&pod_dir(&data_dir, uid(&own)), measured).bytes;
+            let volumes = volumes.into_iter();
             PodStorage {
+                other,
                 layers,
                 logs: logs.into_iter().map(|(name, path)| (name, log_bytes(&path))).collect(),
                 volumes: volumes.map(|(name, path)| (name, tree_usage(&path).bytes)).collect(),

@@ -3,9 +3,11 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
+
+use super::safe_path::{self, PathFd};
 
 /// New files in such a directory belong to its group.
 const SETGID: u32 = 0o2000;
@@ -33,42 +35,23 @@ pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
     if policy == Some("OnRootMismatch") && matches {
         return Ok(());
     }
-    each(folder, |path, found| {
-        if found.gid() != group {
-            lchown(path, None, Some(group))?;
-        }
-        if found.is_symlink() {
-            return Ok(());
-        }
-        let wanted = if found.is_dir() { GROUP_DIR_MODE } else { 0o660 };
-        if found.mode() & wanted != wanted {
-            fs::set_permissions(path, fs::Permissions::from_mode(found.mode() & 0o7777 | wanted))?;
-        }
-        Ok(())
+    safe_path::walk(folder, |path, found| match give_to_group(path, found, group) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        given => given.map(|()| true),
     })
 }
 
-/// Visits a file or directory and everything in it, but for what goes meanwhile or lies too deep to
-/// be named. Follows no links. It does not call itself: a container may have made more directories
-/// in each other than the stack has room for.
-fn each(
-    path: &Path,
-    mut visit: impl FnMut(&Path, &fs::Metadata) -> io::Result<()>,
-) -> io::Result<()> {
-    let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
-    visit(path, &found)?;
-    let mut folders: Vec<PathBuf> = found.is_dir().then(|| path.to_owned()).into_iter().collect();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
-            let path = entry.path();
-            let Ok(found) = fs::symlink_metadata(&path) else { continue };
-            visit(&path, &found)?;
-            if found.is_dir() {
-                folders.push(path);
-            }
-        }
+/// A container may have replaced the file with a symlink since it was `found`.
+fn give_to_group(path: &Path, found: &fs::Metadata, group: u32) -> io::Result<()> {
+    if found.gid() != group {
+        lchown(path, None, Some(group))?;
     }
-    Ok(())
+    let wanted = if found.is_dir() { GROUP_DIR_MODE } else { 0o660 };
+    if found.is_symlink() || found.mode() & wanted == wanted {
+        return Ok(());
+    }
+    let file = PathFd::open(path)?;
+    fs::set_permissions(file.path(), fs::Permissions::from_mode(found.mode() & 0o7777 | wanted))
 }
 
 #[cfg(test)]
@@ -78,7 +61,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::pods::volumes::safe_path;
 
     fn pod(security: &serde_json::Value) -> Pod {
         serde_json::from_value(json!({"spec": {"containers": [], "securityContext": security}}))
@@ -99,14 +81,36 @@ mod tests {
             let mut visited = 0;
             let count = |_: &Path, _: &fs::Metadata| {
                 visited += 1;
-                Ok(())
+                Ok(true)
             };
-            each(&place, count).unwrap();
+            safe_path::walk(&place, count).unwrap();
             visited
         };
         let thread = std::thread::Builder::new().stack_size(128 << 10).spawn(measure).unwrap();
         assert_eq!(thread.join().unwrap(), 1901);
         safe_path::remove(&folder.path().join("v")).unwrap();
+    }
+
+    #[test]
+    fn a_symlink_that_replaces_an_entry_during_the_walk_is_not_followed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (volume, outside) = (folder.path().join("v"), folder.path().join("outside"));
+        for directory in [&volume.join("entry"), &outside.join("secret")] {
+            fs::create_dir_all(directory).unwrap();
+        }
+        let before = fs::metadata(&outside).unwrap();
+        let mut visited = 0;
+        let swap = |path: &Path, found: &fs::Metadata| {
+            visited += 1;
+            if path.ends_with("entry") {
+                fs::remove_dir(path)?;
+                std::os::unix::fs::symlink(&outside, path)?;
+                assert!(give_to_group(path, found, found.gid()).is_err());
+            }
+            Ok(true)
+        };
+        safe_path::walk(&volume, swap).unwrap();
+        assert_eq!((visited, fs::metadata(&outside).unwrap().mode()), (2, before.mode()));
     }
 
     #[test]

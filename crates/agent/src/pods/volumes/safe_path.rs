@@ -1,5 +1,5 @@
-//! Safe path operations for directories that containers can write to: resolve, create and remove
-//! paths without following a symlink out of the directory, at any nesting depth.
+//! Safe path operations for directories that containers can write to: resolve, create, walk and
+//! remove paths without following a symlink out of the directory, at any nesting depth.
 
 use std::ffi::OsString;
 use std::fs::{self, File, OpenOptions, Permissions};
@@ -109,23 +109,64 @@ pub fn remove(path: &Path) -> io::Result<()> {
         }
         let empty = way.pop().map(|level| level.name).unwrap_or_default();
         if let Some(above) = way.last() {
-            at = PathFd::open(&at.path().join(".."))?;
-            // A directory that was moved has another one above it, perhaps not of this tree.
-            if at.identity()? != above.identity {
-                return Err(io::Error::other("a directory was moved while it was being removed"));
-            }
+            at = at.parent(above)?;
             fs::remove_dir(at.path().join(empty))?;
         }
     }
     fs::remove_dir(path)
 }
 
-/// A directory on the way to what is removed now.
+/// Calls `visit` for `root` and everything in it, and enters a directory if that returns true. Symlinks
+/// are not followed, and entries that vanish are skipped. The path given to `visit` goes through a
+/// descriptor of the entry's directory, so only its last component can be replaced meanwhile.
+///
+/// # Errors
+/// The first error of `visit`, or when a directory is moved during the walk.
+pub fn walk(
+    root: &Path,
+    mut visit: impl FnMut(&Path, &fs::Metadata) -> io::Result<bool>,
+) -> io::Result<()> {
+    let Ok(found) = fs::symlink_metadata(root) else { return Ok(()) };
+    if !visit(root, &found)? || !found.is_dir() {
+        return Ok(());
+    }
+    let mut list = |directory: &PathFd| -> io::Result<Level> {
+        let mut left = Vec::new();
+        for entry in fs::read_dir(directory.path()).into_iter().flatten().flatten() {
+            let Ok(found) = entry.metadata() else { continue };
+            if visit(&entry.path(), &found)? && found.is_dir() {
+                left.push(entry.file_name());
+            }
+        }
+        Ok(Level { name: OsString::new(), identity: directory.identity()?, left })
+    };
+    let mut at = PathFd::open(root)?;
+    let mut way = vec![list(&at)?];
+    while let Some(level) = way.last_mut() {
+        if let Some(name) = level.left.pop() {
+            let Ok(below) = PathFd::open(&at.path().join(name)) else { continue };
+            let level = list(&below)?;
+            // A leaf needs no way back, which an unreadable directory would not have.
+            if !level.left.is_empty() {
+                way.push(level);
+                at = below;
+            }
+            continue;
+        }
+        way.pop();
+        if let Some(above) = way.last() {
+            at = at.parent(above)?;
+        }
+    }
+    Ok(())
+}
+
+/// A directory on the way to the current one.
 struct Level {
     /// In the one above.
     name: OsString,
     identity: (u64, u64),
-    /// The directories in it, which are still there. Nothing else is.
+    /// The directories in it that have not been entered yet.
     left: Vec<OsString>,
 }
 
@@ -152,7 +193,7 @@ pub(super) struct PathFd(File);
 impl PathFd {
     /// # Errors
     /// When it is a link, too.
-    fn open(path: &Path) -> io::Result<Self> {
+    pub(super) fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
         let file = OpenOptions::new().read(true).custom_flags(flags.bits()).open(path)?;
         if file.metadata()?.is_symlink() { Err(outside()) } else { Ok(Self(file)) }
@@ -160,6 +201,15 @@ impl PathFd {
 
     pub(super) fn path(&self) -> PathBuf {
         PathBuf::from(format!("/proc/self/fd/{}", self.0.as_raw_fd()))
+    }
+
+    /// A directory that was moved has another parent, perhaps outside the tree.
+    fn parent(&self, expected: &Level) -> io::Result<Self> {
+        let parent = Self::open(&self.path().join(".."))?;
+        if parent.identity()? != expected.identity {
+            return Err(io::Error::other("a directory was moved during the operation"));
+        }
+        Ok(parent)
     }
 
     /// Device and number: nothing else has both.
