@@ -2,16 +2,22 @@
 //! `$(NAME)` expansion in values, command and arguments. No I/O.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
-    Container, EnvVarSource, Pod, ResourceFieldSelector, ResourceRequirements, ServicePort,
+    ConfigMap, Container, EnvVarSource, Pod, ResourceFieldSelector, ResourceRequirements, Secret,
+    ServicePort,
 };
 use quorate_objects::pod::Bound;
 use quorate_objects::quantity::{Quantity, parsed};
 
+use super::budget::Budget;
 use crate::assignments::lookup::Lookup;
 use crate::resources::NodeResources;
 use crate::runtime::HostInfo;
+
+/// What a variable costs beside its name and value.
+const VARIABLE_OVERHEAD_BYTES: usize = 64;
 
 /// Values that are known only on the node.
 #[derive(Debug, Clone, Default)]
@@ -31,7 +37,7 @@ pub struct NodeValues {
 /// The variables, in the order in which later ones replace earlier ones.
 ///
 /// # Errors
-/// When a reference leads nowhere and is not optional; the message names it.
+/// When a reference leads nowhere and is not optional, or the variables exceed their budget.
 pub fn variables(
     pod: &Pod,
     container: &Container,
@@ -42,22 +48,32 @@ pub fn variables(
     let mut all = BTreeMap::new();
     let links = pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
     service_variables(&mut all, namespace, links, lookup);
+    let budget = Budget::environment();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
+        let mut add = |key: &str, value: &[u8]| -> Result<(), String> {
+            budget.charge(VARIABLE_OVERHEAD_BYTES + prefix.len() + key.len() + value.len())?;
+            all.insert(format!("{prefix}{key}"), String::from_utf8_lossy(value).into_owned());
+            Ok(())
+        };
         if let Some(reference) = &source.config_map_ref {
-            let data = config_map(lookup, namespace, &reference.name, reference.optional)?;
-            all.extend(data.into_iter().map(|(k, v)| (format!("{prefix}{k}"), v)));
+            let found = config_map(lookup, namespace, &reference.name, reference.optional)?;
+            found.data.iter().flatten().try_for_each(|(key, text)| add(key, text.as_bytes()))?;
         }
         if let Some(reference) = &source.secret_ref {
-            let data = secret(lookup, namespace, &reference.name, reference.optional)?;
-            all.extend(data.into_iter().map(|(k, v)| (format!("{prefix}{k}"), v)));
+            let found = secret(lookup, namespace, &reference.name, reference.optional)?;
+            found.data.iter().flatten().try_for_each(|(key, bytes)| add(key, &bytes.0))?;
         }
     }
     for variable in container.env.iter().flatten() {
         let literal = variable.value.as_deref().filter(|value| !value.is_empty());
         let value = match (literal, &variable.value_from) {
-            (Some(value), _) => Some(expand(value, &all)),
-            (None, Some(source)) => from_source(pod, container, source, lookup, node)?,
+            (Some(value), _) => Some(expand(value, &all, &budget)?),
+            (None, Some(source)) => {
+                let value = from_source(pod, container, source, lookup, node)?;
+                budget.charge(value.as_ref().map_or(0, String::len))?;
+                value
+            }
             (None, None) => Some(String::new()),
         };
         if let Some(value) = value {
@@ -77,8 +93,8 @@ fn from_source(
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     if let Some(reference) = &source.config_map_key_ref {
         let optional = reference.optional == Some(true);
-        let data = config_map(lookup, namespace, &reference.name, reference.optional)?;
-        let value = data.get(&reference.key).cloned();
+        let found = config_map(lookup, namespace, &reference.name, reference.optional)?;
+        let value = found.data.as_ref().and_then(|data| data.get(&reference.key)).cloned();
         if value.is_none() && !optional {
             return Err(format!(
                 "no key \"{}\" in configmap \"{}\"",
@@ -89,8 +105,9 @@ fn from_source(
     }
     if let Some(reference) = &source.secret_key_ref {
         let optional = reference.optional == Some(true);
-        let data = secret(lookup, namespace, &reference.name, reference.optional)?;
-        let value = data.get(&reference.key).cloned();
+        let found = secret(lookup, namespace, &reference.name, reference.optional)?;
+        let value = found.data.as_ref().and_then(|data| data.get(&reference.key));
+        let value = value.map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
         if value.is_none() && !optional {
             return Err(format!("no key \"{}\" in secret \"{}\"", reference.key, reference.name));
         }
@@ -200,36 +217,28 @@ pub fn field(pod: &Pod, path: &str, node: &NodeValues) -> Result<String, String>
     })
 }
 
-/// A ConfigMap's text values.
-fn config_map(
+/// A ConfigMap; an empty one if it is optional and missing.
+pub(super) fn config_map(
     lookup: &dyn Lookup,
     namespace: &str,
     name: &str,
     optional: Option<bool>,
-) -> Result<BTreeMap<String, String>, String> {
-    match lookup.config_map(namespace, name) {
-        Some(found) => Ok(found.data.unwrap_or_default()),
-        None if optional == Some(true) => Ok(BTreeMap::new()),
-        None => Err(format!("configmap \"{name}\" not found")),
-    }
+) -> Result<Arc<ConfigMap>, String> {
+    let found = lookup.config_map(namespace, name);
+    let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
+    found.ok_or_else(|| format!("configmap \"{name}\" not found"))
 }
 
-fn secret(
+/// A Secret; an empty one if it is optional and missing.
+pub(super) fn secret(
     lookup: &dyn Lookup,
     namespace: &str,
     name: &str,
     optional: Option<bool>,
-) -> Result<BTreeMap<String, String>, String> {
-    match lookup.secret(namespace, name) {
-        Some(found) => Ok(found
-            .data
-            .unwrap_or_default()
-            .into_iter()
-            .map(|(key, value)| (key, String::from_utf8_lossy(&value.0).into_owned()))
-            .collect()),
-        None if optional == Some(true) => Ok(BTreeMap::new()),
-        None => Err(format!("secret \"{name}\" not found")),
-    }
+) -> Result<Arc<Secret>, String> {
+    let found = lookup.secret(namespace, name);
+    let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
+    found.ok_or_else(|| format!("secret \"{name}\" not found"))
 }
 
 /// FOO_SERVICE_HOST, FOO_SERVICE_PORT, FOO_SERVICE_PORT_NAME for named ports, and link variables.
@@ -291,35 +300,35 @@ fn link_variables(
 }
 
 /// Replaces `$(NAME)`; `$$` is a dollar sign; an unknown name stays as it is.
-#[must_use]
-pub fn expand(text: &str, variables: &BTreeMap<String, String>) -> String {
-    let mut result = String::with_capacity(text.len());
+///
+/// # Errors
+/// When the result exceeds the budget.
+pub(super) fn expand(
+    text: &str,
+    variables: &BTreeMap<String, String>,
+    budget: &Budget,
+) -> Result<String, String> {
+    let mut result = String::new();
+    let mut push = |part: &str| budget.charge(part.len()).map(|()| result.push_str(part));
+    // Without this, each unclosed `$(` would search the rest of the text.
+    let unclosed = text.len() - text.rfind(')').unwrap_or(0);
     let mut rest = text;
-    while let Some(position) = rest.find('$') {
-        result.push_str(&rest[..position]);
-        let tail = &rest[position + 1..];
-        if let Some(tail) = tail.strip_prefix('$') {
-            result.push('$');
-            rest = tail;
-        } else if let Some((name, after)) =
-            tail.strip_prefix('(').and_then(|inner| inner.split_once(')'))
-        {
+    while let Some((before, tail)) = rest.split_once('$') {
+        push(before)?;
+        let inner = tail.strip_prefix('(').filter(|inner| inner.len() >= unclosed);
+        if let Some((name, after)) = inner.and_then(|inner| inner.split_once(')')) {
             match variables.get(name) {
-                Some(value) => result.push_str(value),
-                None => {
-                    result.push_str("$(");
-                    result.push_str(name);
-                    result.push(')');
-                }
+                Some(value) => push(value)?,
+                None => push(&format!("$({name})"))?,
             }
             rest = after;
         } else {
-            result.push('$');
-            rest = tail;
+            push("$")?;
+            rest = tail.strip_prefix('$').unwrap_or(tail);
         }
     }
-    result.push_str(rest);
-    result
+    push(rest)?;
+    Ok(result)
 }
 
 #[cfg(test)]

@@ -13,10 +13,11 @@ use crate::resources::Amounts;
 struct Fixed;
 
 impl Lookup for Fixed {
-    fn config_map(&self, _namespace: &str, name: &str) -> Option<ConfigMap> {
-        (name == "cm").then(|| serde_json::from_value(json!({"data": {"K": "v"}})).unwrap())
+    fn config_map(&self, _namespace: &str, name: &str) -> Option<Arc<ConfigMap>> {
+        (name == "cm")
+            .then(|| Arc::new(serde_json::from_value(json!({"data": {"K": "v"}})).unwrap()))
     }
-    fn secret(&self, _namespace: &str, _name: &str) -> Option<Secret> {
+    fn secret(&self, _namespace: &str, _name: &str) -> Option<Arc<Secret>> {
         None
     }
     fn claim(&self, _namespace: &str, _name: &str) -> Option<Arc<PersistentVolumeClaim>> {
@@ -138,4 +139,29 @@ fn resource_fields_round_up_and_fall_back_to_the_pod_and_the_node() {
     }
     assert!(value("other", "limits.cpu", "1").unwrap_err().contains("no container"));
     assert!(value("", "limits.pods", "1").unwrap_err().contains("unknown resource"));
+}
+
+#[test]
+fn variables_that_multiply_fail_within_their_budget() {
+    let doubled =
+        |n: u32| json!({"name": format!("V{n}"), "value": format!("$(V{0})$(V{0})", n - 1)});
+    let env = |count: u32| {
+        let first = json!({"name": "V0", "value": "x"});
+        let all: Vec<_> = std::iter::once(first).chain((1..=count).map(doubled)).collect();
+        json!({"name": "c", "env": all})
+    };
+    assert_eq!(resolve(env(20)).unwrap()["V20"].len(), 1 << 20);
+    assert!(resolve(env(60)).unwrap_err().contains("8 MiB"));
+
+    let source = json!({"prefix": "P".repeat(1 << 20), "configMapRef": {"name": "cm"}});
+    assert!(resolve(json!({"name": "c", "envFrom": vec![source; 9]})).is_err());
+}
+
+#[test]
+fn unclosed_references_stay_as_they_are() {
+    let variables = BTreeMap::from([("A".to_owned(), "1".to_owned())]);
+    let expand = |text: &str| expand(text, &variables, &Budget::environment()).unwrap();
+    assert_eq!(expand("$(A)$()$$(A)$(A"), "1$()$(A)$(A");
+    let many = "$(".repeat(700_000);
+    assert!(expand(&many) == many);
 }

@@ -2,6 +2,7 @@
 //! chooses the next step (`plan`), executes it (`steps`), and repeats.
 
 pub mod backoff;
+mod budget;
 pub mod context;
 pub mod env;
 mod etc_files;

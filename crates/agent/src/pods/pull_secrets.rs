@@ -37,9 +37,11 @@ pub fn find(pod: &Pod, image: &str, lookup: &dyn Lookup) -> Vec<Credentials> {
     let (registry, path) = registry_of(image);
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let secrets = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
+    let mut seen = std::collections::HashSet::new();
+    let secrets = secrets.filter(|secret| seen.insert(&secret.name));
     let secrets = secrets.filter_map(|secret| lookup.secret(namespace, &secret.name));
     let mut found = Vec::new();
-    for (place, entry) in secrets.flat_map(entries) {
+    for (place, entry) in secrets.flat_map(|secret| entries(&secret)) {
         let (host, folder) = place_of(&place);
         if !same_host(host, registry) || !path.starts_with(&folder) {
             continue;
@@ -54,8 +56,8 @@ pub fn find(pod: &Pod, image: &str, lookup: &dyn Lookup) -> Vec<Credentials> {
     found.into_iter().map(|(_, credentials)| credentials).collect()
 }
 
-fn entries(secret: Secret) -> BTreeMap<String, Value> {
-    let data = secret.data.unwrap_or_default();
+fn entries(secret: &Secret) -> BTreeMap<String, Value> {
+    let Some(data) = &secret.data else { return BTreeMap::new() };
     if let Some(text) = data.get(".dockerconfigjson") {
         let config = serde_json::from_slice(&text.0);
         return config.map(|config: Config| config.auths).unwrap_or_default();

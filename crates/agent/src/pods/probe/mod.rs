@@ -28,6 +28,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tracing::debug;
 
+use super::budget::Budget;
 use super::env::expand;
 use crate::runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, RuntimeError};
 
@@ -185,7 +186,7 @@ pub async fn watch(
 async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), ProbeError> {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
-        let action = &expanded(action, &target.container);
+        let action = &expanded(action, &target.container)?;
         // The limit is the program's: how long the engine takes to start it does not count.
         let mut program = match ExecProcess::start(target, action).await {
             // An engine that answers otherwise can start nothing in this container.
@@ -220,14 +221,14 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Pro
 
 /// Expands `$(NAME)` in a probe's command. As in Kubernetes, only variables with a literal value
 /// are available.
-fn expanded(action: &ExecAction, container: &Container) -> ExecAction {
-    let mut variables = BTreeMap::new();
+fn expanded(action: &ExecAction, container: &Container) -> Result<ExecAction, String> {
+    let (mut variables, budget) = (BTreeMap::new(), Budget::environment());
     for variable in container.env.iter().flatten().filter(|one| one.value_from.is_none()) {
-        let value = expand(variable.value.as_deref().unwrap_or_default(), &variables);
+        let value = expand(variable.value.as_deref().unwrap_or_default(), &variables, &budget)?;
         variables.insert(variable.name.clone(), value);
     }
-    let words = action.command.iter().flatten().map(|word| expand(word, &variables));
-    ExecAction { command: Some(words.collect()) }
+    let words = action.command.iter().flatten().map(|word| expand(word, &variables, &budget));
+    Ok(ExecAction { command: Some(words.collect::<Result<_, _>>()?) })
 }
 
 /// Runs a hook. It has no limit of its own: whoever calls it has.

@@ -217,5 +217,5 @@ fn variables_are_expanded_in_an_exec_probe() {
     let env = json!([{"name": "A", "value": "1"}, {"name": "B", "value": "$(A)2"}]);
     let container: Container = serde_json::from_value(json!({"name": "c", "env": env})).unwrap();
     let action = probe(json!({"exec": {"command": ["$(B)", "$(other)", "$$(A)"]}})).exec.unwrap();
-    assert_eq!(expanded(&action, &container).command.unwrap(), ["12", "$(other)", "$(A)"]);
+    assert_eq!(expanded(&action, &container).unwrap().command.unwrap(), ["12", "$(other)", "$(A)"]);
 }

@@ -13,6 +13,7 @@ use quorate_objects::pod::is_sidecar;
 use quorate_objects::runtime_handler;
 
 pub use self::security::leaves_user_to_image;
+use super::budget::Budget;
 use super::env::{NodeValues, expand, variables};
 use super::volumes::{self, mounts, service_account};
 use super::{etc_files, termination};
@@ -192,8 +193,9 @@ pub fn container(
         }
         None => Vec::new(),
     };
-    let words = |list: &Option<Vec<String>>| -> Vec<String> {
-        list.iter().flatten().map(|word| expand(word, &env)).collect()
+    let budget = Budget::environment();
+    let words = |list: &Option<Vec<String>>| -> Result<Vec<String>, String> {
+        list.iter().flatten().map(|word| expand(word, &env, &budget)).collect()
     };
     Ok(ContainerSpec {
         pod: pod_ref(pod),
@@ -214,8 +216,8 @@ pub fn container(
         },
         grace: grace(pod),
         image: container.image.clone().unwrap_or_default(),
-        command: words(&container.command),
-        args: words(&container.args),
+        command: words(&container.command)?,
+        args: words(&container.args)?,
         working_dir: container.working_dir.clone().unwrap_or_default(),
         env: env.iter().map(|(key, value)| format!("{key}={value}")).collect(),
         binds,

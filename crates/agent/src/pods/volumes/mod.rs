@@ -28,13 +28,16 @@ use tracing::warn;
 
 pub use self::empty_dir::disk_volumes;
 use self::paths::{MOUNTS_DIR, VOLUMES_DIR, pod_dir, uid_of};
-use super::env::{NodeValues, field, resource_field};
+use super::budget::Budget;
+use super::env::{self, NodeValues, field, resource_field};
 use crate::assignments::lookup::Lookup;
 use crate::data_dir::{self, PODS_DIR};
 use crate::runtime::MountSource;
 
 /// Mode of files from ConfigMaps when the pod names none.
 const DEFAULT_MODE: i32 = 0o644;
+/// What a file costs of the pod's budget beside its content.
+const FILE_OVERHEAD_BYTES: usize = 1024;
 
 /// Is it made of files that the node writes, and writes again when they change?
 #[must_use]
@@ -69,7 +72,7 @@ pub fn prepare(
     SWEEP.call_once(remove_abandoned);
     let marker = paths::start_marker(data_dir, uid_of(pod));
     fs::create_dir_all(&marker).map_err(|e| format!("{}: {e}", marker.display()))?;
-    let sources = Sources { pod, lookup, node, tokens };
+    let sources = Sources { pod, lookup, node, tokens, budget: Budget::volume_files() };
     let own = volumes_of(pod).filter(|volume| !is_external(volume));
     own.map(|volume| {
         let place = one(data_dir, volume, &sources)?;
@@ -91,7 +94,7 @@ pub fn refresh(
     if matches!(phase, Some("Succeeded" | "Failed")) {
         return Vec::new();
     }
-    let sources = Sources { pod, lookup, node, tokens };
+    let sources = Sources { pod, lookup, node, tokens, budget: Budget::volume_files() };
     let written = volumes_of(pod).filter(|volume| has_files(volume));
     written.filter_map(|volume| one(data_dir, volume, &sources).err()).collect()
 }
@@ -214,6 +217,7 @@ struct Sources<'a> {
     lookup: &'a dyn Lookup,
     node: &'a NodeValues,
     tokens: &'a service_account::TokenFiles,
+    budget: Budget,
 }
 
 impl Sources<'_> {
@@ -228,13 +232,10 @@ impl Sources<'_> {
         mode: i32,
         optional: Option<bool>,
     ) -> Result<Files, String> {
-        let Some(found) = self.lookup.config_map(self.namespace(), name) else {
-            return missing(optional, format!("configmap \"{name}\" not found"));
-        };
-        let mut data: BTreeMap<String, Vec<u8>> =
-            found.data.unwrap_or_default().into_iter().map(|(k, v)| (k, v.into_bytes())).collect();
-        data.extend(found.binary_data.unwrap_or_default().into_iter().map(|(k, v)| (k, v.0)));
-        select(data, items, mode, optional)
+        let found = env::config_map(self.lookup, self.namespace(), name, optional)?;
+        let text = found.data.iter().flatten().map(|(key, text)| (key, text.as_bytes()));
+        let binary = found.binary_data.iter().flatten().map(|(key, bytes)| (key, &*bytes.0));
+        self.select(&text.chain(binary).collect(), items, mode, optional)
     }
 
     fn secret(
@@ -244,11 +245,40 @@ impl Sources<'_> {
         mode: i32,
         optional: Option<bool>,
     ) -> Result<Files, String> {
-        let Some(found) = self.lookup.secret(self.namespace(), name) else {
-            return missing(optional, format!("secret \"{name}\" not found"));
-        };
-        let data = found.data.unwrap_or_default().into_iter().map(|(k, v)| (k, v.0)).collect();
-        select(data, items, mode, optional)
+        let found = env::secret(self.lookup, self.namespace(), name, optional)?;
+        let data = found.data.iter().flatten().map(|(key, bytes)| (key, &*bytes.0));
+        self.select(&data.collect(), items, mode, optional)
+    }
+
+    /// All keys, or those that `items` names.
+    fn select(
+        &self,
+        data: &BTreeMap<&String, &[u8]>,
+        items: Option<&[KeyToPath]>,
+        mode: i32,
+        optional: Option<bool>,
+    ) -> Result<Files, String> {
+        let mut files = Files::new();
+        let items = items.unwrap_or_default();
+        if items.is_empty() {
+            data.iter().try_for_each(|(key, content)| self.add(&mut files, key, content, mode))?;
+        }
+        for item in items {
+            match data.get(&item.key) {
+                Some(content) => {
+                    self.add(&mut files, &item.path, content, item.mode.unwrap_or(mode))?;
+                }
+                None if optional == Some(true) => {}
+                None => return Err(format!("key \"{}\" not found", item.key)),
+            }
+        }
+        Ok(files)
+    }
+
+    fn add(&self, files: &mut Files, path: &str, content: &[u8], mode: i32) -> Result<(), String> {
+        self.budget.charge(FILE_OVERHEAD_BYTES + content.len())?;
+        files.insert(path.to_owned(), (content.to_vec(), mode));
+        Ok(())
     }
 
     fn downward(&self, items: &[DownwardAPIVolumeFile], mode: i32) -> Result<Files, String> {
@@ -264,37 +294,10 @@ impl Sources<'_> {
                     ));
                 }
             };
-            files.insert(item.path.clone(), (text.into_bytes(), item.mode.unwrap_or(mode)));
+            self.add(&mut files, &item.path, text.as_bytes(), item.mode.unwrap_or(mode))?;
         }
         Ok(files)
     }
-}
-
-fn missing(optional: Option<bool>, message: String) -> Result<Files, String> {
-    if optional == Some(true) { Ok(Files::new()) } else { Err(message) }
-}
-
-/// All keys, or those that `items` names.
-fn select(
-    data: BTreeMap<String, Vec<u8>>,
-    items: Option<&[KeyToPath]>,
-    mode: i32,
-    optional: Option<bool>,
-) -> Result<Files, String> {
-    let Some(items) = items.filter(|items| !items.is_empty()) else {
-        return Ok(data.into_iter().map(|(key, value)| (key, (value, mode))).collect());
-    };
-    let mut files = Files::new();
-    for item in items {
-        match data.get(&item.key).cloned() {
-            Some(value) => {
-                files.insert(item.path.clone(), (value, item.mode.unwrap_or(mode)));
-            }
-            None if optional == Some(true) => {}
-            None => return Err(format!("key \"{}\" not found", item.key)),
-        }
-    }
-    Ok(files)
 }
 
 /// Writes one version of the files, unless it is there already. The group, when there is one, may

@@ -10,6 +10,7 @@ use quorate_objects::pod::is_sidecar;
 
 use super::paths::{self, MOUNTS_DIR};
 use super::{has_files, mount_points, safe_path, secrets, volumes_of};
+use crate::pods::budget::Budget;
 use crate::pods::env::expand;
 use crate::runtime::{Bind, MountSource, Propagation};
 
@@ -34,6 +35,7 @@ pub fn binds(
 ) -> Result<Vec<Bind>, String> {
     let mut binds = Vec::new();
     let mut written_by_agent = Vec::new();
+    let budget = Budget::environment();
     for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
         let volume = volumes_of(pod).find(|volume| volume.name == mount.name);
         let (Some(volume), Some(place)) = (volume, places.get(&mount.name)) else {
@@ -41,7 +43,7 @@ pub fn binds(
         };
         let path = match (&mount.sub_path, &mount.sub_path_expr) {
             (Some(path), _) if !path.is_empty() => Some(path.clone()),
-            (_, Some(path)) if !path.is_empty() => Some(expand(path, env)),
+            (_, Some(path)) if !path.is_empty() => Some(expand(path, env, &budget)?),
             _ => None,
         };
         let source = match path {

@@ -98,7 +98,8 @@ fn a_projected_volume_has_the_files_of_all_its_sources() {
         {"downwardAPI": {"items": [{"path": "labels", "fieldRef": {"fieldPath": "metadata.labels"}}]}},
     ]));
     let tokens = [(("v".to_owned(), "t".to_owned()), Ok("secret".to_owned()))].into();
-    let sources = Sources { pod: &object, lookup: &lookup, node: &node, tokens: &tokens };
+    let budget = Budget::volume_files();
+    let sources = Sources { pod: &object, lookup: &lookup, node: &node, tokens: &tokens, budget };
     let files = super::files(&good, &sources).unwrap().unwrap();
     assert_eq!(files["name"].0, b"p");
     assert_eq!(files["labels"].0, b"app=\"x\"");
@@ -155,8 +156,16 @@ fn one_key_can_be_in_two_items() {
     let items: Vec<KeyToPath> =
         serde_json::from_value(json!([{"key": "k", "path": "a"}, {"key": "k", "path": "b"}]))
             .unwrap();
-    let data = BTreeMap::from([("k".to_owned(), b"1".to_vec())]);
-    let selected = select(data, Some(&items), 0o644, None).unwrap();
+    let key = "k".to_owned();
+    let data = BTreeMap::from([(&key, b"1".as_slice())]);
+    let sources = Sources {
+        pod: &Pod::default(),
+        lookup: &crate::assignments::SharedLookup(Default::default()),
+        node: &NodeValues::default(),
+        tokens: &Default::default(),
+        budget: Budget::volume_files(),
+    };
+    let selected = sources.select(&data, Some(&items), 0o644, None).unwrap();
     assert_eq!(selected, files(&[("a", "1"), ("b", "1")]));
 }
 
@@ -173,4 +182,22 @@ fn host_path_types_are_checked() {
             assert_eq!(host_path(path, kind).is_ok(), row == column && row < 4, "{path:?} {kind}");
         }
     }
+}
+
+#[test]
+fn repeated_items_count_against_one_budget_for_the_pod() {
+    let item =
+        |n| json!({"path": format!("f{n}"), "fieldRef": {"fieldPath": "metadata.annotations"}});
+    let items: Vec<_> = (0..100).map(item).collect();
+    let volume = |name| json!({"name": name, "downwardAPI": {"items": items}});
+    let pod: Pod = serde_json::from_value(json!({
+        "metadata": {"uid": "u", "annotations": {"a": "x".repeat(200_000)}},
+        "spec": {"containers": [], "volumes": [volume("fits"), volume("over")]},
+    }))
+    .unwrap();
+    let lookup = crate::assignments::SharedLookup(Default::default());
+    let folder = tempfile::tempdir().unwrap();
+    let errors = refresh(folder.path(), &pod, &lookup, &NodeValues::default(), &Default::default());
+    assert!(errors.len() == 1 && errors[0].starts_with("volume \"over\""), "{errors:?}");
+    assert!(errors[0].contains("32 MiB"), "{errors:?}");
 }
