@@ -5,11 +5,11 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::Selector;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
+use crate::{Selector, network_policy};
 
 /// NetworkPolicy.
 pub static KIND: Kind = Kind {
@@ -73,6 +73,7 @@ impl Typed for NetworkPolicy {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_exceptions, errors);
+        ratchet::validate(self, old, validate_size, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -161,6 +162,12 @@ fn validate_peer(peer: &NetworkPolicyPeer, path: &str, errors: &mut Errors) {
                 }
             }
         }
+    }
+}
+
+fn validate_size(policy: &NetworkPolicy, errors: &mut Errors) {
+    if let Some(excess) = policy.spec.as_ref().and_then(network_policy::excess) {
+        errors.push(FieldError::forbidden("spec", excess));
     }
 }
 

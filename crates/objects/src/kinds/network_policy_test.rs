@@ -70,3 +70,18 @@ fn rules() {
         assert_eq!(wrong(value), [want]);
     }
 }
+
+#[test]
+fn rules_and_selectors_are_limited() {
+    let selector = json!({"podSelector": {}});
+    for (rule, limit) in [
+        (json!({"ports": [{"port": 80}]}), 500),
+        (json!({"from": [selector]}), 200),
+        (json!({"ports": [{"port": "web"}]}), 200),
+        (json!({"from": vec![&selector; 1000]}), 2),
+    ] {
+        let of = |count| with(policy(), "/spec/ingress", json!(vec![&rule; count]));
+        assert_eq!(wrong(of(limit)), Vec::<String>::new());
+        crate::kinds_test::assert_ratcheted(of(limit + 1), "spec");
+    }
+}

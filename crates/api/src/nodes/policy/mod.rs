@@ -7,12 +7,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicySpec};
-use quorate_objects::{Selector, kinds};
+use quorate_objects::{Selector, kinds, network_policy};
 use quorate_proto::v1;
-use quorate_registry::{Cache, Object, ObjectKey, View};
+use quorate_registry::{Cache, EventRecord, EventRecorder, EventType, Object, ObjectKey, View};
+use quorate_store::Term;
 
 pub(crate) use self::peers::PeerIndex;
 use self::peers::{Group, GroupSpec, Peer, Snapshot};
+use super::projection;
 use crate::grpc::convert;
 
 /// The policies that select at least one pod on a node.
@@ -24,8 +26,9 @@ pub(super) fn selecting(view: &View, node: &str) -> Vec<Arc<Object>> {
     let mut policies = Vec::new();
     for (namespace, pods) in namespaces {
         for policy in view.iter(&kinds::NETWORK_POLICY, Some(namespace)) {
-            let selector = spec(policy).pod_selector.unwrap_or_default();
-            let selector = Selector::from_label_selector(&selector).ok();
+            let typed = decode(policy);
+            let selector = typed.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref());
+            let selector = selector.and_then(|it| Selector::from_label_selector(it).ok());
             if selector.is_none_or(|selector| pods.iter().any(|pod| selector.matches(pod.labels())))
             {
                 policies.push(Arc::clone(policy));
@@ -36,8 +39,8 @@ pub(super) fn selecting(view: &View, node: &str) -> Vec<Arc<Object>> {
 }
 
 /// An undecodable policy counts as empty, which selects every pod and allows nothing.
-fn spec(policy: &Object) -> NetworkPolicySpec {
-    policy.typed::<NetworkPolicy>().ok().and_then(|policy| policy.spec.clone()).unwrap_or_default()
+fn decode(policy: &Object) -> Arc<NetworkPolicy> {
+    policy.typed::<NetworkPolicy>().unwrap_or_default()
 }
 
 struct SentPolicy {
@@ -50,11 +53,30 @@ struct SentPolicy {
 pub(super) struct PolicyView {
     policies: BTreeMap<ObjectKey, SentPolicy>,
     groups: BTreeMap<u64, Arc<Snapshot>>,
+    /// Policies that were sent without their rules and have not been reported, with the reason.
+    oversized: Vec<(Arc<Object>, String)>,
 }
 
 impl PolicyView {
     pub fn is_empty(&self) -> bool {
         self.policies.is_empty()
+    }
+
+    /// Records a warning on each policy that exceeds a limit. Only an earlier release stores those.
+    pub fn report_oversized(&mut self, events: &EventRecorder, term: Term) {
+        for (policy, excess) in self.oversized.drain(..) {
+            let message = format!("The policy allows nothing, because it {excess}");
+            let (reason, component) = ("TooLarge", "network-policy-controller");
+            let warning = EventType::Warning;
+            events.record(EventRecord::about(
+                &policy,
+                warning,
+                reason,
+                message,
+                component,
+                Some(term),
+            ));
+        }
     }
 
     /// The changes that bring the agent to `policies` (`None`: unchanged) and their current peers.
@@ -74,7 +96,16 @@ impl PolicyView {
                     Some(sent) if sent.revision == policy.revision => sent,
                     // The previous version keeps its groups alive until the new one has them.
                     _ => {
-                        let (assigned, groups) = assign(&policy, index, cache);
+                        let typed = decode(&policy);
+                        let empty = NetworkPolicySpec::default();
+                        let spec = typed.spec.as_ref().unwrap_or(&empty);
+                        let (assigned, groups) = match network_policy::excess(spec) {
+                            None => assign(&policy, spec, index, cache),
+                            Some(excess) => {
+                                self.oversized.push((Arc::clone(&policy), excess));
+                                (without_rules(&policy, spec), Vec::new())
+                            }
+                        };
                         changes.set.push(assigned);
                         SentPolicy { revision: policy.revision, groups }
                     }
@@ -100,13 +131,23 @@ impl PolicyView {
     }
 }
 
+/// The message of a policy that fails closed: it isolates its pods, and allows nothing.
+fn without_rules(policy: &Object, spec: &NetworkPolicySpec) -> v1::AssignedPolicy {
+    let json = serde_json::json!({
+        "spec": {"podSelector": spec.pod_selector, "policyTypes": spec.policy_types},
+    });
+    let policy = v1::Object { json: json.to_string().into(), ..convert::object(policy) };
+    v1::AssignedPolicy { policy: Some(policy), ..Default::default() }
+}
+
 /// A policy's message, and the groups that it refers to.
 fn assign(
-    policy: &Arc<Object>,
+    policy: &Object,
+    spec: &NetworkPolicySpec,
     index: &PeerIndex,
     cache: &Cache,
 ) -> (v1::AssignedPolicy, Vec<Arc<Group>>) {
-    let (spec, namespace) = (spec(policy), policy.namespace());
+    let namespace = policy.namespace();
     let mut groups = Vec::new();
     let mut id = |spec: Option<GroupSpec>| {
         let Some(spec) = spec else { return 0 };
@@ -121,7 +162,7 @@ fn assign(
     let egress_groups = (spec.egress.iter().flatten())
         .map(|rule| id(GroupSpec::new(namespace, rule.to.as_deref(), rule.ports.as_deref())))
         .collect();
-    let policy = Some(convert::object(policy));
+    let policy = Some(projection::object(policy));
     (v1::AssignedPolicy { policy, ingress_groups, egress_groups }, groups)
 }
 
@@ -146,4 +187,32 @@ fn group_changes(
         removed: sent.peers.difference(&current.peers).map(encode).collect(),
         cluster_dns: current.cluster_dns,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use quorate_registry::{Registry, RegistryOptions};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stored_policy_over_the_limits_isolates_its_pods_and_resolves_no_peers() {
+        let (store, cancel) = (quorate_store::MemoryStore::new(), Default::default());
+        let registry = Registry::start(store, RegistryOptions::default(), cancel);
+        let rules = vec![json!({"from": [{"podSelector": {}}]}); 201];
+        let selector = json!({"matchLabels": {"a": "b"}});
+        let value = json!({"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+            "metadata": {"name": "p", "namespace": "d"},
+            "spec": {"podSelector": selector, "policyTypes": ["Ingress"], "ingress": rules}});
+        let policy = Arc::new(Object::from_value(&kinds::NETWORK_POLICY, value, 1).unwrap());
+        let mut view = PolicyView::default();
+        let changes = view.diff(Some(vec![policy]), &PeerIndex::default(), registry.cache());
+        assert!(changes.groups.is_empty() && view.oversized.len() == 1);
+        let sent = &changes.set[0].policy.as_ref().unwrap().json;
+        let spec = serde_json::from_slice::<NetworkPolicy>(sent).unwrap().spec;
+        assert_eq!(json!(spec), json!({"podSelector": selector, "policyTypes": ["Ingress"]}));
+    }
 }
