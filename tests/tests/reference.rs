@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_objects::fields::{TABLE, Verdict, When};
+use quorate_objects::fields::{IGNORED_ANNOTATIONS, TABLE, Verdict, When};
 use quorate_testkit::{Options, TestCluster, http, process};
 
 const NOTICE: &str = "<!-- Generated from the binary by `make reference`. Do not edit. -->";
@@ -103,6 +103,11 @@ fn the_field_reference_is_current() -> Result<()> {
     writeln!(page, "\n## Honoured\n\n| type | fields |\n|---|---|")?;
     for entry in TABLE.iter().filter(|entry| !entry.honoured.is_empty()) {
         writeln!(page, "| {} | {} |", entry.name, code(entry.honoured))?;
+    }
+    writeln!(page, "\n## Annotations without effect\n\nThe client gets a warning.\n")?;
+    writeln!(page, "| kind | annotations | note |\n|---|---|---|")?;
+    for entry in IGNORED_ANNOTATIONS {
+        writeln!(page, "| {} | {} | {} |", entry.kind, code(entry.names), entry.note)?;
     }
     check("fields.md", &page)
 }

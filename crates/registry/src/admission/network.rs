@@ -15,8 +15,6 @@ use crate::warnings::Warnings;
 
 /// Set to `true` on the IngressClass of Ingresses that name none.
 const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
-const TOPOLOGY_ANNOTATIONS: [&str; 2] =
-    ["service.kubernetes.io/topology-mode", "service.kubernetes.io/topology-aware-hints"];
 const NO_TOPOLOGY: &str = "endpoints are chosen regardless of zone; to keep traffic on a node, set \
                            the Service's spec.internalTrafficPolicy to Local";
 const INSTALL_CONTROLLER: &str =
@@ -93,12 +91,6 @@ fn warn_service(cache: &Cache, service: &Value, warnings: &Warnings) {
         warnings.add(&format!(
             "spec.externalIPs: {reserved} is ignored, because it is the API address; use another one"
         ));
-    }
-    for name in TOPOLOGY_ANNOTATIONS {
-        let mode = service["metadata"]["annotations"][name].as_str();
-        if mode.is_some_and(|mode| !mode.eq_ignore_ascii_case("disabled")) {
-            warnings.add(&format!("metadata.annotations[{name}] is ignored: {NO_TOPOLOGY}"));
-        }
     }
 }
 

@@ -8,7 +8,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use super::{Rule, Site, TABLE, Verdict, When};
+use super::{Rule, Site, TABLE, Verdict, When, annotations};
 use crate::error::{Errors, FieldError};
 use crate::kind::Kind;
 
@@ -196,16 +196,20 @@ pub(super) fn spec_of(kind: &Kind) -> Option<(&'static LazyLock<Node>, &'static 
     }
 }
 
-/// Whether objects of this kind contain a pod spec or a Service spec.
+/// Whether objects of this kind can have [`warnings`].
 #[must_use]
 pub fn is_covered(kind: &Kind) -> bool {
-    spec_of(kind).is_some()
+    spec_of(kind).is_some() || annotations::has_entries(kind)
 }
 
 /// The warnings for the client that has written `object`.
 #[must_use]
 pub fn warnings(kind: &Kind, object: &Value) -> Vec<String> {
-    let mut all = Vec::new();
+    let prefix = spec_of(kind).and_then(|(_, path)| path.strip_suffix("spec")).unwrap_or_default();
+    let annotated = prefix.split_terminator('.').fold(object, |value, field| &value[field]);
+    let name = if prefix.is_empty() { kind.kind } else { "Pod" };
+    let mut all: Vec<_> =
+        annotations::warnings(name, annotated, prefix).take(MAX_WARNINGS).collect();
     let Some((node, path)) = spec_of(kind) else { return all };
     let spec = path.split('.').fold(object, |value, field| &value[field]);
     walk(node, spec, path, |path, rule, _| {

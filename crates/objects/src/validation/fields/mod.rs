@@ -1,13 +1,16 @@
-//! What Quorate does with each field of a pod spec and of a Service spec.
+//! What Quorate does with each field of a pod spec and of a Service spec, and with well-known
+//! annotations.
 //!
 //! [`TABLE`] drives the API's refusals and warnings, and `docs/reference/fields.md`. The tests
 //! compare it with the schemas of k8s-openapi.
 
+mod annotations;
 mod check;
 mod table;
 
 use serde_json::Value;
 
+pub use annotations::{IGNORED_ANNOTATIONS, IgnoredAnnotations};
 pub use check::{is_covered, warnings};
 pub(crate) use check::{refuse_in_pod, refuse_in_service};
 pub use table::TABLE;

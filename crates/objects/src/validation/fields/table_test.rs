@@ -53,7 +53,8 @@ fn every_kind_with_a_pod_spec_is_covered() {
         let mut generator = SchemaGenerator::default();
         let _root = kind.schema(&mut generator);
         let has = |name: &str| generator.definitions().keys().any(|key| key.ends_with(name));
-        assert_eq!(is_covered(kind), has(".PodSpec") || has(".ServiceSpec"), "{kind}");
+        let annotated = matches!(kind.kind, "Namespace" | "PersistentVolumeClaim");
+        assert_eq!(is_covered(kind), has(".PodSpec") || has(".ServiceSpec") || annotated, "{kind}");
     }
 }
 

@@ -1,0 +1,127 @@
+//! Well-known annotations that have an effect in Kubernetes or its common add-ons, but not here.
+
+use serde_json::Value;
+
+use crate::kind::Kind;
+
+/// Annotations that are stored with a warning.
+#[derive(Debug)]
+pub struct IgnoredAnnotations {
+    /// The kind that they are set on. `Pod` includes pod templates.
+    pub kind: &'static str,
+    /// Their names, separated by spaces. One that ends with `*` is a prefix.
+    pub names: &'static str,
+    /// The limitation or the remedy.
+    pub note: &'static str,
+    /// Whether an object with this value gets the warning.
+    applies: fn(&Value, &str) -> bool,
+}
+
+/// All of them, as `docs/reference/fields.md` lists them.
+pub static IGNORED_ANNOTATIONS: &[IgnoredAnnotations] = &[
+    ignored(
+        "Namespace",
+        "scheduler.alpha.kubernetes.io/node-selector \
+         scheduler.alpha.kubernetes.io/defaultTolerations \
+         scheduler.alpha.kubernetes.io/tolerationsWhitelist",
+        "it does not restrict the namespace's pods; use a ValidatingAdmissionPolicy",
+    ),
+    ignored(
+        "PersistentVolumeClaim",
+        "volume.beta.kubernetes.io/storage-class",
+        "set spec.storageClassName",
+    ),
+    ignored(
+        "Pod",
+        "kubernetes.io/ingress-bandwidth kubernetes.io/egress-bandwidth",
+        "bandwidth is not limited",
+    ),
+    ignored(
+        "Pod",
+        "seccomp.security.alpha.kubernetes.io/pod container.seccomp.security.alpha.kubernetes.io/*",
+        "set securityContext.seccompProfile",
+    ),
+    ignored("Pod", "k8s.v1.cni.cncf.io/networks", "a pod has one network"),
+    ignored(
+        "Service",
+        "service.alpha.kubernetes.io/tolerate-unready-endpoints",
+        "set spec.publishNotReadyAddresses",
+    ),
+    IgnoredAnnotations {
+        kind: "Service",
+        names: "service.kubernetes.io/topology-mode service.kubernetes.io/topology-aware-hints",
+        note: "endpoints are chosen regardless of zone; to keep traffic on a node, set \
+               spec.internalTrafficPolicy to Local",
+        applies: |_, mode| !mode.eq_ignore_ascii_case("disabled"),
+    },
+    IgnoredAnnotations {
+        kind: "Service",
+        names: "service.beta.kubernetes.io/aws-load-balancer-* \
+                service.beta.kubernetes.io/azure-load-balancer-* \
+                networking.gke.io/load-balancer-type cloud.google.com/load-balancer-type \
+                metallb.io/* metallb.universe.tf/*",
+        note: "the built-in load balancer does not read it; use spec.loadBalancerSourceRanges and \
+               spec.loadBalancerIP, or name its controller in spec.loadBalancerClass",
+        applies: |service, _| service["spec"]["loadBalancerClass"].is_null(),
+    },
+];
+
+const fn ignored(
+    kind: &'static str,
+    names: &'static str,
+    note: &'static str,
+) -> IgnoredAnnotations {
+    IgnoredAnnotations { kind, names, note, applies: |_, _| true }
+}
+
+/// Whether the table has entries for the metadata of this kind.
+pub(super) fn has_entries(kind: &Kind) -> bool {
+    kind.group.is_empty() && IGNORED_ANNOTATIONS.iter().any(|entry| entry.kind == kind.kind)
+}
+
+/// The warnings for an object or a pod template, which is at `prefix` in the request.
+pub(super) fn warnings<'a>(
+    kind: &'a str,
+    object: &'a Value,
+    prefix: &'a str,
+) -> impl Iterator<Item = String> + 'a {
+    let annotations = object["metadata"]["annotations"].as_object().into_iter().flatten();
+    annotations.filter_map(move |(name, value)| {
+        let matches = |pattern: &str| match pattern.strip_suffix('*') {
+            Some(start) => name.starts_with(start),
+            None => name == pattern,
+        };
+        let entry = IGNORED_ANNOTATIONS.iter().find(|entry| {
+            entry.kind == kind
+                && entry.names.split_whitespace().any(matches)
+                && (entry.applies)(object, value.as_str().unwrap_or_default())
+        })?;
+        Some(format!("{prefix}metadata.annotations[{name}] is ignored: {}", entry.note))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::warnings;
+    use crate::kinds;
+
+    #[test]
+    fn ignored_annotations_are_reported_with_their_path() {
+        let metadata = |name: &str| json!({"annotations": {name: "1"}});
+        let template = json!({"metadata": metadata("kubernetes.io/egress-bandwidth")});
+        let found = warnings(&kinds::DEPLOYMENT, &json!({"spec": {"template": template}}));
+        assert!(found[0].starts_with("spec.template.metadata.annotations[kubernetes.io/egress-"));
+
+        let namespace =
+            json!({"metadata": metadata("scheduler.alpha.kubernetes.io/node-selector")});
+        assert_eq!(warnings(&kinds::NAMESPACE, &namespace).len(), 1);
+
+        let internal = metadata("service.beta.kubernetes.io/aws-load-balancer-internal");
+        let mut service = json!({"metadata": internal, "spec": {}});
+        assert_eq!(warnings(&kinds::SERVICE, &service).len(), 1);
+        service["spec"]["loadBalancerClass"] = json!("service.k8s.aws/nlb");
+        assert!(warnings(&kinds::SERVICE, &service).is_empty());
+    }
+}
