@@ -19,7 +19,7 @@ use super::health_check::{self, Checks, HealthChecks};
 use super::overlay::Overlay;
 use super::policy::PolicyEnforcer;
 use super::proxy::Proxy;
-use super::services::table::{self, LocalNode, Table};
+use super::services::table::{self, LocalNode, Plan};
 use super::services::{Services, table_name};
 use crate::AgentOptions;
 use crate::assignments::{Change, NodeRoutes, SharedAssignments};
@@ -44,8 +44,10 @@ pub struct NetworkManager {
     address: IpAddr,
     /// The masters that the agent has sessions with.
     masters: BTreeSet<SocketAddrV4>,
+    /// The masters that it was started with.
+    configured_masters: Vec<SocketAddrV4>,
     cidr: watch::Sender<Option<String>>,
-    table: watch::Sender<Option<Table>>,
+    table: watch::Sender<Option<Plan>>,
     routes: watch::Sender<NodeRoutes>,
     floating: watch::Sender<Option<Assigned>>,
     health_checks: watch::Sender<Checks>,
@@ -108,6 +110,11 @@ impl NetworkManager {
             node: options.node_name.clone(),
             address: options.node_address,
             masters: BTreeSet::new(),
+            configured_masters: options
+                .masters
+                .iter()
+                .filter_map(|url| socket_address(url))
+                .collect(),
             cidr: watch::Sender::default(),
             table: watch::Sender::default(),
             routes: watch::Sender::default(),
@@ -183,8 +190,7 @@ impl NetworkManager {
         urls: impl Iterator<Item = &'a str>,
         shared: &SharedAssignments,
     ) {
-        let parse = |url: &str| url.split_once("://")?.1.trim_end_matches('/').parse().ok();
-        let masters = urls.filter_map(parse).collect();
+        let masters = urls.filter_map(socket_address).collect();
         if std::mem::replace(&mut self.masters, masters) != self.masters {
             self.update_services(shared);
         }
@@ -195,21 +201,25 @@ impl NetworkManager {
         if self.table.is_closed() {
             return;
         }
-        let (services, slices, confirmed) = {
+        let (services, slices, routes, confirmed) = {
             let all = shared.read();
-            (all.services(), all.slices(), all.is_confirmed())
+            (all.services(), all.slices(), all.routes(), all.is_confirmed())
         };
-        let mut table =
+        let mut plan =
             table::build(&services, &slices, LocalNode { name: &self.node, address: self.address });
-        table::prefer_connected_masters(&mut table, &self.masters);
-        self.table.send_replace(Some(table));
+        let nodes =
+            routes.into_values().map(|route| route.address).chain([self.address.to_string()]);
+        let masters = Vec::from_iter(self.masters.iter().chain(&self.configured_masters).copied());
+        plan.exempt_cluster_ports(&nodes.filter_map(|ip| ip.parse().ok()).collect(), &masters);
+        table::prefer_connected_masters(&mut plan.table, &self.masters);
+        self.table.send_replace(Some(plan));
         publish(&self.floating, Some(Assigned::new(&services, &self.node, confirmed)));
         publish(&self.health_checks, health_check::build(&services, &slices, &self.node));
     }
 
     /// Sends each component the part of a change that affects it.
     pub fn apply_change(&self, change: &Change, shared: &SharedAssignments) {
-        if change.services || change.confirmed {
+        if change.services || change.routes || change.confirmed {
             self.update_services(shared);
         }
         self.dns.apply_change(change);
@@ -223,6 +233,10 @@ impl NetworkManager {
             publish(&self.cidr, shared.read().pod_cidr());
         }
     }
+}
+
+fn socket_address(url: &str) -> Option<SocketAddrV4> {
+    url.split_once("://")?.1.trim_end_matches('/').parse().ok()
 }
 
 /// Wakes the receivers only if the value is new.

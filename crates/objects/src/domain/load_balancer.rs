@@ -1,5 +1,5 @@
-//! Floating addresses of load balancers: how the leader records them in a Service's status, for
-//! agents to read.
+//! External addresses of Services: how the leader records floating addresses in the status, for agents
+//! to read, and the restrictions that both apply.
 
 use std::net::Ipv4Addr;
 
@@ -17,6 +17,24 @@ pub const SPECIAL_NETWORKS: [(Ipv4Addr, u8); 4] = [
     (Ipv4Addr::new(169, 254, 0, 0), 16),
     (Ipv4Addr::new(224, 0, 0, 0), 3),
 ];
+
+/// The default ports of masters and of the overlay, which no Service gets on a machine's address.
+pub const RESERVED_PORTS: [(u16, &str); 3] = [(7001, "TCP"), (7101, "TCP"), (7201, "UDP")];
+
+/// The predecessor of `spec.loadBalancerSourceRanges`, which overrides it.
+pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
+
+/// The CIDRs of the clients that a load balancer admits; empty if it admits all.
+#[must_use]
+pub fn source_ranges(service: &Service) -> Vec<&str> {
+    let listed = service.spec.iter().flat_map(|spec| &spec.load_balancer_source_ranges).flatten();
+    let mut ranges: Vec<&str> = listed.map(|range| range.trim()).collect();
+    let annotated = service.metadata.annotations.as_ref().and_then(|all| all.get(SOURCE_RANGES));
+    if let Some(text) = annotated.filter(|text| ranges.is_empty() && !text.trim().is_empty()) {
+        ranges.extend(text.split(',').map(str::trim));
+    }
+    ranges
+}
 
 /// A Service's condition by its type.
 #[must_use]

@@ -9,12 +9,15 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
+use crate::load_balancer::SOURCE_RANGES;
 use crate::validation::{fields, names, pod_spec, ratchet};
 use crate::values::time;
 
 /// Default and maximum of `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
+/// Limit on ports times addresses: every node has an nftables chain for each pair.
+const MAX_FRONTENDS: usize = 4096;
 
 /// Service.
 pub static KIND: Kind = Kind {
@@ -244,7 +247,27 @@ fn validate_ratcheted(service: &Service, errors: &mut Errors) {
     }
     validate_load_balancer(spec, errors);
     validate_addresses(spec, errors);
+    validate_frontends(spec, errors);
     validate_annotations(service, spec, errors);
+}
+
+fn validate_frontends(spec: &ServiceSpec, errors: &mut Errors) {
+    let of_type = match spec.type_.as_deref() {
+        _ if spec.cluster_ip.as_deref() == Some("None") => 0,
+        Some("ExternalName") => return,
+        Some("LoadBalancer") => 3,
+        Some("NodePort") => 2,
+        _ => 1,
+    };
+    let addresses = of_type + spec.external_ips.as_ref().map_or(0, Vec::len);
+    let ports = spec.ports.as_ref().map_or(0, Vec::len);
+    if ports.saturating_mul(addresses) > MAX_FRONTENDS {
+        let text = format!(
+            "{ports} ports on {addresses} addresses exceed the limit of {MAX_FRONTENDS} \
+             combinations; use fewer ports or externalIPs, or split the Service"
+        );
+        errors.push(FieldError::forbidden("spec.ports", text));
+    }
 }
 
 fn validate_addresses(spec: &ServiceSpec, errors: &mut Errors) {
@@ -299,7 +322,6 @@ fn validate_addresses(spec: &ServiceSpec, errors: &mut Errors) {
 }
 
 fn validate_annotations(service: &Service, spec: &ServiceSpec, errors: &mut Errors) {
-    const RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
     const MODE: &str = "service.kubernetes.io/topology-mode";
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     let Some(annotations) = &service.metadata.annotations else { return };
@@ -310,8 +332,8 @@ fn validate_annotations(service: &Service, spec: &ServiceSpec, errors: &mut Erro
         errors.invalid(format!("metadata.annotations[{MODE}]"), mode, text);
     }
     let overridden = spec.load_balancer_source_ranges.as_ref().is_some_and(|all| !all.is_empty());
-    let Some(ranges) = annotations.get(RANGES).filter(|_| !overridden) else { return };
-    let path = format!("metadata.annotations[{RANGES}]");
+    let Some(ranges) = annotations.get(SOURCE_RANGES).filter(|_| !overridden) else { return };
+    let path = format!("metadata.annotations[{SOURCE_RANGES}]");
     if !is_load_balancer(spec) {
         errors.push(FieldError::forbidden(path, "may only be used when `type` is 'LoadBalancer'"));
     } else if !ranges.trim().is_empty() {

@@ -62,3 +62,14 @@ fn the_health_check_port_is_immutable() {
     assert_eq!(wrong_update(at(30001), at(30000)).len(), 1);
     assert!(wrong_update(at(30001), local.clone()).is_empty());
 }
+
+#[test]
+fn ports_times_addresses_are_limited() {
+    let ports: Vec<_> = (1..=64).map(|port| json!({"name": format!("p{port}"), "port": port})).collect();
+    let with_ips = |count: u8| {
+        let ips: Vec<_> = (1..=count).map(|host| format!("192.0.2.{host}")).collect();
+        service(json!({"ports": ports, "externalIPs": ips}))
+    };
+    assert_eq!(wrong(with_ips(63)), Vec::<String>::new());
+    assert_ratcheted(with_ips(64), "spec.ports");
+}

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::ruleset::Ruleset;
-use self::table::{Exposure, Frontend, Key, Protocol, Table};
+use self::table::{Exposure, Frontend, Key, Plan, Protocol, Table};
 use super::command::{run, run_with};
 use super::proxy;
 use crate::metrics::AgentMetrics;
@@ -64,7 +64,7 @@ pub struct Services {
     pub node_address: IpAddr,
     pub pod_cidr: watch::Receiver<Option<String>>,
     /// `None` until the stored assignments are loaded; the previous agent's rules stay until then.
-    pub table: watch::Receiver<Option<Table>>,
+    pub table: watch::Receiver<Option<Plan>>,
     pub proxy_table: watch::Sender<proxy::table::Table>,
     pub proxy_problems: watch::Receiver<Vec<String>>,
     /// Addresses that are not served, or only in part.
@@ -110,10 +110,11 @@ impl Services {
     }
 
     async fn sync(&mut self, applied: &mut Applied) {
-        let Some(table) = self.table.borrow_and_update().clone() else { return };
+        let Some(Plan { table, mut problems }) = self.table.borrow_and_update().clone() else {
+            return;
+        };
         let pod_cidr =
             self.pod_cidr.borrow_and_update().as_deref().and_then(|cidr| cidr.parse().ok());
-        let mut problems = Vec::new();
         let (mut proxied, mut kernel): (Table, Table) =
             table.into_iter().partition(|(key, frontend)| involves_loopback(*key, frontend));
         kernel.retain(|key, frontend| {
@@ -136,7 +137,7 @@ impl Services {
             self.metrics.services.synced(started.elapsed(), result.is_ok());
             if let Err(error) = result {
                 let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
-                problems.push(format!(
+                problems.insert(0, format!(
                     "failed to program nftables, so Services use the userspace proxy, which has no UDP \
                      and stops with the agent: {error}; install nftables and run the agent as root"
                 ));

@@ -213,8 +213,12 @@ impl Ruleset {
         let not_a_local_pod = format!("ip saddr != {}", self.pod_cidr);
         let mut rules = Vec::new();
         if let Some(ranges) = &frontend.source_ranges {
-            let outside = ranges.iter().map(|range| format!("ip saddr != {range}"));
-            rules.push(outside.chain(["drop".to_owned()]).collect::<Vec<_>>().join(" "));
+            // A set, because the kernel limits the number of matches in one rule.
+            let allowed: Vec<String> = ranges.iter().map(Ipv4Net::to_string).collect();
+            rules.push(match allowed.join(", ").as_str() {
+                "" => "drop".to_owned(),
+                allowed => format!("ip saddr != {{ {allowed} }} drop"),
+            });
         }
         rules.push(format!("ct mark set ct mark | {SERVICE_MARK}"));
         if let Some(local) = &frontend.local_backends {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use quorate_objects::api_address;
-use quorate_objects::load_balancer::floating_address;
+use quorate_objects::load_balancer::{self, RESERVED_PORTS, floating_address};
 use quorate_objects::net::Ipv4Net;
 
 use crate::network::dns::fittest;
@@ -19,9 +19,15 @@ use crate::network::dns::fittest;
 const ALL_PORTS_ANNOTATION: &str = "quorate.dev/all-ports";
 /// Label of a slice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
+/// The Service whose endpoints are the masters.
+const API_SERVICE: &str = "default/kubernetes";
 /// Kubernetes' default and maximum for `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
+/// Budget of one Service, in set elements, of which nftables loads about 100,000 per second.
+const MAX_SERVICE_COST: usize = 400_000;
+/// What a chain costs of it. Each frontend has one, and with session affinity each of its endpoints.
+const CHAIN_COST: usize = 64;
 
 /// Transport protocol of a Service port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +77,7 @@ pub struct Frontend {
     pub backends: BTreeSet<SocketAddrV4>,
     /// With `externalTrafficPolicy: Local`: the endpoints for clients that are not on this node.
     pub local_backends: Option<BTreeSet<SocketAddrV4>>,
-    /// `loadBalancerSourceRanges`; `None` allows every client.
+    /// `loadBalancerSourceRanges`, without overlaps; `None` allows every client.
     pub source_ranges: Option<Vec<Ipv4Net>>,
     /// How long a client stays with its endpoint.
     pub affinity_seconds: Option<u32>,
@@ -87,6 +93,36 @@ pub struct LocalNode<'a> {
     pub address: IpAddr,
 }
 
+/// What the node serves, and why it leaves out the rest.
+#[derive(Clone, Debug, Default)]
+pub struct Plan {
+    pub table: Table,
+    pub problems: Vec<String>,
+}
+
+impl Plan {
+    /// Removes the frontends that would capture the cluster's own traffic, and so could not be deleted
+    /// again. `masters` are the client addresses that the agent knows beside the `kubernetes` Service's.
+    pub fn exempt_cluster_ports(&mut self, nodes: &BTreeSet<Ipv4Addr>, masters: &[SocketAddrV4]) {
+        let api = self.table.values().filter(|frontend| frontend.service == API_SERVICE);
+        let masters: BTreeSet<_> =
+            api.flat_map(|api| &api.backends).chain(masters).copied().collect();
+        let hosts: BTreeSet<_> = masters.iter().map(SocketAddrV4::ip).chain(nodes).collect();
+        self.table.retain(|(address, protocol), frontend| {
+            let name = if *protocol == Protocol::Udp { "UDP" } else { "TCP" };
+            let is_own = frontend.exposure != Exposure::ClusterIp
+                && ((hosts.contains(address.ip())
+                    && RESERVED_PORTS.contains(&(address.port(), name)))
+                    || (*protocol == Protocol::Tcp && masters.contains(address)));
+            if is_own {
+                let reason = "the cluster itself uses that port";
+                self.problems.push(super::not_served((*address, *protocol), frontend, reason));
+            }
+            !is_own
+        });
+    }
+}
+
 /// Builds the table. Where Services claim the same address, the first in the order of
 /// [`Exposure`] wins. The API address is reserved for its own Service.
 #[must_use]
@@ -94,7 +130,7 @@ pub fn build(
     services: &[Arc<Service>],
     slices: &[Arc<EndpointSlice>],
     node: LocalNode<'_>,
-) -> Table {
+) -> Plan {
     let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
     for slice in slices {
         if let Some(name) = slice.metadata.labels.as_ref().and_then(|l| l.get(SERVICE_NAME)) {
@@ -103,11 +139,18 @@ pub fn build(
         }
     }
     let reserved = services.iter().find_map(|service| api_address::published(service));
-    let mut table = Table::new();
+    let (mut table, mut problems) = (Table::new(), Vec::new());
     for service in services {
         let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
         let name = service.metadata.name.as_deref().unwrap_or_default();
         let slices = by_service.get(&(namespace, name)).map_or(&[][..], Vec::as_slice);
+        if cost(service, slices, node) > MAX_SERVICE_COST {
+            problems.push(format!(
+                "Service {namespace}/{name} is not served: it has too many combinations of ports, \
+                 addresses, endpoints and source ranges; split it"
+            ));
+            continue;
+        }
         for (key, frontend) in frontends(service, &format!("{namespace}/{name}"), slices, node) {
             if reserved == Some(*key.0.ip()) && !api_address::is_service(service) {
                 continue;
@@ -117,7 +160,31 @@ pub fn build(
             }
         }
     }
-    table
+    Plan { table, problems }
+}
+
+/// An upper estimate of the Service's rules, computed without building them.
+fn cost(service: &Service, slices: &[&EndpointSlice], node: LocalNode<'_>) -> usize {
+    let Some(spec) = &service.spec else { return 0 };
+    let has_cluster_ip = spec.cluster_ip.as_ref().is_some_and(|ip| ip.parse::<Ipv4Addr>().is_ok());
+    let addresses = usize::from(has_cluster_ip)
+        + usize::from(spec.ports.iter().flatten().any(|port| port.node_port.is_some()))
+        + spec.external_ips.as_ref().map_or(0, Vec::len)
+        + load_balancer_ips(service, node).len();
+    let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter().flatten());
+    let endpoints: usize = endpoints.map(|endpoint| endpoint.addresses.len()).sum();
+    let per_endpoint = if affinity_seconds(spec).is_some() { CHAIN_COST } else { 1 };
+    let each = CHAIN_COST + endpoints * per_endpoint + load_balancer::source_ranges(service).len();
+    each.saturating_mul(addresses).saturating_mul(spec.ports.as_ref().map_or(0, Vec::len))
+}
+
+/// nft rejects overlapping elements of a set. A range that cannot be parsed matches nobody.
+fn source_ranges(service: &Service) -> Option<Vec<Ipv4Net>> {
+    let listed = load_balancer::source_ranges(service);
+    let mut ranges: Vec<Ipv4Net> = listed.iter().filter_map(|range| range.parse().ok()).collect();
+    ranges.sort_unstable_by_key(|range| (range.network(), range.prefix()));
+    ranges.dedup_by(|next, kept| kept.overlaps(next));
+    (!listed.is_empty()).then_some(ranges)
 }
 
 fn frontends(
@@ -150,6 +217,9 @@ fn frontends(
     if let Some(ip) = cluster_ip.filter(|_| all_ports.is_some_and(|value| value == "true")) {
         all.push((any_port(ip), base(backends(None, only_on))));
     }
+    let external = spec.external_ips.iter().flatten().filter_map(|ip| external_ip(ip, node));
+    let (external, balanced) = (external.collect::<Vec<_>>(), load_balancer_ips(service, node));
+    let ranges = source_ranges(service).filter(|_| !balanced.is_empty());
     for port in spec.ports.iter().flatten() {
         let protocol = match port.protocol.as_deref().unwrap_or("TCP") {
             "TCP" => Protocol::Tcp,
@@ -164,6 +234,9 @@ fn frontends(
         if let Some(ip) = cluster_ip {
             add(ip, port.port, &base(backends(Some(port), only_on)));
         }
+        if port.node_port.is_none() && external.is_empty() && balanced.is_empty() {
+            continue;
+        }
         let local = || backends(Some(port), Some(node.name));
         let mut frontend = base(backends(Some(port), None));
         frontend.local_backends = is_local(&spec.external_traffic_policy).then(local);
@@ -172,18 +245,15 @@ fn frontends(
             add(own, number, &frontend);
         }
         frontend.exposure = Exposure::External;
-        for ip in spec.external_ips.iter().flatten().filter_map(|ip| external_ip(ip, node)) {
-            add(ip, port.port, &frontend);
+        for ip in &external {
+            add(*ip, port.port, &frontend);
         }
-        // A range that cannot be parsed matches nobody.
-        let ranges = spec.load_balancer_source_ranges.as_ref().filter(|ranges| !ranges.is_empty());
-        frontend.source_ranges = ranges
-            .map(|ranges| ranges.iter().filter_map(|range| range.trim().parse().ok()).collect());
+        frontend.source_ranges.clone_from(&ranges);
         if floating_address(service).is_some() {
             frontend.exposure = Exposure::Floating;
         }
-        for ip in load_balancer_ips(service, node) {
-            add(ip, port.port, &frontend);
+        for ip in &balanced {
+            add(*ip, port.port, &frontend);
         }
     }
     all
@@ -256,7 +326,7 @@ fn target_port(slice: &EndpointSlice, wanted: &ServicePort) -> Option<u16> {
 /// Restricts the `kubernetes` Service to the masters that the agent is connected to, if there are any:
 /// its endpoints list all members, whether they run or not.
 pub fn prefer_connected_masters(table: &mut Table, connected: &BTreeSet<SocketAddrV4>) {
-    for frontend in table.values_mut().filter(|frontend| frontend.service == "default/kubernetes") {
+    for frontend in table.values_mut().filter(|frontend| frontend.service == API_SERVICE) {
         if !frontend.backends.is_disjoint(connected) {
             frontend.backends.retain(|backend| connected.contains(backend));
         }

@@ -33,7 +33,7 @@ fn slice() -> Arc<EndpointSlice> {
 }
 
 fn table(spec: Value) -> Table {
-    build(&[service(spec, json!([]))], &[slice()], NODE)
+    build(&[service(spec, json!([]))], &[slice()], NODE).table
 }
 
 fn set(addresses: &[&str]) -> BTreeSet<SocketAddrV4> {
@@ -95,7 +95,7 @@ fn a_node_serves_its_own_load_balancer_address_and_virtual_ones() {
         {"ip": "192.0.2.1", "ipMode": "Proxy"}, {"ip": "192.0.2.2", "ipMode": "Proxy"},
         {"ip": "192.0.2.99"},
     ]);
-    let table = build(&[service(spec, ingress)], &[], NODE);
+    let table = build(&[service(spec, ingress)], &[], NODE).table;
     let keys: Vec<Key> = table.keys().copied().collect();
     assert_eq!(keys, ["192.0.2.1:80", "192.0.2.99:80", "198.51.100.7:80"].map(tcp));
     assert_eq!(table[&keys[0]].source_ranges, Some(vec!["203.0.113.0/24".parse().unwrap()]));
@@ -107,7 +107,10 @@ fn an_external_ip_does_not_take_over_a_cluster_ip() {
     let owner = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
     let thief = service(json!({"externalIPs": ["10.9.0.1"], "ports": [{"port": 80}]}), json!([]));
     for services in [[owner.clone(), thief.clone()], [thief, owner]] {
-        assert_eq!(build(&services, &[], NODE)[&tcp("10.9.0.1:80")].exposure, Exposure::ClusterIp);
+        assert_eq!(
+            build(&services, &[], NODE).table[&tcp("10.9.0.1:80")].exposure,
+            Exposure::ClusterIp
+        );
     }
 }
 
@@ -116,14 +119,14 @@ fn an_external_ip_does_not_take_over_a_floating_address() {
     let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}]});
     let mut owner = service(spec, json!([{"ip": "192.0.2.99", "ipMode": "VIP"}]));
     let announced = json!([{
-        "type": quorate_objects::load_balancer::ANNOUNCED, "status": "True", "reason": "AnnouncedByNode",
+        "type": load_balancer::ANNOUNCED, "status": "True", "reason": "AnnouncedByNode",
         "message": "n2", "lastTransitionTime": "2025-01-01T00:00:00Z",
     }]);
     Arc::make_mut(&mut owner).status.as_mut().unwrap().conditions =
         serde_json::from_value(announced).unwrap();
     let thief = service(json!({"externalIPs": ["192.0.2.99"], "ports": [{"port": 80}]}), json!([]));
     assert_eq!(
-        build(&[thief, owner], &[], NODE)[&tcp("192.0.2.99:80")].exposure,
+        build(&[thief, owner], &[], NODE).table[&tcp("192.0.2.99:80")].exposure,
         Exposure::Floating
     );
 }
@@ -156,7 +159,7 @@ fn all_ports_lead_to_the_fittest_endpoints() {
     ] {
         let endpoints = serde_json::from_value(endpoints).unwrap();
         let slice = EndpointSlice { endpoints, ..EndpointSlice::clone(&slice()) };
-        let table = build(&[Arc::new(web.clone())], &[Arc::new(slice)], NODE);
+        let table = build(&[Arc::new(web.clone())], &[Arc::new(slice)], NODE).table;
         assert_eq!(table[&any_port(Ipv4Addr::new(10, 9, 0, 1))].backends, set(expected));
     }
 }
@@ -167,13 +170,59 @@ fn no_other_service_gets_a_port_of_the_api_address() {
         "metadata": {"name": api_address::NAME, "namespace": api_address::NAMESPACE},
         "spec": {"type": "LoadBalancer", "loadBalancerClass": api_address::CLASS, "ports": [{"port": 7001}]},
         "status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.99"}]}, "conditions": [{
-            "type": quorate_objects::load_balancer::ANNOUNCED, "status": "True", "reason": "AnnouncedByNode",
+            "type": load_balancer::ANNOUNCED, "status": "True", "reason": "AnnouncedByNode",
             "message": "n2", "lastTransitionTime": "2025-01-01T00:00:00Z",
         }]},
     });
     let other = json!({"externalIPs": ["192.0.2.99"], "ports": [{"port": 443}, {"port": 7001}]});
     let services = [service(other, json!([])), Arc::new(serde_json::from_value(owner).unwrap())];
-    let table = build(&services, &[], NODE);
+    let table = build(&services, &[], NODE).table;
     assert_eq!(table.len(), 1);
     assert_eq!(table[&tcp("192.0.2.99:7001")].service, "kube-system/quorate-api");
+}
+
+#[test]
+fn source_ranges_come_from_the_field_or_the_annotation_and_do_not_overlap() {
+    let ranges = |listed: Value| {
+        let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}], "loadBalancerSourceRanges": listed});
+        let mut service = Arc::unwrap_or_clone(service(spec, json!([{"ip": "192.0.2.99"}])));
+        let annotation = "10.1.2.0/24, 10.0.0.0/8,10.0.0.0/16, 203.0.113.0/24".to_owned();
+        service.metadata.annotations =
+            Some([(load_balancer::SOURCE_RANGES.into(), annotation)].into());
+        let table = build(&[Arc::new(service)], &[], NODE).table;
+        let ranges = table[&tcp("192.0.2.99:80")].source_ranges.iter().flatten();
+        ranges.map(Ipv4Net::to_string).collect::<Vec<_>>()
+    };
+    assert_eq!(ranges(json!([])), ["10.0.0.0/8", "203.0.113.0/24"]);
+    assert_eq!(ranges(json!(["198.51.100.0/24"])), ["198.51.100.0/24"]);
+}
+
+#[test]
+fn a_service_over_its_budget_is_left_out_and_others_are_served() {
+    let ports: Vec<_> = (1..=10_000).map(|port| json!({"port": port})).collect();
+    let ips: Vec<_> = (0..10_000).map(|n| Ipv4Addr::from_bits(0x6440_0000 + n)).collect();
+    let huge = service(json!({"ports": ports, "externalIPs": ips}), json!([]));
+    let small = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
+    let plan = build(&[huge, small], &[], NODE);
+    assert_eq!(Vec::from_iter(plan.table.into_keys()), [tcp("10.9.0.1:80")]);
+    assert!(plan.problems.len() == 1 && plan.problems[0].contains("d/web"), "{:?}", plan.problems);
+}
+
+#[test]
+fn the_ports_of_masters_and_of_the_overlay_are_never_captured() {
+    let (master, node, other) = ("192.0.2.10", "192.0.2.20", "192.0.2.30");
+    let ports =
+        json!([{"port": 80}, {"port": 6443}, {"port": 7101}, {"port": 7201, "protocol": "UDP"}]);
+    let spec = json!({"externalIPs": [master, node, other], "ports": ports});
+    let mut plan = build(&[service(spec, json!([]))], &[], NODE);
+    plan.exempt_cluster_ports(&[node.parse().unwrap()].into(), &[tcp("192.0.2.10:6443").0]);
+    let ports_of = |ip: &str| {
+        let keys = plan.table.keys().filter(|key| key.0.ip().to_string() == ip);
+        keys.map(|key| key.0.port()).collect::<Vec<_>>()
+    };
+    assert_eq!(
+        [master, node, other].map(ports_of),
+        [vec![80], vec![80, 6443], vec![80, 6443, 7101, 7201]]
+    );
+    assert_eq!(plan.problems.len(), 5);
 }
