@@ -166,6 +166,6 @@ async fn a_refused_token_does_not_reveal_whether_its_pod_exists() {
     assert!(missing.iter().all(|(code, _)| *code == Code::PermissionDenied), "{missing:?}");
     master.add(pod("web", Some("n2"))).await;
     assert_eq!(both().await, missing);
-    grant(&master, "", "serviceaccounts/token", "create").await;
+    grant(&master, "", "*", "create").await;
     assert_eq!(ask("ann", "staff", "none").await.0, Code::NotFound);
 }
