@@ -29,7 +29,8 @@ pub(super) trait Strategy: Sync {
         Ok(())
     }
 
-    /// An admitted object with its allocations filled in, and those. Each attempt chooses anew.
+    /// Returns the admitted object with its allocations filled in, and the allocations. Each attempt
+    /// allocates again.
     async fn allocate(
         &self,
         _registry: &Registry,
