@@ -17,6 +17,8 @@ const MAX_STALL: Duration = Duration::from_secs(4);
 /// they are asked; read by the node monitor.
 pub struct Heartbeats {
     nodes: RwLock<HashMap<String, LastHeartbeat>>,
+    /// Since when nodes have been connected without applying assignments from this master.
+    unsynced: RwLock<HashMap<String, Instant>>,
     changes: watch::Sender<u64>,
 }
 
@@ -47,7 +49,11 @@ impl LastHeartbeat {
 
 impl Default for Heartbeats {
     fn default() -> Self {
-        Self { nodes: RwLock::default(), changes: watch::Sender::new(0) }
+        Self {
+            nodes: RwLock::default(),
+            unsynced: RwLock::default(),
+            changes: watch::Sender::new(0),
+        }
     }
 }
 
@@ -94,8 +100,25 @@ impl Heartbeats {
         timeout.unwrap_or(grace).saturating_sub(grace).min(grace)
     }
 
+    /// The node has opened a session. One that reconnects without ever syncing keeps its first time.
+    pub fn expect_sync(&self, node: &str) {
+        self.unsynced.write().entry(node.to_owned()).or_insert_with(Instant::now);
+    }
+
+    /// The node has applied this master's assignments.
+    pub fn record_sync(&self, node: &str) {
+        self.unsynced.write().remove(node);
+    }
+
+    /// Since when the node has been connected without applying assignments, if it is.
+    #[must_use]
+    pub fn unsynced_since(&self, node: &str) -> Option<Instant> {
+        self.unsynced.read().get(node).copied()
+    }
+
     /// Forgets a node.
     pub fn remove(&self, node: &str) {
+        self.record_sync(node);
         if self.nodes.write().remove(node).is_some() {
             self.changes.send_modify(|count| *count += 1);
         }

@@ -57,6 +57,7 @@ pub(crate) async fn open(
     registration.replaces =
         Box::pin(admit).await.ok_or_else(|| unavailable(SHUTDOWN_MESSAGE))??;
     let (session, outgoing) = shared.table.enter(&register, claim, shared.cancel.child_token())?;
+    shared.registry.heartbeats().expect_sync(&session.node);
     shared.table.record_heartbeat(&session, &shared.registry.heartbeats());
     let guard = SessionGuard { shared: shared.clone(), session: Arc::clone(&session) };
     shared.masters.mark_unchanged();

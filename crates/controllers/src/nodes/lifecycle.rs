@@ -42,12 +42,18 @@ const UNSCHEDULABLE_AFTER_PERIODS: u32 = 3;
 /// change has a small cost for all nodes.
 const TRANSFER_PERIODS_MOST_NODES: u32 = 1;
 const TRANSFER_PERIODS_ANY_NODE: u32 = 14;
+/// Time that a connected agent has to apply its assignments. A new leader syncs a few nodes at a time.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The lifecycle controller's classification of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeHealth {
     /// A heartbeat arrived within the grace period.
     Ready,
+    /// Heartbeats arrive, and the agent has yet to apply its assignments. The node stays as it is.
+    Syncing,
+    /// The same after [`SYNC_TIMEOUT`]. The node gets no new pods, and its pods keep running.
+    SyncFailed,
     /// Heartbeats arrive, but the container runtime does not respond: pods run unsupervised.
     RuntimeDown,
     /// The agent is stopping the pods, because the machine or the container runtime is going down.
@@ -223,7 +229,13 @@ impl NodeLifecycle {
         now: Instant,
     ) -> NodeHealth {
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        classify(node, self.heartbeat_age(name, now), self.grace, situation)
+        let health = classify(node, self.heartbeat_age(name, now), self.grace, situation);
+        let unsynced = self.heartbeats.unsynced_since(name);
+        with_sync(
+            node,
+            health,
+            unsynced.map(|at| now.saturating_duration_since(at.max(self.begun))),
+        )
     }
 
     fn situation(&self, nodes: &[Arc<Node>], now: Instant) -> ClusterHealth {
@@ -268,6 +280,17 @@ fn classify(
     as_reported
 }
 
+/// A node becomes Ready only once it has applied its assignments. One that is Ready keeps its taints
+/// up to date meanwhile.
+fn with_sync(node: &Node, health: NodeHealth, unsynced_for: Option<Duration>) -> NodeHealth {
+    let is_ready = node::condition(node, node::READY).is_some_and(|c| c.status == "True");
+    match (health, unsynced_for) {
+        (NodeHealth::Ready, Some(time)) if time >= SYNC_TIMEOUT => NodeHealth::SyncFailed,
+        (NodeHealth::Ready, Some(_)) if !is_ready => NodeHealth::Syncing,
+        _ => health,
+    }
+}
+
 /// Who had better lead: a master that hears more of the nodes than this one, which can tell the
 /// others nothing. `silent`: of the nodes that are silent here, for how long other masters have
 /// heard each; `None`: they do not. `heard`: how many of all nodes each other master hears.
@@ -291,6 +314,12 @@ fn successor(
 pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeCondition> {
     let (status, reason, message) = match verdict {
         NodeHealth::Ready => ("True", "AgentReady", "the agent is posting ready status"),
+        NodeHealth::Syncing => return None,
+        NodeHealth::SyncFailed => (
+            "False",
+            "AssignmentsNotApplied",
+            "the agent is connected, but has not applied its assignments; see its log",
+        ),
         NodeHealth::RuntimeDown => {
             ("False", "RuntimeNotReady", "the agent cannot reach its container runtime")
         }
@@ -327,6 +356,8 @@ fn is_undated(taint: &Taint) -> bool {
 pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
     let mut wanted: Vec<(&str, &str)> = match verdict {
         NodeHealth::Ready => vec![],
+        NodeHealth::Syncing => return None,
+        NodeHealth::SyncFailed => vec![(NOT_READY, "NoSchedule")],
         NodeHealth::RuntimeDown | NodeHealth::ShuttingDown => {
             vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")]
         }
@@ -429,6 +460,9 @@ impl Controller for NodeLifecycle {
             let ready = condition.status == "True";
             let word = match verdict {
                 NodeHealth::Ready => "ready",
+                NodeHealth::Syncing | NodeHealth::SyncFailed => {
+                    "NotReady: its agent has not applied its assignments"
+                }
                 NodeHealth::RuntimeDown => "not ready: its container runtime is not responding",
                 NodeHealth::ShuttingDown => "NotReady: it is shutting down",
                 NodeHealth::Unreachable | NodeHealth::EvictionDeferred => {

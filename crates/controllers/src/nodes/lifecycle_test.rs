@@ -218,3 +218,20 @@ fn pressure_taints_follow_the_conditions_that_an_agent_reports() {
         assert_eq!(effects(taints(&node, NodeHealth::Ready)), None, "set by the operator");
     }
 }
+
+#[test]
+fn ready_waits_for_applied_assignments() {
+    let (new, mut ready) = (tainted(json!([])), tainted(json!([])));
+    ready.status.get_or_insert_default().conditions =
+        condition(&new, NodeHealth::Ready).map(|c| vec![c]);
+    let verdict = |node, unsynced_for| with_sync(node, NodeHealth::Ready, unsynced_for);
+    assert_eq!(verdict(&new, None), NodeHealth::Ready);
+    assert_eq!(verdict(&new, Some(SYNC_TIMEOUT / 2)), NodeHealth::Syncing);
+    assert_eq!(condition(&new, NodeHealth::Syncing), None);
+    assert_eq!(verdict(&ready, Some(SYNC_TIMEOUT / 2)), NodeHealth::Ready, "a failover");
+    let failed = verdict(&ready, Some(SYNC_TIMEOUT));
+    assert_eq!(condition(&ready, failed).unwrap().status, "False");
+    assert_eq!(effects(taints(&ready, failed)).unwrap(), [format!("{NOT_READY}:NoSchedule")]);
+    let lost = with_sync(&ready, NodeHealth::Unreachable, Some(SYNC_TIMEOUT));
+    assert_eq!(lost, NodeHealth::Unreachable);
+}
