@@ -1,7 +1,7 @@
 //! Concurrency limit for writes that may use much CPU time or memory.
 //!
 //! They run off Tokio's worker threads, which stay free for health checks, heartbeats and small
-//! requests. The limit is per process, as CPUs and memory are.
+//! requests. The limit is per process, as CPUs and memory are. Users take turns.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -10,8 +10,9 @@ use std::time::Duration;
 use quorate_objects::{Kind, count, kinds};
 use quorate_registry::{Registry, RegistryError};
 use tokio::runtime::{Handle, RuntimeFlavor};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
+use crate::concurrency::USER_BUCKETS;
 use crate::served_kind::ServedKind;
 
 /// A write that exceeds this, in its body and the stored object together, is expensive.
@@ -27,6 +28,20 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
 
 static WRITE_PERMITS: Semaphore = Semaphore::const_new(PERMITS as usize);
+/// The writes of a user queue here, so that only one of them at a time waits for [`WRITE_PERMITS`].
+static USER_QUEUES: [Mutex<()>; USER_BUCKETS] = [const { Mutex::const_new(()) }; USER_BUCKETS];
+
+tokio::task_local! {
+    static USER_BUCKET: usize;
+}
+
+/// Charges the expensive writes of `request` to the users in a bucket.
+pub(crate) fn on_behalf_of<F: Future>(
+    bucket: usize,
+    request: F,
+) -> impl Future<Output = F::Output> {
+    USER_BUCKET.scope(bucket % USER_BUCKETS, request)
+}
 
 /// The write was not started.
 #[derive(Debug, thiserror::Error)]
@@ -136,7 +151,11 @@ impl Cost {
         if self.permits == 0 {
             return Ok(work.await);
         }
-        let acquire = WRITE_PERMITS.acquire_many(self.permits);
+        let acquire = async {
+            let _turn =
+                USER_QUEUES[USER_BUCKET.try_with(|bucket| *bucket).unwrap_or(0)].lock().await;
+            WRITE_PERMITS.acquire_many(self.permits).await
+        };
         let permits = tokio::time::timeout(QUEUE_TIMEOUT, acquire).await.map_err(|_| Overloaded)?;
         let threaded = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
         let mut run = poll_fn(|context| {
@@ -179,6 +198,21 @@ mod tests {
         let cost = Cost { permits: 1, kept: false };
         let all = futures::future::try_join_all((0..writes).map(|_| cost.run(all_started.wait())));
         assert_eq!(all.await.unwrap().len(), writes);
+    }
+
+    #[tokio::test]
+    async fn users_take_turns() {
+        let order = parking_lot::Mutex::new(Vec::new());
+        let write = |user| {
+            let order = &order;
+            let work = async move {
+                tokio::task::yield_now().await;
+                order.lock().push(user);
+            };
+            on_behalf_of(user, Cost { permits: PERMITS, kept: true }.run(work))
+        };
+        futures::future::try_join_all([1, 1, 1, 1, 1, 2].map(write)).await.unwrap();
+        assert_eq!(*order.lock(), [1, 1, 2, 1, 1, 1]);
     }
 
     #[test]

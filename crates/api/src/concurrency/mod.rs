@@ -24,8 +24,8 @@ pub(crate) use schemas::{Classifier, Schema};
 pub(crate) const USER_SHARE_DIVISOR: usize = 4;
 /// Streams that only nodes and `system:masters` may open.
 const RESERVED_STREAMS: usize = MAX_STREAMS / 8;
-/// Number of per-user stream counters. Users whose names hash to one bucket share its limit.
-const USER_BUCKETS: usize = 1024;
+/// Number of per-user counters and queues. Users whose names hash to one bucket share its limit.
+pub(crate) const USER_BUCKETS: usize = 1024;
 /// Seats of a list, and of a watch until its response starts. Other requests take one.
 pub(crate) const LIST_SEATS: usize = 8;
 
@@ -87,6 +87,15 @@ impl Metrics {
     #[must_use]
     pub fn open_streams(&self) -> usize {
         self.streams.load(Relaxed)
+    }
+
+    /// The bucket of the user whose share a request uses.
+    pub(crate) fn bucket_of(&self, caller: &Caller) -> usize {
+        self.bucket(charged_user(caller))
+    }
+
+    fn bucket(&self, user: &User) -> usize {
+        usize::try_from(self.names.hash_one(tenant(user)) % USER_BUCKETS as u64).unwrap_or(0)
     }
 }
 
@@ -178,9 +187,8 @@ impl Permit {
     }
 
     fn count_stream(&mut self, user: &User) -> Result<(), Overloaded> {
-        let Metrics { streams, streams_by_user, names, .. } = &*self.metrics;
-        let hash = || usize::try_from(names.hash_one(tenant(user)) % USER_BUCKETS as u64);
-        let bucket = (!user.is_in(MASTERS)).then(|| hash().unwrap_or(0));
+        let Metrics { streams, streams_by_user, .. } = &*self.metrics;
+        let bucket = (!user.is_in(MASTERS)).then(|| self.metrics.bucket(user));
         self.counted = Counted::Stream { bucket };
         let all = streams.fetch_add(1, Relaxed);
         let own = bucket.map_or(0, |bucket| streams_by_user[bucket].fetch_add(1, Relaxed));

@@ -28,7 +28,7 @@ use crate::error::{status, unavailable};
 use crate::etcd;
 use crate::limits::MAX_REQUEST_BYTES;
 use crate::response_body::attach_guard;
-use crate::{rest, ui};
+use crate::{offload, rest, ui};
 use audit::AuditEntry;
 pub use audit::{AuditFileOptions, AuditLog};
 use body_timeout::DeadlineBody;
@@ -278,7 +278,9 @@ where
                 entry.discard();
                 return Ok(observation.finish(refused));
             };
-            let response = Target::scope(entry.target(), inner.call(request)).await?;
+            let user = entry.caller.as_ref().map_or(0, |caller| metrics.bucket_of(caller));
+            let response = offload::on_behalf_of(user, inner.call(request));
+            let response = Target::scope(entry.target(), response).await?;
             let failed = class.failed(&response);
             if failed {
                 metrics.failed.inc();
