@@ -233,7 +233,9 @@ async fn a_load_balancer_is_served_on_the_nodes_addresses(cluster: Arc<TestClust
     let _program =
         program.args(["nc", "-ll", "-p", "80", "-e", "true"]).kill_on_drop(true).spawn()?;
     let node = async || cluster.quorate(&["get", "node", "n1", "-o", "json"]).await?.ok();
-    expect(&cluster, "a program on the node listens there", node).await
+    expect(&cluster, "a program on the node listens there", node).await?;
+    let service = async || cluster.quorate(&["describe", "service", "second"]).await?.ok();
+    expect(&cluster, "NotServed", service).await
 }
 
 async fn a_flushed_table_is_restored(cluster: Arc<TestCluster>) -> Result<()> {

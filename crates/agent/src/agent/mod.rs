@@ -128,14 +128,12 @@ pub(crate) struct Machine {
 
 /// Builds what the pod workers share.
 fn pod_context(
-    options: &AgentOptions,
+    inputs: NetworkInputs<'_>,
     machine: &Machine,
-    cluster: &str,
-    runtime: &Arc<dyn Runtime>,
-    objects: &SharedAssignments,
     net: &NetworkManager,
     tokens: TokenCache,
 ) -> Arc<Context> {
+    let NetworkInputs { options, cluster, runtime, assignments, outbox, .. } = inputs;
     let (log_links, pulled) = match &machine.data_dir {
         Some(data_dir) => (
             LogLinks::new(&options.log_dir, cluster, &options.node_name),
@@ -145,8 +143,8 @@ fn pod_context(
     };
     Arc::new(Context {
         runtime: Arc::clone(runtime),
-        objects: Arc::clone(objects),
-        outbox: Arc::default(),
+        objects: Arc::clone(assignments),
+        outbox: Arc::clone(outbox),
         node_name: options.node_name.clone(),
         node_address: options.node_address,
         tokens,
@@ -189,6 +187,7 @@ impl Agent {
         let file = machine.data_dir.as_ref().map(|folder| folder.join(crate::assignments::FILE));
         let kept = file.as_deref().map(kept).transpose()?.unwrap_or_default();
         let shared: SharedAssignments = Arc::new(RwLock::new(kept));
+        let outbox = Arc::default();
         let inputs = NetworkInputs {
             options,
             cluster,
@@ -196,6 +195,7 @@ impl Agent {
             runtime: &runtime,
             assignments: &shared,
             metrics: &machine.metrics,
+            outbox: &outbox,
         };
         let (net, proxy) = NetworkManager::start(machine.network, inputs, &cancel, serving);
         let (internal, internal_receiver) = mpsc::channel(1024);
@@ -206,7 +206,7 @@ impl Agent {
         }
         let dirty = Arc::new(Notify::new());
         let tokens = TokenCache::new(channel_receiver);
-        let context = pod_context(options, &machine, cluster, &runtime, &shared, &net, tokens);
+        let context = pod_context(inputs, &machine, &net, tokens);
         background::events(
             runtime.clone(),
             machine.cgroups.clone(),
@@ -236,7 +236,7 @@ impl Agent {
             cluster: cluster.to_owned(),
             runtime,
             shared,
-            outbox: context.outbox.clone(),
+            outbox,
             manager: Manager::new(context.clone()),
             stats,
             resumable: ResumableStreams::default(),

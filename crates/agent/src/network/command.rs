@@ -7,6 +7,14 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
+/// A command gets a second more for each such part of its input.
+const INPUT_BYTES_PER_SECOND: u64 = 500_000;
+const TIMED_OUT: &str = " timed out";
+
+/// Whether an error of [`run`] says that the command was too slow, not that it failed.
+pub fn is_timeout(error: &str) -> bool {
+    error.ends_with(TIMED_OUT)
+}
 
 /// Runs a tool of the system, and answers what it wrote.
 ///
@@ -39,8 +47,9 @@ pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<
         tokio::join!(write, child.wait_with_output()).1
     };
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
-    match tokio::time::timeout(COMMAND_TIMEOUT, talk).await {
-        Err(_) => Err(format!("{program} timed out")),
+    let extra = Duration::from_secs(input.len() as u64 / INPUT_BYTES_PER_SECOND);
+    match tokio::time::timeout(COMMAND_TIMEOUT + extra, talk).await {
+        Err(_) => Err(format!("{program}{TIMED_OUT}")),
         Ok(Err(e)) => Err(format!("failed to run {program}: {e}")),
         Ok(Ok(output)) if output.status.success() => Ok(text(&output.stdout)),
         Ok(Ok(output)) => Err(text(&output.stderr)),

@@ -25,6 +25,7 @@ use crate::AgentOptions;
 use crate::assignments::{Change, NodeRoutes, SharedAssignments};
 use crate::metrics::AgentMetrics;
 use crate::node::NodeProblems;
+use crate::pods::outbox::Outbox;
 use crate::runtime::Runtime;
 
 /// What the network is built from.
@@ -36,6 +37,7 @@ pub struct NetworkInputs<'a> {
     pub runtime: &'a Arc<dyn Runtime>,
     pub assignments: &'a SharedAssignments,
     pub metrics: &'a Arc<AgentMetrics>,
+    pub outbox: &'a Arc<Outbox>,
 }
 
 /// The node's network. On a hollow node nothing is started and no error is ever reported.
@@ -100,7 +102,7 @@ impl NetworkManager {
         cancel: &CancellationToken,
         serving: CancellationToken,
     ) -> (Self, Option<JoinHandle<()>>) {
-        let NetworkInputs { options, cluster, data_dir, runtime, assignments, metrics } = inputs;
+        let NetworkInputs { options, cluster, data_dir, runtime, assignments, .. } = inputs;
         let waiting = || NetworkState::NotReady("the node has no pod CIDR yet".into());
         let (ready, state) = watch::channel(if enabled { waiting() } else { NetworkState::Ready });
         let dns = ClusterDns::start(options, data_dir, cluster, assignments, &state, cancel);
@@ -134,7 +136,7 @@ impl NetworkManager {
             return (manager, None);
         }
         bridge::maintain(Arc::clone(runtime), manager.cidr.subscribe(), ready, cancel.clone());
-        manager.policy.start(cluster, options, runtime, assignments, cancel);
+        manager.policy.start(inputs, cancel);
         let overlay = Overlay {
             own: manager.address,
             range: manager.cidr.subscribe(),
@@ -144,17 +146,13 @@ impl NetworkManager {
         };
         // Task "overlay": what fails is reported and retried.
         tokio::spawn(overlay.run(cancel.clone()));
-        let proxy = manager.serve(cluster, metrics, serving);
+        let proxy = manager.serve(inputs, serving);
         (manager, Some(proxy))
     }
 
     /// Spawns the tasks that serve Services' addresses. Each reports and retries what fails.
-    fn serve(
-        &mut self,
-        cluster: &str,
-        metrics: &Arc<AgentMetrics>,
-        cancel: CancellationToken,
-    ) -> JoinHandle<()> {
+    fn serve(&mut self, inputs: NetworkInputs<'_>, cancel: CancellationToken) -> JoinHandle<()> {
+        let NetworkInputs { cluster, metrics, outbox, .. } = inputs;
         let node_address = self.address;
         let mut problems = || {
             let (sender, receiver) = watch::channel(Vec::new());
@@ -172,6 +170,7 @@ impl NetworkManager {
             proxy_problems,
             problems: problems(),
             metrics: Arc::clone(metrics),
+            outbox: Arc::clone(outbox),
         };
         tokio::spawn(services.run(cancel.clone()));
         let assigned = self.floating.subscribe();

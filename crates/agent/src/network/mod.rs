@@ -14,4 +14,5 @@ pub mod netns;
 pub mod overlay;
 pub mod policy;
 pub mod proxy;
+mod quarantine;
 pub mod services;

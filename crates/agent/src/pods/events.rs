@@ -49,6 +49,7 @@ impl Recorder {
         let Some(outbox) = &self.outbox else { return };
         cut(&mut message, MAX_MESSAGE_BYTES);
         outbox.record(v1::PodEvent {
+            kind: String::new(),
             namespace: self.pod.namespace.clone(),
             name: self.pod.name.clone(),
             uid: self.pod.uid.clone(),

@@ -90,10 +90,28 @@ impl Outbox {
 
     /// Something happened to a pod.
     pub fn record(&self, event: v1::PodEvent) {
-        let mut events = self.events.lock();
-        if !events.throttle.admits(&event, Instant::now()) {
-            return;
+        let admitted = self.events.lock().throttle.admits(&event, Instant::now());
+        if admitted {
+            self.enqueue(event);
         }
+    }
+
+    /// Records a warning about the object "namespace/name" of another kind. It is not throttled.
+    pub fn warn_about(&self, kind: &str, object: &str, reason: &str, message: String) {
+        let (namespace, name) = object.split_once('/').unwrap_or_default();
+        self.enqueue(v1::PodEvent {
+            kind: kind.to_owned(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            warning: true,
+            reason: reason.to_owned(),
+            message,
+            ..Default::default()
+        });
+    }
+
+    fn enqueue(&self, event: v1::PodEvent) {
+        let mut events = self.events.lock();
         if events.waiting.len() >= MAX_QUEUED_EVENTS {
             events.waiting.pop_front();
             events.gone += 1;

@@ -41,6 +41,8 @@ impl<'a> StatusWriter<'a> {
     pub async fn run(self, mut batches: mpsc::Receiver<Box<v1::StatusBatch>>) -> Status {
         // The sender lives as long as the session's reader, which ends the session.
         while let Some(batch) = batches.recv().await {
+            // An agent reports only to the leader whose assignments it has applied.
+            self.shared.registry.heartbeats().record_sync(&self.session.node);
             let ready = self.shared.store.leadership().borrow().ready;
             let ack = match ready {
                 Some(term) => Box::pin(self.write(*batch, term)).await,
@@ -104,13 +106,18 @@ impl<'a> StatusWriter<'a> {
 
     fn event(&self, event: v1::PodEvent, term: Term) -> EventRecord {
         let filled = |text: String| Some(text).filter(|text| !text.is_empty());
+        let mut others = [&kinds::SERVICE, &kinds::NETWORK_POLICY].into_iter();
+        let other = others.find(|kind| kind.kind == event.kind);
+        let cache = self.shared.registry.cache();
+        let object = other.and_then(|kind| cache.get(kind, &event.namespace, &event.name));
+        let kind = other.unwrap_or(&kinds::POD);
         EventRecord {
             object: ObjectReference {
-                api_version: Some("v1".to_owned()),
-                kind: Some("Pod".to_owned()),
+                api_version: Some(kind.api_version()),
+                kind: Some(kind.kind.to_owned()),
                 namespace: filled(event.namespace),
                 name: filled(event.name),
-                uid: filled(event.uid),
+                uid: filled(object.map_or(event.uid, |object| object.uid().to_owned())),
                 field_path: filled(event.field_path),
                 ..ObjectReference::default()
             },

@@ -8,7 +8,7 @@ mod guard;
 mod ruleset;
 mod table;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
@@ -23,10 +23,12 @@ use tracing::warn;
 
 use self::ruleset::{Direction, PodNetwork, Sandbox};
 use self::table::KernelTable;
+use super::manager::NetworkInputs;
+use super::quarantine::Quarantine;
 use super::services::{BRIDGE_NETFILTER, RESYNC_INTERVAL, table_name};
-use crate::AgentOptions;
 use crate::assignments::SharedAssignments;
 use crate::assignments::policies::Policies;
+use crate::pods::outbox::Outbox;
 use crate::runtime::docker::spec::Owner;
 use crate::runtime::{Role, RunState, Runtime};
 
@@ -47,14 +49,8 @@ pub struct PolicyEnforcer {
 
 impl PolicyEnforcer {
     /// Starts the sync task.
-    pub fn start(
-        self: &Arc<Self>,
-        cluster: &str,
-        options: &AgentOptions,
-        runtime: &Arc<dyn Runtime>,
-        assignments: &SharedAssignments,
-        cancel: &CancellationToken,
-    ) {
+    pub fn start(self: &Arc<Self>, inputs: NetworkInputs<'_>, cancel: &CancellationToken) {
+        let NetworkInputs { options, cluster, runtime, assignments, outbox, .. } = inputs;
         let name = table_name(cluster, &options.node_name);
         let task = SyncTask {
             enforcer: Arc::clone(self),
@@ -66,6 +62,9 @@ impl PolicyEnforcer {
             policy: KernelTable::new(format!("{name}_policy")),
             listed: false,
             isolation: BTreeMap::new(),
+            quarantine: Quarantine::default(),
+            reported: BTreeSet::new(),
+            outbox: Arc::clone(outbox),
         };
         // Task "network policy": what fails is retried, and selected pods wait meanwhile.
         tokio::spawn(cancel.clone().run_until_cancelled_owned(task.run()));
@@ -146,6 +145,10 @@ struct SyncTask {
     listed: bool,
     /// Isolation of each sandbox at the last sync, by pod uid.
     isolation: BTreeMap<String, Vec<Direction>>,
+    quarantine: Quarantine,
+    /// The quarantined policies that have had their Event.
+    reported: BTreeSet<String>,
+    outbox: Arc<Outbox>,
 }
 
 impl SyncTask {
@@ -216,10 +219,9 @@ impl SyncTask {
             self.list_sandboxes().await?;
         }
         let sandboxes = self.sandboxes(&policies, &pods);
-        let table =
-            ruleset::build(PodNetwork { bridge: &self.bridge, cidr }, &policies, &sandboxes);
-        let needs_bridge = !table.is_empty();
-        self.policy.apply(table).await?;
+        self.apply_accepted(cidr, &policies, &sandboxes).await?;
+        self.report_quarantined();
+        let needs_bridge = sandboxes.iter().any(|sandbox| !sandbox.isolation.is_empty());
         if needs_bridge && nix::net::if_::if_nametoindex(self.bridge.as_str()).is_err() {
             return Err(format!(
                 "the pod bridge {} is not in the agent's network namespace; use a Docker daemon \
@@ -228,6 +230,42 @@ impl SyncTask {
             ));
         }
         Ok(())
+    }
+
+    /// Applies the policies, except for what those allow whose rules nftables rejects.
+    async fn apply_accepted(
+        &mut self,
+        cidr: Ipv4Net,
+        policies: &Policies,
+        sandboxes: &[Sandbox],
+    ) -> Result<(), String> {
+        let network = PodNetwork { bridge: &self.bridge, cidr };
+        let accepted = |quarantine: &Quarantine| {
+            ruleset::build(network, policies, |name| !quarantine.contains(name), sandboxes)
+        };
+        self.quarantine.expire();
+        let Err(error) = self.policy.apply(accepted(&self.quarantine)).await else { return Ok(()) };
+        let table = self.policy.name();
+        let script = |names: &[String]| {
+            ruleset::build(network, policies, |name| names.contains(name), sandboxes).create(table)
+        };
+        let names = Vec::from_iter(policies.by_name.keys().cloned());
+        if !self.quarantine.search(&names, script).await {
+            return Err(error);
+        }
+        self.policy.apply(accepted(&self.quarantine)).await
+    }
+
+    fn report_quarantined(&mut self) {
+        let before = std::mem::take(&mut self.reported);
+        for (policy, error) in self.quarantine.iter() {
+            if !before.contains(policy) {
+                warn!(policy, error, "nftables rejected a network policy; it allows nothing");
+                let message = format!("The policy allows nothing: nftables rejects it: {error}");
+                self.outbox.warn_about("NetworkPolicy", policy, "RulesRejected", message);
+            }
+            self.reported.insert(policy.clone());
+        }
     }
 
     /// Learns the sandboxes whose workers have not reported yet, so that the first table is complete.

@@ -111,8 +111,14 @@ fn rules<'a>(policies: &'a Policies, policy: &'a Policy, direction: Direction) -
     rules
 }
 
-/// The node's table; empty if no sandbox is isolated.
-pub fn build(network: PodNetwork<'_>, policies: &Policies, sandboxes: &[Sandbox]) -> Table {
+/// The node's table; empty if no sandbox is isolated. A policy whose name is not `included` allows
+/// nothing, and its pods stay isolated.
+pub fn build(
+    network: PodNetwork<'_>,
+    policies: &Policies,
+    included: impl Fn(&String) -> bool,
+    sandboxes: &[Sandbox],
+) -> Table {
     let mut table = Table::default();
     if sandboxes.iter().all(|sandbox| sandbox.isolation.is_empty()) {
         return table;
@@ -129,8 +135,9 @@ pub fn build(network: PodNetwork<'_>, policies: &Policies, sandboxes: &[Sandbox]
             "ct state established,related accept".to_owned(),
             "ip saddr . ip daddr @hairpin accept".to_owned(),
         ];
-        let restricting = policies.by_name.values().filter(|p| direction.is_restricted_by(p));
-        for (index, policy) in restricting.enumerate() {
+        let restricting = (policies.by_name.iter())
+            .filter(|(name, policy)| included(name) && direction.is_restricted_by(policy));
+        for (index, (_, policy)) in restricting.enumerate() {
             let chain = format!("{name}-{index}");
             add_policy(&mut table, &chain, network, direction, policies, policy, sandboxes);
             filter.push(format!("{local} @{chain}-pods jump {chain}"));

@@ -7,6 +7,10 @@ use crate::pods::fake::pod;
 
 /// The table of a node with one policy and a pod at each of `hosts`.
 fn table(spec: Value, hosts: &[u8]) -> Table {
+    table_with(spec, hosts, true)
+}
+
+fn table_with(spec: Value, hosts: &[u8], included: bool) -> Table {
     let policy = Policy {
         namespace: "default".into(),
         spec: serde_json::from_value(spec).unwrap(),
@@ -21,7 +25,12 @@ fn table(spec: Value, hosts: &[u8]) -> Table {
         Sandbox { ip: Ipv4Addr::new(10, 1, 0, *host), pod: Some(pod), isolation }
     };
     let sandboxes: Vec<Sandbox> = hosts.iter().map(sandbox).collect();
-    build(PodNetwork { bridge: "qr0", cidr: "10.1.0.0/24".parse().unwrap() }, &policies, &sandboxes)
+    build(
+        PodNetwork { bridge: "qr0", cidr: "10.1.0.0/24".parse().unwrap() },
+        &policies,
+        |_| included,
+        &sandboxes,
+    )
 }
 
 #[test]
@@ -67,4 +76,11 @@ fn ports_are_matched_by_protocol_and_names_stay_out_of_the_ruleset() {
         assert!(script.contains(part), "{part}: {script}");
     }
     assert!(!script.contains("dns") && !script.contains("6 ct original"), "{script}");
+}
+
+#[test]
+fn a_quarantined_policy_fails_closed() {
+    let script = table_with(json!({"ingress": [{}]}), &[2], false).create("t");
+    assert!(script.contains("isolated-ingress { 10.1.0.2 }"), "{script}");
+    assert!(script.contains("filter-ingress drop") && !script.contains("ingress-0"), "{script}");
 }

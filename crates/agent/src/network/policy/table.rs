@@ -104,6 +104,10 @@ impl KernelTable {
         Self { name, applied: None }
     }
 
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
     /// Whether the kernel still has the rules that a previous agent left.
     pub async fn is_inherited(&self) -> bool {
         self.applied.is_none() && self.has_rules().await

@@ -20,10 +20,12 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
 use self::ruleset::Ruleset;
-use self::table::{Exposure, Frontend, Key, Plan, Protocol, Table};
+use self::table::{Exposure, Frontend, Key, Plan, Problem, Protocol, Table};
 use super::command::{run, run_with};
 use super::proxy;
+use super::quarantine::Quarantine;
 use crate::metrics::AgentMetrics;
+use crate::pods::outbox::Outbox;
 
 /// Interval at which a failed update is retried, and a flushed table is restored.
 pub(super) const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
@@ -70,28 +72,39 @@ pub struct Services {
     /// Addresses that are not served, or only in part.
     pub problems: watch::Sender<Vec<String>>,
     pub metrics: Arc<AgentMetrics>,
+    /// Takes the Events of Services.
+    pub outbox: Arc<Outbox>,
 }
 
 /// What the kernel has.
 type Applied = Option<(Ruleset, Arc<Table>)>;
 
+/// What the sync task remembers.
+#[derive(Default)]
+struct State {
+    applied: Applied,
+    quarantine: Quarantine,
+    /// The first problem of each Service at the last sync.
+    reported: BTreeSet<Problem>,
+}
+
 impl Services {
     /// Syncs until cancelled.
     pub async fn run(mut self, cancel: CancellationToken) {
-        let mut applied = None;
+        let mut state = State::default();
         let mut resync = tokio::time::interval(RESYNC_INTERVAL);
         resync.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            self.sync(&mut applied).await;
+            self.sync(&mut state).await;
             let changed = tokio::select! {
                 () = cancel.cancelled() => return,
                 changed = self.table.changed() => changed,
                 changed = self.pod_cidr.changed() => changed,
                 changed = self.proxy_problems.changed() => changed,
                 _ = resync.tick() => {
-                    if applied.is_some() && !self.is_intact().await {
+                    if state.applied.is_some() && !self.is_intact().await {
                         warn!(table = self.table_name, "nftables table was flushed; restoring it");
-                        applied = None;
+                        state.applied = None;
                     }
                     Ok(())
                 }
@@ -109,7 +122,7 @@ impl Services {
         run("nft", &delete).await.is_err_and(|error| error.contains("busy"))
     }
 
-    async fn sync(&mut self, applied: &mut Applied) {
+    async fn sync(&mut self, state: &mut State) {
         let Some(Plan { table, mut problems }) = self.table.borrow_and_update().clone() else {
             return;
         };
@@ -120,10 +133,12 @@ impl Services {
         kernel.retain(|key, frontend| {
             let taken = self.is_taken_by_host(*key, frontend);
             if taken {
-                problems.push(not_served(*key, frontend, "a program on the node listens there"));
+                let reason = "a program on the node listens there";
+                problems.push(Problem::of_address(*key, frontend, reason));
             }
             !taken
         });
+        let mut failure = None;
         if let Some(pod_cidr) = pod_cidr {
             let ruleset = Ruleset {
                 name: self.table_name.clone(),
@@ -131,13 +146,16 @@ impl Services {
                 bridge_netfilter: Path::new(BRIDGE_NETFILTER).exists(),
                 shared_host: self.node_address.is_loopback(),
             };
-            let kernel = Arc::new(kernel);
+            let mut kernel = Arc::new(kernel);
             let started = Instant::now();
-            let result = apply(applied, ruleset, &kernel).await;
+            let result = state.apply_accepted(ruleset, &mut kernel).await;
+            problems.extend(state.quarantine.iter().map(|(service, error)| {
+                Problem::of_service(service, &format!("nftables rejects its rules: {error}"))
+            }));
             self.metrics.services.synced(started.elapsed(), result.is_ok());
             if let Err(error) = result {
                 let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
-                problems.insert(0, format!(
+                failure = Some(format!(
                     "failed to program nftables, so Services use the userspace proxy, which has no UDP \
                      and stops with the agent: {error}; install nftables and run the agent as root"
                 ));
@@ -146,12 +164,25 @@ impl Services {
         }
         let listeners = self.proxy_listeners(proxied, &mut problems);
         self.proxy_table.send_if_modified(|old| std::mem::replace(old, listeners) != *old);
-        problems.truncate(MAX_PROBLEMS);
+        self.record_events(&problems, &mut state.reported);
+        let messages = failure.into_iter().chain(problems.into_iter().map(|one| one.message));
+        let mut problems: Vec<String> = messages.take(MAX_PROBLEMS).collect();
         for problem in problems.iter().filter(|problem| !self.problems.borrow().contains(problem)) {
             warn!(error = problem, "failed to serve a Service address");
         }
         problems.extend(self.proxy_problems.borrow_and_update().iter().take(MAX_PROBLEMS).cloned());
         self.problems.send_if_modified(|old| std::mem::replace(old, problems) != *old);
+    }
+
+    /// Tells the owner of each Service, who may not be allowed to read nodes, of a new problem.
+    fn record_events(&self, problems: &[Problem], reported: &mut BTreeSet<Problem>) {
+        let mut seen = BTreeSet::new();
+        let first = problems.iter().filter(|problem| seen.insert(&problem.service));
+        let current: BTreeSet<Problem> = first.cloned().collect();
+        for Problem { service, message } in current.difference(reported) {
+            self.outbox.warn_about("Service", service, "NotServed", message.clone());
+        }
+        *reported = current;
     }
 
     /// A load balancer on the node's address must not take a port from sshd or a master.
@@ -167,19 +198,19 @@ impl Services {
         bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
     }
 
-    fn proxy_listeners(&self, table: Table, problems: &mut Vec<String>) -> proxy::table::Table {
+    fn proxy_listeners(&self, table: Table, problems: &mut Vec<Problem>) -> proxy::table::Table {
         let mut listeners = proxy::table::Table::new();
         for (key, frontend) in table {
             if key.1 == Protocol::Any {
                 let reason = "the userspace proxy has only the TCP ports that a Service lists";
-                problems.push(not_served(key, &frontend, reason));
+                problems.push(Problem::of_address(key, &frontend, reason));
                 continue;
             }
             let cluster_address = frontend.exposure == Exposure::ClusterIp;
             let can_bind = cluster_address || *key.0.ip() == self.node_address;
             if key.1 != Protocol::Tcp || frontend.source_ranges.is_some() || !can_bind {
                 let reason = "the userspace proxy has no UDP, source ranges or external IPs";
-                problems.push(not_served(key, &frontend, reason));
+                problems.push(Problem::of_address(key, &frontend, reason));
                 continue;
             }
             let backends = frontend.local_backends.unwrap_or(frontend.backends);
@@ -202,8 +233,37 @@ fn involves_loopback((address, _): Key, frontend: &Frontend) -> bool {
     frontend.backends.iter().chain([&address]).any(|address| address.ip().is_loopback())
 }
 
-fn not_served((address, protocol): Key, frontend: &Frontend, reason: &str) -> String {
-    format!("{address}/{protocol} of Service {} is not served: {reason}", frontend.service)
+impl State {
+    /// Applies `table` without the Services that nftables rejects, which it removes from it.
+    async fn apply_accepted(
+        &mut self,
+        ruleset: Ruleset,
+        table: &mut Arc<Table>,
+    ) -> Result<(), String> {
+        self.quarantine.expire();
+        self.remove_quarantined(table);
+        let before = self.applied.clone();
+        let Err(error) = apply(&mut self.applied, ruleset.clone(), table).await else {
+            return Ok(());
+        };
+        let names = BTreeSet::from_iter(table.values().map(|frontend| frontend.service.clone()));
+        let script = |names: &[String]| {
+            let mut part = Table::clone(table);
+            part.retain(|_, frontend| names.binary_search(&frontend.service).is_ok());
+            ruleset.create(&part)
+        };
+        if !self.quarantine.search(&Vec::from_iter(names), script).await {
+            return Err(error);
+        }
+        // A rejected transaction has changed nothing.
+        self.applied = before;
+        self.remove_quarantined(table);
+        apply(&mut self.applied, ruleset, table).await
+    }
+
+    fn remove_quarantined(&self, table: &mut Arc<Table>) {
+        Arc::make_mut(table).retain(|_, frontend| !self.quarantine.contains(&frontend.service));
+    }
 }
 
 /// Brings the kernel to `table` in one transaction: by the difference, or else from scratch.

@@ -26,6 +26,8 @@ const AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
 /// Budget of one Service, in set elements, of which nftables loads about 100,000 per second.
 const MAX_SERVICE_COST: usize = 400_000;
+/// Budget of all Services of one namespace.
+const MAX_NAMESPACE_COST: usize = 1_000_000;
 /// What a chain costs of it. Each frontend has one, and with session affinity each of its endpoints.
 const CHAIN_COST: usize = 64;
 
@@ -97,7 +99,28 @@ pub struct LocalNode<'a> {
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     pub table: Table,
-    pub problems: Vec<String>,
+    pub problems: Vec<Problem>,
+}
+
+/// Why a Service, or one of its addresses, is not served.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Problem {
+    /// "namespace/name".
+    pub service: String,
+    pub message: String,
+}
+
+impl Problem {
+    pub(super) fn of_service(service: &str, reason: &str) -> Self {
+        let message = format!("Service {service} is not served: {reason}");
+        Self { service: service.to_owned(), message }
+    }
+
+    pub(super) fn of_address((address, protocol): Key, frontend: &Frontend, reason: &str) -> Self {
+        let service = frontend.service.clone();
+        let message = format!("{address}/{protocol} of Service {service} is not served: {reason}");
+        Self { service, message }
+    }
 }
 
 impl Plan {
@@ -116,7 +139,7 @@ impl Plan {
                     || (*protocol == Protocol::Tcp && masters.contains(address)));
             if is_own {
                 let reason = "the cluster itself uses that port";
-                self.problems.push(super::not_served((*address, *protocol), frontend, reason));
+                self.problems.push(Problem::of_address((*address, *protocol), frontend, reason));
             }
             !is_own
         });
@@ -131,7 +154,7 @@ pub fn build(
     slices: &[Arc<EndpointSlice>],
     node: LocalNode<'_>,
 ) -> Plan {
-    let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
+    let mut by_service: HashMap<Identity<'_>, Vec<&EndpointSlice>> = HashMap::new();
     for slice in slices {
         if let Some(name) = slice.metadata.labels.as_ref().and_then(|l| l.get(SERVICE_NAME)) {
             let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
@@ -140,18 +163,17 @@ pub fn build(
     }
     let reserved = services.iter().find_map(|service| api_address::published(service));
     let (mut table, mut problems) = (Table::new(), Vec::new());
+    let slices_of = |service| by_service.get(&identity(service)).map_or(&[][..], Vec::as_slice);
+    let costs = services.iter().map(|one| (identity(one), cost(one, slices_of(one), node)));
+    let excess = over_budget(costs.collect());
     for service in services {
-        let namespace = service.metadata.namespace.as_deref().unwrap_or_default();
-        let name = service.metadata.name.as_deref().unwrap_or_default();
-        let slices = by_service.get(&(namespace, name)).map_or(&[][..], Vec::as_slice);
-        if cost(service, slices, node) > MAX_SERVICE_COST {
-            problems.push(format!(
-                "Service {namespace}/{name} is not served: it has too many combinations of ports, \
-                 addresses, endpoints and source ranges; split it"
-            ));
+        let (namespace, name) = identity(service);
+        let full_name = format!("{namespace}/{name}");
+        if let Some(reason) = excess.get(&(namespace, name)) {
+            problems.push(Problem::of_service(&full_name, reason));
             continue;
         }
-        for (key, frontend) in frontends(service, &format!("{namespace}/{name}"), slices, node) {
+        for (key, frontend) in frontends(service, &full_name, slices_of(service), node) {
             if reserved == Some(*key.0.ip()) && !api_address::is_service(service) {
                 continue;
             }
@@ -161,6 +183,33 @@ pub fn build(
         }
     }
     Plan { table, problems }
+}
+
+/// Namespace and name.
+type Identity<'a> = (&'a str, &'a str);
+
+fn identity(service: &Service) -> Identity<'_> {
+    let [namespace, name] = [&service.metadata.namespace, &service.metadata.name];
+    (namespace.as_deref().unwrap_or_default(), name.as_deref().unwrap_or_default())
+}
+
+/// The Services to leave out, and why. A namespace loses its most expensive ones.
+fn over_budget(mut costs: Vec<(Identity<'_>, usize)>) -> HashMap<Identity<'_>, &'static str> {
+    costs.sort_unstable_by_key(|(identity, cost)| (*cost, *identity));
+    let mut spent: HashMap<&str, usize> = HashMap::new();
+    let excess = costs.into_iter().filter_map(|(identity, cost)| {
+        let total = spent.entry(identity.0).or_default();
+        *total = total.saturating_add(cost);
+        let reason = if cost > MAX_SERVICE_COST {
+            "it has too many combinations of ports, addresses, endpoints and source ranges; split it"
+        } else if *total > MAX_NAMESPACE_COST {
+            "the Services of its namespace need too many rules; move some to another namespace"
+        } else {
+            return None;
+        };
+        Some((identity, reason))
+    });
+    excess.collect()
 }
 
 /// An upper estimate of the Service's rules, computed without building them.

@@ -205,7 +205,7 @@ fn a_service_over_its_budget_is_left_out_and_others_are_served() {
     let small = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
     let plan = build(&[huge, small], &[], NODE);
     assert_eq!(Vec::from_iter(plan.table.into_keys()), [tcp("10.9.0.1:80")]);
-    assert!(plan.problems.len() == 1 && plan.problems[0].contains("d/web"), "{:?}", plan.problems);
+    assert!(plan.problems.len() == 1 && plan.problems[0].service == "d/web", "{:?}", plan.problems);
 }
 
 #[test]
@@ -225,4 +225,13 @@ fn the_ports_of_masters_and_of_the_overlay_are_never_captured() {
         [vec![80], vec![80, 6443], vec![80, 6443, 7101, 7201]]
     );
     assert_eq!(plan.problems.len(), 5);
+}
+
+#[test]
+fn a_namespace_loses_its_largest_services() {
+    let large = MAX_SERVICE_COST;
+    let costs = [("a", "x", large), ("a", "y", large), ("a", "z", large), ("a", "small", 65)];
+    let costs = costs.into_iter().chain([("b", "z", large)]);
+    let excess = over_budget(costs.map(|(space, name, cost)| ((space, name), cost)).collect());
+    assert_eq!(Vec::from_iter(excess.into_keys()), [("a", "z")]);
 }

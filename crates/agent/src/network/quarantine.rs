@@ -1,0 +1,86 @@
+//! Quarantine for objects whose rules nftables rejects, so that the rules of all others still apply.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::command::{is_timeout, run_with};
+use super::services::MAX_ERROR_CHARS;
+
+/// Time after which the rules of quarantined objects are tried again.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// Dry runs in one search. One bad object among 5,000 takes about 25.
+const MAX_CHECKS: usize = 200;
+
+/// The objects of one table that are left out, by "namespace/name", each with nft's error.
+#[derive(Default)]
+pub struct Quarantine {
+    rejected: BTreeMap<String, String>,
+    since: Option<Instant>,
+}
+
+impl Quarantine {
+    /// Releases all objects if it is time to try them again.
+    pub fn expire(&mut self) {
+        if self.since.take_if(|since| since.elapsed() >= RETRY_INTERVAL).is_some() {
+            self.rejected.clear();
+        }
+    }
+
+    pub fn contains(&self, name: &str) -> bool {
+        self.rejected.contains_key(name)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&String, &String)> {
+        self.rejected.iter()
+    }
+
+    /// Adds those of `names` that make a table fail, and returns whether there are any. `script`
+    /// renders the table with the given objects, which are sorted if `names` are.
+    pub async fn search(&mut self, names: &[String], script: impl Fn(&[String]) -> String) -> bool {
+        let check = |names: &[String]| {
+            let script = script(names);
+            async move { run_with("nft", &["--check", "-f", "-"], &script).await.map(drop) }
+        };
+        let found = bisect(names, check).await;
+        let any = !found.is_empty();
+        if any {
+            self.rejected.extend(found);
+            self.since.get_or_insert_with(Instant::now);
+        }
+        any
+    }
+}
+
+/// The names that `check` rejects beside the accepted ones before them. None if it also rejects an
+/// empty table or times out, because no object is to blame then.
+async fn bisect<F: Future<Output = Result<(), String>>>(
+    names: &[String],
+    check: impl Fn(&[String]) -> F,
+) -> BTreeMap<String, String> {
+    let (mut accepted, mut rejected) = (Vec::new(), BTreeMap::new());
+    if check(&[]).await.is_err() {
+        return rejected;
+    }
+    let mut groups = vec![names];
+    for _ in 0..MAX_CHECKS {
+        let Some(group) = groups.pop() else { break };
+        let trial = [&accepted, group].concat();
+        match (check(&trial).await, group) {
+            (Ok(()), _) => accepted = trial,
+            (Err(error), _) if is_timeout(&error) => return BTreeMap::new(),
+            (Err(error), [name]) => {
+                let reason = error.lines().next().unwrap_or_default();
+                rejected.insert(name.clone(), reason.chars().take(MAX_ERROR_CHARS).collect());
+            }
+            (Err(_), _) => {
+                let (first, second) = group.split_at(group.len() / 2);
+                groups.extend([second, first]);
+            }
+        }
+    }
+    rejected
+}
+
+#[cfg(test)]
+#[path = "quarantine_test.rs"]
+mod tests;

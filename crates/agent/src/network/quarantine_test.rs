@@ -1,0 +1,48 @@
+use std::future::ready;
+
+use super::*;
+
+/// The names among 5,000 that are blamed when `verdict` stands in for nft.
+async fn blamed(verdict: impl Fn(&[String]) -> Option<&'static str>) -> Vec<String> {
+    let names: Vec<String> = (0..5000).map(|number| format!("{number:04}")).collect();
+    let check = |names: &[String]| ready(verdict(names).map_or(Ok(()), |error| Err(error.into())));
+    bisect(&names, check).await.into_keys().collect()
+}
+
+fn has(names: &[String], wanted: &str) -> bool {
+    names.iter().any(|name| name == wanted)
+}
+
+#[tokio::test]
+async fn only_bad_objects_are_blamed() {
+    let found = blamed(|names| (has(names, "0000") || has(names, "3141")).then_some("bad")).await;
+    assert_eq!(found, ["0000", "3141"]);
+}
+
+#[tokio::test]
+async fn a_conflict_costs_the_later_object() {
+    let found = blamed(|names| (has(names, "0007") && has(names, "4000")).then_some("bad")).await;
+    assert_eq!(found, ["4000"]);
+}
+
+#[tokio::test]
+async fn a_broken_or_slow_nft_blames_nobody() {
+    assert!(blamed(|_| Some("Operation not permitted")).await.is_empty());
+    assert!(blamed(|names| (names.len() > 100).then_some("nft timed out")).await.is_empty());
+}
+
+/// Needs root and nftables, and passes without them.
+#[tokio::test]
+async fn nft_names_the_reason() {
+    if run_with("nft", &["--check", "-f", "-"], "add table ip quarantine_test\n").await.is_err() {
+        return;
+    }
+    let script = |names: &[String]| {
+        let rules = names.iter().map(|port| format!("tcp dport {port} drop\n"));
+        format!("table ip quarantine_test {{\nchain c {{\n{}}}\n}}\n", String::from_iter(rules))
+    };
+    let mut quarantine = Quarantine::default();
+    assert!(quarantine.search(&["1", "70000", "80"].map(String::from), script).await);
+    let found: Vec<_> = quarantine.iter().collect();
+    assert!(matches!(found[..], [(name, why)] if name == "70000" && why.contains("Error")));
+}
