@@ -1,7 +1,8 @@
-//! A pod's hostname, `/etc/resolv.conf` and `/etc/hosts`, with the kubelet's rules and formats.
+//! A pod's `/etc/hostname`, `/etc/resolv.conf` and `/etc/hosts`, with the kubelet's rules and formats.
 //!
 //! Containers mount these files in place of Docker's, which would send queries to Docker's embedded
-//! resolver. That one answers for containers' names before it asks cluster DNS.
+//! resolver. That one answers for containers' names before it asks cluster DNS. Docker's
+//! files would also escape the pod's storage limit.
 
 use std::collections::HashSet;
 use std::fs;
@@ -18,6 +19,9 @@ use crate::network::dns::{DOMAIN, resolv_conf};
 use crate::runtime::{Bind, Dns};
 
 const HOSTS_PATH: &str = "/etc/hosts";
+/// Each file's name in the pod's directory, and its path in containers.
+const FILES: [(&str, &str); 3] =
+    [("resolv.conf", resolv_conf::PATH), ("hosts", HOSTS_PATH), ("hostname", "/etc/hostname")];
 /// The limit of a DNS label.
 const MAX_HOSTNAME_BYTES: usize = 63;
 /// The kernel's limit for a hostname.
@@ -46,7 +50,7 @@ pub struct Sandbox<'a> {
     pub dns_server: Option<Ipv4Addr>,
 }
 
-/// The mounts of both files, except one that the container mounts itself. The files are written
+/// The mounts of the files, except those that the container mounts itself. The files are written
 /// once per sandbox, and its containers share them.
 ///
 /// # Errors
@@ -63,11 +67,16 @@ pub fn binds(
         let node = resolv_conf::parse(&read_node_file(resolv_conf::PATH)?);
         let resolv = resolv_conf::render(&resolver(pod, sandbox.dns_server, &node));
         let hosts = hosts(pod, sandbox.ip, &read_node_file(HOSTS_PATH)?);
+        let name = if pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true) {
+            read_node_file("/proc/sys/kernel/hostname")?
+        } else {
+            hostname(pod) + "\n"
+        };
         // Those of earlier sandboxes.
         let _ = fs::remove_dir_all(&parent);
         let temporary = parent.join("new");
         fs::create_dir_all(&temporary)?;
-        for (name, content) in [("resolv.conf", resolv), ("hosts", hosts)] {
+        for ((name, _), content) in FILES.into_iter().zip([resolv, hosts, name]) {
             fs::write(temporary.join(name), content)?;
             fs::set_permissions(temporary.join(name), fs::Permissions::from_mode(0o644))?;
         }
@@ -76,7 +85,8 @@ pub fn binds(
     let security = container.security_context.as_ref();
     let read_only = security.and_then(|s| s.read_only_root_filesystem) == Some(true);
     let mut binds = Vec::new();
-    for (name, target) in [("resolv.conf", resolv_conf::PATH), ("hosts", HOSTS_PATH)] {
+    // A sandbox of an earlier release has no `hostname`.
+    for (name, target) in FILES.into_iter().filter(|(name, _)| dir.join(name).exists()) {
         let mut mounts = container.volume_mounts.iter().flatten();
         if !mounts.any(|mount| Path::new("/").join(&mount.mount_path) == Path::new(target)) {
             binds.push(Bind::of_path(dir.join(name), target, read_only));

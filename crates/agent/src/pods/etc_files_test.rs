@@ -82,10 +82,10 @@ fn the_files_last_as_long_as_the_sandbox() {
         binds(dir.path(), &pod, &container, sandbox).unwrap()
     };
     let first = mounts(json!({"name": "c"}), "one");
-    assert_eq!((first.len(), first[0].target.as_str()), (2, "/etc/resolv.conf"));
+    assert_eq!((first.len(), first[0].target.as_str()), (3, "/etc/resolv.conf"));
     fs::write(first[0].source.path(), "edited").unwrap();
     let own = json!({"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/etc/hosts"}]});
-    assert_eq!(mounts(own, "one"), first[..1]);
+    assert_eq!(mounts(own, "one"), [first[0].clone(), first[2].clone()]);
     assert_eq!(fs::read_to_string(first[0].source.path()).unwrap(), "edited");
     let second = mounts(json!({"name": "c"}), "two");
     assert!(fs::read_to_string(second[0].source.path()).unwrap().contains("10.1.0.1"));

@@ -56,7 +56,7 @@ pub struct PodStorage {
     pub logs: BTreeMap<String, u64>,
     /// emptyDir volumes on disk, by volume name.
     pub volumes: BTreeMap<String, u64>,
-    /// The rest of the pod's directory, such as termination messages and `/etc/hosts`.
+    /// The volumes of its images, and the rest of its directory, such as `/etc/hosts`.
     pub other: u64,
 }
 

@@ -91,6 +91,8 @@ pub struct ImageVolume {
     pub target: String,
     /// The engine's name of the volume.
     pub name: String,
+    /// Its directory on the engine's machine.
+    pub directory: Option<PathBuf>,
 }
 
 impl ImageVolume {

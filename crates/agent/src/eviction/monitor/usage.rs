@@ -105,8 +105,10 @@ impl Monitor {
     ) -> PodStorage {
         let last = self.context.evictions.storage(uid(pod)).unwrap_or_default();
         let (mut layers, mut logs) = (BTreeMap::new(), Vec::new());
+        let mut image_volumes = Vec::new();
         for record in containers(pod, records) {
             let name = &record.container;
+            image_volumes.extend(record.image_volumes.iter().filter_map(|v| v.directory.clone()));
             let mut bytes = last.layers.get(name).copied();
             if with_layers {
                 match self.context.runtime.writable_layer_bytes(&record.id).await {
@@ -127,6 +129,7 @@ impl Monitor {
             let volumes = disk_volumes(&data_dir, &own);
             let measured = volumes.iter().map(|(_, path)| path.as_path());
             let other = usage_without(&pod_dir(&data_dir, uid(&own)), measured).bytes;
+            let other = image_volumes.iter().fold(other, |sum, path| sum + tree_usage(path).bytes);
             let volumes = volumes.into_iter();
             PodStorage {
                 other,

@@ -35,7 +35,11 @@ pub fn convert(binds: &[Bind], host: &HostInfo) -> Mounts {
 pub fn image_volumes(mounts: Vec<MountPoint>, pod_uid: &str) -> Vec<ImageVolume> {
     let named = mounts.into_iter().filter_map(|mount| {
         let name = mount.name.filter(|name| ImageVolume::is_name(name, pod_uid))?;
-        Some(ImageVolume { target: mount.destination?, name })
+        Some(ImageVolume {
+            target: mount.destination?,
+            name,
+            directory: mount.source.map(Into::into),
+        })
     });
     let mut volumes: Vec<ImageVolume> = named.collect();
     // Docker lists them in another order each time.
