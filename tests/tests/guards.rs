@@ -73,9 +73,9 @@ impl Test {
             let first = pass % sites.len().max(1);
             sites.rotate_left(first);
             let what = Box::pin(self.store(sample, &sites)).await?;
-            println!("{what}");
             stored.push(what.clone());
-            self.check_memory().with_context(|| format!("after storing {what}"))?;
+            let peaks = self.check_memory().with_context(|| format!("after storing {what}"))?;
+            println!("{peaks:4?} MB  {what}");
         }
         for (name, _) in PROCESSES {
             self.check_memory()?;
@@ -88,7 +88,7 @@ impl Test {
             self.ok(Method::GET, &sample.collection, "").await?;
             self.ok(Method::DELETE, &sample.path, "").await?;
         }
-        self.check_memory()
+        self.check_memory().map(drop)
     }
 
     /// Stores the sample with the first site that can grow, at the largest size that is accepted.
@@ -157,8 +157,9 @@ impl Test {
         self.cluster.quorate(&["delete", "deployment", &name]).await?.ok().map(drop)
     }
 
-    fn check_memory(&self) -> Result<()> {
-        let pids = self.cluster.pids()?;
+    /// Returns the peak of each process.
+    fn check_memory(&self) -> Result<Vec<u64>> {
+        let (pids, mut peaks) = (self.cluster.pids()?, Vec::new());
         for (name, limit) in PROCESSES {
             let pid = pids.get(name).with_context(|| format!("{name} has no pid"))?;
             let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
@@ -166,8 +167,9 @@ impl Test {
             let peak = peak.with_context(|| format!("{name} has exited"))?;
             let megabytes = peak.trim_end_matches("kB").trim().parse::<u64>()? * 1024 / 1_000_000;
             ensure!(megabytes < limit, "{name} has used {megabytes} MB; the limit is {limit} MB");
+            peaks.push(megabytes);
         }
-        Ok(())
+        Ok(peaks)
     }
 
     async fn ok(&self, method: Method, path: &str, body: &str) -> Result<()> {

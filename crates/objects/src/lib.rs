@@ -29,7 +29,7 @@ pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;
 pub use selector::{FieldSelector, Selector, SelectorError};
 pub use validation::replicas::MAX_REPLICAS;
-pub use validation::{fields, names, rbac};
+pub use validation::{fields, names, rbac, size};
 pub use values::hash::fnv;
 pub use values::{net, quantity, schedule, time};
 

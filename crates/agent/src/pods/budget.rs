@@ -3,6 +3,33 @@
 
 use std::cell::Cell;
 
+use k8s_openapi::api::core::v1::{Container, PodSpec};
+
+/// Checks the counts of what costs the node a process, a directory or a mount each, outside the
+/// pod's resource limits.
+///
+/// # Errors
+/// The message names the field, the limit and the remedy.
+pub fn check_counts(spec: &PodSpec) -> Result<(), String> {
+    let containers = || spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mounts = |container: &Container| container.volume_mounts.as_ref().map_or(0, Vec::len);
+    let ports = containers().flat_map(|container| container.ports.iter().flatten());
+    let published =
+        ports.filter(|port| spec.host_network != Some(true) && port.host_port > Some(0));
+    let counts = [
+        ("containers and initContainers", containers().count(), 256),
+        ("volumes", spec.volumes.as_ref().map_or(0, Vec::len), 1024),
+        ("volumeMounts", containers().map(mounts).sum(), 4096),
+        ("hostPorts", published.count(), 4096),
+    ];
+    match counts.into_iter().find(|(_, count, limit)| count > limit) {
+        Some((field, count, limit)) => {
+            Err(format!("the pod has {count} {field}, but the limit is {limit}; split the pod"))
+        }
+        None => Ok(()),
+    }
+}
+
 /// Bytes that may still be derived.
 pub struct Budget {
     left: Cell<usize>,
@@ -32,5 +59,18 @@ impl Budget {
     pub fn charge(&self, bytes: usize) -> Result<(), String> {
         self.left.set(self.left.get().checked_sub(bytes).ok_or(self.exceeded)?);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn too_many_containers_are_named() {
+        let spec =
+            |count| PodSpec { containers: vec![Container::default(); count], ..PodSpec::default() };
+        assert_eq!(check_counts(&spec(256)), Ok(()));
+        assert!(check_counts(&spec(257)).is_err_and(|error| error.contains("257 containers")));
     }
 }

@@ -9,4 +9,5 @@ pub(crate) mod ratchet;
 pub mod rbac;
 pub(crate) mod replicas;
 pub(crate) mod resource_names;
+pub mod size;
 pub(crate) mod webhook;

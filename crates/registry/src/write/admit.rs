@@ -1,7 +1,7 @@
 //! Admission on the write path: the steps that creations and updates share, the order of those of an
 //! update, and the subresources whose requests are not stored objects.
 
-use quorate_objects::{FieldValidation, Invalid, Kind, decode_with};
+use quorate_objects::{FieldValidation, Invalid, Kind, decode_with, size};
 use serde_json::Value;
 
 use super::prepare::{finish_update, is_plain_part, merge_update, set_or_remove, take_part};
@@ -36,6 +36,10 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<(), RegistryError> {
         let Candidate { kind, name, subresource, old, new } = candidate;
+        // A controller only copies what a client has written, perhaps with an earlier release.
+        if options.user.is_some() {
+            size::check(kind, new, old)?;
+        }
         strategy::of(kind).check(self, candidate)?;
         self.admitter().validate(kind, subresource, old, new)?;
         options.admit(new)?;

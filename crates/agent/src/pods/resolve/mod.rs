@@ -62,6 +62,7 @@ pub fn handler(pod: &Pod) -> Result<Option<String>, String> {
 /// The message names the field and the remedy.
 pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), String> {
     let Some(spec) = &pod.spec else { return Ok(()) };
+    super::budget::check_counts(spec)?;
     isolation::check_pod(spec)?;
     for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
         isolation::check_container(pod, container, host)?;

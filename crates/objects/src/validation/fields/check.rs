@@ -132,6 +132,7 @@ fn holds(when: When, site: Site<'_>) -> bool {
         When::Is(text) => {
             site.value == text || text.parse().is_ok_and(|flag: bool| *site.value == flag)
         }
+        When::IsNot(text) => site.value != text,
         When::If(_, condition) => condition(site),
     }
 }
@@ -194,6 +195,11 @@ pub(super) fn spec_of(kind: &Kind) -> Option<(&'static LazyLock<Node>, &'static 
         ("batch", "CronJob") => Some((&POD, "spec.jobTemplate.spec.template.spec")),
         _ => None,
     }
+}
+
+/// The path of a kind's pod spec, if it has one.
+pub(crate) fn pod_spec_path(kind: &Kind) -> Option<&'static str> {
+    spec_of(kind).filter(|_| kind.kind != "Service").map(|(_, path)| path)
 }
 
 /// Whether objects of this kind can have [`warnings`].

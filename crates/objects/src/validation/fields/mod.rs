@@ -12,7 +12,7 @@ use serde_json::Value;
 
 pub use annotations::{IGNORED_ANNOTATIONS, IgnoredAnnotations};
 pub use check::{is_covered, warnings};
-pub(crate) use check::{refuse_in_pod, refuse_in_service};
+pub(crate) use check::{pod_spec_path, refuse_in_pod, refuse_in_service};
 pub use table::TABLE;
 
 /// The verdicts on the fields of one API type. Lists of fields are separated by spaces.
@@ -61,6 +61,8 @@ pub enum When {
     Set,
     /// This string or boolean.
     Is(&'static str),
+    /// Any value of an enumeration but this one, including those that Kubernetes adds later.
+    IsNot(&'static str),
     /// A description for the reference, and the condition.
     If(&'static str, fn(Site<'_>) -> bool),
 }
@@ -75,6 +77,8 @@ pub struct Site<'a> {
     value: &'a Value,
 }
 
+#[cfg(test)]
+mod enums_test;
 #[cfg(test)]
 mod refusals_test;
 #[cfg(test)]
