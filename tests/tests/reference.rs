@@ -93,6 +93,7 @@ fn the_field_reference_is_current() -> Result<()> {
                 let value = match rule.when {
                     When::Set => "any".to_owned(),
                     When::Is(value) => format!("`{value}`"),
+                    When::IsNot(value) => format!("other than `{value}`"),
                     When::If(description, _) => description.to_owned(),
                 };
                 let fields = code(rule.fields);

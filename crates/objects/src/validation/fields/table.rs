@@ -3,7 +3,7 @@
 use std::net::Ipv6Addr;
 
 use super::Verdict::{Blocked, Conditional, Honoured, Ignored, Refused};
-use super::When::{If, Is, Set};
+use super::When::{If, Is, IsNot, Set};
 use super::{Rule, Site, Type, Verdict, When};
 
 const NO_CLAIMS: &str =
@@ -79,7 +79,7 @@ pub static TABLE: &[Type] = &[
     ]),
     entry("ContainerResizePolicy", "resourceName restartPolicy", &[]),
     entry("ContainerRestartRule", "exitCodes", &[
-        rule("action", Is("RestartAllContainers"), Ignored,
+        rule("action", IsNot("Restart"), Ignored,
             "containers are restarted only one by one; use Restart"),
     ]),
     entry("ContainerRestartRuleOnExitCodes", "operator values", &[]),
@@ -91,7 +91,7 @@ pub static TABLE: &[Type] = &[
         rule("defaultUser", Set, Ignored, NO_OWNER),
     ]),
     entry("EmptyDirVolumeSource", "mode sizeLimit", &[
-        rule("medium", If("other than `Memory`", is_not_memory), Ignored,
+        rule("medium", IsNot("Memory"), Ignored,
             "the volume is on disk; use Memory, or remove the field"),
     ]),
     entry("EnvFromSource", "configMapRef prefix secretRef", &[]),
@@ -112,11 +112,11 @@ pub static TABLE: &[Type] = &[
     entry("EphemeralVolumeSource", "volumeClaimTemplate", &[]),
     entry("ExecAction", "command", &[]),
     entry("GRPCAction", "port service", &[
-        rule("mode", Is("TLS"), Ignored,
+        rule("mode", IsNot("Plaintext"), Ignored,
             "gRPC probes connect without TLS; use a plaintext port or an exec probe"),
     ]),
     entry("HTTPGetAction", "host httpHeaders path port scheme", &[
-        rule("protocol", Is("HTTP2"), Ignored,
+        rule("protocol", IsNot("HTTP1"), Ignored,
             "probes and hooks use HTTP/1.1; serve that too, or use a grpc or exec probe"),
     ]),
     entry("HTTPHeader", "name value", &[]),
@@ -127,7 +127,9 @@ pub static TABLE: &[Type] = &[
     ]),
     entry("LabelSelector", "matchExpressions matchLabels", &[]),
     entry("LabelSelectorRequirement", "key operator values", &[]),
-    entry("Lifecycle", "postStart preStop stopSignal", &[]),
+    entry("Lifecycle", "postStart preStop", &[
+        rule("stopSignal", Set, Conditional, "Docker must know the signal"),
+    ]),
     entry("LifecycleHandler", "exec httpGet sleep tcpSocket", &[]),
     entry("LocalObjectReference", "name", &[]),
     entry("NFSVolumeSource", "path readOnly server", &[]),
@@ -305,10 +307,6 @@ const fn rule(fields: &'static str, when: When, verdict: Verdict, note: &'static
 
 fn is_not_empty(site: Site<'_>) -> bool {
     site.value.as_object().is_some_and(|object| !object.is_empty())
-}
-
-fn is_not_memory(site: Site<'_>) -> bool {
-    site.value != "Memory"
 }
 
 /// Nodes do not forward SCTP. On the host network nothing is forwarded.

@@ -76,7 +76,7 @@ fn example(field: &str, rule: &Rule) -> Value {
         ("ports" | "resizePolicy" | "restartPolicyRules", _) => json!([{}]),
         ("restartPolicy", _) => json!("Always"),
         ("generateName" | "name" | "namespace", _) => json!("a"),
-        ("medium", _) => json!("HugePages"),
+        (_, When::IsNot(_)) => json!("Other"),
         _ => json!({}),
     };
     json!({field: value})
