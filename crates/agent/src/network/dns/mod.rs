@@ -5,9 +5,12 @@
 //! server answers cluster names from that file, and forwards other queries to the node's upstream
 //! DNS servers.
 
+mod cache;
 mod compose;
 mod files;
+mod health;
 mod listener;
+mod loopback;
 mod process;
 mod query;
 mod records;
@@ -31,7 +34,7 @@ pub const DOMAIN: &str = "cluster.local";
 const PORT: u16 = 53;
 const MAX_MESSAGE_BYTES: usize = 65_535;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Transport {
     Udp,
     Tcp,

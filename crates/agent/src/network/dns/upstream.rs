@@ -1,36 +1,57 @@
-//! DNS forwarder: sends queries to the servers in the node's `resolv.conf`.
+//! DNS forwarder: sends queries to the servers in the node's `resolv.conf`, in their order
+//! except that those that are down go last.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use nix::net::if_::if_nametoindex;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tracing::debug;
 
-use super::{MAX_MESSAGE_BYTES, Transport, resolv_conf};
+use super::cache::Cache;
+use super::health::Health;
+use super::{MAX_MESSAGE_BYTES, Transport, loopback, resolv_conf};
 
 /// Concurrent upstream queries; further ones are dropped.
 pub const MAX_UPSTREAM_QUERIES: usize = 256;
 /// Timeout of a query to one upstream server.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
+/// Further servers in a file are ignored.
+const MAX_SERVERS: usize = 8;
+/// Lists the servers behind systemd-resolved's stub.
+const RESOLVED_UPLINKS: &str = "/run/systemd/resolve/resolv.conf";
 
 /// The node's own DNS servers.
 pub struct Upstream {
     config: PathBuf,
+    uplinks: PathBuf,
     port: u16,
     /// This server's address. The node may list it, but forwarding to it would be a loop.
     own: IpAddr,
     permits: Arc<Semaphore>,
+    health: Arc<Mutex<Health>>,
+    /// With the servers that filled it.
+    cache: Mutex<(Vec<SocketAddr>, Cache)>,
 }
 
 impl Upstream {
     /// The servers that the file `config` lists, at `port`.
     pub fn new(config: PathBuf, port: u16, own: IpAddr) -> Self {
-        Self { config, port, own, permits: Arc::new(Semaphore::new(MAX_UPSTREAM_QUERIES)) }
+        Self {
+            config,
+            uplinks: RESOLVED_UPLINKS.into(),
+            port,
+            own,
+            permits: Arc::new(Semaphore::new(MAX_UPSTREAM_QUERIES)),
+            health: Arc::default(),
+            cache: Mutex::default(),
+        }
     }
 
     /// A permit for one query, unless too many are in flight.
@@ -38,30 +59,110 @@ impl Upstream {
         Arc::clone(&self.permits).try_acquire_owned().ok()
     }
 
-    fn servers(&self) -> Vec<SocketAddr> {
+    fn servers(&self, file: &Path) -> Vec<SocketAddr> {
         // Read in place: the file is tiny, and the process has no thread pool.
-        let config = resolv_conf::parse(&std::fs::read_to_string(&self.config).unwrap_or_default());
-        let ips = config.servers.iter().filter_map(|server| server.parse::<IpAddr>().ok());
-        ips.filter(|ip| *ip != self.own).map(|ip| SocketAddr::new(ip, self.port)).collect()
+        let config = resolv_conf::parse(&std::fs::read_to_string(file).unwrap_or_default());
+        let servers = config.servers.iter().filter_map(|server| parse_server(server, self.port));
+        servers.filter(|server| server.ip() != self.own).take(MAX_SERVERS).collect()
     }
 
-    /// Tries the servers in order, and returns the first response.
+    /// The response from the cache, or from the first server that has one.
     pub async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-        for server in self.servers() {
-            let asked = async {
-                match transport {
-                    Transport::Udp => ask_udp(server, query).await,
-                    Transport::Tcp => ask_tcp(server, query).await,
-                }
+        let servers = self.servers(&self.config);
+        if let Some(response) = self.cached(&servers, query, transport) {
+            return Some(response);
+        }
+        let (server, mut response) = self.ask_in_turn(servers, query, transport).await?;
+        let hostname = || std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        if server.ip().is_loopback()
+            && let Some(stripped) = loopback::without_node(&response, hostname)
+        {
+            // The servers behind the local resolver may know the node's real address.
+            let direct = self.ask_in_turn(self.servers(&self.uplinks), query, transport).await;
+            response = match direct {
+                Some((_, direct)) => loopback::without_node(&direct, hostname).unwrap_or(direct),
+                None => stripped,
             };
-            match tokio::time::timeout(UPSTREAM_TIMEOUT, asked).await {
-                Ok(Ok(response)) => return Some(response),
-                Ok(Err(error)) => debug!(%server, %error, "failed to query upstream DNS server"),
-                Err(_) => debug!(%server, "upstream DNS query timed out"),
+        }
+        self.cache.lock().1.insert(query, transport, &response, Instant::now());
+        Some(response)
+    }
+
+    /// Looks a query up in the cache, which is emptied when the servers change.
+    fn cached(
+        &self,
+        servers: &[SocketAddr],
+        query: &[u8],
+        transport: Transport,
+    ) -> Option<Vec<u8>> {
+        let mut cache = self.cache.lock();
+        if cache.0.as_slice() != servers {
+            *cache = (servers.to_vec(), Cache::default());
+        }
+        cache.1.get(query, transport, Instant::now())
+    }
+
+    /// The first response, and its server.
+    async fn ask_in_turn(
+        &self,
+        mut servers: Vec<SocketAddr>,
+        query: &[u8],
+        transport: Transport,
+    ) -> Option<(SocketAddr, Vec<u8>)> {
+        let due = self.health.lock().order(&mut servers, transport, Instant::now());
+        for server in due {
+            let (health, query) = (Arc::clone(&self.health), query.to_vec());
+            // Task "dns probe": no client waits for it.
+            tokio::spawn(async move {
+                if ask(server, &query, transport).await.is_some() {
+                    health.lock().responded(server, transport);
+                }
+            });
+        }
+        for (index, &server) in servers.iter().enumerate() {
+            let Some(response) = ask(server, query, transport).await else { continue };
+            // Only now are the others to blame: some names time out on every server.
+            let mut health = self.health.lock();
+            health.responded(server, transport);
+            for silent in &servers[..index] {
+                health.failed(*silent, transport, Instant::now());
             }
+            return Some((server, response));
         }
         None
     }
+}
+
+/// Parses an address that may have a scope, as in `fe80::1%eth0` or `fe80::1%2`.
+fn parse_server(text: &str, port: u16) -> Option<SocketAddr> {
+    let Some((ip, scope)) = text.split_once('%') else {
+        return Some(SocketAddr::new(text.parse().ok()?, port));
+    };
+    let scope = scope.parse::<u32>().ok().or_else(|| if_nametoindex(scope).ok())?;
+    Some(SocketAddr::V6(SocketAddrV6::new(ip.parse().ok()?, port, 0, scope)))
+}
+
+/// One exchange, with a timeout. It uses a random ID, so that a pod cannot forge a response to its
+/// own query and poison the cache.
+async fn ask(server: SocketAddr, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
+    let id = *query.first_chunk::<2>()?;
+    let mut sent = query.to_vec();
+    *sent.first_chunk_mut::<2>()? = rand::random::<u16>().to_be_bytes();
+    let asked = async {
+        match transport {
+            Transport::Udp => ask_udp(server, &sent).await,
+            Transport::Tcp => ask_tcp(server, &sent).await,
+        }
+    };
+    match tokio::time::timeout(UPSTREAM_TIMEOUT, asked).await {
+        Ok(Ok(mut response)) => {
+            *response.first_chunk_mut::<2>()? = id;
+            return Some(response);
+        }
+        Ok(Err(error)) => debug!(%server, %error, "failed to query upstream DNS server"),
+        Err(_) => debug!(%server, "upstream DNS query timed out"),
+    }
+    None
 }
 
 /// One exchange over UDP, without a timeout.
@@ -103,3 +204,7 @@ pub async fn write_message(stream: &mut TcpStream, message: &[u8]) -> io::Result
     let framed = [&length.to_be_bytes()[..], message].concat();
     stream.write_all(&framed).await
 }
+
+#[cfg(test)]
+#[path = "upstream_test.rs"]
+mod tests;
