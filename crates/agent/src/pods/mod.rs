@@ -17,6 +17,7 @@ pub mod status;
 pub mod steps;
 pub mod termination;
 mod throttle;
+mod unenforced;
 pub mod volumes;
 pub mod worker;
 

@@ -2,79 +2,71 @@
 //! registry. No I/O.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::HashSet;
 
-use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{Pod, Secret};
-use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::assignments::lookup::Lookup;
 use crate::runtime::Credentials;
+use crate::runtime::docker::auth_config::{field, user};
 use crate::runtime::docker::spec::{HUB, registry_host, split_reference};
 
-/// Content of a Secret of type `kubernetes.io/dockerconfigjson`. The older `kubernetes.io/dockercfg`
-/// has the map alone.
-#[derive(Deserialize)]
-struct Config {
-    auths: BTreeMap<String, Value>,
+/// What a pod's Secrets hold for an image.
+#[derive(Default)]
+pub struct PullSecrets {
+    /// The matching credentials, those for the longest path first.
+    pub credentials: Vec<Credentials>,
+    /// Why Secrets or entries were skipped. They do not block the pull: the image may be public.
+    pub problems: Vec<String>,
 }
 
-/// What is said of a registry.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Entry {
-    username: String,
-    password: String,
-    /// "username:password", which counts more than the two.
-    auth: ByteString,
-}
-
-/// The credentials that may be good for an image, those for the longest path first. A Secret that is
-/// missing holds no pull up: the image may be anybody's to have.
+/// Searches the pod's `imagePullSecrets`.
 #[must_use]
-pub fn find(pod: &Pod, image: &str, lookup: &dyn Lookup) -> Vec<Credentials> {
+pub fn find(pod: &Pod, image: &str, lookup: &dyn Lookup) -> PullSecrets {
     let (registry, path) = registry_of(image);
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let secrets = pod.spec.iter().flat_map(|spec| spec.image_pull_secrets.iter().flatten());
-    let mut seen = std::collections::HashSet::new();
-    let secrets = secrets.filter(|secret| seen.insert(&secret.name));
-    let secrets = secrets.filter_map(|secret| lookup.secret(namespace, &secret.name));
-    let mut found = Vec::new();
-    for (place, entry) in secrets.flat_map(|secret| entries(&secret)) {
-        let (host, folder) = place_of(&place);
-        if !same_host(host, registry) || !path.starts_with(&folder) {
+    let mut seen = HashSet::new();
+    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    for name in secrets.map(|secret| &secret.name).filter(|name| seen.insert(*name)) {
+        let Some(secret) = lookup.secret(namespace, name) else {
+            problems.push(format!("Secret \"{name}\" does not exist"));
             continue;
+        };
+        let Some(entries) = entries(&secret) else {
+            problems.push(format!("Secret \"{name}\" has no valid .dockerconfigjson"));
+            continue;
+        };
+        for (place, entry) in entries {
+            let (host, folder) = place_of(&place);
+            if !same_host(host, registry) || !path.starts_with(&folder) {
+                continue;
+            }
+            match user(&entry) {
+                Ok((username, password)) => {
+                    let registry = registry.to_owned();
+                    found.push((folder.len(), Credentials { registry, username, password }));
+                }
+                Err(problem) => problems.push(format!(
+                    "Secret \"{name}\" has an invalid entry for {registry}: {problem}"
+                )),
+            }
         }
-        let Some((username, password)) = user(entry) else { continue };
-        found.push((
-            folder.len(),
-            Credentials { registry: registry.to_owned(), username, password },
-        ));
     }
     found.sort_by_key(|(length, _)| Reverse(*length));
-    found.into_iter().map(|(_, credentials)| credentials).collect()
+    let credentials = found.into_iter().map(|(_, credentials)| credentials).collect();
+    PullSecrets { credentials, problems }
 }
 
-fn entries(secret: &Secret) -> BTreeMap<String, Value> {
-    let Some(data) = &secret.data else { return BTreeMap::new() };
+/// The entries by registry. The older `.dockercfg` has the map without `auths` around it.
+fn entries(secret: &Secret) -> Option<Map<String, Value>> {
+    let data = secret.data.as_ref()?;
     if let Some(text) = data.get(".dockerconfigjson") {
-        let config = serde_json::from_slice(&text.0);
-        return config.map(|config: Config| config.auths).unwrap_or_default();
+        let config: Value = serde_json::from_slice(&text.0).ok()?;
+        return field(&config, "auths")?.as_object().cloned();
     }
-    let older = data.get(".dockercfg").and_then(|text| serde_json::from_slice(&text.0).ok());
-    older.unwrap_or_default()
-}
-
-/// Username and password.
-fn user(entry: Value) -> Option<(String, String)> {
-    let entry: Entry = serde_json::from_value(entry).ok()?;
-    let both = String::from_utf8(entry.auth.0).ok()?;
-    let user = match both.split_once(':') {
-        Some((username, password)) => (username.to_owned(), password.to_owned()),
-        None => (entry.username, entry.password),
-    };
-    Some(user).filter(|(username, _)| !username.is_empty())
+    serde_json::from_slice(&data.get(".dockercfg")?.0).ok()
 }
 
 /// An image's registry, and its path there with a slash at its end.
@@ -106,7 +98,7 @@ fn place_of(entry: &str) -> (&str, String) {
 fn same_host(wanted: &str, host: &str) -> bool {
     let (wanted, host) = (wanted.split('.'), host.split('.'));
     wanted.clone().count() == host.clone().count()
-        && wanted.zip(host).all(|(wanted, part)| wanted == "*" || wanted == part)
+        && wanted.zip(host).all(|(wanted, part)| wanted == "*" || wanted.eq_ignore_ascii_case(part))
 }
 
 #[cfg(test)]

@@ -1,15 +1,17 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use k8s_openapi::ByteString;
 use quorate_proto::v1;
 use serde_json::json;
 
 use super::*;
 use crate::assignments::{Assignments, SharedLookup};
 
-/// The users that may pull an image, by these Secrets and one that is missing.
-fn users(image: &str, secrets: &[(&str, Value)]) -> Vec<String> {
+/// Searches these Secrets and one that is missing.
+fn search(image: &str, secrets: &[(&str, Value)]) -> PullSecrets {
     let mut all = Assignments::default();
     let names: Vec<String> = (0..=secrets.len()).map(|number| number.to_string()).collect();
     let set = secrets.iter().zip(&names).map(|((key, content), name)| {
@@ -24,8 +26,12 @@ fn users(image: &str, secrets: &[(&str, Value)]) -> Vec<String> {
     let pod = json!({"metadata": {"name": "p", "namespace": "d"},
         "spec": {"containers": [], "imagePullSecrets": names}});
     let lookup = SharedLookup(Arc::new(parking_lot::RwLock::new(all)));
-    let found = find(&serde_json::from_value(pod).unwrap(), image, &lookup);
-    found
+    find(&serde_json::from_value(pod).unwrap(), image, &lookup)
+}
+
+fn users(image: &str, secrets: &[(&str, Value)]) -> Vec<String> {
+    search(image, secrets)
+        .credentials
         .into_iter()
         .map(|one| format!("{}:{} {}", one.username, one.password, one.registry))
         .collect()
@@ -44,6 +50,8 @@ fn an_entry_is_for_the_images_of_its_registry_and_path() {
         ("team/app", "docker.io/team", true),
         ("teams/app", "docker.io/team", false),
         ("ubuntu", "host", false),
+        ("ubuntu", "Index.Docker.io", true),
+        ("team.azurecr.io/app", "Team.azurecr.io", true),
         ("host:5000/app:1", "host:5000", true),
         ("host:5000/app", "http://host:5000/v2/", true),
         ("host:5000/app", "host", false),
@@ -73,4 +81,16 @@ fn all_forms_are_read_and_the_most_specific_goes_first() {
     let secrets = [(".dockerconfigjson", both), (".dockercfg", older), ("unknown", json!({}))];
     let found = users("host.org/team/app", &secrets);
     assert_eq!(found, ["team:t host.org", "older:o host.org", "a:b:c host.org"]);
+}
+
+#[test]
+fn skipped_secrets_and_entries_are_reported() {
+    let entries = json!({"Auths": {"host.org": {"auth": "!"}, "other.org": {"auth": "!"}}});
+    let found = search("host.org/app", &[(".dockerconfigjson", entries), ("unknown", json!({}))]);
+    assert!(found.credentials.is_empty());
+    assert_eq!(found.problems.len(), 3);
+    let expected = ["does not exist", "no valid .dockerconfigjson", "invalid entry for host.org"];
+    for (problem, expected) in found.problems.iter().zip(expected) {
+        assert!(problem.contains(expected), "{problem}");
+    }
 }

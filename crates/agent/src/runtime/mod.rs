@@ -249,14 +249,40 @@ pub struct HostInfo {
     pub local: bool,
     /// The engine manages cgroups through systemd, not through the cgroup file system.
     pub systemd_cgroups: bool,
-    /// The directory of its images, writable layers and logs.
+    /// The directory of its images and writable layers, and by default of its logs.
     pub root_dir: Option<PathBuf>,
+    /// The directory of its logs, if that is not `root_dir`.
+    pub log_dir: Option<PathBuf>,
+    /// Those of the cgroup controllers "memory", "cpu" and "pids" whose limits it ignores.
+    pub missing_controllers: Vec<&'static str>,
     /// It applies AppArmor profiles.
     pub apparmor: bool,
     /// It applies SELinux labels.
     pub selinux: bool,
     /// It can make mounts read-only recursively.
     pub recursive_read_only: bool,
+}
+
+impl HostInfo {
+    /// Which resource limits this node ignores, and the remedy; none if it enforces all.
+    #[must_use]
+    pub fn unenforced_limits(&self) -> Option<String> {
+        if self.missing_controllers.is_empty() {
+            return None;
+        }
+        let names = self.missing_controllers.join(", ");
+        let remedy = if self.missing_controllers == ["memory"] {
+            "add cgroup_enable=memory to the kernel command line (/boot/firmware/cmdline.txt on a \
+             Raspberry Pi) and reboot"
+        } else {
+            "enable them in the kernel (cgroup_enable=memory on its command line, no \
+             cgroup_disable), or delegate them to Docker if it is rootless or nested"
+        };
+        Some(format!(
+            "resource limits are not enforced, because Docker lacks cgroup controllers ({names}); \
+             {remedy}"
+        ))
+    }
 }
 
 /// What the engine says of itself.
@@ -266,9 +292,9 @@ pub struct RuntimeInfo {
     pub name: String,
     /// Its version.
     pub version: String,
-    /// The OCI runtimes that it offers. Read only at startup.
+    /// The OCI runtimes that it offers.
     pub handlers: Vec<String>,
-    /// Like `handlers`, read only at startup.
+    /// What it and its machine support.
     pub host: HostInfo,
 }
 
@@ -358,7 +384,8 @@ pub trait Runtime: Send + Sync + 'static {
         true
     }
 
-    /// Is it there? Cheap; used at start and to report the node's condition.
+    /// Is it there? Cheap; used at start and to report the node's condition. The
+    /// description is that of the last call of [`Self::events`], or of the connection.
     async fn info(&self) -> Result<RuntimeInfo, RuntimeError>;
 
     /// Whether containers stop when the engine does.

@@ -133,9 +133,11 @@ impl Monitor {
         let mut add = |signal, available, capacity| {
             readings.push(Reading { signal, available, capacity });
         };
+        let log_disk = self.context.host.log_dir.as_deref().and_then(|dir| filesystem(dir).ok());
         for (disk, bytes, inodes) in [
             (filesystem(&self.data_dir).ok(), Signal::NodeBytes, Signal::NodeInodes),
             (self.engine_disk(), Signal::ImageBytes, Signal::ImageInodes),
+            (log_disk, Signal::ImageBytes, Signal::ImageInodes),
         ] {
             let Some(disk) = disk else { continue };
             add(bytes, disk.available, disk.capacity);

@@ -56,8 +56,14 @@ pub(super) async fn ensure_image(
     }
     events.normal(part, "Pulling", format!("Pulling image \"{image}\""));
     let begun = tokio::time::Instant::now();
-    let credentials = pull_secrets::find(pod, &image, &SharedLookup(context.objects.clone()));
-    context.runtime.pull_image(&image, &credentials).await.map_err(failed)?;
+    let secrets = pull_secrets::find(pod, &image, &SharedLookup(context.objects.clone()));
+    let pulled = context.runtime.pull_image(&image, &secrets.credentials).await;
+    if matches!(pulled, Err(ImageError::Pull { .. })) && !secrets.problems.is_empty() {
+        let remedy = "create it with `kubectl create secret docker-registry`";
+        let message = format!("{}; {remedy}", secrets.problems.join("; "));
+        events.warning(part, "FailedToRetrieveImagePullSecret", message);
+    }
+    pulled.map_err(failed)?;
     // A pull also adds an image when the tag has moved.
     let after = context.runtime.image(&image).await?.unwrap_or_default();
     if before.is_none_or(|before| before.id != after.id) {

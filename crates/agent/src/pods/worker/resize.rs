@@ -17,8 +17,9 @@ use tokio::time::Instant;
 use crate::pods::context::Context;
 use crate::pods::plan::Kill;
 use crate::pods::status::conditions;
+use crate::pods::unenforced;
 use crate::resources::{Cgroup, qos};
-use crate::runtime::{ContainerInfo, RunState};
+use crate::runtime::{ContainerInfo, HostInfo, RunState};
 
 const PENDING: &str = "PodResizePending";
 const IN_PROGRESS: &str = "PodResizeInProgress";
@@ -61,7 +62,7 @@ impl Resize {
         pod: &Arc<Pod>,
         present: &[ContainerInfo],
     ) -> Arc<Pod> {
-        let before = self.allocated.take().unwrap_or_else(|| recover(pod, present));
+        let before = self.allocated.take().unwrap_or_else(|| recover(&context.host, pod, present));
         let mut allocated = pod.clone();
         self.pending = None;
         if !same_resources(&before, pod) {
@@ -260,7 +261,7 @@ fn larger(new: Option<&ResourceRequirements>, old: Option<&ResourceRequirements>
 }
 
 /// The pod with the resources that were in force when this worker started.
-fn recover(pod: &Arc<Pod>, present: &[ContainerInfo]) -> Arc<Pod> {
+fn recover(host: &HostInfo, pod: &Arc<Pod>, present: &[ContainerInfo]) -> Arc<Pod> {
     let Some(status) = pod.status.as_ref().filter(|_| !present.is_empty()) else {
         return pod.clone();
     };
@@ -271,13 +272,14 @@ fn recover(pod: &Arc<Pod>, present: &[ContainerInfo]) -> Arc<Pod> {
         let running =
             present.iter().find(|r| r.container == container.name && r.state == RunState::Running);
         if let Some(resources) = shown.and_then(|shown| shown.resources.clone()) {
-            container.resources = Some(resources);
+            container.resources =
+                Some(unenforced::restore(host, resources, container.resources.as_ref()));
         } else if let Some(record) = running {
             recover_limits(pod, container, record);
         }
     }
-    if let Some(spec) = result.spec.as_mut().filter(|_| status.resources.is_some()) {
-        spec.resources.clone_from(&status.resources);
+    if let (Some(spec), Some(shown)) = (result.spec.as_mut(), status.resources.clone()) {
+        spec.resources = Some(unenforced::restore(host, shown, spec.resources.as_ref()));
     }
     Arc::new(result)
 }

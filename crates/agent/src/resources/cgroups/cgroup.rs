@@ -184,6 +184,31 @@ impl Cgroup {
         self.number("pids.current").unwrap_or(0)
     }
 
+    /// Whether it or a descendant has processes. Needs no controller.
+    pub(super) fn has_processes(&self) -> bool {
+        if self.pids() > 0 {
+            return true;
+        }
+        if self.mount.unified {
+            return may_match(&self.file("cgroup.events"), |text| field(text, "populated") > 0);
+        }
+        subdirectories(&self.mount.dir).iter().any(|root| lists_processes(&root.join(&self.path)))
+    }
+
+    /// Makes an OOM kill end all processes of the container with this ID, whose cgroup is this one
+    /// or an ancestor. Does nothing without the memory controller of cgroup v2.
+    ///
+    /// # Errors
+    /// When the setting cannot be written.
+    pub fn set_oom_group(&self, container_id: &str) -> io::Result<()> {
+        let is_container = |path: &&Path| {
+            path.file_name().is_some_and(|name| name.to_string_lossy().contains(container_id))
+        };
+        let Some(path) = self.path.ancestors().find(is_container) else { return Ok(()) };
+        let file = self.mount.dir.join(path).join("memory.oom.group");
+        if self.mount.unified && file.exists() { write(&file, "1") } else { Ok(()) }
+    }
+
     /// Its CPU shares; approximate on cgroup v2.
     pub(super) fn cpu_shares(&self) -> i64 {
         let read = |name| self.number(name).and_then(|number| i64::try_from(number).ok());
@@ -297,6 +322,19 @@ pub(super) fn field(text: &str, key: &str) -> u64 {
         if words.next()? == key { words.next()?.parse().ok() } else { None }
     });
     value.unwrap_or(0)
+}
+
+/// Whether a file's content matches. An unreadable file does, and a missing one does not.
+fn may_match(file: &Path, test: impl FnOnce(&str) -> bool) -> bool {
+    match fs::read_to_string(file) {
+        Ok(text) => test(&text),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
+}
+
+fn lists_processes(dir: &Path) -> bool {
+    may_match(&dir.join("cgroup.procs"), |text| !text.trim().is_empty())
+        || subdirectories(dir).iter().any(|child| lists_processes(child))
 }
 
 /// Without symbolic links, which are aliases of v1 hierarchies.

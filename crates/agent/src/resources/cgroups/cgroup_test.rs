@@ -71,3 +71,37 @@ fn a_v2_weight_survives_being_read_as_shares() {
         assert_eq!(Limits::weight_only(cgroup.cpu_shares()).cpu_weight(), weight);
     }
 }
+
+#[test]
+fn processes_are_found_without_the_pids_controller() {
+    let dir = tempfile::tempdir().unwrap();
+    let v1 = Cgroup::new(Mount::at(dir.path()), "pod");
+    let container = v1.child("container").dir("systemd");
+    fs::create_dir_all(&container).unwrap();
+    for (list, expected) in [("", false), ("7\n", true)] {
+        fs::write(container.join("cgroup.procs"), list).unwrap();
+        assert_eq!(v1.has_processes(), expected);
+    }
+    fs::write(dir.path().join("cgroup.controllers"), "").unwrap();
+    let v2 = Cgroup::new(Mount::at(dir.path()), "pod");
+    assert!(!v2.has_processes());
+    for (events, expected) in [("populated 0\nfrozen 0\n", false), ("populated 1\n", true)] {
+        fill(&v2, &[("cgroup.events", events)]);
+        assert_eq!(v2.has_processes(), expected);
+    }
+}
+
+#[test]
+fn only_the_containers_cgroup_becomes_an_oom_group() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("cgroup.controllers"), "memory").unwrap();
+    let pod = Cgroup::new(Mount::at(dir.path()), "pod");
+    let container = pod.child("docker-abc.scope");
+    let inner = container.child("init.scope");
+    let all = [&pod, &container, &inner];
+    all.iter().for_each(|cgroup| fill(cgroup, &[("memory.oom.group", "0")]));
+    inner.set_oom_group("other").unwrap();
+    assert_eq!(all.map(|cgroup| cgroup.text("memory.oom.group")), ["0", "0", "0"]);
+    inner.set_oom_group("abc").unwrap();
+    assert_eq!(all.map(|cgroup| cgroup.text("memory.oom.group")), ["0", "1", "0"]);
+}

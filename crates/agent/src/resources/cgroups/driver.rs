@@ -67,7 +67,7 @@ impl Driver {
     pub(super) fn remove(&self, cgroup: &Cgroup) -> io::Result<()> {
         if let Self::Systemd(systemd) = self {
             systemd.remove(cgroup)?;
-            if cgroup.pids() > 0 {
+            if cgroup.has_processes() {
                 return Ok(());
             }
         }

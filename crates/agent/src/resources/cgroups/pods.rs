@@ -128,6 +128,12 @@ impl PodCgroups {
         }
     }
 
+    /// Whether the machine has cgroup v2.
+    #[must_use]
+    pub fn is_unified(&self) -> bool {
+        self.cgroups.root.is_unified()
+    }
+
     /// The cgroup of a pod, including one that an earlier agent created.
     #[must_use]
     pub fn pod(&self, uid: &str) -> Option<Cgroup> {

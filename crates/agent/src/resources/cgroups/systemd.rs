@@ -68,7 +68,7 @@ impl Systemd {
         for child in slice.children().iter().filter(|child| child.name().ends_with(SLICE)) {
             self.remove(child)?;
         }
-        if slice.pids() > 0 {
+        if slice.has_processes() {
             return Ok(());
         }
         self.run(&["stop", slice.name()], &[])?;

@@ -182,7 +182,7 @@ impl Tree {
         } else {
             self.leftovers.lock().insert(uid.to_owned(), cgroup.clone());
         }
-        if cgroup.pids() == 0 {
+        if !cgroup.has_processes() {
             self.pods.lock().remove(uid);
         } else if let Some(entry) = self.pods.lock().get_mut(uid) {
             (entry.applied, entry.cpu_shares) = (None, 0);

@@ -25,6 +25,8 @@ struct Engine {
     pause: AtomicBool,
     /// Somebody else has the address of the container that is started next.
     taken: AtomicBool,
+    /// It reports a newer version.
+    upgraded: AtomicBool,
     /// How often its one container was inspected.
     inspections: AtomicUsize,
     /// The user whom registries know, as a part of the header.
@@ -40,7 +42,15 @@ impl Engine {
         let (pulls, receiver) = mpsc::unbounded_channel();
         let (pause, taken) = (AtomicBool::new(false), AtomicBool::new(false));
         let inspections = AtomicUsize::new(0);
-        let engine = Arc::new(Self { host, pause, taken, inspections, known: known.into(), pulls });
+        let engine = Arc::new(Self {
+            host,
+            pause,
+            taken,
+            upgraded: AtomicBool::new(false),
+            inspections,
+            known: known.into(),
+            pulls,
+        });
         let serving = Arc::clone(&engine);
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -90,6 +100,8 @@ impl Engine {
             ("200 OK", r#"{"Version": "1", "ApiVersion": "1.44", "Arch": "amd64"}"#)
         } else if !request.contains(" /v1.44/") {
             ("400 Bad Request", r#"{"message": "no API version"}"#)
+        } else if request.contains("/info") && self.upgraded.load(Ordering::Relaxed) {
+            ("200 OK", r#"{"ServerVersion": "2", "SecurityOptions": ["name=apparmor"]}"#)
         } else if request.contains("/info") {
             ("200 OK", "{}")
         } else if request.contains("/containers/json") {
@@ -214,4 +226,27 @@ async fn only_a_malformed_name_fails_an_image_lookup() {
     assert!(matches!(docker.image("BAD").await, Err(RuntimeError::Failed(_))));
     assert!(matches!(docker.image("damaged").await, Err(RuntimeError::Unavailable(_))));
     assert_eq!(docker.image("quorate/absent").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn credentials_are_sent_in_url_safe_base64() {
+    let (engine, mut pulls) = Engine::start("").await;
+    let docker = engine.connect().await;
+    let (registry, username) = ("host:5000".to_owned(), "u".to_owned());
+    let credentials = Credentials { registry, username, password: "~~~???>>>".into() };
+    docker.pull_image("host:5000/a:1", &[credentials]).await.unwrap();
+    let head = pulls.recv().await.unwrap().to_lowercase();
+    let value = head.lines().find_map(|line| line.strip_prefix("x-registry-auth:")).unwrap();
+    assert!(value.contains('-') && value.contains('_') && !value.contains(['+', '/']), "{value}");
+}
+
+#[tokio::test]
+async fn an_upgrade_is_noticed_at_the_reconnection() {
+    let (engine, _pulls) = Engine::start("").await;
+    let docker = engine.connect().await;
+    assert!(!docker.host().info.apparmor);
+    engine.upgraded.store(true, Ordering::Relaxed);
+    drop(docker.events().await.unwrap());
+    assert_eq!(docker.description.read().info.version, "2");
+    assert!(docker.host().info.apparmor);
 }

@@ -7,6 +7,7 @@ use bollard::models::{SystemInfo, SystemInfoCgroupDriverEnum};
 use tokio::net::UnixStream;
 
 use super::adapter::ApiVersion;
+use super::containerd;
 use crate::runtime::HostInfo;
 
 /// Limit of open files in a container. It was Docker's default for years; since Docker 29 containers
@@ -16,6 +17,8 @@ const CAP_SYS_RESOURCE: u32 = 24;
 /// The first API and kernel with recursively read-only mounts.
 const RECURSIVE_READ_ONLY_API: ApiVersion = (1, 44);
 const RECURSIVE_READ_ONLY_KERNEL: (u32, u32) = (5, 12);
+/// The first API that accepts sysctls of an interface only as endpoint options.
+const ENDPOINT_SYSCTLS_API: ApiVersion = (1, 48);
 
 /// The properties of an engine that affect how containers are created.
 #[derive(Debug, Clone, Default)]
@@ -27,6 +30,8 @@ pub struct Host {
     pub raises_limits: bool,
     /// The limit of open files for containers; none: the engine's default.
     pub open_files: Option<i64>,
+    /// Sysctls of the pod's interface must be options of its network endpoint.
+    pub endpoint_sysctls: bool,
 }
 
 impl Host {
@@ -44,8 +49,15 @@ impl Host {
             )
         });
         let most = read("/proc/sys/fs/nr_open").trim().parse().unwrap_or(OPEN_FILES);
+        let mut info = describe(system, api, pid.is_some());
+        if info.local
+            && let Some(root) = containerd::image_root(system).await
+        {
+            info.log_dir = info.root_dir.replace(root);
+        }
         Self {
-            info: describe(system, api, pid.is_some()),
+            info,
+            endpoint_sysctls: api >= ENDPOINT_SYSCTLS_API,
             raises_limits,
             open_files: raises_limits.then_some(OPEN_FILES.min(most)),
         }
@@ -87,8 +99,16 @@ fn describe(system: &SystemInfo, api: ApiVersion, local: bool) -> HostInfo {
     let kernel = system.kernel_version.as_deref().unwrap_or_default();
     let mut numbers = kernel.split(['.', '-']).map(|number| number.parse::<u32>().unwrap_or(0));
     let kernel = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
+    let controllers = [
+        ("memory", system.memory_limit),
+        ("cpu", system.cpu_cfs_quota),
+        ("pids", system.pids_limit),
+    ];
+    let missing = controllers.into_iter().filter(|(_, supported)| *supported == Some(false));
     HostInfo {
         local,
+        missing_controllers: missing.map(|(name, _)| name).collect(),
+        log_dir: None,
         systemd_cgroups: system.cgroup_driver == Some(SystemInfoCgroupDriverEnum::SYSTEMD),
         root_dir: system.docker_root_dir.as_deref().map(PathBuf::from),
         apparmor: has("name=apparmor"),

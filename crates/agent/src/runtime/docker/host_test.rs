@@ -30,3 +30,13 @@ async fn only_a_loopback_address_is_local() {
         assert_eq!(engine_pid(address).await.is_some(), local, "{address}");
     }
 }
+
+#[test]
+fn missing_controllers_are_reported_with_a_remedy() {
+    let system =
+        SystemInfo { memory_limit: Some(false), pids_limit: Some(true), ..Default::default() };
+    let info = describe(&system, (1, 52), true);
+    assert_eq!(info.missing_controllers, ["memory"]);
+    assert!(info.unenforced_limits().is_some_and(|text| text.contains("cgroup_enable=memory")));
+    assert_eq!(describe(&SystemInfo::default(), (1, 52), true).unenforced_limits(), None);
+}

@@ -1,48 +1,25 @@
 //! The node's own registry credentials: what `docker login` stored for the agent's user.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
 use bollard::auth::DockerCredentials;
-use k8s_openapi::ByteString;
 use nix::unistd::{Uid, User};
-use serde::Deserialize;
+use serde_json::Value;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 use tracing::warn;
 
+use super::auth_config::{field, text, user};
 use super::spec::{registry_host, registry_of, server_address};
 
 const HELPER_TIMEOUT: Duration = Duration::from_secs(20);
 /// The user name with which a credential helper marks an identity token.
 const TOKEN_USER: &str = "<token>";
-
-/// The Docker CLI's config.json.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Config {
-    auths: BTreeMap<String, Entry>,
-    creds_store: String,
-    cred_helpers: BTreeMap<String, String>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Entry {
-    /// "username:password".
-    auth: ByteString,
-    identitytoken: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct HelperOutput {
-    username: String,
-    secret: String,
-}
+/// What a credential helper prints for a registry that it does not know.
+const NOT_FOUND: &str = "credentials not found";
 
 /// Where the Docker CLI keeps its configuration.
 pub fn config_file() -> Option<PathBuf> {
@@ -69,40 +46,66 @@ pub async fn find(file: &Path, image: &str) -> Option<DockerCredentials> {
 }
 
 async fn read(file: &Path, registry: &str) -> io::Result<Option<DockerCredentials>> {
-    let config: Config = match tokio::fs::read(file).await {
+    let config: Value = match tokio::fs::read(file).await {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         // The parser's message could quote a password.
-        text => serde_json::from_slice(&text?)
+        content => serde_json::from_slice(&content?)
             .map_err(|e| io::Error::other(format!("invalid content in line {}", e.line())))?,
     };
     let address = server_address(registry);
-    let entry = config.auths.into_iter().find(|(key, _)| registry_host(key) == registry);
-    let helper = config.cred_helpers.into_iter().find(|(key, _)| registry_host(key) == registry);
-    // A login to the default store leaves an empty entry.
-    let store = entry.is_some().then_some(config.creds_store);
-    let helper = helper.map(|(_, name)| name).or(store).filter(|name| !name.is_empty());
-    let mut found =
-        DockerCredentials { serveraddress: Some(address.to_owned()), ..Default::default() };
-    if let Some(helper) = helper {
-        let asked = tokio::time::timeout(HELPER_TIMEOUT, ask_helper(&helper, address)).await;
-        let HelperOutput { username, secret } = asked
-            .unwrap_or_else(|elapsed| Err(elapsed.into()))
-            .map_err(|e| io::Error::other(format!("docker-credential-{helper}: {e}")))?;
-        if username == TOKEN_USER {
-            found.identitytoken = Some(secret);
-        } else {
-            (found.username, found.password) = (Some(username), Some(secret));
-        }
-    } else if let Some((_, entry)) = entry {
-        if let Some((username, password)) = String::from_utf8_lossy(&entry.auth.0).split_once(':') {
-            (found.username, found.password) = (Some(username.into()), Some(password.into()));
-        }
-        found.identitytoken = entry.identitytoken;
+    let mut found = None;
+    if let Some(helper) = helper_of(&config, registry) {
+        let asked = tokio::time::timeout(HELPER_TIMEOUT, ask_helper(helper, address)).await;
+        found = asked.unwrap_or_else(|elapsed| Err(elapsed.into())).unwrap_or_else(|error| {
+            warn!(%error, registry, helper, "failed to run the Docker credential helper");
+            None
+        });
     }
-    Ok((found.username.is_some() || found.identitytoken.is_some()).then_some(found))
+    if found.is_none()
+        && let Some(entry) = entry_of(&config, "auths", registry)
+    {
+        found = from_entry(entry).map_err(io::Error::other)?;
+    }
+    Ok(found.map(|found| DockerCredentials { serveraddress: Some(address.to_owned()), ..found }))
 }
 
-async fn ask_helper(helper: &str, address: &str) -> io::Result<HelperOutput> {
+/// The registry's value in one of the file's maps.
+fn entry_of<'a>(config: &'a Value, map: &str, registry: &str) -> Option<&'a Value> {
+    let mut entries = field(config, map)?.as_object()?.iter();
+    let found = entries.find(|(key, _)| registry_host(key).eq_ignore_ascii_case(registry));
+    found.map(|(_, entry)| entry)
+}
+
+/// The registry's own helper, or else the default one, which needs no entry in `auths`.
+fn helper_of<'a>(config: &'a Value, registry: &str) -> Option<&'a str> {
+    let own = entry_of(config, "credHelpers", registry).and_then(Value::as_str);
+    own.or_else(|| text(config, "credsStore")).filter(|name| !name.is_empty())
+}
+
+fn from_entry(entry: &Value) -> Result<Option<DockerCredentials>, &'static str> {
+    let identitytoken = text(entry, "identitytoken").map(str::to_owned);
+    let (username, password) = match user(entry) {
+        Ok((username, password)) => (Some(username), Some(password)),
+        Err(_) if identitytoken.is_some() => (None, None),
+        // A login through a helper leaves an empty entry.
+        Err(_) if text(entry, "auth").is_none() => return Ok(None),
+        Err(problem) => return Err(problem),
+    };
+    Ok(Some(DockerCredentials { username, password, identitytoken, ..Default::default() }))
+}
+
+fn from_helper(output: &[u8]) -> Option<DockerCredentials> {
+    let output: Value = serde_json::from_slice(output).ok()?;
+    let secret = Some(text(&output, "Secret")?.to_owned());
+    let mut found = DockerCredentials::default();
+    match text(&output, "Username")? {
+        TOKEN_USER => found.identitytoken = secret,
+        username => (found.username, found.password) = (Some(username.to_owned()), secret),
+    }
+    Some(found)
+}
+
+async fn ask_helper(helper: &str, address: &str) -> io::Result<Option<DockerCredentials>> {
     let mut child = Command::new(format!("docker-credential-{helper}"))
         .arg("get")
         .stdin(Stdio::piped())
@@ -114,8 +117,16 @@ async fn ask_helper(helper: &str, address: &str) -> io::Result<HelperOutput> {
         input.write_all(address.as_bytes()).await?;
     }
     let output = child.wait_with_output().await?;
-    serde_json::from_slice(&output.stdout)
-        .map_err(|_| io::Error::other(format!("returned no credentials ({})", output.status)))
+    if output.status.success() {
+        return Ok(from_helper(&output.stdout));
+    }
+    if String::from_utf8_lossy(&output.stdout).contains(NOT_FOUND) {
+        return Ok(None);
+    }
+    Err(io::Error::other(format!(
+        "{}; check `echo {address} | docker-credential-{helper} get` as the agent's user",
+        output.status
+    )))
 }
 
 #[cfg(test)]

@@ -24,3 +24,28 @@ async fn credentials_go_only_to_their_registry() {
         assert_eq!(found.as_deref(), user, "{image}");
     }
 }
+
+#[test]
+fn the_default_helper_is_asked_without_an_entry() {
+    let config = serde_json::json!({"credsStore": "ecr-login", "credHelpers": {"A.org": "own", "b.org": ""}});
+    assert_eq!(helper_of(&config, "a.org"), Some("own"));
+    assert_eq!(helper_of(&config, "b.org"), None);
+    assert_eq!(helper_of(&config, "c.org"), Some("ecr-login"));
+}
+
+#[test]
+fn a_helper_returns_a_password_or_a_token() {
+    let password = from_helper(br#"{"Username": "u", "Secret": "s"}"#).unwrap();
+    assert_eq!(password.password.as_deref(), Some("s"));
+    let token = from_helper(br#"{"Username": "<token>", "Secret": "s"}"#).unwrap();
+    assert_eq!((token.username, token.identitytoken.as_deref()), (None, Some("s")));
+}
+
+#[tokio::test]
+async fn a_malformed_entry_does_not_hide_the_others() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let config = r#"{"Auths": {"a.org": {"auth": "!"}, "b.org": {"Auth": "b3duOnA"}}}"#;
+    std::fs::write(&file, config).unwrap();
+    assert!(read(file.path(), "a.org").await.is_err());
+    assert_eq!(find(file.path(), "b.org/app").await.unwrap().username.as_deref(), Some("own"));
+}

@@ -2,7 +2,10 @@
 //! between the agent's types and Docker's.
 
 mod adapter;
+pub(crate) mod auth_config;
 mod cache;
+mod containerd;
+mod description;
 mod engine;
 mod host;
 mod login;
@@ -10,6 +13,7 @@ mod mounts;
 mod network;
 mod pause;
 pub mod spec;
+mod sysctls;
 mod volumes;
 
 pub use adapter::Subnet;
@@ -26,11 +30,13 @@ use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use parking_lot::RwLock;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::{info, warn};
 
 use self::adapter::Adapter;
 use self::cache::Cache;
+use self::description::Description;
 use self::host::Host;
 use self::spec::{Owner, label};
 use super::{
@@ -53,9 +59,9 @@ const CONCURRENT_SAMPLES: usize = 4;
 pub struct Docker {
     adapter: Adapter,
     owner: Owner,
-    host: Host,
-    /// What the engine said of itself when we connected.
-    description: RuntimeInfo,
+    address: String,
+    /// Replaced at each reconnection, because the engine may have been upgraded.
+    description: RwLock<Description>,
     cache: Arc<Cache>,
     /// The Docker CLI's configuration file, with the node's registry credentials.
     logins: Option<PathBuf>,
@@ -72,19 +78,12 @@ impl Docker {
     /// When it does not answer or its version is not supported; the message says what to do.
     pub async fn connect(address: &str, cluster: &str, node: &str) -> Result<Self, RuntimeError> {
         let adapter = Adapter::connect(address).await?;
-        let system = adapter.system().await?;
-        let host = Host::detect(address, &system, adapter.api()).await;
-        let description = RuntimeInfo {
-            name: "docker".into(),
-            version: system.server_version.unwrap_or_default(),
-            handlers: system.runtimes.unwrap_or_default().into_keys().collect(),
-            host: host.info.clone(),
-        };
+        let description = Box::pin(Description::read(&adapter, address)).await?;
         Ok(Self {
             adapter,
             owner: Owner { cluster: cluster.to_owned(), node: node.to_owned() },
-            host,
-            description,
+            address: address.to_owned(),
+            description: RwLock::new(description),
             cache: Arc::default(),
             logins: login::config_file(),
             starts: Semaphore::new(CONCURRENT_STARTS),
@@ -98,13 +97,20 @@ impl Docker {
     /// # Errors
     /// When the engine does not answer.
     pub async fn describe(&self) -> Result<RuntimeInfo, RuntimeError> {
-        if !self.host.raises_limits {
+        if !self.host().raises_limits {
             warn!(
                 "Docker is remote or lacks CAP_SYS_RESOURCE: containers keep its limit of open \
                  files, and negative OOM score adjustments are raised to 0"
             );
         }
+        if let Some(problem) = self.host().info.unenforced_limits() {
+            warn!(problem, "cgroup controllers are missing");
+        }
         self.info().await
+    }
+
+    fn host(&self) -> Arc<Host> {
+        Arc::clone(&self.description.read().host)
     }
 
     /// Creates the sandbox image unless it is present.
@@ -149,7 +155,7 @@ impl Docker {
     async fn inspect(&self, id: &str) -> Result<Option<ContainerInfo>, RuntimeError> {
         let ticket = self.cache.begin(id);
         let inspected = self.adapter.inspect(id).await?;
-        let record = inspected.and_then(|found| spec::record(&self.owner, &self.host, found));
+        let record = inspected.and_then(|found| spec::record(&self.owner, &self.host(), found));
         let Some(mut record) = record else { return Ok(None) };
         // Nobody reads a sandbox's image.
         if !record.container.is_empty() {
@@ -202,7 +208,7 @@ impl Docker {
 
     /// Fails unless the engine's process ids are valid on this machine.
     fn require_local(&self, what: &str) -> Result<(), RuntimeError> {
-        if self.host.info.local {
+        if self.host().info.local {
             return Ok(());
         }
         let text = format!("cannot {what}: Docker does not run on the agent's machine");
@@ -214,7 +220,7 @@ impl Docker {
 impl Runtime for Docker {
     async fn info(&self) -> Result<RuntimeInfo, RuntimeError> {
         self.adapter.ping().await?;
-        Ok(self.description.clone())
+        Ok(self.description.read().info.clone())
     }
 
     async fn stops_containers_on_exit(&self) -> Result<bool, RuntimeError> {
@@ -245,7 +251,7 @@ impl Runtime for Docker {
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<(), RuntimeError> {
         let _permit = self.starts.acquire().await;
         let name = spec::container_name(&spec.pod, "POD", spec.attempt);
-        let body = spec::sandbox(&self.owner, &self.host, spec);
+        let body = spec::sandbox(&self.owner, &self.host(), spec);
         let mut started = self.run(&name, &body).await;
         // The engine has never had the image, or "docker system prune -a" has taken it, as it does
         // when no container uses it.
@@ -256,7 +262,7 @@ impl Runtime for Docker {
         // Somebody else has the address, or the network has another range by now.
         if spec.address.is_some() && matches!(started, Err((_, RuntimeError::Failed(_)))) {
             let any = SandboxSpec { address: None, ..spec.clone() };
-            started = self.run(&name, &spec::sandbox(&self.owner, &self.host, &any)).await;
+            started = self.run(&name, &spec::sandbox(&self.owner, &self.host(), &any)).await;
         }
         let Err((id, error)) = started else {
             if !spec.host_network {
@@ -306,7 +312,7 @@ impl Runtime for Docker {
                 warn!(pod = %spec.pod, volume, "mountPropagation has no effect on a Docker volume");
             }
         }
-        let body = spec::container(&self.owner, &self.host, spec);
+        let body = spec::container(&self.owner, &self.host(), spec);
         self.run(&name, &body).await.map_err(|(_, error)| error)
     }
 
@@ -455,6 +461,9 @@ impl Runtime for Docker {
 
     async fn events(&self) -> Result<BoxStream<'static, String>, RuntimeError> {
         self.adapter.negotiate().await?;
+        let description = Box::pin(Description::read(&self.adapter, &self.address)).await?;
+        description.log_changes(&self.description.read());
+        *self.description.write() = description;
         // Changes since the last subscription are unknown.
         self.cache.retain(&HashSet::new());
         let cache = Arc::clone(&self.cache);

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use quorate_objects::fnv;
 
 use super::host::Host;
-use super::mounts;
+use super::{mounts, sysctls};
 use crate::runtime::{
     ContainerInfo, ContainerSpec, Cpu, Credentials, PidNamespace, PodRef, Resources, Role,
     RunState, SandboxSpec, Security, VolumeSpec,
@@ -134,6 +134,15 @@ pub fn split_reference(reference: &str) -> (&str, &str) {
     }
 }
 
+/// The name under which the engine stores a pulled image: a digest replaces the tag.
+#[must_use]
+pub fn stored_name(reference: &str) -> String {
+    match reference.split_once('@') {
+        Some((name, digest)) => format!("{}@{digest}", split_reference(name).0),
+        None => reference.to_owned(),
+    }
+}
+
 /// The registry that an image comes from.
 #[must_use]
 pub fn registry_of(image: &str) -> &str {
@@ -148,7 +157,8 @@ pub fn registry_of(image: &str) -> &str {
 pub fn registry_host(address: &str) -> &str {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
     let host = address.split_once('/').map_or(address, |(host, _)| host);
-    if HUB_NAMES.contains(&host) { HUB } else { host }
+    let is_hub = HUB_NAMES.iter().chain([&HUB]).any(|name| name.eq_ignore_ascii_case(host));
+    if is_hub { HUB } else { host }
 }
 
 /// The address by which Docker knows a registry.
@@ -255,6 +265,8 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
             host_port: Some(port.host_port.to_string()),
         });
     }
+    let (sysctls, driver_opts) =
+        sysctls::split(&spec.sysctls, engine.endpoint_sysctls && !spec.host_network);
     let host = HostConfig {
         network_mode: Some(if spec.host_network { "host".into() } else { owner.network() }),
         port_bindings: (!bindings.is_empty()).then(|| bindings.clone()),
@@ -262,7 +274,7 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
         dns: none_if_empty(spec.dns.servers.clone()),
         dns_search: none_if_empty(spec.dns.searches.clone()),
         dns_options: none_if_empty(spec.dns.options.clone()),
-        sysctls: (!spec.sysctls.is_empty()).then(|| spec.sysctls.clone().into_iter().collect()),
+        sysctls: (!sysctls.is_empty()).then_some(sysctls),
         ipc_mode: Some(if spec.host_ipc { "host" } else { "shareable" }.into()),
         cgroup_parent: spec.cgroup_parent.clone(),
         cpu_shares: Some(SANDBOX_CPU_SHARES),
@@ -271,11 +283,13 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
         runtime: spec.handler.clone(),
         ..Default::default()
     };
-    let endpoint = |address: Ipv4Addr| EndpointSettings {
-        ipam_config: Some(EndpointIpamConfig {
+    let has_endpoint = spec.address.is_some() || driver_opts.is_some();
+    let endpoint = EndpointSettings {
+        ipam_config: spec.address.map(|address: Ipv4Addr| EndpointIpamConfig {
             ipv4_address: Some(address.to_string()),
             ..Default::default()
         }),
+        driver_opts,
         ..Default::default()
     };
     ContainerCreateBody {
@@ -288,8 +302,8 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
         stop_signal: Some("SIGSTOP".into()),
         stop_timeout: Some(i64::from(spec.grace.saturating_add(1).min(MAX_SANDBOX_STOP_SECONDS))),
         host_config: Some(host),
-        networking_config: spec.address.map(|address| NetworkingConfig {
-            endpoints_config: Some(HashMap::from([(owner.network(), endpoint(address))])),
+        networking_config: has_endpoint.then(|| NetworkingConfig {
+            endpoints_config: Some(HashMap::from([(owner.network(), endpoint)])),
         }),
         ..Default::default()
     }

@@ -13,7 +13,7 @@ fn owner() -> Owner {
 
 fn engine() -> Host {
     let info = HostInfo { local: true, ..HostInfo::default() };
-    Host { info, raises_limits: true, open_files: Some(4096) }
+    Host { info, raises_limits: true, open_files: Some(4096), ..Host::default() }
 }
 
 fn pod() -> PodRef {

@@ -1,6 +1,6 @@
 //! Engine API calls for images.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::time::Duration;
 
 use bollard::auth::DockerCredentials;
@@ -8,41 +8,35 @@ use bollard::errors::Error;
 use bollard::models::{CreateImageInfo, ImageInspect, ImageSummary};
 use bollard::query_parameters::{CreateImageOptions, ListImagesOptions, RemoveImageOptions};
 use futures::stream::{Stream, StreamExt};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Adapter, CALL_TIMEOUT, SLOW_CALL_TIMEOUT, absent_is_none, explain};
 use crate::runtime::RuntimeError;
-use crate::runtime::docker::spec::split_reference;
+use crate::runtime::docker::spec::{split_reference, stored_name};
 
 /// A pull that reports no progress for this long is aborted.
 const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// The same for a pull that waits for one of the engine's download slots, which is silent.
+/// The same while a pull waits for a download slot or extracts a layer; both can be silent.
 const PULL_QUEUE_TIMEOUT: Duration = Duration::from_mins(60);
 /// Timeout of a whole pull.
 const PULL_TIMEOUT: Duration = Duration::from_mins(4 * 60);
 
-/// The layers of a pull that are not downloaded yet.
+/// The last status and byte count of each layer of a pull.
 #[derive(Default)]
-struct Layers {
-    waiting: HashSet<String>,
-    downloading: HashSet<String>,
-}
+struct Layers(HashMap<String, (String, Option<i64>)>);
 
 impl Layers {
-    fn observe(&mut self, progress: CreateImageInfo) {
-        let Some(layer) = progress.id else { return };
-        self.waiting.remove(&layer);
-        self.downloading.remove(&layer);
-        match progress.status.as_deref() {
-            Some("Waiting") => self.waiting.insert(layer),
-            Some("Downloading") => self.downloading.insert(layer),
-            _ => false,
-        };
+    /// Returns whether the line shows progress. The containerd image store repeats unchanged lines.
+    fn observe(&mut self, line: CreateImageInfo) -> bool {
+        let bytes = line.progress_detail.and_then(|detail| detail.current);
+        let state = (line.status.unwrap_or_default(), bytes);
+        self.0.insert(line.id.unwrap_or_default(), state.clone()) != Some(state)
     }
 
     fn idle_timeout(&self) -> Duration {
-        let queued = self.downloading.is_empty() && !self.waiting.is_empty();
-        if queued { PULL_QUEUE_TIMEOUT } else { PULL_IDLE_TIMEOUT }
+        let any = |wanted: &str| self.0.values().any(|(status, _)| status == wanted);
+        let silent = !any("Downloading") && (any("Waiting") || any("Extracting"));
+        if silent { PULL_QUEUE_TIMEOUT } else { PULL_IDLE_TIMEOUT }
     }
 }
 
@@ -65,10 +59,15 @@ async fn follow(
 ) -> Result<(), RuntimeError> {
     let mut progress = Box::pin(progress);
     let mut layers = Layers::default();
+    let mut advanced = Instant::now();
     loop {
-        let next = timeout(layers.idle_timeout(), progress.next()).await;
+        let next = timeout_at(advanced + layers.idle_timeout(), progress.next()).await;
         match next.map_err(|_| RuntimeError::Timeout(what))? {
-            Some(line) => layers.observe(line.map_err(|e| explain(host, what, e))?),
+            Some(line) => {
+                if layers.observe(line.map_err(|e| explain(host, what, e))?) {
+                    advanced = Instant::now();
+                }
+            }
             None => return Ok(()),
         }
     }
@@ -80,7 +79,8 @@ impl Adapter {
     pub async fn image(&self, reference: &str) -> Result<Option<ImageInspect>, RuntimeError> {
         let what = "inspect image";
         check_reference(reference)?;
-        let response = timeout(CALL_TIMEOUT, self.docker.inspect_image(reference)).await;
+        let name = stored_name(reference);
+        let response = timeout(CALL_TIMEOUT, self.docker.inspect_image(&name)).await;
         match response.map_err(|_| RuntimeError::Timeout(what))? {
             Ok(image) => Ok(Some(image)),
             Err(Error::DockerResponseServerError { status_code: 400, message }) => {
@@ -105,7 +105,8 @@ impl Adapter {
     /// Removes a tag or digest without force; fine when it does not exist.
     pub async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError> {
         check_reference(reference)?;
-        let call = self.docker.remove_image(reference, None::<RemoveImageOptions>, None);
+        let name = stored_name(reference);
+        let call = self.docker.remove_image(&name, None::<RemoveImageOptions>, None);
         absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove image", call).await).map(drop)
     }
 

@@ -26,3 +26,31 @@ async fn only_a_queued_pull_may_be_silent() {
     assert!(!pull(&[("a", "Waiting"), ("a", "Downloading")]).await);
     assert!(!pull(&[]).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn repeated_lines_are_not_progress() {
+    let pull = async |status: &str, step: i64| {
+        let lines = futures::stream::iter(0..20_i64).then(|number| async move {
+            tokio::time::sleep(PULL_IDLE_TIMEOUT / 10).await;
+            let current = Some(1 + number * step);
+            Ok::<_, Error>(CreateImageInfo {
+                id: Some("a".to_owned()),
+                status: Some(status.to_owned()),
+                progress_detail: Some(bollard::models::ProgressDetail { current, total: None }),
+                ..Default::default()
+            })
+        });
+        follow("host", "pull image", lines).await.is_ok()
+    };
+    assert!(pull("Downloading", 1).await);
+    assert!(!pull("Downloading", 0).await);
+    assert!(pull("Extracting", 0).await);
+}
+
+#[test]
+fn an_image_with_a_digest_is_stored_without_its_tag() {
+    assert_eq!(stored_name("host:5000/a:1@sha256:00"), "host:5000/a@sha256:00");
+    for name in ["host:5000/a@sha256:00", "host:5000/a:1", "a", "sha256:00"] {
+        assert_eq!(stored_name(name), name);
+    }
+}

@@ -15,6 +15,7 @@ use bollard::errors::Error;
 use bollard::models::{SystemInfo, SystemVersion};
 use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker};
 use hyper::Uri;
+use hyper::header::HeaderValue;
 use parking_lot::Mutex;
 
 pub use self::networks::Subnet;
@@ -61,7 +62,9 @@ impl Adapter {
         let docker = docker.map_err(|e| explain(host, "connect", e))?;
         let api = Arc::new(Mutex::new(OLDEST_API));
         let current = Arc::clone(&api);
-        let docker = docker.with_request_modifier(move |r| with_version(r, *current.lock()));
+        let docker = docker.with_request_modifier(move |request| {
+            with_url_safe_auth(with_version(request, *current.lock()))
+        });
         let adapter = Self { docker, host: host.to_owned(), api };
         adapter.negotiate().await?;
         Ok(adapter)
@@ -145,6 +148,24 @@ fn with_version(mut request: BollardRequest, (major, minor): ApiVersion) -> Boll
     parts.path_and_query = format!("/v{major}.{minor}{path}").parse().ok();
     if let Ok(uri) = Uri::from_parts(parts) {
         *request.uri_mut() = uri;
+    }
+    request
+}
+
+/// Converts `X-Registry-Auth` from bollard's standard base64 to the URL-safe alphabet. Docker
+/// silently ignores credentials that it cannot decode.
+fn with_url_safe_auth(mut request: BollardRequest) -> BollardRequest {
+    if let Some(value) = request.headers_mut().get_mut("x-registry-auth") {
+        let convert = |byte: &u8| match *byte {
+            b'+' => b'-',
+            b'/' => b'_',
+            other => other,
+        };
+        let bytes: Vec<u8> = value.as_bytes().iter().map(convert).collect();
+        if let Ok(converted) = HeaderValue::from_bytes(&bytes) {
+            *value = converted;
+            value.set_sensitive(true);
+        }
     }
     request
 }
