@@ -29,6 +29,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use k8s_openapi::api::core::v1::Taint;
+use quorate_objects::net::Ipv4Net;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -81,8 +82,14 @@ pub struct AgentOptions {
     pub data_dir: PathBuf,
     /// "unix:///path" or "tcp://host:port".
     pub docker: String,
-    /// Address at which others reach the node: host ports and node ports listen there.
+    /// Address at which others reach the node.
     pub node_address: IpAddr,
+    /// What 1:1 NAT translates `node_address` to; none: there is no NAT.
+    pub listen_address: Option<IpAddr>,
+    /// The pods' MTU; none: it follows the machine's.
+    pub mtu: Option<u32>,
+    /// Restricts the machine's other addresses at which NodePorts and load balancers answer.
+    pub nodeport_addresses: Vec<Ipv4Net>,
     /// Labels of the node, beside those that the agent knows itself.
     pub labels: BTreeMap<String, String>,
     /// Taints of the node.
@@ -128,6 +135,9 @@ impl AgentOptions {
             data_dir,
             docker: DEFAULT_DOCKER.to_owned(),
             node_address: address,
+            listen_address: None,
+            mtu: None,
+            nodeport_addresses: Vec::new(),
             labels: BTreeMap::new(),
             taints: Vec::new(),
             cpu_millis: None,
@@ -145,6 +155,11 @@ impl AgentOptions {
             dns_program: None,
             on_ready: || {},
         }
+    }
+
+    /// The node's address on the machine's interface, where host ports listen.
+    fn local_address(&self) -> IpAddr {
+        self.listen_address.unwrap_or(self.node_address)
     }
 
     fn check(&self) -> Result<(), AgentError> {

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
-use quorate_objects::{names, node, quantity, runtime_handler};
+use quorate_objects::{names, node, pod_network, quantity, runtime_handler};
 
 use crate::AgentOptions;
 use crate::error::AgentError;
@@ -28,15 +28,10 @@ const COMPOSE_VOLUME_PREFIX: &str = "compose.docker.com/";
 /// The Node as the agent registers it.
 #[must_use]
 pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeResources) -> Node {
-    let architecture = match std::env::consts::ARCH {
-        "x86_64" => "amd64",
-        "aarch64" => "arm64",
-        other => other,
-    };
     let mut labels: BTreeMap<String, String> = [
         ("kubernetes.io/hostname", options.node_name.as_str()),
         ("kubernetes.io/os", "linux"),
-        ("kubernetes.io/arch", architecture),
+        ("kubernetes.io/arch", architecture()),
         // Earlier agents ignore `user.quorate.dev/*`, so a pod that relies on it selects this.
         ("quorate.dev/named-users", "true"),
         // `compose up` uses these features only where agents have them.
@@ -69,9 +64,17 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
             allocatable: Some(resource_list(options, resources.allocatable, has_disk)),
             capacity: Some(resource_list(options, resources.capacity, has_disk)),
             daemon_endpoints: Some(NodeDaemonEndpoints::default()),
-            node_info: Some(info(architecture, runtime, options.node_address)),
+            node_info: Some(info(runtime_version(runtime), options.node_address)),
             ..Default::default()
         }),
+    }
+}
+
+fn architecture() -> &'static str {
+    match std::env::consts::ARCH {
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        other => other,
     }
 }
 
@@ -127,7 +130,13 @@ fn line(path: &str) -> String {
     fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
-fn info(architecture: &str, runtime: &RuntimeInfo, address: IpAddr) -> NodeSystemInfo {
+/// The node's `containerRuntimeVersion`.
+#[must_use]
+pub fn runtime_version(runtime: &RuntimeInfo) -> String {
+    format!("{}://{}", runtime.name, runtime.version)
+}
+
+fn info(container_runtime_version: String, address: IpAddr) -> NodeSystemInfo {
     let version = format!("quorate-{}", env!("CARGO_PKG_VERSION"));
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let os_image = release
@@ -135,9 +144,9 @@ fn info(architecture: &str, runtime: &RuntimeInfo, address: IpAddr) -> NodeSyste
         .find_map(|l| l.strip_prefix("PRETTY_NAME="))
         .map_or_else(|| "Linux".to_owned(), |name| name.trim_matches('"').to_owned());
     NodeSystemInfo {
-        architecture: architecture.to_owned(),
+        architecture: architecture().to_owned(),
         boot_id: boot_id(),
-        container_runtime_version: format!("{}://{}", runtime.name, runtime.version),
+        container_runtime_version,
         kernel_version: line("/proc/sys/kernel/osrelease"),
         // Tells the leader that this node can announce floating addresses.
         kube_proxy_version: if floating::is_supported(address) {
@@ -150,6 +159,28 @@ fn info(architecture: &str, runtime: &RuntimeInfo, address: IpAddr) -> NodeSyste
         operating_system: "linux".to_owned(),
         os_image,
         ..Default::default()
+    }
+}
+
+/// A condition that one part of the agent decides entirely.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reported {
+    pub status: &'static str,
+    pub reason: &'static str,
+    pub message: Option<String>,
+}
+
+impl Reported {
+    pub fn passed(reason: &'static str) -> Self {
+        Self { status: "True", reason, message: None }
+    }
+
+    pub fn failed(reason: &'static str, message: String) -> Self {
+        Self { status: "False", reason, message: Some(message) }
+    }
+
+    pub fn unknown(reason: &'static str, message: Option<String>) -> Self {
+        Self { status: "Unknown", reason, message }
     }
 }
 
@@ -166,6 +197,16 @@ pub struct NodeProblems {
     pub services: Vec<String>,
     /// NetworkPolicies cannot be enforced.
     pub policy: Option<String>,
+    /// The result of the network check; none on a hollow node.
+    pub check: Option<Reported>,
+    /// The state of the tunnel's encryption, unless it is off.
+    pub encryption: Option<Reported>,
+    /// The node's WireGuard key, while it has a use.
+    pub public_key: Option<String>,
+    /// A cgroup controller is missing.
+    pub unenforced_limits: Option<String>,
+    /// The runtime's version, once it has been upgraded under the agent.
+    pub runtime_version: Option<String>,
     /// Available memory is below its eviction threshold.
     pub memory_pressure: Option<String>,
     /// Free disk space or inodes are below their eviction threshold.
@@ -178,13 +219,19 @@ pub struct NodeProblems {
 
 /// The part of the node's status that changes while the agent runs.
 #[must_use]
-pub fn status(conditions: Vec<NodeCondition>, volumes: &ComposeVolumes) -> NodeStatus {
+pub fn status(
+    conditions: Vec<NodeCondition>,
+    problems: &NodeProblems,
+    address: IpAddr,
+) -> NodeStatus {
+    let volumes = &problems.compose_volumes;
     let name = |volume: &str| format!("{COMPOSE_VOLUME_PREFIX}{volume}");
     let attached =
         volumes.keys().map(|volume| AttachedVolume { name: name(volume), ..Default::default() });
     let used = volumes.iter().filter(|(_, used)| **used).map(|(volume, _)| name(volume));
     NodeStatus {
         conditions: Some(conditions),
+        node_info: problems.runtime_version.clone().map(|version| info(version, address)),
         volumes_attached: Some(attached.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
         volumes_in_use: Some(used.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
         ..Default::default()
@@ -249,22 +296,37 @@ pub fn conditions(
             &problems.pid_pressure,
         ),
     ];
-    rows.map(|(kind, good, bad, good_reason, bad_reason, trouble)| {
-        let status = if trouble.is_none() { good } else { bad };
-        let same = previous.iter().find(|c| c.type_ == kind && c.status == status);
-        let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
-        NodeCondition {
-            type_: kind.to_owned(),
-            status: status.to_owned(),
-            reason: Some((if trouble.is_none() { good_reason } else { bad_reason }).to_owned()),
-            message: trouble.clone(),
-            last_transition_time: same
-                .and_then(|c| c.last_transition_time.clone())
-                .or(Some(Time(now))),
-            ..Default::default()
-        }
-    })
-    .to_vec()
+    let rows = rows.map(|(kind, good, bad, good_reason, bad_reason, trouble)| {
+        let (status, reason) =
+            if trouble.is_none() { (good, good_reason) } else { (bad, bad_reason) };
+        (kind, Some(Reported { status, reason, message: trouble.clone() }))
+    });
+    let missing_controller = |message| Reported::failed("CgroupControllerMissing", message);
+    let optional = [
+        (pod_network::HEALTHY, problems.check.clone()),
+        (pod_network::ENCRYPTED, problems.encryption.clone()),
+        ("ResourceLimitsEnforced", problems.unenforced_limits.clone().map(missing_controller)),
+    ];
+    let all = rows.into_iter().chain(optional);
+    all.filter_map(|(kind, reported)| Some(condition(kind, reported?, previous, now))).collect()
+}
+
+fn condition(
+    kind: &str,
+    Reported { status, reason, message }: Reported,
+    previous: &[NodeCondition],
+    now: Timestamp,
+) -> NodeCondition {
+    let same = previous.iter().find(|c| c.type_ == kind && c.status == status);
+    let now = Timestamp::from_second(now.as_second()).unwrap_or(now);
+    NodeCondition {
+        type_: kind.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason.to_owned()),
+        message,
+        last_transition_time: same.and_then(|c| c.last_transition_time.clone()).or(Some(Time(now))),
+        ..Default::default()
+    }
 }
 
 /// Reads "key=value:Effect" or "key:Effect".

@@ -23,7 +23,7 @@ pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_wit
 pub use domain::{
     affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
 };
-pub use domain::{flow_control, network_policy, runtime_handler, service_account};
+pub use domain::{flow_control, network_policy, pod_network, runtime_handler, service_account};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;

@@ -12,6 +12,7 @@ use quorate_agent::{
     AgentOptions, DEFAULT_DOCKER, DEFAULT_LOG_DIR, DEFAULT_SHUTDOWN_GRACE_PERIOD, EvictionOptions,
     Reservation, Thresholds, parse_taint,
 };
+use quorate_objects::net::Ipv4Net;
 use quorate_objects::quantity::Quantity;
 use quorate_pki::LiveTls;
 
@@ -32,6 +33,16 @@ pub struct AgentArgs {
     /// IP address at which other machines reach this node
     #[arg(long)]
     address: Option<IpAddr>,
+    /// Behind 1:1 NAT: the address that other machines use, which is translated to --address
+    #[arg(long, value_name = "IP", requires = "address")]
+    advertise_address: Option<Ipv4Addr>,
+    /// MTU of the pods [default: that of the machine, at most 1500, less 60 for the tunnel]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(576..=9000))]
+    mtu: Option<u32>,
+    /// Beside --address, NodePorts and load balancers answer only at the machine's addresses in these
+    /// CIDRs [default: at all]
+    #[arg(long, value_name = "CIDR,...", value_delimiter = ',')]
+    nodeport_addresses: Vec<Ipv4Net>,
     /// Container runtime
     #[arg(long, default_value = "docker")]
     runtime: RuntimeName,
@@ -183,6 +194,10 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
     let data_dir = args.data_dir.clone().unwrap_or_default();
     let has_master = args.tls_dir.as_deref().is_some_and(quorate_cli::has_installed_master);
     let options = AgentOptions {
+        node_address: args.advertise_address.map_or(address, IpAddr::V4),
+        listen_address: args.advertise_address.and(Some(address)),
+        mtu: args.mtu,
+        nodeport_addresses: args.nodeport_addresses,
         docker: args.docker,
         labels: BTreeMap::from_iter(args.labels),
         taints: args.taints,
@@ -207,16 +222,10 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         ..AgentOptions::new(&args.name, args.masters, data_dir, address)
     };
     if hollow {
-        if options.cgroup_root.is_some() || options.pod_max_pids.is_some() {
-            tracing::warn!("--cgroup-root and --pod-max-pids have no effect on hollow nodes");
-        }
-        let options = AgentOptions {
-            cpu_millis: cpu_millis.or(Some(HOLLOW_CPU_MILLIS)),
-            memory_bytes: memory_bytes.or(Some(HOLLOW_MEMORY_BYTES)),
-            ..options
-        };
         let count = usize::try_from(args.count).context("--count")?;
-        return Ok(quorate_agent::run_hollow(options, args.data_dir, count, cancel).await?);
+        return Ok(
+            quorate_agent::run_hollow(for_hollow(options), args.data_dir, count, cancel).await?
+        );
     }
     if args.data_dir.is_none() {
         bail!(
@@ -227,4 +236,18 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         bail!("--count requires --runtime hollow: an agent with Docker is one node");
     }
     Ok(quorate_agent::run(options, cancel).await?)
+}
+
+fn for_hollow(options: AgentOptions) -> AgentOptions {
+    if options.cgroup_root.is_some() || options.pod_max_pids.is_some() {
+        tracing::warn!("--cgroup-root and --pod-max-pids have no effect on hollow nodes");
+    }
+    if options.mtu.is_some() || !options.nodeport_addresses.is_empty() {
+        tracing::warn!("--mtu and --nodeport-addresses have no effect on hollow nodes");
+    }
+    AgentOptions {
+        cpu_millis: options.cpu_millis.or(Some(HOLLOW_CPU_MILLIS)),
+        memory_bytes: options.memory_bytes.or(Some(HOLLOW_MEMORY_BYTES)),
+        ..options
+    }
 }

@@ -70,6 +70,10 @@ pub(crate) fn events(
                     }
                     let _ = out.send(InternalEvent::Runtime(None)).await;
                     let _ = out.send(InternalEvent::Resync).await;
+                    if let Ok(info) = with_timeout(runtime.info()).await {
+                        let version = crate::node::runtime_version(&info);
+                        let _ = out.send(InternalEvent::RuntimeVersion(version)).await;
+                    }
                     forward_events(stream, runtime.as_ref(), &out).await
                 }
                 Err(error) => Some(error),

@@ -15,6 +15,7 @@ async fn a_runtime_that_hangs_is_told_and_that_it_answers_again() {
     };
     assert!(matches!(next().await, InternalEvent::Runtime(None)));
     assert!(matches!(next().await, InternalEvent::Resync));
+    assert!(matches!(next().await, InternalEvent::RuntimeVersion(_)));
     fake.state.lock().hangs = true;
     let InternalEvent::Runtime(Some(trouble)) = next().await else { panic!("no trouble") };
     assert!(trouble.contains("in time"), "{trouble}");

@@ -13,6 +13,8 @@ pub(crate) enum InternalEvent {
     Resync,
     /// The runtime answers, or why not.
     Runtime(Option<String>),
+    /// The runtime's name and version, as `nodeInfo` has them, after each reconnection.
+    RuntimeVersion(String),
     /// Docker Compose's volumes on the node.
     ComposeVolumes(ComposeVolumes),
     /// All containers of the node, to find orphans.

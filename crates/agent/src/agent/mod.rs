@@ -33,8 +33,9 @@ use crate::log_links::LogLinks;
 use crate::machine::MachineId;
 use crate::metrics::AgentMetrics;
 use crate::network::bridge::NetworkState;
+use crate::network::inputs::NetworkInputs;
 use crate::network::ipam::IpAllocator;
-use crate::network::manager::{NetworkInputs, NetworkManager};
+use crate::network::manager::NetworkManager;
 use crate::node::NodeProblems;
 use crate::pods::context::Context;
 use crate::pods::manager::Manager;
@@ -96,6 +97,7 @@ pub(crate) struct Agent {
     problems: NodeProblems,
     reported_problems: Option<NodeProblems>,
     reported_conditions: Vec<NodeCondition>,
+    first_runtime_version: Option<String>,
     net: NetworkManager,
     /// Tells whoever writes assignments down.
     dirty: Arc<Notify>,
@@ -147,6 +149,9 @@ fn pod_context(
         outbox: Arc::clone(outbox),
         node_name: options.node_name.clone(),
         node_address: options.node_address,
+        local_address: options.local_address(),
+        bridge: inputs.bridge(),
+        host_network: net.host.clone(),
         tokens,
         addresses: IpAllocator::default(),
         data_dir: machine.data_dir.clone(),
@@ -161,6 +166,26 @@ fn pod_context(
         pulled,
         metrics: Arc::clone(&machine.metrics),
     })
+}
+
+/// What is known before any part has reported a change.
+fn first_problems(host: &HostInfo, net: &NetworkManager) -> NodeProblems {
+    let unenforced_limits = host.unenforced_limits();
+    let mut problems = NodeProblems { unenforced_limits, ..NodeProblems::default() };
+    net.problems.copy_to(&mut problems);
+    problems
+}
+
+fn serve_shutdown_requests(
+    options: &AgentOptions,
+    context: &Arc<Context>,
+    cancel: &CancellationToken,
+) {
+    let Some(folder) = &context.data_dir else { return };
+    let grace = options.shutdown_grace_period;
+    if let Err(error) = shutdown::serve(folder, context.clone(), grace, cancel.clone()) {
+        error!(%error, "failed to open the shutdown socket; pods will not stop gracefully");
+    }
 }
 
 fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
@@ -223,12 +248,7 @@ impl Agent {
         if let Some(file) = file {
             background::save(shared.clone(), dirty.clone(), file, cancel.clone());
         }
-        if let Some(folder) = &machine.data_dir {
-            let grace = options.shutdown_grace_period;
-            if let Err(error) = shutdown::serve(folder, context.clone(), grace, cancel.clone()) {
-                error!(%error, "failed to open the shutdown socket; pods will not stop gracefully");
-            }
-        }
+        serve_shutdown_requests(options, &context, &cancel);
         let channels =
             credentials::start(options, &internal, || InternalEvent::TokenKeyChanged, &cancel);
         let agent = Self {
@@ -253,9 +273,10 @@ impl Agent {
             sequence: 0,
             in_flight: None,
             hold: None,
-            problems: NodeProblems::default(),
+            problems: first_problems(&machine.host, &net),
             reported_problems: None,
             reported_conditions: Vec::new(),
+            first_runtime_version: None,
             net,
             dirty,
             masters,
@@ -495,6 +516,12 @@ impl Agent {
             InternalEvent::TokenKeyChanged => {
                 self.context.tokens.renew_all();
                 self.manager.wake_all();
+            }
+            InternalEvent::RuntimeVersion(version) => {
+                let registered = self.first_runtime_version.get_or_insert_with(|| version.clone());
+                if *registered != version || self.problems.runtime_version.is_some() {
+                    self.problems.runtime_version = Some(version);
+                }
             }
             InternalEvent::ComposeVolumes(found) => self.problems.compose_volumes = found,
             InternalEvent::Runtime(trouble) => {

@@ -78,7 +78,8 @@ impl Agent {
         let node_status = problems.as_ref().map(|problems| {
             self.reported_conditions =
                 conditions(problems, &self.reported_conditions, quorate_objects::time::timestamp());
-            let status = node::status(self.reported_conditions.clone(), &problems.compose_volumes);
+            let status =
+                node::status(self.reported_conditions.clone(), problems, self.context.node_address);
             serde_json::to_vec(&status).unwrap_or_default()
         });
         self.sequence += 1;
@@ -86,6 +87,7 @@ impl Agent {
             sequence: self.sequence,
             pods: batch.as_ref().map(|b| b.pods.clone()).unwrap_or_default(),
             node_status_json: node_status.unwrap_or_default().into(),
+            public_key: problems.as_ref().and_then(|p| p.public_key.clone()).unwrap_or_default(),
             removed_volumes: batch.as_ref().map(|b| b.removed.clone()).unwrap_or_default(),
             events: batch.as_ref().map(|b| b.events.clone()).unwrap_or_default(),
         });

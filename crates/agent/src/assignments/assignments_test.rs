@@ -50,6 +50,7 @@ fn routes_to_other_nodes_change_one_by_one_and_are_kept() {
         node: node.into(),
         address: "192.0.2.7".into(),
         pod_cidr: range.into(),
+        ..Default::default()
     };
     let told =
         |routes, complete| v1::Assignments { routes, complete, ..message(1, false, Vec::new()) };

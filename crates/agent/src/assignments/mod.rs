@@ -18,6 +18,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use quorate_fs_util::replace_file;
+use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_proto::v1;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -44,12 +45,18 @@ pub const FILE: &str = "assignments.json";
 pub type Key = (String, String);
 
 /// The route to the pods of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRoute {
     /// The node's address.
     pub address: String,
     /// Where its pods have theirs.
     pub range: String,
+    /// Its WireGuard key; empty without encryption.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub public_key: String,
+    /// It is Ready and runs the network check.
+    #[serde(default)]
+    pub answers_checks: bool,
 }
 
 /// The routes to other nodes, by name.
@@ -242,11 +249,11 @@ impl Assignments {
         if all {
             self.routes.clear();
         }
-        for v1::NodeRoute { node, address, pod_cidr: range } in routes {
+        for v1::NodeRoute { node, address, pod_cidr: range, public_key, answers_checks } in routes {
             if range.is_empty() {
                 self.routes.remove(&node);
             } else {
-                self.routes.insert(node, NodeRoute { address, range });
+                self.routes.insert(node, NodeRoute { address, range, public_key, answers_checks });
             }
         }
         self.routes != before
@@ -401,6 +408,13 @@ impl Assignments {
     #[must_use]
     pub fn routes(&self) -> NodeRoutes {
         self.routes.clone()
+    }
+
+    /// Whether pod traffic between machines is encrypted.
+    #[must_use]
+    pub fn encryption(&self) -> Encryption {
+        let key = (SETTINGS_NAMESPACE.to_owned(), SETTINGS_NAME.to_owned());
+        Encryption::of(self.config_maps.get(&key).map(|held| &*held.typed))
     }
 
     /// The NetworkPolicies that select the node's pods; `None` until a leader has been heard.

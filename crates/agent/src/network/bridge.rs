@@ -8,11 +8,11 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::netlink;
+use super::{links, netlink};
 use crate::runtime::Runtime;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Interval at which a removed network or firewall rule is restored.
+/// Interval at which a removed network is restored.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Whether the pod network can give sandboxes an IP.
@@ -72,17 +72,9 @@ pub async fn enable_netfilter(bridge: &str) {
 
 /// Lets every pod on a bridge reach itself through a Service.
 pub async fn enable_hairpin(bridge: &str) {
-    let ports = std::fs::read_dir(format!("/sys/class/net/{bridge}/brif"));
-    let ports: Vec<u32> = (ports.into_iter().flatten().flatten())
-        .filter(|port| {
-            std::fs::read(port.path().join("hairpin_mode")).is_ok_and(|mode| mode == b"0\n")
-        })
-        .filter_map(|port| netlink::link_index(port.file_name().to_str()?))
-        .collect();
+    let Some(index) = netlink::link_index(bridge) else { return };
     // It fails without root, which the node's condition reports.
-    if !ports.is_empty()
-        && let Err(error) = netlink::enable_hairpin(ports).await
-    {
+    if let Err(error) = links::enable_hairpin(index).await {
         debug!(error, bridge, "failed to enable hairpin mode");
     }
 }

@@ -9,6 +9,8 @@ use tokio::process::Command;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// A command gets a second more for each such part of its input.
 const INPUT_BYTES_PER_SECOND: u64 = 500_000;
+/// Characters of a command's error that go into a condition or an Event.
+pub const MAX_ERROR_CHARS: usize = 300;
 const TIMED_OUT: &str = " timed out";
 
 /// Whether an error of [`run`] says that the command was too slow, not that it failed.

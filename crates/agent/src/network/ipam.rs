@@ -11,8 +11,17 @@ use parking_lot::Mutex;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::pod;
 
-/// Offset 0 is the network address and offset 1 the bridge. The last address is the broadcast.
+/// Offset 0 is the network address and offset 1 the bridge.
 const FIRST_POD_OFFSET: u64 = 2;
+/// The network check's address and the broadcast address.
+const RESERVED_AT_END: u64 = 2;
+
+/// The address from which a node checks its network. No pod gets it.
+#[must_use]
+pub fn probe_address(range: Ipv4Net) -> Option<Ipv4Addr> {
+    let offset = range.size().checked_sub(RESERVED_AT_END)?;
+    range.nth(offset).filter(|_| offset >= FIRST_POD_OFFSET)
+}
 
 /// Allocates IPs from the node's pod CIDR round-robin, so that a released IP is reused last.
 #[derive(Default)]
@@ -30,7 +39,7 @@ impl IpAllocator {
         had: Option<Ipv4Addr>,
         pods: impl Iterator<Item = &'a Arc<Pod>>,
     ) -> Option<Ipv4Addr> {
-        let count = range.size().saturating_sub(FIRST_POD_OFFSET + 1);
+        let count = range.size().saturating_sub(FIRST_POD_OFFSET + RESERVED_AT_END);
         let place = |address: Ipv4Addr| {
             let offset = address.to_bits().checked_sub(range.network().to_bits())?;
             u64::from(offset).checked_sub(FIRST_POD_OFFSET).filter(|place| *place < count)

@@ -15,7 +15,7 @@ fn address(last: u8) -> Ipv4Addr {
 
 #[test]
 fn an_address_that_is_free_again_comes_last() {
-    // Five addresses for pods: .2 to .6.
+    // Four addresses for pods: .2 to .5.
     let range = "10.1.0.0/29".parse().unwrap();
     let addresses = IpAllocator::default();
     let next = |pods: &[Arc<Pod>]| addresses.choose(range, None, pods.iter());
@@ -23,7 +23,7 @@ fn an_address_that_is_free_again_comes_last() {
     assert_eq!(next(&[]), Some(address(3)), "the first pod has gone, and its address rests");
     let pods = [pod("10.1.0.4", "Running"), pod("10.1.0.5", "Succeeded"), pod("10.9.0.6", "")];
     assert_eq!(next(&pods), Some(address(5)));
-    assert_eq!(next(&pods), Some(address(6)));
+    assert_eq!(probe_address(range), Some(address(6)));
     assert_eq!(next(&pods), Some(address(2)), "round the range");
     let all: Vec<_> = (2..7).map(|last| pod(&address(last).to_string(), "Running")).collect();
     assert_eq!(next(&all), None);
@@ -37,10 +37,10 @@ fn a_pod_keeps_its_address() {
     let range = "10.1.0.0/29".parse().unwrap();
     let addresses = IpAllocator::default();
     let choose = |had: Ipv4Addr| addresses.choose(range, Some(had), [].iter());
-    assert_eq!(choose(address(6)), Some(address(6)));
+    assert_eq!(choose(address(5)), Some(address(5)));
     assert_eq!(choose(address(4)), Some(address(4)));
-    // The bridge's, everybody's, and those of another range: it counts as new.
-    let others = [address(1), address(7), address(8), Ipv4Addr::new(10, 0, 0, 3)];
+    // The bridge's, the probe's, the broadcast address and one of another range: it counts as new.
+    let others = [address(1), address(6), address(7), Ipv4Addr::new(10, 0, 0, 3)];
     for (next, other) in (2..).zip(others) {
         assert_eq!(choose(other), Some(address(next)), "{other}");
     }

@@ -3,42 +3,32 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddrV4};
-use std::path::Path;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use quorate_objects::pod_network::{self, Encryption};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::bridge::{self, NetworkState};
+use super::check::{Api, Check};
 use super::dns::ClusterDns;
 use super::floating::{Assigned, Floating};
 use super::health_check::{self, Checks, HealthChecks};
-use super::overlay::Overlay;
+use super::host::{Host, HostState};
+use super::inputs::NetworkInputs;
+use super::overlay::wireguard::{KEY_FILE, WireGuard};
+use super::overlay::{Overlay, OverlayState, Settings};
 use super::policy::PolicyEnforcer;
 use super::proxy::Proxy;
+use super::publish;
+use super::services::addresses::Selection;
 use super::services::table::{self, LocalNode, Plan};
 use super::services::{Services, table_name};
-use crate::AgentOptions;
-use crate::assignments::{Change, NodeRoutes, SharedAssignments};
-use crate::metrics::AgentMetrics;
-use crate::node::NodeProblems;
-use crate::pods::outbox::Outbox;
-use crate::runtime::Runtime;
-
-/// What the network is built from.
-#[derive(Clone, Copy)]
-pub struct NetworkInputs<'a> {
-    pub options: &'a AgentOptions,
-    pub cluster: &'a str,
-    pub data_dir: Option<&'a Path>,
-    pub runtime: &'a Arc<dyn Runtime>,
-    pub assignments: &'a SharedAssignments,
-    pub metrics: &'a Arc<AgentMetrics>,
-    pub outbox: &'a Arc<Outbox>,
-}
+use crate::assignments::{Change, SharedAssignments};
+use crate::node::{NodeProblems, Reported};
 
 /// The node's network. On a hollow node nothing is started and no error is ever reported.
 pub struct NetworkManager {
@@ -46,17 +36,20 @@ pub struct NetworkManager {
     address: IpAddr,
     /// The masters that the agent has sessions with.
     masters: BTreeSet<SocketAddrV4>,
+    has_session: bool,
     /// The masters that it was started with.
     configured_masters: Vec<SocketAddrV4>,
     cidr: watch::Sender<Option<String>>,
     table: watch::Sender<Option<Plan>>,
-    routes: watch::Sender<NodeRoutes>,
+    overlay: watch::Sender<Settings>,
+    api: watch::Sender<Option<Api>>,
     floating: watch::Sender<Option<Assigned>>,
     health_checks: watch::Sender<Checks>,
     dns: ClusterDns,
     pub policy: Arc<PolicyEnforcer>,
     /// Do pods have a network?
     pub state: watch::Receiver<NetworkState>,
+    pub host: watch::Receiver<HostState>,
     pub problems: NetworkProblems,
 }
 
@@ -65,7 +58,8 @@ pub struct NetworkManager {
 pub struct NetworkProblems {
     addresses: Vec<watch::Receiver<Vec<String>>>,
     dns: watch::Receiver<Option<String>>,
-    overlay: watch::Receiver<Option<String>>,
+    overlay: watch::Receiver<OverlayState>,
+    check: watch::Receiver<Option<Reported>>,
     policy: watch::Receiver<Option<String>>,
 }
 
@@ -73,9 +67,9 @@ impl NetworkProblems {
     /// Waits until any part's problems change. Parts that do not run never do.
     pub async fn changed(&mut self) {
         let lists = self.addresses.iter_mut().map(|part| part.changed().boxed());
-        let others = [&mut self.dns, &mut self.overlay, &mut self.policy];
-        let mut all: FuturesUnordered<_> =
-            lists.chain(others.map(|part| part.changed().boxed())).collect();
+        let texts = [&mut self.dns, &mut self.policy].map(|part| part.changed().boxed());
+        let others = [self.overlay.changed().boxed(), self.check.changed().boxed()];
+        let mut all: FuturesUnordered<_> = lists.chain(texts).chain(others).collect();
         while let Some(changed) = all.next().await {
             if changed.is_ok() {
                 return;
@@ -86,12 +80,17 @@ impl NetworkProblems {
 
     pub fn copy_to(&self, node: &mut NodeProblems) {
         let addresses = self.addresses.iter().flat_map(|part| part.borrow().clone());
-        let others =
-            [&self.overlay, &self.dns].into_iter().filter_map(|part| part.borrow().clone());
-        node.services = addresses.chain(others).collect();
+        let OverlayState { problem, encryption, public_key } = self.overlay.borrow().clone();
+        node.services = addresses.chain(problem).chain(self.dns.borrow().clone()).collect();
+        (node.encryption, node.public_key) = (encryption, public_key);
+        node.check.clone_from(&self.check.borrow());
         node.policy.clone_from(&self.policy.borrow());
     }
 }
+
+/// Where the host repair, the overlay and the check publish their results.
+type Outputs =
+    (watch::Sender<HostState>, watch::Sender<OverlayState>, watch::Sender<Option<Reported>>);
 
 impl NetworkManager {
     /// Starts all parts, if the network is `enabled`. Those that serve Services end with `serving`,
@@ -107,11 +106,15 @@ impl NetworkManager {
         let (ready, state) = watch::channel(if enabled { waiting() } else { NetworkState::Ready });
         let dns = ClusterDns::start(options, data_dir, cluster, assignments, &state, cancel);
         let policy = Arc::new(PolicyEnforcer::default());
-        let (unreached, overlay) = watch::channel(None);
+        let (overlay_state, overlay) = watch::channel(OverlayState::default());
+        let checking = Reported::unknown(pod_network::CHECKING, None);
+        let (condition, check) = watch::channel(enabled.then_some(checking));
+        let (host_state, host) = watch::channel(HostState::default());
         let mut manager = Self {
             node: options.node_name.clone(),
             address: options.node_address,
             masters: BTreeSet::new(),
+            has_session: false,
             configured_masters: options
                 .masters
                 .iter()
@@ -119,40 +122,79 @@ impl NetworkManager {
                 .collect(),
             cidr: watch::Sender::default(),
             table: watch::Sender::default(),
-            routes: watch::Sender::default(),
+            overlay: watch::Sender::new(Settings::of(&assignments.read())),
+            api: watch::Sender::default(),
             floating: watch::Sender::default(),
             health_checks: watch::Sender::default(),
             problems: NetworkProblems {
                 addresses: Vec::new(),
                 dns: dns.problem.clone(),
                 overlay,
+                check,
                 policy: policy.problem(),
             },
             dns,
             policy,
             state,
+            host,
         };
         if !enabled {
             return (manager, None);
         }
         bridge::maintain(Arc::clone(runtime), manager.cidr.subscribe(), ready, cancel.clone());
-        manager.policy.start(inputs, cancel);
-        let overlay = Overlay {
-            own: manager.address,
-            range: manager.cidr.subscribe(),
-            network: manager.state.clone(),
-            routes: manager.routes.subscribe(),
-            problem: unreached,
-        };
-        // Task "overlay": what fails is reported and retried.
-        tokio::spawn(overlay.run(cancel.clone()));
+        manager.policy.start(inputs, manager.host.clone(), cancel);
+        manager.maintain(inputs, (host_state, overlay_state, condition), cancel);
         let proxy = manager.serve(inputs, serving);
         (manager, Some(proxy))
     }
 
+    /// Spawns the tasks that repair the host, keep the overlay, and check the result. Each reports
+    /// and retries what fails.
+    fn maintain(&self, inputs: NetworkInputs<'_>, outputs: Outputs, cancel: &CancellationToken) {
+        let NetworkInputs { options, cluster, data_dir, runtime, assignments, .. } = inputs;
+        let (host_state, overlay_state, condition) = outputs;
+        let bridge = inputs.bridge();
+        let (devices, tunnels) = watch::channel(Vec::new());
+        let host = Host {
+            address: options.local_address(),
+            fixed_mtu: options.mtu,
+            bridge: bridge.clone(),
+            runtime: Arc::clone(runtime),
+            cidr: self.cidr.subscribe(),
+            network: self.state.clone(),
+            tunnels,
+            state: host_state,
+        };
+        let key_file = data_dir.unwrap_or(&options.data_dir).join(KEY_FILE);
+        let overlay = Overlay {
+            own: self.address,
+            local: options.local_address(),
+            wireguard: WireGuard::new(cluster, &self.node, key_file),
+            range: self.cidr.subscribe(),
+            network: self.state.clone(),
+            host: self.host.clone(),
+            settings: self.overlay.subscribe(),
+            devices,
+            state: overlay_state,
+        };
+        let check = Check {
+            address: options.local_address(),
+            bridge,
+            serves_dns: options.dns_program.is_some(),
+            assignments: Arc::clone(assignments),
+            network: self.state.clone(),
+            host: self.host.clone(),
+            api: self.api.subscribe(),
+            condition,
+        };
+        for task in [host.run().boxed(), overlay.run().boxed(), check.run().boxed()] {
+            tokio::spawn(cancel.clone().run_until_cancelled_owned(task));
+        }
+    }
+
     /// Spawns the tasks that serve Services' addresses. Each reports and retries what fails.
     fn serve(&mut self, inputs: NetworkInputs<'_>, cancel: CancellationToken) -> JoinHandle<()> {
-        let NetworkInputs { cluster, metrics, outbox, .. } = inputs;
+        let NetworkInputs { options, cluster, metrics, outbox, .. } = inputs;
         let node_address = self.address;
         let mut problems = || {
             let (sender, receiver) = watch::channel(Vec::new());
@@ -164,6 +206,10 @@ impl NetworkManager {
         let services = Services {
             table_name: table_name(cluster, &self.node),
             node_address,
+            selection: Selection {
+                local: options.local_address(),
+                allowed: options.nodeport_addresses.clone(),
+            },
             pod_cidr: self.cidr.subscribe(),
             table: self.table.subscribe(),
             proxy_table,
@@ -189,8 +235,11 @@ impl NetworkManager {
         urls: impl Iterator<Item = &'a str>,
         shared: &SharedAssignments,
     ) {
+        let mut urls = urls.peekable();
+        let has_session = urls.peek().is_some();
         let masters = urls.filter_map(socket_address).collect();
-        if std::mem::replace(&mut self.masters, masters) != self.masters {
+        if (has_session, &masters) != (self.has_session, &self.masters) {
+            (self.has_session, self.masters) = (has_session, masters);
             self.update_services(shared);
         }
     }
@@ -211,6 +260,15 @@ impl NetworkManager {
         let masters = Vec::from_iter(self.masters.iter().chain(&self.configured_masters).copied());
         plan.exempt_cluster_ports(&nodes.filter_map(|ip| ip.parse().ok()).collect(), &masters);
         table::prefer_connected_masters(&mut plan.table, &self.masters);
+        if self.overlay.borrow().encryption != Encryption::Off {
+            plan.exempt_tunnel_port(pod_network::WIREGUARD_PORT);
+        }
+        let api = plan.api().filter(|(_, masters)| self.has_session && !masters.is_empty());
+        let api = api.map(|(cluster_ip, masters)| Api {
+            cluster_ip,
+            masters: masters.iter().copied().collect(),
+        });
+        publish(&self.api, api);
         self.table.send_replace(Some(plan));
         publish(&self.floating, Some(Assigned::new(&services, &self.node, confirmed)));
         publish(&self.health_checks, health_check::build(&services, &slices, &self.node));
@@ -218,15 +276,14 @@ impl NetworkManager {
 
     /// Sends each component the part of a change that affects it.
     pub fn apply_change(&self, change: &Change, shared: &SharedAssignments) {
-        if change.services || change.routes || change.confirmed {
+        let overlay = (change.routes || change.configs)
+            && publish(&self.overlay, Settings::of(&shared.read()));
+        if change.services || overlay || change.confirmed {
             self.update_services(shared);
         }
         self.dns.apply_change(change);
-        if change.pods || change.policies || change.node || change.routes || change.confirmed {
+        if change.pods || change.policies || change.node || overlay || change.confirmed {
             self.policy.wake();
-        }
-        if change.routes {
-            self.routes.send_replace(shared.read().routes());
         }
         if change.node {
             publish(&self.cidr, shared.read().pod_cidr());
@@ -236,9 +293,4 @@ impl NetworkManager {
 
 fn socket_address(url: &str) -> Option<SocketAddrV4> {
     url.split_once("://")?.1.trim_end_matches('/').parse().ok()
-}
-
-/// Wakes the receivers only if the value is new.
-fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|old| std::mem::replace(old, value) != *old);
 }

@@ -1,13 +1,16 @@
-//! Pod networking: the node's bridge, pod IP allocation, the VXLAN overlay between machines,
-//! cluster DNS, Services, floating addresses and NetworkPolicy.
+//! Pod networking: the node's bridge, pod IP allocation, the overlay between machines, cluster DNS,
+//! Services, floating addresses, NetworkPolicy, and the repair and check of all of it.
 
 pub mod bridge;
+mod check;
 mod command;
 pub mod dns;
 pub mod floating;
 mod health_check;
+pub mod host;
+pub mod inputs;
 pub mod ipam;
-pub mod iptables;
+mod links;
 pub mod manager;
 mod netlink;
 pub mod netns;
@@ -16,3 +19,22 @@ pub mod policy;
 pub mod proxy;
 mod quarantine;
 pub mod services;
+
+use tokio::sync::watch;
+
+/// Names in a message before the rest is only counted.
+const MAX_NAMES: usize = 5;
+
+/// Wakes the receivers only if the value is new, and returns whether it is.
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
+    sender.send_if_modified(|old| std::mem::replace(old, value) != *old)
+}
+
+fn name_list(names: &[String]) -> String {
+    match names.split_at_checked(MAX_NAMES) {
+        Some((first, rest)) if !rest.is_empty() => {
+            format!("{} and {} more", first.join(", "), rest.len())
+        }
+        _ => names.join(", "),
+    }
+}

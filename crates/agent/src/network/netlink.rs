@@ -14,9 +14,11 @@ use rtnetlink::packet_route::route::{
     RouteType,
 };
 use rtnetlink::{
-    AddressMessageBuilder, Error, Handle, LinkBridge, LinkBridgePort, LinkMessageBuilder,
-    LinkUnspec, LinkVxlan, RouteMessageBuilder,
+    AddressMessageBuilder, Error, Handle, LinkBridge, LinkMessageBuilder, LinkUnspec, LinkVxlan,
+    RouteMessageBuilder,
 };
+
+use super::netns::Namespace;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Addresses with a longer lifetime are not ours, but a DHCP client's.
@@ -26,13 +28,28 @@ const LOCAL_TABLE: u32 = 255;
 /// The loopback device has this index in every network namespace.
 const LOOPBACK: u32 = 1;
 
-async fn request<T, F>(operation: impl FnOnce(Handle) -> F) -> Result<T, String>
+pub(super) async fn request<T, F>(operation: impl FnOnce(Handle) -> F) -> Result<T, String>
 where
     F: Future<Output = Result<T, Error>>,
 {
+    request_in(None, operation).await
+}
+
+/// A request in another namespace than the machine's.
+pub(super) async fn request_in<T, F>(
+    namespace: Option<&Namespace>,
+    operation: impl FnOnce(Handle) -> F,
+) -> Result<T, String>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let opened = match namespace {
+        Some(namespace) => namespace.run(rtnetlink::new_connection).await,
+        None => rtnetlink::new_connection(),
+    };
     // The connection ends, and cuts responses short, once both of these are dropped.
-    let (connection, handle, _notifications) = rtnetlink::new_connection()
-        .map_err(|error| format!("failed to open a netlink socket: {error}"))?;
+    let (connection, handle, _notifications) =
+        opened.map_err(|error| format!("failed to open a netlink socket: {error}"))?;
     tokio::select! {
         result = operation(handle.clone()) => result.map_err(|error| match error {
             Error::NetlinkError(message) => message.to_io().to_string(),
@@ -44,7 +61,7 @@ where
 }
 
 /// Treats the failure to add what exists, or to delete what does not, as success.
-fn idempotent(result: Result<(), Error>) -> Result<(), Error> {
+pub(super) fn idempotent(result: Result<(), Error>) -> Result<(), Error> {
     let done = |message: &rtnetlink::packet_core::ErrorMessage| {
         let error = message.to_io();
         matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::AddrNotAvailable)
@@ -60,6 +77,27 @@ fn idempotent(result: Result<(), Error>) -> Result<(), Error> {
 #[must_use]
 pub fn link_index(name: &str) -> Option<u32> {
     nix::net::if_::if_nametoindex(name).ok()
+}
+
+/// Those of the devices that exist.
+pub fn existing_links(devices: &[String]) -> Vec<String> {
+    devices.iter().filter(|device| link_index(device).is_some()).cloned().collect()
+}
+
+/// The indices of the links whose names begin with `prefix`.
+#[must_use]
+pub fn links_named(prefix: &str) -> Vec<u32> {
+    let Ok(links) = nix::net::if_::if_nameindex() else { return Vec::new() };
+    let named = links.iter().filter(|link| link.name().to_bytes().starts_with(prefix.as_bytes()));
+    named.map(nix::net::if_::Interface::index).collect()
+}
+
+/// The name of the interface that has an address.
+#[must_use]
+pub fn interface_with(address: IpAddr) -> Option<String> {
+    let (label, _) = local_addresses().ok()?.into_iter().find(|(_, ip)| *ip == address)?;
+    // An alias is labelled like "eth0:1".
+    label.split(':').next().map(str::to_owned)
 }
 
 /// The machine's IPv4 addresses, each with the name of its interface.
@@ -92,18 +130,6 @@ pub async fn delete_link(link: u32) -> Result<(), String> {
 pub async fn enable_bridge_netfilter(name: &str) -> Result<(), String> {
     let link = LinkBridge::new(name).nf_call_iptables(true).nf_call_ip6tables(true).build();
     request(|handle| handle.link().change(link).execute()).await
-}
-
-/// Lets a bridge send frames back through the ports that they came from.
-pub async fn enable_hairpin(ports: Vec<u32>) -> Result<(), String> {
-    request(|handle| async move {
-        for port in ports {
-            let link = LinkBridgePort::new(port).hairpin(true).build();
-            idempotent(handle.link().set_port(link).execute().await)?;
-        }
-        Ok(())
-    })
-    .await
 }
 
 /// Adds a /32 address that the kernel removes after `lifetime`, or renews it.
@@ -151,7 +177,7 @@ pub async fn delete_address(link: u32, ip: Ipv4Addr) -> Result<(), String> {
 /// Where the tunnel sends the packets for one network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TunnelRoute {
-    /// The machine at the other end.
+    /// The machine at the other end. Unspecified: the device knows it.
     pub remote: Ipv4Addr,
     /// The source address of the encapsulated packets. Unspecified: the kernel chooses.
     pub local: Ipv4Addr,
@@ -173,8 +199,8 @@ pub async fn tunnel_routes(link: u32) -> Result<TunnelRoutes, String> {
 }
 
 fn tunnel_route(route: &RouteMessage) -> Option<(Ipv4Net, TunnelRoute)> {
-    let (mut network, mut remote, mut source) = (None, None, None);
-    let mut local = Ipv4Addr::UNSPECIFIED;
+    let (mut network, mut source) = (None, None);
+    let (mut remote, mut local) = (Ipv4Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED);
     for attribute in &route.attributes {
         match attribute {
             RouteAttribute::Destination(RouteAddress::Inet(ip)) => network = Some(*ip),
@@ -182,9 +208,7 @@ fn tunnel_route(route: &RouteMessage) -> Option<(Ipv4Net, TunnelRoute)> {
             RouteAttribute::Encap(options) => {
                 for option in options {
                     match option {
-                        RouteLwTunnelEncap::Ip(RouteIpTunnel::Destination(ip)) => {
-                            remote = Some(*ip)
-                        }
+                        RouteLwTunnelEncap::Ip(RouteIpTunnel::Destination(ip)) => remote = *ip,
                         RouteLwTunnelEncap::Ip(RouteIpTunnel::Source(ip)) => local = *ip,
                         _ => {}
                     }
@@ -194,7 +218,7 @@ fn tunnel_route(route: &RouteMessage) -> Option<(Ipv4Net, TunnelRoute)> {
         }
     }
     let network = Ipv4Net::new(network?, route.header.destination_prefix_length);
-    Some((network, TunnelRoute { remote: remote?, local, source: source? }))
+    Some((network, TunnelRoute { remote, local, source: source? }))
 }
 
 /// Deletes, and adds or replaces, routes through a tunnel device.
@@ -217,8 +241,9 @@ pub async fn change_tunnel_routes(
                 RouteIpTunnel::Destination(remote),
                 RouteIpTunnel::Source(local),
             ];
-            let route = to(network).pref_source(source).encap_ip(tunnel).build();
-            handle.route().add(route).replace().execute().await?;
+            let route = to(network).pref_source(source);
+            let route = if remote.is_unspecified() { route } else { route.encap_ip(tunnel) };
+            handle.route().add(route.build()).replace().execute().await?;
         }
         Ok(())
     })

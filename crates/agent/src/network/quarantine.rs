@@ -3,8 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::command::{is_timeout, run_with};
-use super::services::MAX_ERROR_CHARS;
+use super::command::{MAX_ERROR_CHARS, is_timeout, run_with};
 
 /// Time after which the rules of quarantined objects are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);

@@ -14,6 +14,7 @@ use crate::eviction::{Evictions, PulledImages};
 use crate::log_links::LogLinks;
 use crate::metrics::AgentMetrics;
 use crate::network::bridge::NetworkState;
+use crate::network::host::HostState;
 use crate::network::ipam::IpAllocator;
 use crate::network::policy::PolicyEnforcer;
 use crate::resources::{NodeResources, PodCgroups};
@@ -42,6 +43,12 @@ pub struct Context {
     pub node_name: String,
     /// Its address.
     pub node_address: IpAddr,
+    /// The same on the machine's interface, for host ports and probes; it differs behind NAT.
+    pub local_address: IpAddr,
+    /// Name of the pod bridge.
+    pub bridge: String,
+    /// Has the pods' MTU.
+    pub host_network: watch::Receiver<HostState>,
     /// Tokens of the pods' service accounts.
     pub tokens: TokenCache,
     /// Of the node's range, for its pods.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use quorate_objects::pod_network::{SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_objects::{Kind, kinds, storage};
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message as ToAgent;
@@ -170,7 +171,8 @@ impl AgentView {
             let send = *dirty == Dirty::All || changes != v1::NetworkPolicies::default();
             delta.policies = send.then_some(changes);
         }
-        let direct: BTreeSet<ObjectKey> = self.references.values().flatten().cloned().collect();
+        let mut direct: BTreeSet<ObjectKey> = self.references.values().flatten().cloned().collect();
+        direct.extend(self.network_settings());
         // First noted, then read: a change in between is noted. What claims are bound to is read
         // from them, so they are looked at again once they are noted.
         let mut wanted = direct.clone();
@@ -253,6 +255,12 @@ impl AgentView {
         }
     }
 
+    /// The ConfigMap that every node with a network receives.
+    fn network_settings(&self) -> Option<ObjectKey> {
+        let key = || ObjectKey::new(&kinds::CONFIG_MAP, SETTINGS_NAMESPACE, SETTINGS_NAME);
+        (!self.without_services).then(key)
+    }
+
     fn concerns(&self, object: &Object, key: &ObjectKey) -> bool {
         let kind = object.kind;
         if is_kind(kind, &kinds::POD) {
@@ -265,7 +273,8 @@ impl AgentView {
             return true;
         }
         if is_referred_to(kind) {
-            return self.references.values().any(|references| references.contains(key));
+            return self.references.values().any(|references| references.contains(key))
+                || self.network_settings().as_ref() == Some(key);
         }
         // Their keys only announce a change of policies or peers.
         !is_kind(kind, &kinds::NETWORK_POLICY) && !is_kind(kind, &kinds::NAMESPACE)

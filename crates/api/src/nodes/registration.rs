@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use quorate_objects::{count, kinds, node};
+use quorate_objects::{count, kinds, node, pod_network};
 use quorate_proto::v1;
 use quorate_registry::{
     Consistency, EventRecord, EventType, Object, Registry, RegistryError, WriteOptions,
@@ -23,6 +23,11 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Labels in this domain are for administrators, as under Kubernetes' NodeRestriction.
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
+/// Conditions that are removed when an agent no longer reports them, as after a rollback.
+const OPTIONAL_CONDITIONS: [&str; 3] =
+    [pod_network::HEALTHY, pod_network::ENCRYPTED, "ResourceLimitsEnforced"];
+/// The length of a WireGuard key in base64.
+const KEY_BYTES: usize = 44;
 
 /// What an agent said of its node. Remembered by every master, written by the ready leader.
 pub(crate) struct Registration {
@@ -198,11 +203,35 @@ pub(crate) async fn write_status(
     Ok(())
 }
 
+/// Records the WireGuard key that an agent reports, for the other nodes.
+pub(crate) async fn write_public_key(
+    registry: &Registry,
+    name: &str,
+    key: &str,
+    term: Term,
+) -> Result<(), RegistryError> {
+    if key.len() != KEY_BYTES {
+        return Ok(());
+    }
+    let annotate = |node: &mut Node| {
+        let annotations = node.metadata.annotations.get_or_insert_default();
+        annotations.insert(pod_network::PUBLIC_KEY.into(), key.into()).as_deref() != Some(key)
+    };
+    let options = WriteOptions::fenced(term);
+    registry.modify::<Node>(&kinds::NODE, "", name, &options, annotate).await.map(drop)
+}
+
 fn merged(old: &NodeStatus, given: &NodeStatus) -> NodeStatus {
     let mut new = given.clone();
     let mut conditions = old.conditions.clone().unwrap_or_default();
+    if let Some(reported) = &given.conditions {
+        let is_reported = |kind: &str| reported.iter().any(|c| c.type_ == kind);
+        conditions.retain(|c| !OPTIONAL_CONDITIONS.contains(&&*c.type_) || is_reported(&c.type_));
+    }
     for condition in given.conditions.iter().flatten().filter(|c| c.type_ != node::READY) {
         match conditions.iter_mut().find(|c| c.type_ == condition.type_) {
+            // A restarted agent has no result yet; the last one stands until then.
+            Some(_) if condition.reason.as_deref() == Some(pod_network::CHECKING) => {}
             // The time of a heartbeat alone is no reason to write.
             Some(c)
                 if (&c.status, &c.reason, &c.message)

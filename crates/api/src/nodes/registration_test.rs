@@ -57,3 +57,13 @@ fn an_agent_sets_only_labels_and_taints() {
     assert!(node.metadata.labels.unwrap().keys().eq(["disk", "node-role.kubernetes.io/worker"]));
     assert_eq!(node.spec.unwrap().taints.unwrap().len(), 1);
 }
+
+#[test]
+fn a_check_result_outlasts_a_restart_but_not_a_rollback() {
+    let old = status(vec![condition(pod_network::HEALTHY, "False")]);
+    let mut checking = condition(pod_network::HEALTHY, "Unknown");
+    checking.reason = Some(pod_network::CHECKING.into());
+    assert_eq!(merged(&old, &status(vec![checking])).conditions, old.conditions);
+    let earlier_release = status(vec![condition("DiskPressure", "False")]);
+    assert_eq!(merged(&old, &earlier_release).conditions, earlier_release.conditions);
+}

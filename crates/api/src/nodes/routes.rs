@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use quorate_objects::node;
+use quorate_objects::{node, pod_network};
 use quorate_proto::v1;
 use quorate_registry::Object;
 
@@ -56,5 +56,14 @@ fn route(object: &Object) -> Option<v1::NodeRoute> {
     let node = node.ok()?;
     let pod_cidr = node.spec.as_ref()?.pod_cidr.clone().filter(|range| !range.is_empty())?;
     let address = node::address(&node, "InternalIP")?.to_owned();
-    Some(v1::NodeRoute { node: object.name().to_owned(), address, pod_cidr })
+    let annotations = node.metadata.annotations.as_ref();
+    let public_key = annotations.and_then(|all| all.get(pod_network::PUBLIC_KEY));
+    let check = node::condition(&node, pod_network::HEALTHY);
+    Some(v1::NodeRoute {
+        node: object.name().to_owned(),
+        address,
+        pod_cidr,
+        public_key: public_key.cloned().unwrap_or_default(),
+        answers_checks: node::is_ready(&node) && check.is_some_and(|one| one.status != "Unknown"),
+    })
 }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 use super::Shared;
-use super::registration::write_status;
+use super::registration::{write_public_key, write_status};
 use super::table::Session;
 
 /// Source component of Events from nodes; Kubernetes tools expect this name.
@@ -56,7 +56,8 @@ impl<'a> StatusWriter<'a> {
     }
 
     async fn write(&self, batch: v1::StatusBatch, term: Term) -> v1::StatusAck {
-        let retry_node_status = !self.write_node(&batch.node_status_json, term).await;
+        let retry_node_status =
+            !self.write_node(&batch.node_status_json, &batch.public_key, term).await;
         // Of a pod that goes at once nobody would read the status.
         let (going, staying): (Vec<_>, Vec<_>) = batch
             .pods
@@ -163,7 +164,7 @@ impl<'a> StatusWriter<'a> {
     }
 
     /// Says whether there is nothing more to do for the node's status.
-    async fn write_node(&self, json: &[u8], term: Term) -> bool {
+    async fn write_node(&self, json: &[u8], public_key: &str, term: Term) -> bool {
         if json.is_empty() {
             return true;
         }
@@ -175,7 +176,11 @@ impl<'a> StatusWriter<'a> {
                 return true;
             }
         };
-        match write_status(&self.shared.registry, name, &status, term).await {
+        let write = async {
+            write_public_key(&self.shared.registry, name, public_key, term).await?;
+            write_status(&self.shared.registry, name, &status, term).await
+        };
+        match Box::pin(write).await {
             Ok(()) | Err(RegistryError::NotFound { .. }) => true,
             Err(RegistryError::Invalid(invalid)) => {
                 tracing::error!(%invalid, "rejected invalid node status");

@@ -1,11 +1,11 @@
 //! Endpoint conditions: which of a Service's pods receive traffic. No I/O.
 //!
-//! Traffic leaves a node that is unreachable or shutting down, unless it has nowhere else to go. An
+//! Traffic leaves a node that is unreachable, isolated or shutting down, unless it has nowhere else to go. An
 //! unreachable node may only have lost its agent, or the masters.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::discovery::v1::EndpointConditions;
-use quorate_objects::{node, pod};
+use quorate_objects::{node, pod, pod_network};
 
 /// The state of a pod's node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,9 @@ impl NodeState {
     pub(super) fn of(object: Option<&Node>) -> Self {
         match object {
             None => Self::Deleted,
-            Some(object) if node::is_lost(object) => Self::Unreachable,
+            Some(object) if node::is_lost(object) || pod_network::is_avoided(object) => {
+                Self::Unreachable
+            }
             Some(object) if node::is_shutting_down(object) => Self::ShuttingDown,
             Some(_) => Self::Up,
         }

@@ -83,7 +83,11 @@ pub fn has_label(node: &Node, label: &str) -> bool {
 /// Whether a node's own address stays published. A node that is shutting down still forwards to
 /// the other nodes' pods, and would close the port if it were removed.
 fn forwards(this: &Node) -> bool {
-    node::is_ready(this) || is_draining(this)
+    can_serve(this) || is_draining(this)
+}
+
+fn can_serve(this: &Node) -> bool {
+    node::is_ready(this) && !quorate_objects::pod_network::is_avoided(this)
 }
 
 /// Whether a node is shutting down, and still reachable.
@@ -254,7 +258,7 @@ impl<'a> Planner<'a> {
         let is_able = |this: &Node| {
             can_announce(this) && !has_label(this, HOLLOW) && !has_label(this, EXCLUDED)
         };
-        let serving = self.serving_nodes(service, spec, node::is_ready);
+        let serving = self.serving_nodes(service, spec, can_serve);
         let candidates: Vec<&'a str> =
             serving.into_iter().filter(|this| is_able(this)).map(name).collect();
         let present = announcer(service);

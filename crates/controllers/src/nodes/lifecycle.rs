@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
+use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
-use quorate_objects::node::{self, NETWORK_UNAVAILABLE, RUNTIME_READY, UNREACHABLE};
-use quorate_objects::{kinds, time};
+use quorate_objects::node::{self, RUNTIME_READY, UNREACHABLE};
+use quorate_objects::{kinds, pod_network, time};
 use quorate_registry::{EventKind, EventType, Heartbeats, ObjectEvent};
 use quorate_store::MemberId;
 
-use super::{NO_NETWORK, NOT_READY, PRESSURES, has_taint};
+use super::health::{NodeHealth, condition, most_isolated, taints, with_sync};
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -42,30 +42,6 @@ const UNSCHEDULABLE_AFTER_PERIODS: u32 = 3;
 /// change has a small cost for all nodes.
 const TRANSFER_PERIODS_MOST_NODES: u32 = 1;
 const TRANSFER_PERIODS_ANY_NODE: u32 = 14;
-/// Time that a connected agent has to apply its assignments. A new leader syncs a few nodes at a time.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The lifecycle controller's classification of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NodeHealth {
-    /// A heartbeat arrived within the grace period.
-    Ready,
-    /// Heartbeats arrive, and the agent has yet to apply its assignments. The node stays as it is.
-    Syncing,
-    /// The same after [`SYNC_TIMEOUT`]. The node gets no new pods, and its pods keep running.
-    SyncFailed,
-    /// Heartbeats arrive, but the container runtime does not respond: pods run unsupervised.
-    RuntimeDown,
-    /// The agent is stopping the pods, because the machine or the container runtime is going down.
-    ShuttingDown,
-    /// No master received a heartbeat within the grace period.
-    Unreachable,
-    /// Unreachable, but so are most other nodes, or the eviction rate limit is reached.
-    EvictionDeferred,
-    /// Only other masters receive its heartbeats. The leader cannot send it assignments, and its
-    /// pods keep running.
-    UnreachableFromLeader,
-}
 
 /// Time since a node's last heartbeat, less the extra grace that its recent stalls give it;
 /// [`Duration::MAX`] if there was none.
@@ -99,11 +75,13 @@ struct PeerReport {
     silent: HashMap<String, Option<Instant>>,
 }
 
-/// Cluster-wide conditions that defer evictions.
+/// Cluster-wide conditions that suspend the reaction to a fault.
 #[derive(Clone, Copy, Debug)]
 struct ClusterHealth {
     most_unreachable: bool,
     eviction_limit_reached: bool,
+    /// Avoiding isolated nodes would leave too few, and the fault is unlikely to be theirs.
+    most_isolated: bool,
 }
 
 /// Have so many nodes lost their pods just now that the next one has to wait?
@@ -225,23 +203,28 @@ impl NodeLifecycle {
     fn verdict(
         &self,
         node: &Node,
-        situation: impl FnOnce() -> ClusterHealth,
+        situation: impl Fn() -> ClusterHealth,
         now: Instant,
     ) -> NodeHealth {
         let name = node.metadata.name.as_deref().unwrap_or_default();
-        let health = classify(node, self.heartbeat_age(name, now), self.grace, situation);
+        let health = classify(node, self.heartbeat_age(name, now), self.grace, &situation);
         let unsynced = self.heartbeats.unsynced_since(name);
-        with_sync(
-            node,
-            health,
-            unsynced.map(|at| now.saturating_duration_since(at.max(self.begun))),
-        )
+        let unsynced = unsynced.map(|at| now.saturating_duration_since(at.max(self.begun)));
+        match with_sync(node, health, unsynced) {
+            NodeHealth::Ready
+                if pod_network::reports_isolation(node) && !situation().most_isolated =>
+            {
+                NodeHealth::Isolated
+            }
+            other => other,
+        }
     }
 
     fn situation(&self, nodes: &[Arc<Node>], now: Instant) -> ClusterHealth {
         ClusterHealth {
             most_unreachable: self.most_unreachable(nodes, now),
             eviction_limit_reached: eviction_limit_reached(nodes, time::timestamp()),
+            most_isolated: most_isolated(nodes),
         }
     }
 }
@@ -280,17 +263,6 @@ fn classify(
     as_reported
 }
 
-/// A node becomes Ready only once it has applied its assignments. One that is Ready keeps its taints
-/// up to date meanwhile.
-fn with_sync(node: &Node, health: NodeHealth, unsynced_for: Option<Duration>) -> NodeHealth {
-    let is_ready = node::condition(node, node::READY).is_some_and(|c| c.status == "True");
-    match (health, unsynced_for) {
-        (NodeHealth::Ready, Some(time)) if time >= SYNC_TIMEOUT => NodeHealth::SyncFailed,
-        (NodeHealth::Ready, Some(_)) if !is_ready => NodeHealth::Syncing,
-        _ => health,
-    }
-}
-
 /// Who had better lead: a master that hears more of the nodes than this one, which can tell the
 /// others nothing. `silent`: of the nodes that are silent here, for how long other masters have
 /// heard each; `None`: they do not. `heard`: how many of all nodes each other master hears.
@@ -308,100 +280,6 @@ fn successor(
     let deaf_to = if most * 2 > nodes { most } else { deaf_to(TRANSFER_PERIODS_ANY_NODE) };
     let (to, hears) = heard.into_iter().max_by_key(|(_, hears)| *hears)?;
     (hears + deaf_to > nodes).then_some(to)
-}
-
-/// The condition Ready that the node shall have; `None`: it has it.
-pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeCondition> {
-    let (status, reason, message) = match verdict {
-        NodeHealth::Ready => ("True", "AgentReady", "the agent is posting ready status"),
-        NodeHealth::Syncing => return None,
-        NodeHealth::SyncFailed => (
-            "False",
-            "AssignmentsNotApplied",
-            "the agent is connected, but has not applied its assignments; see its log",
-        ),
-        NodeHealth::RuntimeDown => {
-            ("False", "RuntimeNotReady", "the agent cannot reach its container runtime")
-        }
-        NodeHealth::ShuttingDown => ("False", node::SHUTDOWN, "the node is shutting down"),
-        NodeHealth::Unreachable
-        | NodeHealth::EvictionDeferred
-        | NodeHealth::UnreachableFromLeader => {
-            ("Unknown", "NodeStatusUnknown", "the agent stopped posting node status")
-        }
-    };
-    let present = node::condition(node, node::READY);
-    let same_cause =
-        |old: &NodeCondition| status != "False" || old.reason.as_deref() == Some(reason);
-    if present.is_some_and(|old| old.status == status && same_cause(old)) {
-        return None;
-    }
-    Some(NodeCondition {
-        type_: node::READY.to_owned(),
-        status: status.to_owned(),
-        reason: Some(reason.to_owned()),
-        message: Some(message.to_owned()),
-        last_heartbeat_time: Some(time::now()),
-        last_transition_time: Some(time::now()),
-    })
-}
-
-/// Does a taint not say since when it holds? Evictions count from that, whoever leads, and what
-/// `kubectl taint` writes says nothing.
-fn is_undated(taint: &Taint) -> bool {
-    taint.effect == "NoExecute" && taint.time_added.is_none()
-}
-
-/// The taints that the node shall have; `None`: it has them.
-pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
-    let mut wanted: Vec<(&str, &str)> = match verdict {
-        NodeHealth::Ready => vec![],
-        NodeHealth::Syncing => return None,
-        NodeHealth::SyncFailed => vec![(NOT_READY, "NoSchedule")],
-        NodeHealth::RuntimeDown | NodeHealth::ShuttingDown => {
-            vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")]
-        }
-        NodeHealth::Unreachable => vec![(UNREACHABLE, "NoSchedule"), (UNREACHABLE, "NoExecute")],
-        NodeHealth::EvictionDeferred | NodeHealth::UnreachableFromLeader => {
-            vec![(UNREACHABLE, "NoSchedule")]
-        }
-    };
-    for (kind, key) in [(NETWORK_UNAVAILABLE, NO_NETWORK)].into_iter().chain(PRESSURES) {
-        if node::condition(node, kind).is_some_and(|c| c.status == "True") {
-            wanted.push((key, "NoSchedule"));
-        }
-    }
-    // Older agents report no pressure conditions, so such a taint on their nodes is the operator's.
-    let ours = |taint: &Taint| {
-        let follows = |(kind, key): &(&str, &str)| {
-            taint.key == *key
-                && taint.effect == "NoSchedule"
-                && node::condition(node, kind).is_some()
-        };
-        [UNREACHABLE, NOT_READY, NO_NETWORK].contains(&taint.key.as_str())
-            || PRESSURES.iter().any(follows)
-    };
-    let present = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
-    let right = present.iter().filter(|taint| ours(taint)).count() == wanted.len()
-        && wanted.iter().all(|(key, effect)| has_taint(node, key, effect));
-    if right && !present.iter().any(is_undated) {
-        return None;
-    }
-    // Those that stay keep their time.
-    let (kept, mut taints): (Vec<_>, Vec<_>) = present.into_iter().partition(ours);
-    for (key, effect) in wanted {
-        let old = kept.iter().find(|t| t.key == key && t.effect == effect).cloned();
-        taints.push(old.unwrap_or_else(|| Taint {
-            key: key.to_owned(),
-            value: None,
-            effect: effect.to_owned(),
-            time_added: Some(time::now()),
-        }));
-    }
-    for taint in taints.iter_mut().filter(|taint| is_undated(taint)) {
-        taint.time_added = Some(time::now());
-    }
-    Some(taints)
 }
 
 #[async_trait]
@@ -459,7 +337,7 @@ impl Controller for NodeLifecycle {
         if let Some(condition) = condition(&node, verdict) {
             let ready = condition.status == "True";
             let word = match verdict {
-                NodeHealth::Ready => "ready",
+                NodeHealth::Ready | NodeHealth::Isolated => "ready",
                 NodeHealth::Syncing | NodeHealth::SyncFailed => {
                     "NotReady: its agent has not applied its assignments"
                 }

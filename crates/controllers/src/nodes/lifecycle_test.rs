@@ -1,8 +1,12 @@
 #![allow(clippy::unwrap_used)]
 
+use k8s_openapi::api::core::v1::Taint;
+use quorate_objects::node::NETWORK_UNAVAILABLE;
 use serde_json::json;
 
 use super::*;
+use crate::nodes::health::SYNC_TIMEOUT;
+use crate::nodes::{NO_NETWORK, NOT_READY, PRESSURES};
 
 fn tainted(taints: serde_json::Value) -> Node {
     serde_json::from_value(json!({"metadata": {"name": "n"}, "spec": {"taints": taints}})).unwrap()
@@ -127,7 +131,11 @@ fn found(ready: &str, effects: &[&str]) -> Node {
 fn judged(node: &Node, here: u32, anywhere: u32, led: u32) -> NodeHealth {
     let heartbeat_age =
         HeartbeatAge { here: here * GRACE, anywhere: anywhere * GRACE, known: led * GRACE };
-    let situation = || ClusterHealth { most_unreachable: false, eviction_limit_reached: false };
+    let situation = || ClusterHealth {
+        most_unreachable: false,
+        eviction_limit_reached: false,
+        most_isolated: false,
+    };
     classify(node, heartbeat_age, GRACE, situation)
 }
 
@@ -234,4 +242,22 @@ fn ready_waits_for_applied_assignments() {
     assert_eq!(effects(taints(&ready, failed)).unwrap(), [format!("{NOT_READY}:NoSchedule")]);
     let lost = with_sync(&ready, NodeHealth::Unreachable, Some(SYNC_TIMEOUT));
     assert_eq!(lost, NodeHealth::Unreachable);
+}
+
+#[test]
+fn isolated_nodes_are_avoided_only_as_a_minority() {
+    let node = |isolated: bool| -> Arc<Node> {
+        let (status, reason) =
+            if isolated { ("False", pod_network::ISOLATED) } else { ("True", "") };
+        let check = json!({"type": pod_network::HEALTHY, "status": status, "reason": reason});
+        let conditions = json!([{"type": "Ready", "status": "True"}, check]);
+        Arc::new(serde_json::from_value(json!({"status": {"conditions": conditions}})).unwrap())
+    };
+    assert!(!most_isolated(&[true, false, false].map(node)));
+    assert!(most_isolated(&[true, true, false, false].map(node)));
+    let mut avoided = Node::clone(&node(true));
+    assert_eq!(condition(&avoided, NodeHealth::Isolated), None, "it stays Ready");
+    avoided.spec.get_or_insert_default().taints = taints(&avoided, NodeHealth::Isolated);
+    assert!(pod_network::is_avoided(&avoided));
+    assert_eq!(taints(&avoided, NodeHealth::Ready), Some(vec![]));
 }

@@ -2,6 +2,7 @@
 //! collection.
 
 mod eviction;
+mod health;
 mod lifecycle;
 mod mobility;
 mod outage;
@@ -16,6 +17,7 @@ pub use pod_gc::PodCollector;
 pub use roles::NodeRoles;
 
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
+pub(crate) use quorate_objects::node::NO_NETWORK;
 use quorate_objects::{kinds, pod};
 use quorate_registry::{Propagation, WriteOptions};
 
@@ -24,8 +26,6 @@ use crate::framework::error::ControllerError;
 
 /// The taint of a node that answers and says it is not ready.
 pub(crate) const NOT_READY: &str = "node.kubernetes.io/not-ready";
-/// The taint of a node that has no network for pods.
-pub(crate) const NO_NETWORK: &str = "node.kubernetes.io/network-unavailable";
 /// The node conditions that report a shortage, and the taint that each causes.
 pub(crate) const PRESSURES: [(&str, &str); 3] = [
     ("MemoryPressure", "node.kubernetes.io/memory-pressure"),

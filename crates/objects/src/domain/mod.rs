@@ -11,6 +11,7 @@ pub mod load_balancer;
 pub mod network_policy;
 pub mod node;
 pub mod pod;
+pub mod pod_network;
 pub mod runtime_handler;
 pub mod service_account;
 pub mod storage;

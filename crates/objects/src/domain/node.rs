@@ -13,6 +13,8 @@ pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
 
 /// The taint of a node that does not answer.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+/// The taint of a node whose pods have no network, or cannot be reached.
+pub const NO_NETWORK: &str = "node.kubernetes.io/network-unavailable";
 
 /// A condition by its type.
 #[must_use]

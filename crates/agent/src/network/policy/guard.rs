@@ -1,26 +1,52 @@
-//! Anti-spoofing rules, which every node has whether or not policies select its pods: policies on
-//! other nodes trust the source addresses that leave this one and that come out of the tunnel.
+//! Rules that every node has whether or not policies select its pods: MSS clamping, and those that
+//! protect the tunnel. Policies on other nodes trust the source addresses that leave this one and
+//! that come out of the tunnel.
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use quorate_objects::pod_network::Encryption;
+
 use super::ruleset::{ADDRESS, PodNetwork};
 use super::table::{FORWARD_HOOK, INPUT_HOOK, PREROUTING, PREROUTING_HOOK, Table};
-use crate::assignments::NodeRoutes;
-use crate::network::overlay::PORT;
+use crate::network::host::HostState;
+use crate::network::overlay::wireguard::DEVICE_PREFIX;
+use crate::network::overlay::{PORT, Settings, remotes};
+
+/// IP and TCP headers.
+const HEADER_BYTES: u32 = 40;
+const CIDR: &str = "ipv4_addr; flags interval; auto-merge";
 
 /// The table of a node with the address `own`. A node on a loopback address has no tunnel.
-pub fn build(network: PodNetwork<'_>, own: IpAddr, routes: &NodeRoutes) -> Table {
+pub fn build(network: PodNetwork<'_>, own: IpAddr, overlay: &Settings, host: HostState) -> Table {
     let from_pod = format!("iifname \"{}\"", network.bridge);
     let mut table = Table::default();
     let spoofed = format!("{from_pod} ip saddr != {} drop", network.cidr);
     table.chain(PREROUTING, Some(PREROUTING_HOOK), vec![spoofed]);
+    if let Some(mss) = host.mtu.map(|mtu| mtu.saturating_sub(HEADER_BYTES)) {
+        let clamp = format!("tcp flags & (syn | rst) == syn tcp option maxseg size set {mss}");
+        let rules =
+            ["iifname", "oifname"].map(|way| format!("{way} \"{}\" {clamp}", network.bridge));
+        table.chain("clamp", Some(FORWARD_HOOK), rules.to_vec());
+    }
     if own.is_loopback() {
         return table;
     }
-    let nodes = routes.values().filter_map(|route| route.address.parse::<Ipv4Addr>().ok());
+    let nodes = overlay.routes.values().filter_map(|route| route.address.parse::<Ipv4Addr>().ok());
     table.set("nodes", ADDRESS, nodes.map(|address| address.to_string()));
     let tunnel = format!("udp dport {PORT}");
-    let input = vec![format!("{tunnel} ip saddr @nodes accept"), format!("{tunnel} drop")];
+    let mut input = vec![format!("{tunnel} drop")];
+    if overlay.encryption == Encryption::WireGuard {
+        // Without its device, the packets would take the default route.
+        let (remotes, _) = remotes(&overlay.routes, own);
+        table.set("remote-pods", CIDR, remotes.iter().map(|remote| remote.cidr.to_string()));
+        let plaintext = format!("ip daddr @remote-pods oifname != \"{DEVICE_PREFIX}*\" drop");
+        table.chain("postrouting", Some("postrouting priority 0"), vec![plaintext]);
+    } else {
+        input.insert(0, format!("{tunnel} ip saddr @nodes accept"));
+    }
+    if host.trusted_tunnel {
+        input.push("iifname \"qr-*\" ct state new meta l4proto != icmp drop".to_owned());
+    }
     table.chain("input", Some(INPUT_HOOK), input);
     // Packets of pods and of Services' clients would be masqueraded to this node's address. The
     // destination is not checked, because the tunnel listens on every address of a node.

@@ -23,13 +23,14 @@ use tracing::warn;
 
 use self::ruleset::{Direction, PodNetwork, Sandbox};
 use self::table::KernelTable;
-use super::manager::NetworkInputs;
+use super::host::HostState;
+use super::inputs::NetworkInputs;
+use super::overlay::Settings;
 use super::quarantine::Quarantine;
 use super::services::{BRIDGE_NETFILTER, RESYNC_INTERVAL, table_name};
 use crate::assignments::SharedAssignments;
 use crate::assignments::policies::Policies;
 use crate::pods::outbox::Outbox;
-use crate::runtime::docker::spec::Owner;
 use crate::runtime::{Role, RunState, Runtime};
 
 /// How long a container waits for its pod's rules before its start counts as failed.
@@ -49,17 +50,23 @@ pub struct PolicyEnforcer {
 
 impl PolicyEnforcer {
     /// Starts the sync task.
-    pub fn start(self: &Arc<Self>, inputs: NetworkInputs<'_>, cancel: &CancellationToken) {
+    pub fn start(
+        self: &Arc<Self>,
+        inputs: NetworkInputs<'_>,
+        host: watch::Receiver<HostState>,
+        cancel: &CancellationToken,
+    ) {
         let NetworkInputs { options, cluster, runtime, assignments, outbox, .. } = inputs;
         let name = table_name(cluster, &options.node_name);
         let task = SyncTask {
             enforcer: Arc::clone(self),
             runtime: Arc::clone(runtime),
             assignments: Arc::clone(assignments),
-            bridge: Owner { cluster: cluster.to_owned(), node: options.node_name.clone() }.bridge(),
+            bridge: inputs.bridge(),
             address: options.node_address,
             guard: KernelTable::new(format!("{name}_guard")),
             policy: KernelTable::new(format!("{name}_policy")),
+            host,
             listed: false,
             isolation: BTreeMap::new(),
             quarantine: Quarantine::default(),
@@ -139,6 +146,7 @@ struct SyncTask {
     assignments: SharedAssignments,
     bridge: String,
     address: IpAddr,
+    host: watch::Receiver<HostState>,
     guard: KernelTable,
     policy: KernelTable,
     /// The sandboxes that were running when the agent started are known.
@@ -158,6 +166,7 @@ impl SyncTask {
         loop {
             let periodic = tokio::select! {
                 () = self.enforcer.changed.notified() => false,
+                Ok(()) = self.host.changed() => false,
                 _ = resync.tick() => true,
             };
             // Taken before the state is read, so the sync covers what these workers have seen.
@@ -190,8 +199,9 @@ impl SyncTask {
     }
 
     async fn sync(&mut self, cidr: Ipv4Net, starting: bool) -> Result<(), String> {
-        let routes = self.assignments.read().routes();
-        let guard = guard::build(PodNetwork { bridge: &self.bridge, cidr }, self.address, &routes);
+        let (overlay, host) = (Settings::of(&self.assignments.read()), *self.host.borrow());
+        let network = PodNetwork { bridge: &self.bridge, cidr };
+        let guard = guard::build(network, self.address, &overlay, host);
         let guarded = self.guard.apply(guard).await;
         self.sync_policies(cidr, starting).await.and(guarded)?;
         if !Path::new(BRIDGE_NETFILTER).exists() {

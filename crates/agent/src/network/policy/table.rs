@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tracing::{debug, warn};
 
-use crate::network::command::{run, run_with};
-use crate::network::services::MAX_ERROR_CHARS;
+use crate::network::command::{MAX_ERROR_CHARS, run, run_with};
 
 /// Every table has this chain, with a `drop` rule whose absence shows that it was flushed.
 pub const PREROUTING: &str = "prerouting";

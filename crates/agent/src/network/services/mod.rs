@@ -3,13 +3,14 @@
 //!
 //! What the kernel cannot serve goes to the userspace [`proxy`].
 
+pub mod addresses;
 mod conntrack;
 mod ruleset;
 pub mod table;
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
-use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,11 +20,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+use self::addresses::Selection;
 use self::ruleset::Ruleset;
 use self::table::{Exposure, Frontend, Key, Plan, Problem, Protocol, Table};
-use super::command::{run, run_with};
-use super::proxy;
+use super::command::{MAX_ERROR_CHARS, run, run_with};
 use super::quarantine::Quarantine;
+use super::{netlink, proxy};
 use crate::metrics::AgentMetrics;
 use crate::pods::outbox::Outbox;
 
@@ -31,9 +33,8 @@ use crate::pods::outbox::Outbox;
 pub(super) const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// Exists when the module `br_netfilter` is loaded.
 pub(super) const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
-/// Limits on what goes into the node's condition: number of problems, and characters of an error.
+/// Limit on the problems that go into the node's condition.
 const MAX_PROBLEMS: usize = 10;
-pub(super) const MAX_ERROR_CHARS: usize = 300;
 
 fn table_prefix(cluster: &str) -> String {
     format!("quorate_{:016x}_", fnv(cluster.as_bytes()))
@@ -64,6 +65,7 @@ pub struct Services {
     /// See [`table_name`].
     pub table_name: String,
     pub node_address: IpAddr,
+    pub selection: Selection,
     pub pod_cidr: watch::Receiver<Option<String>>,
     /// `None` until the stored assignments are loaded; the previous agent's rules stay until then.
     pub table: watch::Receiver<Option<Plan>>,
@@ -123,15 +125,16 @@ impl Services {
     }
 
     async fn sync(&mut self, state: &mut State) {
-        let Some(Plan { table, mut problems }) = self.table.borrow_and_update().clone() else {
-            return;
-        };
+        let Some(plan) = self.table.borrow_and_update().clone() else { return };
+        let further = self.selection.choose(netlink::local_addresses().unwrap_or_default(), &plan);
+        let Plan { table, mut problems, .. } = plan;
         let pod_cidr =
             self.pod_cidr.borrow_and_update().as_deref().and_then(|cidr| cidr.parse().ok());
         let (mut proxied, mut kernel): (Table, Table) =
             table.into_iter().partition(|(key, frontend)| involves_loopback(*key, frontend));
+        addresses::extend(&mut kernel, &further);
         kernel.retain(|key, frontend| {
-            let taken = self.is_taken_by_host(*key, frontend);
+            let taken = self.is_taken_by_host(*key, frontend, &further);
             if taken {
                 let reason = "a program on the node listens there";
                 problems.push(Problem::of_address(*key, frontend, reason));
@@ -159,7 +162,8 @@ impl Services {
                     "failed to program nftables, so Services use the userspace proxy, which has no UDP \
                      and stops with the agent: {error}; install nftables and run the agent as root"
                 ));
-                proxied.extend(Arc::unwrap_or_clone(kernel));
+                let kernel = Arc::unwrap_or_clone(kernel).into_iter();
+                proxied.extend(kernel.filter(|(key, _)| !further.contains(key.0.ip())));
             }
         }
         let listeners = self.proxy_listeners(proxied, &mut problems);
@@ -186,8 +190,14 @@ impl Services {
     }
 
     /// A load balancer on the node's address must not take a port from sshd or a master.
-    fn is_taken_by_host(&self, (address, protocol): Key, frontend: &Frontend) -> bool {
-        if frontend.exposure != Exposure::External || *address.ip() != self.node_address {
+    fn is_taken_by_host(
+        &self,
+        (address, protocol): Key,
+        frontend: &Frontend,
+        further: &[Ipv4Addr],
+    ) -> bool {
+        let is_local = *address.ip() == self.node_address || further.contains(address.ip());
+        if !is_local || !matches!(frontend.exposure, Exposure::OnNode | Exposure::External) {
             return false;
         }
         let bound = match protocol {

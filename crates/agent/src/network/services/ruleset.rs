@@ -10,7 +10,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use quorate_objects::net::Ipv4Net;
 
 use super::table::{Exposure, Frontend, Key, Protocol, Table};
-use crate::network::iptables::SERVICE_MARK;
+use crate::network::host::iptables::SERVICE_MARK;
 
 /// An empty chain that `prerouting` refers to, until somebody flushes the table.
 pub const SENTINEL: &str = "sentinel";
@@ -149,12 +149,14 @@ impl Ruleset {
         let marked = format!("ct mark & {MASQUERADE_MARK} != 0");
         if let Some(gateway) = pods.nth(1).filter(|_| !self.shared_host) {
             // The overlay's device has no address. Remote pods route the bridge's back through it.
-            rules.push(format!("{marked} oifname \"qr-pods\" snat to {gateway}"));
+            rules.push(format!("{marked} oifname \"qr-*\" snat to {gateway}"));
         }
         rules.push(format!("{marked} masquerade fully-random"));
         // The first NAT decision is final, so this keeps Docker from masquerading traffic between pods,
         // whatever the order of its rules.
         rules.push(format!("ip saddr {pods} oifname \"qr*\" snat to ip saddr"));
+        // Docker has such a rule too, but does not restore it after a firewall's reload.
+        rules.push(format!("ip saddr {pods} masquerade"));
         txn.chain("postrouting", "nat hook postrouting priority 90", &rules);
     }
 
@@ -261,7 +263,7 @@ fn collection((_, protocol): Key, frontend: &Frontend) -> &'static str {
         _ if protocol == Protocol::Any => "all-ports",
         _ if frontend.backends.is_empty() => "no-endpoints",
         Exposure::ClusterIp => "cluster-ips",
-        Exposure::NodePort | Exposure::Floating | Exposure::External => "external",
+        _ => "external",
     }
 }
 

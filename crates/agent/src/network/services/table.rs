@@ -57,6 +57,8 @@ pub enum Exposure {
     NodePort,
     /// A load balancer's address from the pool.
     Floating,
+    /// A load balancer on the node's own address.
+    OnNode,
     /// An entry of `externalIPs`, or any other load balancer's address.
     External,
 }
@@ -100,6 +102,8 @@ pub struct LocalNode<'a> {
 pub struct Plan {
     pub table: Table,
     pub problems: Vec<Problem>,
+    /// The addresses of all nodes.
+    pub nodes: BTreeSet<Ipv4Addr>,
 }
 
 /// Why a Service, or one of its addresses, is not served.
@@ -143,6 +147,26 @@ impl Plan {
             }
             !is_own
         });
+        self.nodes.clone_from(nodes);
+    }
+
+    /// The same for a UDP port that the nodes use only at times.
+    pub fn exempt_tunnel_port(&mut self, port: u16) {
+        for node in &self.nodes {
+            let key = (SocketAddrV4::new(*node, port), Protocol::Udp);
+            let reason = "the encrypted overlay uses that port";
+            let removed = self.table.remove(&key);
+            self.problems.extend(removed.map(|one| Problem::of_address(key, &one, reason)));
+        }
+    }
+
+    /// The ClusterIP of the `kubernetes` Service, and its endpoints.
+    #[must_use]
+    pub fn api(&self) -> Option<(SocketAddrV4, &BTreeSet<SocketAddrV4>)> {
+        let is_api =
+            |one: &Frontend| one.exposure == Exposure::ClusterIp && one.service == API_SERVICE;
+        let (key, frontend) = self.table.iter().find(|(_, frontend)| is_api(frontend))?;
+        Some((key.0, &frontend.backends))
     }
 }
 
@@ -182,7 +206,7 @@ pub fn build(
             }
         }
     }
-    Plan { table, problems }
+    Plan { table, problems, nodes: BTreeSet::new() }
 }
 
 /// Namespace and name.
@@ -298,10 +322,12 @@ fn frontends(
             add(*ip, port.port, &frontend);
         }
         frontend.source_ranges.clone_from(&ranges);
-        if floating_address(service).is_some() {
-            frontend.exposure = Exposure::Floating;
-        }
         for ip in &balanced {
+            frontend.exposure = match floating_address(service) {
+                Some(_) => Exposure::Floating,
+                None if *ip == node.address => Exposure::OnNode,
+                None => Exposure::External,
+            };
             add(*ip, port.port, &frontend);
         }
     }

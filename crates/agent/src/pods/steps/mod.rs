@@ -2,6 +2,7 @@
 //! removes containers, including their lifecycle hooks.
 
 mod image;
+mod oom_group;
 mod stop;
 
 use std::net::Ipv4Addr;
@@ -21,11 +22,13 @@ use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
 use super::probe;
 use super::resolve::{self, CreateParams, VolumeInputs};
+use super::unenforced;
 use super::volumes::{self, claims, service_account};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup as _;
 use crate::network::bridge::NetworkState;
 use crate::network::dns;
+use crate::network::host::mtu;
 use crate::runtime::{ContainerInfo, ContainerSpec, PidNamespace, Role, RunState, RuntimeError};
 
 fn target(
@@ -37,7 +40,7 @@ fn target(
     probe::Target {
         runtime: context.runtime.clone(),
         id: record.id.clone(),
-        ip: sandbox_ip(records).unwrap_or(context.node_address),
+        ip: sandbox_ip(records).unwrap_or(context.local_address),
         container: Arc::new(container),
     }
 }
@@ -103,7 +106,7 @@ async fn start_sandbox(
     resolve::handler(pod).map_err(failed)?;
     resolve::check_supported(pod, &context.host).map_err(failed)?;
     let server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
-    let mut spec = resolve::sandbox(pod, attempt, context.node_address, server);
+    let mut spec = resolve::sandbox(pod, attempt, context.local_address, server);
     if let NetworkState::NotReady(why) = context.network.borrow().clone()
         && !spec.host_network
     {
@@ -169,6 +172,10 @@ async fn start_container(
     let image = ensure_image(context, pod, &container, params.role, &events).await?;
     let image_user =
         if resolve::leaves_user_to_image(pod, &container) { image.user } else { String::new() };
+    let pod_mtu = context.host_network.borrow().mtu;
+    if let Some(pod_mtu) = pod_mtu {
+        Box::pin(mtu::apply(records, &context.bridge, pod_mtu)).await;
+    }
     let admitted = context.policy.admit(&context.objects, pod).await;
     admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
@@ -222,6 +229,9 @@ async fn launch(
     events: &Recorder,
 ) -> Result<(), StepError> {
     let part = Some((spec.role, spec.name.as_str()));
+    if let Some(message) = unenforced::warning(&context.host, &spec.resources) {
+        events.warning(part, "ResourceLimitsNotEnforced", message);
+    }
     match context.runtime.start_container(spec).await {
         // The engine keeps what it could not start, with the reason; back-off follows from
         // that. What it could not even make leaves no trace but this.
@@ -242,6 +252,7 @@ async fn launch(
         }
         other => other?,
     }
+    oom_group::enable(context, spec).await;
     events.normal(part, "Created", format!("Created container: {}", spec.name));
     events.normal(part, "Started", format!("Started container {}", spec.name));
     post_start(context, container, spec, events).await

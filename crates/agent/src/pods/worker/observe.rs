@@ -12,7 +12,7 @@ use super::resize::containers;
 use super::{Desired, Worker, time_until};
 use crate::pods::plan::{Kill, Step, deadline, is_over, sandbox_ip};
 use crate::pods::steps::find_container;
-use crate::pods::{status, termination};
+use crate::pods::{status, termination, unenforced};
 use crate::runtime::{ContainerInfo, Role, RunState};
 
 /// A step that is shorter than this costs no additional container listing or status.
@@ -86,7 +86,7 @@ impl Worker {
     /// Probes what runs, and takes in what probes have found.
     fn probe(&mut self, pod: &Pod, records: &[ContainerInfo]) {
         let known = self.status.as_ref().or(pod.status.as_ref());
-        let (runtime, host) = (&self.context.runtime, self.context.node_address);
+        let (runtime, host) = (&self.context.runtime, self.context.local_address);
         if runtime.runs_processes() {
             self.prober.sync(runtime, pod, records, known, host, &self.events);
         }
@@ -114,6 +114,7 @@ impl Worker {
             now,
         });
         self.resize.report(pod, &mut computed, self.context.runtime.runs_processes(), now);
+        unenforced::hide(&self.context.host, &mut computed);
         self.record_backoff_events(pod, previous, &computed);
         // Only a start that this worker saw: it may have adopted a running pod.
         let was = self.status.as_ref().and_then(|status| status.phase.as_deref());

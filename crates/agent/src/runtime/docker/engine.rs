@@ -43,7 +43,7 @@ pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged,
         adapter.remove_network(&network).await?;
         purged.networks += 1;
     }
-    crate::network::overlay::remove_unused().await;
+    crate::network::overlay::remove_unused(cluster).await;
     crate::network::services::remove_tables(cluster).await;
     crate::network::proxy::routes::remove_lock(cluster);
     // Volumes that exist only for a pod are removed in any case.

@@ -4,7 +4,7 @@ use quorate_objects::net::Ipv4Net;
 use tracing::info;
 
 use super::{Docker, Subnet, spec};
-use crate::network::{bridge, iptables};
+use crate::network::bridge;
 use crate::runtime::RuntimeError;
 
 /// Network option that keeps Docker from dropping packets to unpublished ports. Its nftables backend
@@ -14,10 +14,7 @@ const UNPROTECTED: (&str, &str) =
 
 impl Docker {
     /// Applies what Docker's network lacks for pods. Idempotent.
-    async fn configure_network(&self, nftables: bool) {
-        if !nftables {
-            iptables::allow_between_nodes().await;
-        }
+    async fn configure_network(&self) {
         bridge::enable_netfilter(&self.owner.bridge()).await;
         bridge::enable_hairpin(&self.owner.bridge()).await;
     }
@@ -31,7 +28,7 @@ impl Docker {
             let blocked =
                 nftables && !present.options.is_some_and(|o| o.contains_key(UNPROTECTED.0));
             if !blocked && subnets.iter().any(|c| c.subnet.as_deref() == Some(cidr)) {
-                self.configure_network(nftables).await;
+                self.configure_network().await;
                 return Ok(());
             }
             // A network cannot be changed, and Docker refuses to remove one that pods use.
@@ -71,7 +68,7 @@ impl Docker {
             )));
         }
         info!(network = name, cidr, "created pod network");
-        self.configure_network(nftables).await;
+        self.configure_network().await;
         Ok(())
     }
 }

@@ -4,8 +4,11 @@ use super::*;
 use crate::assignments::NodeRoute;
 
 fn nodes(all: &[(&str, &str, &str)]) -> NodeRoutes {
-    let route =
-        |address: &str, range: &str| NodeRoute { address: address.into(), range: range.into() };
+    let route = |address: &str, range: &str| NodeRoute {
+        address: address.into(),
+        range: range.into(),
+        ..Default::default()
+    };
     all.iter().map(|(node, address, range)| ((*node).to_owned(), route(address, range))).collect()
 }
 
@@ -18,7 +21,8 @@ fn only_nodes_on_other_machines_have_a_route() {
         ("six", "2001:db8::4", "10.144.4.0/24"),
         ("odd", "192.0.2.5", "10.144.5.0"),
     ]);
-    let (routes, unknown) = routes(&nodes, "192.0.2.1".parse().unwrap());
+    let (remotes, unknown) = remotes(&nodes, "192.0.2.1".parse().unwrap());
+    let routes = BTreeMap::from_iter(remotes.iter().map(|remote| (remote.cidr, remote.address)));
     assert_eq!(
         routes,
         BTreeMap::from([("10.144.3.0/24".parse().unwrap(), Ipv4Addr::new(192, 0, 2, 3))])

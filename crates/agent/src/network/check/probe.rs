@@ -1,0 +1,99 @@
+//! The probe: a network namespace on the pod bridge, from which the check sends its packets. It
+//! exists only while the agent runs.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use tokio::net::{TcpSocket, UdpSocket};
+use tokio::time::timeout;
+
+use crate::network::links::{self, Attachment};
+use crate::network::netns::Namespace;
+
+/// Probes listen on this UDP port, and send from the next. Nothing is ever sent to that one, so a
+/// stateful firewall takes answers for new flows, as it does a pod's connections.
+const PORT: u16 = 7203;
+/// IP and UDP headers.
+const HEADER_BYTES: u32 = 28;
+/// A query for the TXT record `dns-version.cluster.local`, which needs no upstream server.
+const DNS_QUERY: &[u8] =
+    b"qr\x01\0\0\x01\0\0\0\0\0\0\x0bdns-version\x07cluster\x05local\0\0\x10\0\x01";
+/// Time for one query or connection.
+pub const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A datagram between probes: these two flags, and padding if it is full-size.
+#[derive(Clone, Copy, Debug)]
+pub struct Message {
+    pub is_answer: bool,
+    pub is_full_size: bool,
+}
+
+pub struct Probe {
+    namespace: Namespace,
+    pub attachment: Attachment,
+    listener: UdpSocket,
+    sender: UdpSocket,
+    resolver: UdpSocket,
+}
+
+fn bind(port: u16) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
+
+impl Probe {
+    pub async fn create(attachment: Attachment) -> Result<Self, String> {
+        let namespace = Namespace::create().await.map_err(|error| error.to_string())?;
+        links::attach(&namespace, &attachment).await?;
+        let sockets = namespace.run(|| Ok((bind(PORT)?, bind(PORT + 1)?, bind(0)?))).await;
+        let (listener, sender, resolver) = sockets.map_err(|error| error.to_string())?;
+        Ok(Self { namespace, attachment, listener, sender, resolver })
+    }
+
+    /// Whether its device is still as it was created.
+    pub async fn is_intact(&self) -> bool {
+        let Attachment { port, bridge, .. } = &self.attachment;
+        links::get(port).await.is_ok_and(|link| link.is_up && link.bridge == Some(*bridge))
+    }
+
+    /// A datagram that cannot be sent counts as lost.
+    pub fn send(&self, to: Ipv4Addr, message: Message) {
+        let mut bytes = vec![u8::from(message.is_answer), u8::from(message.is_full_size)];
+        if message.is_full_size {
+            bytes.resize(self.attachment.mtu.saturating_sub(HEADER_BYTES) as usize, 0);
+        }
+        let _ = socket2::SockRef::from(&self.sender)
+            .send_to(&bytes, &SocketAddrV4::new(to, PORT).into());
+    }
+
+    pub async fn receive(&self) -> io::Result<(Ipv4Addr, Message)> {
+        let mut flags = [0; 2];
+        let (_, from) = self.listener.recv_from(&mut flags).await?;
+        let std::net::IpAddr::V4(from) = from.ip() else { return Err(io::ErrorKind::Other.into()) };
+        Ok((from, Message { is_answer: flags[0] != 0, is_full_size: flags[1] != 0 }))
+    }
+
+    /// Whether cluster DNS answers. A late answer to an earlier query counts too.
+    pub async fn resolves(&self) -> bool {
+        let query = async {
+            self.resolver.send_to(DNS_QUERY, (self.attachment.gateway, 53)).await?;
+            let mut header = [0; 4];
+            self.resolver.recv(&mut header).await?;
+            // Drains those that a stall has piled up, which would hide a later failure.
+            while self.resolver.try_recv(&mut [0]).is_ok() {}
+            io::Result::Ok(header[3] & 0xf == 0)
+        };
+        matches!(timeout(TIMEOUT, query).await, Ok(Ok(true)))
+    }
+
+    /// Whether one of the addresses accepts a TCP connection.
+    pub async fn connects(&self, addresses: &[SocketAddrV4]) -> bool {
+        let attempts = addresses.iter().map(|address| async {
+            let socket = self.namespace.run(TcpSocket::new_v4).await?;
+            timeout(TIMEOUT, socket.connect((*address).into())).await?
+        });
+        futures::future::join_all(attempts).await.iter().any(Result::is_ok)
+    }
+}

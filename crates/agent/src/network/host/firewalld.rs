@@ -1,0 +1,54 @@
+//! Puts the tunnel's devices into firewalld's zone `trusted`. In the default zone, firewalld rejects
+//! what they forward to pods. Docker does the like for the bridge.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use tracing::info;
+
+use crate::network::command::run;
+
+/// firewalld creates this directory when it starts.
+const RUNTIME_DIR: &str = "/run/firewalld";
+/// Pause after a call whose effect cannot be seen in nftables, because `firewall-cmd` is expensive.
+const BLIND_RETRY: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub struct Firewalld {
+    /// Whether a device is in the zone.
+    pub trusts_tunnel: bool,
+    blind_call: Option<Instant>,
+}
+
+impl Firewalld {
+    /// Adds the devices to the runtime configuration, which each reload resets.
+    pub async fn repair(&mut self, devices: &[String]) -> Result<(), String> {
+        if devices.is_empty() || !Path::new(RUNTIME_DIR).exists() {
+            self.trusts_tunnel = false;
+            return Ok(());
+        }
+        // There is no table if firewalld is stopped, or uses its iptables backend.
+        let rules = run("nft", &["list", "table", "inet", "firewalld"]).await.ok();
+        let is_listed = |device: &&String| rules.as_ref().is_some_and(|all| all.contains(*device));
+        let missing: Vec<&String> = devices.iter().filter(|device| !is_listed(device)).collect();
+        self.trusts_tunnel |= missing.len() < devices.len();
+        if missing.is_empty() || self.blind_call.is_some_and(|at| at.elapsed() < BLIND_RETRY) {
+            return Ok(());
+        }
+        self.blind_call = rules.is_none().then(Instant::now);
+        for device in missing {
+            let change = format!("--change-interface={device}");
+            match run("firewall-cmd", &["--zone=trusted", &change]).await {
+                Ok(_) if rules.is_some() => info!(device, "added the tunnel to firewalld's zone"),
+                Ok(_) => {}
+                Err(error) if error.contains("not running") => {
+                    self.trusts_tunnel = false;
+                    return Ok(());
+                }
+                Err(error) => return Err(format!("firewall-cmd --zone=trusted {change}: {error}")),
+            }
+            self.trusts_tunnel = true;
+        }
+        Ok(())
+    }
+}

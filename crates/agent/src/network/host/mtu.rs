@@ -1,0 +1,43 @@
+//! The pods' MTU: how it follows from the machine's, and how a pod gets it.
+//!
+//! Docker's own option is fixed when a network is created, so the agent sets each pod's device.
+
+use std::net::IpAddr;
+
+use tracing::debug;
+
+use crate::network::netns::Namespace;
+use crate::network::{links, netlink};
+use crate::runtime::{ContainerInfo, Role, RunState};
+
+/// Jumbo frames are used only on request, because every node and path must have them.
+const ETHERNET: u32 = 1500;
+/// WireGuard's headers, which are longer than VXLAN-GPE's. So encryption changes no pod's MTU.
+const TUNNEL_OVERHEAD: u32 = 60;
+
+/// The MTU for the pods of a node that has `address` on one of its interfaces.
+pub async fn detect(address: IpAddr) -> Result<u32, String> {
+    let mut mtu = links::default_route_mtu().await?.unwrap_or(ETHERNET).min(ETHERNET);
+    if address.is_loopback() {
+        return Ok(mtu);
+    }
+    if let Some(interface) = netlink::interface_with(address) {
+        mtu = mtu.min(links::get(&interface).await?.mtu);
+    }
+    Ok(mtu.saturating_sub(TUNNEL_OVERHEAD))
+}
+
+/// Gives the MTU to the running sandboxes among `records`. Where that fails, TCP is still clamped.
+pub async fn apply(records: &[ContainerInfo], bridge: &str, mtu: u32) {
+    let Some(bridge) = netlink::link_index(bridge) else { return };
+    // A sandbox on the host's network has no address.
+    let has_network = |record: &&ContainerInfo| {
+        record.role == Role::Sandbox && record.state == RunState::Running && record.ip.is_some()
+    };
+    for record in records.iter().filter(has_network) {
+        let Some(Ok(namespace)) = record.pid.map(Namespace::of_process) else { continue };
+        if let Err(error) = links::set_pod_mtu(&namespace, bridge, mtu).await {
+            debug!(pod = %record.pod, error, "failed to set the pod's MTU");
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Node health: the lifecycle controller's verdicts, and the Ready condition and taints that follow
+//! from each. No I/O.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
+use quorate_objects::node::{self, NETWORK_UNAVAILABLE, UNREACHABLE};
+use quorate_objects::{pod_network, time};
+
+use super::{NO_NETWORK, NOT_READY, PRESSURES, has_taint};
+
+/// Time that a connected agent has to apply its assignments. A new leader syncs a few nodes at a time.
+pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The lifecycle controller's classification of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NodeHealth {
+    /// A heartbeat arrived within the grace period.
+    Ready,
+    /// Ready, but its pods reach no other node's. It gets no new pods and no traffic.
+    Isolated,
+    /// Heartbeats arrive, and the agent has yet to apply its assignments. The node stays as it is.
+    Syncing,
+    /// The same after [`SYNC_TIMEOUT`]. The node gets no new pods, and its pods keep running.
+    SyncFailed,
+    /// Heartbeats arrive, but the container runtime does not respond: pods run unsupervised.
+    RuntimeDown,
+    /// The agent is stopping the pods, because the machine or the container runtime is going down.
+    ShuttingDown,
+    /// No master received a heartbeat within the grace period.
+    Unreachable,
+    /// Unreachable, but so are most other nodes, or the eviction rate limit is reached.
+    EvictionDeferred,
+    /// Only other masters receive its heartbeats. The leader cannot send it assignments, and its
+    /// pods keep running.
+    UnreachableFromLeader,
+}
+
+/// Whether at least half of the Ready nodes that run the network check are isolated.
+pub(super) fn most_isolated(nodes: &[Arc<Node>]) -> bool {
+    let is_checked = |one: &&Arc<Node>| {
+        let check = node::condition(one, pod_network::HEALTHY);
+        node::is_ready(one) && check.is_some_and(|check| check.status != "Unknown")
+    };
+    let checked = || nodes.iter().filter(is_checked);
+    checked().filter(|one| pod_network::reports_isolation(one)).count() * 2 >= checked().count()
+}
+
+/// A node becomes Ready only once it has applied its assignments. One that is Ready keeps its taints
+/// up to date meanwhile.
+pub(super) fn with_sync(
+    node: &Node,
+    health: NodeHealth,
+    unsynced_for: Option<Duration>,
+) -> NodeHealth {
+    let is_ready = node::condition(node, node::READY).is_some_and(|c| c.status == "True");
+    match (health, unsynced_for) {
+        (NodeHealth::Ready, Some(time)) if time >= SYNC_TIMEOUT => NodeHealth::SyncFailed,
+        (NodeHealth::Ready, Some(_)) if !is_ready => NodeHealth::Syncing,
+        _ => health,
+    }
+}
+
+/// The condition Ready that the node shall have; `None`: it has it.
+pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeCondition> {
+    let (status, reason, message) = match verdict {
+        NodeHealth::Ready | NodeHealth::Isolated => {
+            ("True", "AgentReady", "the agent is posting ready status")
+        }
+        NodeHealth::Syncing => return None,
+        NodeHealth::SyncFailed => (
+            "False",
+            "AssignmentsNotApplied",
+            "the agent is connected, but has not applied its assignments; see its log",
+        ),
+        NodeHealth::RuntimeDown => {
+            ("False", "RuntimeNotReady", "the agent cannot reach its container runtime")
+        }
+        NodeHealth::ShuttingDown => ("False", node::SHUTDOWN, "the node is shutting down"),
+        NodeHealth::Unreachable
+        | NodeHealth::EvictionDeferred
+        | NodeHealth::UnreachableFromLeader => {
+            ("Unknown", "NodeStatusUnknown", "the agent stopped posting node status")
+        }
+    };
+    let present = node::condition(node, node::READY);
+    let same_cause =
+        |old: &NodeCondition| status != "False" || old.reason.as_deref() == Some(reason);
+    if present.is_some_and(|old| old.status == status && same_cause(old)) {
+        return None;
+    }
+    Some(NodeCondition {
+        type_: node::READY.to_owned(),
+        status: status.to_owned(),
+        reason: Some(reason.to_owned()),
+        message: Some(message.to_owned()),
+        last_heartbeat_time: Some(time::now()),
+        last_transition_time: Some(time::now()),
+    })
+}
+
+/// Does a taint not say since when it holds? Evictions count from that, whoever leads, and what
+/// `kubectl taint` writes says nothing.
+fn is_undated(taint: &Taint) -> bool {
+    taint.effect == "NoExecute" && taint.time_added.is_none()
+}
+
+/// The taints that the node shall have; `None`: it has them.
+pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
+    let mut wanted: Vec<(&str, &str)> = match verdict {
+        NodeHealth::Ready => vec![],
+        NodeHealth::Isolated => vec![(NO_NETWORK, "NoSchedule")],
+        NodeHealth::Syncing => return None,
+        NodeHealth::SyncFailed => vec![(NOT_READY, "NoSchedule")],
+        NodeHealth::RuntimeDown | NodeHealth::ShuttingDown => {
+            vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")]
+        }
+        NodeHealth::Unreachable => vec![(UNREACHABLE, "NoSchedule"), (UNREACHABLE, "NoExecute")],
+        NodeHealth::EvictionDeferred | NodeHealth::UnreachableFromLeader => {
+            vec![(UNREACHABLE, "NoSchedule")]
+        }
+    };
+    for (kind, key) in [(NETWORK_UNAVAILABLE, NO_NETWORK)].into_iter().chain(PRESSURES) {
+        if node::condition(node, kind).is_some_and(|c| c.status == "True") {
+            wanted.push((key, "NoSchedule"));
+        }
+    }
+    wanted.dedup();
+    // Older agents report no pressure conditions, so such a taint on their nodes is the operator's.
+    let ours = |taint: &Taint| {
+        let follows = |(kind, key): &(&str, &str)| {
+            taint.key == *key
+                && taint.effect == "NoSchedule"
+                && node::condition(node, kind).is_some()
+        };
+        [UNREACHABLE, NOT_READY, NO_NETWORK].contains(&taint.key.as_str())
+            || PRESSURES.iter().any(follows)
+    };
+    let present = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
+    let right = present.iter().filter(|taint| ours(taint)).count() == wanted.len()
+        && wanted.iter().all(|(key, effect)| has_taint(node, key, effect));
+    if right && !present.iter().any(is_undated) {
+        return None;
+    }
+    // Those that stay keep their time.
+    let (kept, mut taints): (Vec<_>, Vec<_>) = present.into_iter().partition(ours);
+    for (key, effect) in wanted {
+        let old = kept.iter().find(|t| t.key == key && t.effect == effect).cloned();
+        taints.push(old.unwrap_or_else(|| Taint {
+            key: key.to_owned(),
+            value: None,
+            effect: effect.to_owned(),
+            time_added: Some(time::now()),
+        }));
+    }
+    for taint in taints.iter_mut().filter(|taint| is_undated(taint)) {
+        taint.time_added = Some(time::now());
+    }
+    Some(taints)
+}
