@@ -134,6 +134,13 @@ groups:
         annotations:
           summary: "Node {{ $labels.node }} is not ready"
           description: "Run `quorate doctor` on that machine."
+      - alert: NodeNetworkCheckFailing
+        expr: max without (instance, reason) (quorate_node_network_check_failed) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.node }} fails its pod network check"
+          description: "`quorate status` shows what failed and the remedy."
       - alert: PodsUnschedulable
         expr: sum by (job) (scheduler_pending_pods{job="quorate"}) > 0
         for: 15m

@@ -12,7 +12,7 @@ use quorate_metrics::{Kind, Sample, Scrape};
 use quorate_objects::k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use quorate_objects::k8s_openapi::api::batch::v1::Job;
 use quorate_objects::k8s_openapi::api::core::v1::Node;
-use quorate_objects::{Typed, kinds, quantity};
+use quorate_objects::{Typed, kinds, node, pod_network, quantity};
 use quorate_registry::metrics::Usage;
 use quorate_registry::{Cache, Metrics, Object, Registry};
 use serde::Deserialize;
@@ -38,6 +38,7 @@ pub(super) async fn answer(registry: Registry) -> Response {
 fn render(cache: &Cache, metrics: &Metrics) -> String {
     let mut scrape = Scrape::default();
     nodes(&mut scrape, cache);
+    network_checks(&mut scrape, cache);
     workloads(&mut scrape, cache);
     pods(&mut scrape, cache);
     usage(&mut scrape, metrics);
@@ -78,6 +79,18 @@ fn nodes(scrape: &mut Scrape, cache: &Cache) {
     });
     let help = "Allocatable resources of a node.";
     scrape.family("kube_node_status_allocatable", Kind::Gauge, help, allocatable);
+}
+
+fn network_checks(scrape: &mut Scrape, cache: &Cache) {
+    let nodes = all::<Node>(cache);
+    let samples = nodes.iter().map(|(object, typed)| {
+        let check = node::condition(typed, pod_network::HEALTHY);
+        let failed = check.filter(|check| check.status == "False" && node::is_ready(typed));
+        let reason = failed.and_then(|check| check.reason.clone()).unwrap_or_default();
+        Sample([("node", object.name().to_owned()), ("reason", reason)], u8::from(failed.is_some()))
+    });
+    let help = "Whether a Ready node fails its network check, with the reason.";
+    scrape.family("quorate_node_network_check_failed", Kind::Gauge, help, samples);
 }
 
 fn workloads(scrape: &mut Scrape, cache: &Cache) {

@@ -31,7 +31,10 @@ fn object(api_version: &str, kind: &str, name: &str, spec: Value) -> Value {
 async fn cluster(registry: &Registry) {
     registry.ensure_system_objects(None).await.unwrap();
     let status = json!({
-        "conditions": [{"type": "Ready", "status": "True"}],
+        "conditions": [
+            {"type": "Ready", "status": "True"},
+            {"type": "PodNetworkHealthy", "status": "False", "reason": "Isolated"},
+        ],
         "allocatable": {"cpu": "1500m", "memory": "1Ki", "pods": "110"},
     });
     make(registry, object("v1", "Node", "n1", json!({"unschedulable": true})), status).await;
@@ -69,6 +72,7 @@ async fn objects_are_told_with_the_names_that_dashboards_know() {
     let text = render(registry.cache(), registry.metrics());
     for line in [
         r#"kube_node_status_condition{node="n1",condition="Ready",status="true"} 1"#,
+        r#"quorate_node_network_check_failed{node="n1",reason="Isolated"} 1"#,
         r#"kube_node_spec_unschedulable{node="n1"} 1"#,
         r#"kube_node_status_allocatable{node="n1",resource="cpu",unit="core"} 1.5"#,
         r#"kube_node_status_allocatable{node="n1",resource="memory",unit="byte"} 1024"#,

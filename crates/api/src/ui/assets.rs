@@ -38,6 +38,7 @@ pub(super) const FILES: &[(&str, &str)] = embed![
     "lib/kinds.js",
     "lib/live.js",
     "lib/manifest.js",
+    "lib/node-notices.js",
     "lib/route.js",
     "lib/session.js",
     "lib/usage.js",

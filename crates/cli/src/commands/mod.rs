@@ -55,6 +55,8 @@ pub enum Command {
     Ca(cluster::ca::Ca),
     /// Manage the encryption of Secrets at rest
     Encryption(cluster::encryption::Encryption),
+    /// Show the state of the pod network, and turn its encryption on or off
+    Network(cluster::network::Network),
     /// List the masters' verified backups, or make one now
     Backup(cluster::backup::Backup),
     /// Roll the running cluster, a namespace or single objects back to a backup or snapshot
@@ -182,6 +184,7 @@ impl Command {
             Self::User(command) => Box::pin(command.run(context)).await,
             Self::Ca(command) => Box::pin(command.run(context)).await,
             Self::Encryption(command) => Box::pin(command.run(context)).await,
+            Self::Network(command) => Box::pin(command.run(context)).await,
             Self::Backup(command) => Box::pin(command.run(context)).await,
             Self::Restore(command) => Box::pin(command.run(context)).await,
             Self::Token(command) => Box::pin(command.run(context)).await,

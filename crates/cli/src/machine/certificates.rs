@@ -31,6 +31,11 @@ impl Machine {
         CertificateAuthority::new().map_err(certificate_error)
     }
 
+    /// The addresses in its master's certificate.
+    fn addresses(&self) -> Vec<String> {
+        self.nat_address.into_iter().chain([self.address]).map(|ip| ip.to_string()).collect()
+    }
+
     /// Writes the CA, and new certificates for the master, the administrator and monitoring.
     /// `service` is where pods reach masters. Without a `lifetime` all are long-lived.
     ///
@@ -48,7 +53,7 @@ impl Machine {
         remove_file(&dir.join("ca-next.key"))?;
         write_atomically(&dir.join("ca.key"), authority.key().as_bytes(), 0o600)?;
         save_bundle(&dir, authority.bundle())?;
-        let mut hosts = vec![self.address.to_string()];
+        let mut hosts = self.addresses();
         hosts.extend_from_slice(&self.tls_sans);
         let user_lifetime = lifetime.map(|_| USER_LIFETIME);
         for (file, profile) in [
@@ -72,20 +77,23 @@ impl Machine {
         Ok(tls.save(&dir, &format!("node-{node}"))?)
     }
 
-    /// Adds this machine's address to its master's certificate, which keeps its credential ID, its
+    /// Adds this machine's addresses to its master's certificate, which keeps its credential ID, its
     /// other names and its expiry. One that has expired gets an hour, and is renewed by the master.
     ///
     /// # Errors
     /// When the address is missing and there is no CA key here.
     pub fn certify_address(&self) -> Result<()> {
-        let (dir, address) = (self.pki(), self.address.to_string());
+        let dir = self.pki();
         let path = dir.join("master.crt");
         let info = Tls::load(&dir, "master")?.info().ok_or_else(|| {
             CliError::local(format!("{} is not a valid certificate", path.display()))
         })?;
-        if info.hosts.contains(&address) {
+        let mut missing = self.addresses();
+        missing.retain(|address| !info.hosts.contains(address));
+        if missing.is_empty() {
             return Ok(());
         }
+        let address = missing.join(" and ");
         let authority = CertificateAuthority::load(&dir)?.ok_or_else(|| {
             CliError::local(format!(
                 "{} does not name {address}, and there is no ca.key beside it: install a \
@@ -95,7 +103,7 @@ impl Machine {
         })?;
         let left = u64::try_from(info.not_after - time::timestamp().as_second()).unwrap_or(3600);
         let mut profile = Profile::renewing(&info).valid_for(Some(Duration::from_secs(left)));
-        profile.hosts.push(address);
+        profile.hosts.extend(missing);
         Ok(authority.issue(&profile).map_err(certificate_error)?.save(&dir, "master")?)
     }
 }

@@ -1,13 +1,16 @@
 //! Discovery of what `init` or `join`, of any release, has set up on this machine.
 
 use std::fs;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use quorate_client::{Client, ClientOptions, ClusterFile};
 use quorate_pki::Tls;
 
-use super::{CONFIG_DIR, DATA_DIR, IDENTITY, Machine, SETTINGS_FILE, Settings, Unit};
+use super::{
+    ADVERTISE_FLAG, CONFIG_DIR, DATA_DIR, IDENTITY, Machine, SETTINGS_FILE, Settings, Unit,
+};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 
@@ -53,10 +56,15 @@ pub struct Installed {
 impl Installed {
     pub(crate) fn load(config: &Path, data: &Path, start: bool) -> Result<Option<Self>> {
         let Some(settings) = Settings::load(config)? else { return Ok(None) };
-        let address = settings.get("ADDRESS").parse().map_err(|_| {
-            let path = config.join(SETTINGS_FILE);
-            CliError::local(format!("{}: ADDRESS must be an IPv4 address", path.display()))
-        })?;
+        let parse = |name: &str, text: String| {
+            text.parse::<Ipv4Addr>().map_err(|_| {
+                let path = config.join(SETTINGS_FILE);
+                CliError::local(format!("{}: {name} must be an IPv4 address", path.display()))
+            })
+        };
+        let address = parse("ADDRESS", settings.get("ADDRESS"))?;
+        let advertised = settings.flag_values("AGENT_OPTIONS", ADVERTISE_FLAG).pop();
+        let advertised = advertised.map(|text| parse(ADVERTISE_FLAG, text)).transpose()?;
         // A worker may have a copy of the cluster file, but never these.
         let master = config.join("pki/master.crt").exists()
             || data.join(Unit::Master.daemon()).join(IDENTITY).exists();
@@ -67,6 +75,8 @@ impl Installed {
         let machine = Machine {
             name: settings.get(if master { "MASTER" } else { "NODE" }),
             address,
+            nat_address: advertised.filter(|ip| *ip != address),
+            agent_options: Vec::new(),
             tls_sans: settings.flag_values("MASTER_OPTIONS", "--tls-san"),
             config: config.to_owned(),
             data: data.to_owned(),

@@ -7,6 +7,8 @@ fn machine(dir: &Path) -> Machine {
     Machine {
         name: "m1".into(),
         address: [192, 0, 2, 1].into(),
+        nat_address: None,
+        agent_options: Vec::new(),
         tls_sans: Vec::new(),
         config: dir.join("etc"),
         data: dir.join("data"),
@@ -92,6 +94,33 @@ fn an_installed_machine_is_found_with_its_units() {
     let found = load().unwrap();
     assert_eq!(found.units, [Unit::Master, Unit::Agent]);
     assert_eq!(found.urls(), ["https://192.0.2.1:7001"]);
+}
+
+#[test]
+fn a_machine_behind_nat_listens_on_one_address_and_advertises_another() {
+    let dir = tempfile::tempdir().unwrap();
+    let plain = machine(dir.path());
+    assert_eq!(settings_with(&plain, 1).get("AGENT_OPTIONS"), "");
+    let nat_address = Some(Ipv4Addr::new(203, 0, 113, 1));
+    let machine = Machine { nat_address, agent_options: vec!["--mtu=1300".into()], ..plain };
+    let settings = settings_with(&machine, 1);
+    assert_eq!(settings.get("ADDRESS"), "192.0.2.1");
+    assert_eq!(settings.get("MASTERS"), "https://203.0.113.1:7001");
+    assert_eq!(settings.get("AGENT_OPTIONS"), "--mtu=1300 --advertise-address=203.0.113.1");
+    machine.write_master_pki(&CertificateAuthority::new().unwrap(), None, None).unwrap();
+    let hosts = Tls::load(&machine.pki(), "master").unwrap().info().unwrap().hosts;
+    assert!(hosts.iter().any(|host| host == "203.0.113.1"), "{hosts:?}");
+    settings.save(&machine.config).unwrap();
+    let found = Installed::load(&machine.config, &machine.data, false).unwrap().unwrap();
+    assert_eq!(found.machine.member(), machine.member());
+}
+
+#[test]
+fn an_agent_flag_is_removed_in_either_spelling() {
+    let mut settings = Settings::default();
+    settings.set("AGENT_OPTIONS", "--advertise-address a --label x=y --advertise-address=b");
+    settings.set_agent_flag(ADVERTISE_FLAG, None);
+    assert_eq!(settings.get("AGENT_OPTIONS"), "--label x=y");
 }
 
 #[test]

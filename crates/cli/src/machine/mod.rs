@@ -17,6 +17,7 @@ use std::{fs, io};
 use clap::Args;
 use quorate_client::{Client, ClientOptions, ClusterFile, v1};
 use quorate_objects::names::dns1123_subdomain;
+use quorate_objects::net::Ipv4Net;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -42,6 +43,8 @@ pub(crate) const SETTINGS_FILE: &str = "machine.env";
 pub(crate) const CLIENT_PORT: u16 = 7001;
 /// The master's port for other masters, as in its unit.
 pub(crate) const PEER_PORT: u16 = 7101;
+/// The agent's flag for a NAT address. `AGENT_OPTIONS` records it even on a machine without an agent.
+pub(crate) const ADVERTISE_FLAG: &str = "--advertise-address";
 /// The local API load balancer's URL, as in the agent's unit.
 const ENDPOINT_URL: &str = "https://127.0.0.1:7000";
 /// How long a newly started master may take to report a leader.
@@ -51,9 +54,21 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Flags that identify this machine, shared by `init` and `join`.
 #[derive(Args, Clone, Debug)]
 pub struct MachineArgs {
-    /// IP address at which the other machines reach this one
+    /// IP address that this machine listens on, and at which the other machines reach it
     #[arg(long, value_name = "IP")]
     address: Ipv4Addr,
+    /// IP address at which the other machines reach this one, if 1:1 NAT translates it to --address.
+    /// This machine must be able to reach it too
+    #[arg(long, value_name = "IP", value_parser = parse_advertised)]
+    advertise_address: Option<Ipv4Addr>,
+    /// MTU of the pods on this machine [default: that of its network, less the tunnel's headers]
+    #[arg(long, value_name = "BYTES", conflicts_with = "no_agent",
+          value_parser = clap::value_parser!(u16).range(576..=9000))]
+    mtu: Option<u16>,
+    /// Serve NodePorts and load balancers only on the node's own address and this machine's
+    /// addresses in these CIDRs [default: all addresses]
+    #[arg(long, value_name = "CIDR,...", value_delimiter = ',', conflicts_with = "no_agent")]
+    nodeport_addresses: Vec<Ipv4Net>,
     /// Name of this machine's master and node [default: the hostname]
     #[arg(long, value_parser = parse_name)]
     name: Option<String>,
@@ -79,6 +94,22 @@ impl MachineArgs {
     pub fn installed(&self) -> Result<Option<Installed>> {
         Installed::load(&self.config_dir, &self.data_dir, !self.no_start)
     }
+
+    /// The flags that are only passed on to the agent.
+    fn agent_options(&self) -> Vec<String> {
+        let cidrs: Vec<_> = self.nodeport_addresses.iter().map(ToString::to_string).collect();
+        let cidrs =
+            (!cidrs.is_empty()).then(|| format!("--nodeport-addresses={}", cidrs.join(",")));
+        self.mtu.map(|mtu| format!("--mtu={mtu}")).into_iter().chain(cidrs).collect()
+    }
+}
+
+/// Parses an address that other machines can connect to.
+pub fn parse_advertised(text: &str) -> Result<Ipv4Addr, String> {
+    match text.parse::<Ipv4Addr>() {
+        Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() && !ip.is_broadcast() => Ok(ip),
+        _ => Err("must be the IPv4 address of one host".to_owned()),
+    }
 }
 
 /// A name that masters and nodes may have; it becomes a folder's, too.
@@ -100,8 +131,12 @@ fn parse_host(text: &str) -> Result<String, String> {
 pub struct Machine {
     /// Name of its master and its node.
     pub name: String,
-    /// Where the other machines reach it.
+    /// The address that its processes listen on.
     pub address: Ipv4Addr,
+    /// Where the other machines reach it, if that is not `address`.
+    pub nat_address: Option<Ipv4Addr>,
+    /// Flags for its agent from the command line, each as `--flag=value`.
+    pub agent_options: Vec<String>,
     /// Further names in its master's certificate.
     pub tls_sans: Vec<String>,
     /// Its certificates and settings; the directory that `--cluster` takes.
@@ -113,19 +148,37 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// The machine that the flags describe. Without `--name` it keeps the name that it has in its
-    /// cluster.
+    /// The machine that the flags describe. Without `--name` or `--advertise-address` it keeps
+    /// those that it has in its cluster.
     ///
     /// # Errors
     /// When it has no valid name.
     pub fn new(args: MachineArgs, installed: Option<&Installed>) -> Result<Self> {
-        let MachineArgs { address, name, tls_san, no_start, config_dir, data_dir } = args;
+        let agent_options = args.agent_options();
+        let earlier = installed.and_then(|found| found.machine.nat_address);
+        let nat_address = args.advertise_address.or(earlier).filter(|ip| *ip != args.address);
+        let MachineArgs { address, name, tls_san, no_start, config_dir, data_dir, .. } = args;
         let name = match name.or_else(|| installed.map(|found| found.machine.name.clone())) {
             Some(name) => name,
             None => host_name()?,
         };
         let (tls_sans, config, data) = (tls_san, config_dir, data_dir);
-        Ok(Self { name, address, tls_sans, config, data, start: !no_start })
+        Ok(Self {
+            name,
+            address,
+            nat_address,
+            agent_options,
+            tls_sans,
+            config,
+            data,
+            start: !no_start,
+        })
+    }
+
+    /// The address in its URLs and its Node.
+    #[must_use]
+    pub fn advertised(&self) -> Ipv4Addr {
+        self.nat_address.unwrap_or(self.address)
     }
 
     /// Checks that systemd can be used, if it is to run the units.
@@ -139,7 +192,7 @@ impl Machine {
     /// This machine's master, as others will know it.
     #[must_use]
     pub fn member(&self) -> v1::Member {
-        let url = |port| format!("https://{}:{port}", self.address);
+        let url = |port| format!("https://{}:{port}", self.advertised());
         v1::Member {
             name: self.name.clone(),
             client_url: url(CLIENT_PORT),
@@ -173,7 +226,7 @@ impl Machine {
         format!("quorate {command} --config-dir {config} --data-dir {data}")
     }
 
-    /// The settings of a machine that is new in a cluster, without any flags.
+    /// The settings of a machine that is new in a cluster, without the master's flags.
     #[must_use]
     pub fn settings(&self, cluster_id: &str, masters: &[v1::Member]) -> Settings {
         let mut settings = Settings::default();
@@ -183,7 +236,8 @@ impl Machine {
         settings.set("CLUSTER", cluster_id);
         settings.set_masters(masters);
         settings.set("MASTER_OPTIONS", "");
-        settings.set("AGENT_OPTIONS", "");
+        settings.set("AGENT_OPTIONS", &self.agent_options.join(" "));
+        settings.set_agent_flag(ADVERTISE_FLAG, self.nat_address.map(|ip| ip.to_string()));
         settings
     }
 
@@ -276,10 +330,12 @@ impl Machine {
                 Err(error) => error.message,
             };
             if Instant::now() >= deadline {
+                let nat = self.nat_address.map(|ip| format!(", and check that it can reach {ip}"));
                 return Err(CliError::local(format!(
                     "the master on this machine is not ready after {START_TIMEOUT:?}: {answer}\n  \
-                     see `journalctl -u {}`",
-                    Unit::Master.name()
+                     see `journalctl -u {}`{}",
+                    Unit::Master.name(),
+                    nat.unwrap_or_default()
                 )));
             }
             sleep(POLL_INTERVAL).await;

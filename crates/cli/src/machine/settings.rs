@@ -95,6 +95,21 @@ impl Settings {
         words.windows(2).filter(|pair| pair[0] == flag).map(|pair| pair[1].to_owned()).collect()
     }
 
+    /// Replaces a flag in `AGENT_OPTIONS`, or removes it.
+    pub fn set_agent_flag(&mut self, flag: &str, value: Option<String>) {
+        let (present, prefix) = (self.get("AGENT_OPTIONS"), format!("{flag}="));
+        let (mut words, mut rest) = (Vec::new(), present.split_whitespace());
+        while let Some(word) = rest.next() {
+            if word == flag {
+                rest.next();
+            } else if !word.starts_with(&prefix) {
+                words.push(word.to_owned());
+            }
+        }
+        words.extend(value.map(|value| format!("{prefix}{value}")));
+        self.set("AGENT_OPTIONS", &words.join(" "));
+    }
+
     /// Appends those of `options` to `MASTER_OPTIONS` that it lacks.
     pub fn add_master_options(&mut self, options: &[String]) {
         let present = self.get("MASTER_OPTIONS");

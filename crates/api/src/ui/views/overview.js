@@ -8,6 +8,7 @@ import { bytes, duration, elapsed, plural, quantity } from "../lib/format.js";
 import { health } from "../lib/health.js";
 import { hasCode } from "../lib/http.js";
 import { draw, pollList } from "../lib/live.js";
+import { nodeNotices, noticeLines } from "../lib/node-notices.js";
 import { allNodesUsage } from "../lib/usage.js";
 import { problemsCard, workloadSources, workloadTile } from "./problems.js";
 import { namespaceHint } from "./shell.js";
@@ -43,12 +44,14 @@ function controlPlaneTile(status) {
 
 /**
  * @param {Status} status
+ * @param {Set<string>} broken Ready nodes with a network problem.
  * @returns {Health}
  */
-function nodesTile({ nodesReady, nodesTotal }) {
+function nodesTile({ nodesReady, nodesTotal }, broken) {
   const down = nodesTotal - nodesReady;
   if (!nodesTotal) return { text: "None", tone: "warn", detail: "Pods cannot run" };
-  return { text: `${nodesReady} of ${nodesTotal} ready`, tone: down ? "bad" : "good", detail: down ? `${down} not ready` : "All are reporting" };
+  const faults = [down && `${down} not ready`, broken.size && `${broken.size} with a network problem`].filter(Boolean).join(", ");
+  return { text: `${nodesReady} of ${nodesTotal} ready`, tone: faults ? "bad" : "good", detail: faults || "All are reporting" };
 }
 
 /**
@@ -110,10 +113,13 @@ function elections({ members, leader: current, elections: seen, receivedAt }) {
  * The nodes that need attention first.
  * @param {KubeObject[]} nodes
  * @param {ReturnType<typeof allNodesUsage>} usage
+ * @param {Set<string>} broken Ready nodes with a network problem.
  */
-function nodeTable(nodes, usage) {
+function nodeTable(nodes, usage, broken) {
   if (!nodes.length) return empty("No node has joined yet.");
-  const rated = nodes.map((node) => ({ node, state: health("nodes", node) }));
+  /** @type {Health} */
+  const networkProblem = { text: "Network problem", tone: "bad" };
+  const rated = nodes.map((node) => ({ node, state: broken.has(node.metadata.name) ? networkProblem : health("nodes", node) }));
   rated.sort((a, b) => Number(a.state?.tone === "good") - Number(b.state?.tone === "good"));
   const rows = rated.slice(0, MAX_NODES).map(({ node, state }) => {
     const { name } = node.metadata;
@@ -137,13 +143,16 @@ export function overview(root, { namespace }, signal) {
   draw(signal, root, () => {
     const status = controlPlane.value;
     const warnings = new Set(status && reports(status).flatMap((details) => details.warnings));
+    const notices = nodeNotices(nodes.value ?? []);
+    const broken = new Set(notices.filter(({ tone }) => tone === "bad").map(({ node }) => node));
     return [
       h("h1", {}, "Overview"),
       !namespace && hasCode(workloads.pods.error, 403) && namespaceHint(),
-      [...warnings].map((text) => notice("warn", text)),
+      noticeLines(notices, "bad").map((text) => notice("bad", text)),
+      [...warnings, ...noticeLines(notices, "warn")].map((text) => notice("warn", text)),
       h("div", { class: "tiles", "data-key": "tiles" },
         tile("Control plane", status && controlPlaneTile(status)),
-        tile("Nodes", status && nodesTile(status)),
+        tile("Nodes", status && nodesTile(status, broken)),
         tile("Workloads", workloadTile(workloads)),
         tile("Last backup", status && backupTile(status)),
         tile("Certificates", status && certificateTile(status))),
@@ -151,7 +160,7 @@ export function overview(root, { namespace }, signal) {
         card("Masters", loaded(controlPlane, masters), { half: true, aside: status?.name && muted(`as seen by ${status.name}`) }),
         card("Elections", loaded(controlPlane, elections), { half: true }),
         problemsCard(workloads, namespace),
-        card("Nodes", loaded(nodes, (items) => nodeTable(items, usage)))),
+        card("Nodes", loaded(nodes, (items) => nodeTable(items, usage, broken)))),
     ];
   });
 }

@@ -12,7 +12,8 @@ use quorate_objects::api_address::{self, Unusable};
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{NODE_LIFETIME, Profile};
 
-use crate::commands::cluster::doctor::{Preflight, preflight};
+use crate::commands::cluster::doctor::{Preflight, check_wireguard, preflight};
+use crate::commands::cluster::network::setup;
 use crate::context::{Context, RestoreRequest, SnapshotSummary};
 use crate::duration;
 use crate::error::{CliError, Result};
@@ -57,6 +58,9 @@ pub struct Init {
     /// Shell command that prints the encryption keys; every master runs it when it starts
     #[arg(long, value_name = "COMMAND", value_parser = parse_command)]
     encryption_key_command: Option<String>,
+    /// Encrypt pod traffic between nodes with WireGuard
+    #[arg(long)]
+    encrypt_traffic: bool,
     /// Rebuild a cluster from this backup or snapshot, with its CIDRs, a new ID and a new CA
     #[arg(long, value_name = "FILE")]
     from_snapshot: Option<PathBuf>,
@@ -113,6 +117,7 @@ impl Init {
         if !repeated {
             self.check_unused(&machine)?;
         }
+        self.check_encryption(&machine)?;
         machine.check_systemd()?;
         let summary = self.inspect_snapshot(context)?;
         self.check_api_address().await?;
@@ -144,12 +149,53 @@ impl Init {
         let in_file = self.encryption_key_command.is_none() && !keys.ids().is_empty();
         keys::install(&machine.pki(), in_file.then_some(&keys)).await?;
         machine.write_cluster_file(&cluster_id, &[machine.member()], !self.no_agent)?;
-        machine.launch(&self.settings(&machine, &cluster_id), units).await?;
+        Box::pin(self.launch(context, &machine, &cluster_id)).await?;
         if machine.start {
             print::line(&format!("{} is the first machine of a new cluster", machine.name))?;
         }
         self.advise(&machine, &keys);
+        Box::pin(setup::report_first_check(context, &machine, self.encrypt_traffic)).await;
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn check_encryption(&self, machine: &Machine) -> Result<()> {
+        if !self.encrypt_traffic {
+            return Ok(());
+        }
+        if !machine.start {
+            return Err(CliError::local(format!(
+                "--encrypt-traffic needs a running master: with --no-start, omit it, and run `{}` \
+                 once the master has started",
+                machine.cluster_command("network encrypt")
+            )));
+        }
+        if machine.advertised().is_loopback() {
+            return Err(CliError::local(
+                "--encrypt-traffic: a node on a loopback address has no tunnel; pass this \
+                 machine's network address as --address",
+            ));
+        }
+        if self.no_agent { Ok(()) } else { check_wireguard() }
+    }
+
+    /// Starts the units, and turns on traffic encryption if that was asked for.
+    async fn launch(&self, context: &Context, machine: &Machine, cluster_id: &str) -> Result<()> {
+        let settings = self.settings(machine, cluster_id);
+        let launched = machine.launch(&settings, units(self.no_agent)).await;
+        if !self.encrypt_traffic {
+            return launched;
+        }
+        let outcome = match launched {
+            Ok(()) => setup::encrypt_new_cluster(context, machine).await,
+            Err(error) => Err(error),
+        };
+        outcome.map_err(|error| {
+            CliError::local(format!(
+                "{}\nPod traffic is not encrypted yet. Once the cluster is running, run `{}`.",
+                error.message(),
+                machine.cluster_command("network encrypt")
+            ))
+        })
     }
 
     fn check_unused(&self, machine: &Machine) -> Result<()> {

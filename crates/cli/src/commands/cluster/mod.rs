@@ -13,6 +13,7 @@ pub(super) mod join;
 pub(super) mod kubeconfig;
 pub(super) mod leave;
 pub(super) mod members;
+pub(super) mod network;
 pub(super) mod purge;
 pub(super) mod restore;
 pub(super) mod set_address;

@@ -11,7 +11,10 @@ use crate::commands::cluster::members::set_urls;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::local::file;
-use crate::machine::{ADDRESS_CHANGED, Directories, Installed, Machine, Settings, Unit};
+use crate::machine::{
+    ADDRESS_CHANGED, ADVERTISE_FLAG, Directories, Installed, Machine, Settings, Unit,
+    parse_advertised,
+};
 use crate::output::print;
 
 /// Arguments of `quorate set-address`.
@@ -20,6 +23,10 @@ pub struct SetAddress {
     /// The new IP address, which this machine must already have
     #[arg(value_name = "IP")]
     address: Ipv4Addr,
+    /// IP address at which the other machines reach this one through 1:1 NAT. Required if the
+    /// machine has one; pass its own address to remove it
+    #[arg(long, value_name = "IP", value_parser = parse_advertised)]
+    advertise_address: Option<Ipv4Addr>,
     /// Write the configuration and print the commands to run, instead of restarting systemd units
     #[arg(long)]
     no_start: bool,
@@ -34,7 +41,15 @@ impl SetAddress {
             CliError::local("this machine belongs to no cluster: it has no machine.env")
         })?;
         let old = &installed.machine;
-        let machine = Machine { address, start: old.start && !self.no_start, ..old.clone() };
+        if let (Some(advertised), None) = (old.nat_address, self.advertise_address) {
+            return Err(CliError::local(format!(
+                "this machine is advertised as {advertised}: pass that or its new translated \
+                 address as --advertise-address, or {address} if it is no longer behind NAT"
+            )));
+        }
+        let nat_address = self.advertise_address.filter(|ip| *ip != address);
+        let start = old.start && !self.no_start;
+        let machine = Machine { address, nat_address, start, ..old.clone() };
         machine.check_systemd()?;
         if address.is_unspecified() || TcpListener::bind((address, 0)).is_err() {
             return Err(CliError::local(format!(
@@ -47,6 +62,9 @@ impl SetAddress {
             replace_urls(&mut settings, &old.member(), &machine.member());
         }
         settings.set("ADDRESS", &address.to_string());
+        if self.advertise_address.is_some() {
+            settings.set_agent_flag(ADVERTISE_FLAG, nat_address.map(|ip| ip.to_string()));
+        }
         // Saved before the units stop, so that an interrupted run leaves none at the old address.
         settings.save(&machine.config)?;
         for unit in &installed.units {

@@ -10,6 +10,7 @@ mod finding;
 mod installation;
 mod membership;
 mod network;
+mod pod_network;
 mod redact;
 mod system;
 
@@ -30,6 +31,7 @@ use crate::machine::{CONFIG_DIR, DATA_DIR, Installed, Unit};
 use crate::output::print;
 use finding::{Finding, Level};
 use installation::Installation;
+pub(crate) use pod_network::check_wireguard;
 
 /// The default pod and Service CIDRs of `init` and of a master.
 const DEFAULT_POD_CIDR: Ipv4Addr = Ipv4Addr::new(10, 144, 0, 0);
@@ -66,7 +68,7 @@ enum Format {
 /// What is about to be installed on this machine.
 #[derive(Clone, Debug)]
 pub(crate) struct Preflight {
-    /// The address at which other machines reach this one.
+    /// The address that this machine listens on.
     pub address: Ipv4Addr,
     /// Whether a master will start here, so that its ports must be free.
     pub master: bool,
@@ -154,7 +156,15 @@ async fn check_membership(
         findings.push(removed);
     }
     if installed.has(Unit::Agent) {
-        findings.push(membership::node(context, installed).await);
+        let accepted = membership::node(context, installed).await;
+        let is_accepted = accepted.level == Level::Ok;
+        findings.push(accepted);
+        if is_accepted {
+            let own = Box::pin(pod_network::check(context, installed)).await;
+            // The cluster check may have the same lines.
+            findings.retain(|other| own.iter().all(|one| one.message != other.message));
+            findings.extend(own);
+        }
         if Unit::Agent.is_installed() {
             findings.push(system::graceful_shutdown().await);
         }

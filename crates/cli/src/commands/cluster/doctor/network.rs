@@ -42,7 +42,8 @@ pub fn address(address: Ipv4Addr, required: bool) -> Finding {
             if required { Level::Failure } else { Level::Warning },
             format!("--address {address}: cannot listen on it: {error}"),
             "use one of this machine's addresses, which `ip address` lists; if an installed \
-             machine's address has changed, run `quorate set-address`",
+             machine's address has changed, run `quorate set-address`; behind NAT, pass the \
+             translated address as --advertise-address",
         ),
         Ok(_) if address.is_loopback() => Finding::warning(
             CHECK,

@@ -73,13 +73,18 @@ pub async fn docker(address: &str, required: bool) -> Finding {
     }
 }
 
-/// Checks the programs and kernel features that pod networking needs.
-pub fn node_requirements() -> Vec<Finding> {
+/// Whether the program is on the `PATH` or in a system directory.
+pub fn has_program(name: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let system = ["/usr/sbin", "/sbin"].map(PathBuf::from);
     let dirs: Vec<PathBuf> = std::env::split_paths(&path).chain(system).collect();
+    dirs.iter().any(|dir| dir.join(name).is_file())
+}
+
+/// Checks the programs and kernel features that pod networking needs.
+pub fn node_requirements() -> Vec<Finding> {
     let program = |(name, package): (&str, &str)| {
-        if dirs.iter().any(|dir| dir.join(name).is_file()) {
+        if has_program(name) {
             return Finding::ok("programs", format!("{name} is installed"));
         }
         let message = format!("{name} is not installed, and pod networking needs it");
@@ -88,13 +93,24 @@ pub fn node_requirements() -> Vec<Finding> {
     PROGRAMS.into_iter().map(program).chain(kernel(Path::new("/"))).collect()
 }
 
+/// The lists of the running kernel's built-in and loadable modules; empty if there are none.
+fn module_index(root: &Path) -> String {
+    let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let release = read("proc/sys/kernel/osrelease");
+    let index = |name: &str| read(&format!("lib/modules/{}/{name}", release.trim()));
+    [index("modules.builtin"), index("modules.dep")].concat()
+}
+
+/// Whether the kernel has WireGuard, or can load it.
+pub fn has_wireguard_module(root: &Path) -> bool {
+    root.join("sys/module/wireguard").exists() || module_index(root).contains("/wireguard.ko")
+}
+
 /// `root` is the root of the file system.
 fn kernel(root: &Path) -> Vec<Finding> {
     const CHECK: &str = "kernel";
     let read = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
-    let release = read("proc/sys/kernel/osrelease");
-    let index = |name: &str| read(&format!("lib/modules/{}/{name}", release.trim()));
-    let available = [index("modules.builtin"), index("modules.dep")].concat();
+    let available = module_index(root);
     let module = |(name, purpose): (&str, &str)| {
         let loaded = root.join("sys/module").join(name).exists()
             || (name == "br_netfilter" && root.join("proc/sys/net/bridge").exists());

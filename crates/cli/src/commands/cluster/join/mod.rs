@@ -15,6 +15,7 @@ use quorate_objects::api_address;
 use quorate_pki::{CertificateAuthority, Tls};
 
 use crate::commands::cluster::init::{self, check_host};
+use crate::commands::cluster::network::setup::report_first_check;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::machine::api_address::warn_if_unservable;
@@ -76,6 +77,7 @@ impl Join {
             None if joiner.token.master => Box::pin(joiner.join_master(self.no_agent)).await?,
             None => Box::pin(joiner.join_node()).await?,
         }
+        Box::pin(report_first_check(context, &joiner.machine, false)).await;
         Ok(ExitCode::SUCCESS)
     }
 }

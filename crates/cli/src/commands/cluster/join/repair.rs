@@ -89,9 +89,19 @@ impl Joiner<'_> {
             format!(" other than the token's: {leave}, with --force if that cluster is gone")
         } else if old.name != new.name {
             format!(" as {:?}: to change its --name, {leave}", old.name)
-        } else if old.address != new.address {
-            let command = old.local_command(&format!("set-address {}", new.address));
-            format!(" at {}: to change that, run `{command}`", old.address)
+        } else if old.address != new.address || old.nat_address != new.nat_address {
+            let mut command = format!("set-address {}", new.address);
+            if old.nat_address.or(new.nat_address).is_some() {
+                command += &format!(" --advertise-address {}", new.advertised());
+            }
+            let nat = old.nat_address.map(|ip| format!(", advertised as {ip}")).unwrap_or_default();
+            format!(
+                " at {}{nat}: to change that, run `{}`",
+                old.address,
+                old.local_command(&command)
+            )
+        } else if let Some(option) = missing_agent_option(installed, &new.agent_options) {
+            format!(": set {option} in AGENT_OPTIONS in machine.env and restart the agent")
         } else if self.token.master && !installed.has(Unit::Master) {
             format!(" as a node: use a node token to repair it; to make it a master, {leave}")
         } else if no_agent && installed.has(Unit::Agent) {
@@ -170,6 +180,14 @@ impl Joiner<'_> {
         let (tls, _) = self.new_certificate(&name, master).await?;
         self.machine.write_node_pki(&name, &tls)
     }
+}
+
+/// The first of the `--flag=value` options that the installed agent does not have.
+fn missing_agent_option<'a>(installed: &Installed, options: &'a [String]) -> Option<&'a String> {
+    options.iter().find(|option| {
+        let (flag, value) = option.split_once('=').unwrap_or_default();
+        installed.settings.flag_values("AGENT_OPTIONS", flag).join(",") != value
+    })
 }
 
 /// A master that stays as it is cannot take new names from the command line.

@@ -5,11 +5,13 @@ use std::path::Path;
 
 use quorate_client::v1::{Member, ProbeResponse, StatusResponse};
 use quorate_client::{MasterEntry, NodeEntry, Object};
+use quorate_objects::pod_network;
 use serde::Serialize;
 
 use super::api_address::ApiAddress;
 use super::health;
 use super::problems::{problems, warnings};
+use crate::commands::cluster::network::diagnosis::{self, Notice, Severity};
 use crate::json::{self, text};
 
 /// A master and its response to the status request.
@@ -211,6 +213,10 @@ pub struct Node {
     pub version: String,
     pub pods: usize,
     pub pods_ready: usize,
+    /// "Passed", or the reason of its `PodNetworkHealthy` condition; empty if it reports none.
+    pub network_check: String,
+    /// Whether new pods and Service traffic avoid it, because it is isolated.
+    pub avoided: bool,
     pub pid: Option<u32>,
     /// Does `quorate up` start its agent?
     #[serde(skip)]
@@ -243,9 +249,15 @@ pub fn build(
     let most_current = answers.iter().max_by_key(|answer| answer.revision);
     // A user who may not list nodes still gets the masters' counts.
     let counts = most_current.filter(|answer| nodes.is_empty() && answer.nodes_total > 0);
-    let nodes = node_rows(agents, nodes, pods);
+    let mut rows = node_rows(agents, nodes, pods);
+    // Without a quorum the conditions cannot be updated.
+    let notices = if quorum { diagnose(&mut rows, nodes) } else { Vec::new() };
+    let nodes = rows;
     let ready = nodes.iter().filter(|node| node.status.starts_with("Ready")).count();
     let mut problems = problems(dir, &masters, &nodes, quorum, leader);
+    problems.extend(diagnosis::lines(&notices, Severity::Problem));
+    let mut warnings = warnings(&answers, &masters, cluster_version);
+    warnings.extend(diagnosis::lines(&notices, Severity::Warning));
     let rivals = rivals.filter(|names| !names.is_empty());
     problems.extend(rivals.iter().map(|names| {
         format!(
@@ -261,7 +273,7 @@ pub fn build(
     Report {
         cluster_id,
         cluster_version,
-        warnings: warnings(&answers, &masters, cluster_version),
+        warnings,
         leader: leader_name,
         term,
         quorum,
@@ -277,6 +289,18 @@ pub fn build(
         nodes,
         problems,
     }
+}
+
+/// Adds each node's network check to `rows`, which are sorted by name, and returns the notices.
+fn diagnose(rows: &mut [Node], objects: &[Object]) -> Vec<Notice> {
+    let nodes = diagnosis::decode(objects);
+    for node in &nodes {
+        if let Ok(at) = rows.binary_search_by(|row| row.name.as_str().cmp(diagnosis::name(node))) {
+            rows[at].network_check = diagnosis::check_result(node).to_owned();
+            rows[at].avoided = pod_network::is_avoided(node);
+        }
+    }
+    diagnosis::notices(&nodes)
 }
 
 /// Does this process run the agent of the node?
@@ -320,6 +344,7 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
                 .count(),
             pid: agent(&object.name).and_then(|(_, pid)| *pid),
             ours: agent(&object.name).is_some(),
+            ..Node::default()
         }
     };
     let mut rows: Vec<Node> = nodes.iter().map(row).collect();
@@ -328,13 +353,10 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
             rows.push(Node {
                 name: entry.name.clone(),
                 status: "Unknown".into(),
-                message: String::new(),
                 address: entry.address.clone(),
-                version: String::new(),
-                pods: 0,
-                pods_ready: 0,
                 pid: *pid,
                 ours: true,
+                ..Node::default()
             });
         }
     }
