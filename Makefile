@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade test-failover test-guards test-outages reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade test-failover test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -99,6 +99,23 @@ test-outages: deps ## Outages, reboots and power cuts of three machines with rea
 	$(CARGO_BUILD)
 	$(CARGO) test --workspace --test reboot -- --ignored --nocapture
 	$(CHAOS)/outages --scenario outages --seed 1
+
+chaos-encrypted: deps ## The chaos scenario 'network', with WireGuard between the nodes
+	$(CARGO_BUILD)
+	wireguard=$$(deploy/install-wireguard.sh); \
+	PATH=$$PATH:$$wireguard $(CHAOS)/encrypted --scenario network --nodes 2 --seed 5 --encrypt-traffic
+
+test-hosts: deps ## The guestbook on Debian 13 with Docker 26 and 28, ufw and firewalld; HOSTS=28-ufw for one combination
+	$(CARGO_BUILD)
+	QUORATE_BIN=$(BIN)/quorate tests/hosts/run.sh $(HOSTS)
+
+test-network-faults: deps ## Breaks a machine's network in many ways; each must be repaired or named by 'status'
+	$(CARGO_BUILD)
+	$(CARGO) test --workspace --test network_faults -- --ignored --nocapture
+
+test-cgroup2: deps ## Limits, OOM kills and eviction on cgroup v2, in a virtual machine
+	$(CARGO_BUILD)
+	QUORATE_BIN=$(BIN)/quorate tests/hosts/cgroup2.sh
 
 verify: lint test ## Everything that CI checks; changes no file of the checkout
 

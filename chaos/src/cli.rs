@@ -104,6 +104,10 @@ struct Run {
     /// simulated host, and add the faults that operators cause. Needs root
     #[arg(long, conflicts_with_all = ["cluster", "hollow", "tls", "no_links"])]
     installed: bool,
+    /// Run `quorate network encrypt` before the first fault. Implies --own-docker; needs `wg`, and
+    /// `wireguard-go` if the kernel has no module for it
+    #[arg(long, conflicts_with_all = ["cluster", "tls", "no_links", "hollow", "from_binary"])]
+    encrypt_traffic: bool,
     /// The binary to test [default: this one]
     #[arg(long, value_name = "FILE", conflicts_with = "cluster", value_parser = binary)]
     binary: Option<PathBuf>,
@@ -275,6 +279,7 @@ impl Run {
             ("--keep-going", self.keep_going),
             ("--posix-disks", self.posix_disks),
             ("--from-binary", self.from_binary.is_some()),
+            ("--encrypt-traffic", self.encrypt_traffic),
         ];
         match flags.iter().find(|(_, given)| *given) {
             Some((flag, _)) => bail!(
@@ -292,7 +297,11 @@ impl Run {
             let allowed = self.allow.iter().copied().collect();
             return Ok(Cluster::Running { dir: dir.clone(), allowed });
         }
-        let own_docker = self.own_docker || needs.contains(&Capability::Docker);
+        if self.encrypt_traffic && self.nodes < 2 {
+            bail!("--encrypt-traffic needs traffic between nodes; set --nodes to 2 or more");
+        }
+        let own_docker =
+            self.own_docker || self.encrypt_traffic || needs.contains(&Capability::Docker);
         if own_docker && self.nodes == 0 {
             bail!("--own-docker and Docker faults need nodes; set --nodes to 1 or more");
         }
@@ -322,6 +331,7 @@ impl Run {
         Ok(Cluster::Temporary {
             options,
             disks: needs.contains(&Capability::Disks).then_some(names),
+            encrypt_traffic: self.encrypt_traffic,
         })
     }
 

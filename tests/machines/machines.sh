@@ -4,6 +4,9 @@
 #   machines.sh serve                  creates a lab, prints its ID, and removes it when stdin closes
 #   machines.sh ID share FILE NAME     copies a file to /srv/shared/NAME, which all machines see
 #   machines.sh ID libraries PROGRAM   gives machines that boot later the libraries that PROGRAM needs
+#   machines.sh ID mtu BYTES           sets the network's MTU, before any machine boots
+#   machines.sh ID system mN LAYERS    makes its next disk from these directories instead of this system;
+#                                      as in TOP:BOTTOM, from deploy/install-debian-root.sh
 #   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker
 #   machines.sh ID on mN COMMAND...    runs a command there, as root in /root
 #   machines.sh ID shutdown mN         powers it off in order
@@ -71,6 +74,7 @@ hold() {
     mount -t tmpfs -o mode=755 lab /run
     mkdir -p $lab/shared/lib
     echo "quorate-lab-$1" >$lab/cgroup
+    echo 1500 >$lab/mtu
     ip link add bridge up address 02:00:00:00:00:fe type bridge
     ip address add 192.0.2.254/24 dev bridge
     echo "$id"
@@ -87,18 +91,30 @@ libraries() {
     done
 }
 
+mtu() {
+    ip link set bridge mtu "$1"
+    echo "$1" >$lab/mtu
+}
+
+system() { echo "$2" >"$lab/$1.system"; }
+
 make_disk() {
-    local disk=$lab/$1 root=$lab/$1/root dir units program
+    local disk=$lab/$1 root=$lab/$1/root layers=("") layer lower dir units program
+    [ ! -e "$lab/$1.system" ] || IFS=: read -ra layers <"$lab/$1.system"
     mkdir "$disk"
     mount -t tmpfs -o mode=755 disk "$disk"
     mkdir -p "$root"/{dev,proc,root,run,srv/shared,sys,var/{cache,lib,log/journal}}
     install -d -m 1777 "$root/tmp" "$root/var/tmp"
     ln -s /run "$root/var/run"
-    cp -P /bin /sbin /lib* "$root/"
+    cp -P "${layers[-1]}"/{bin,sbin,lib*} "$root/"
     for dir in usr etc var/lib/dpkg; do
-        [ -d "/$dir" ] || continue
+        lower=
+        for layer in "${layers[@]}"; do
+            [ ! -d "$layer/$dir" ] || lower+=${lower:+:}$layer/$dir
+        done
+        [ -n "$lower" ] || continue
         mkdir -p "$disk"/{upper,work}/$dir "$root/$dir"
-        mount -t overlay -o "lowerdir=/$dir,upperdir=$disk/upper/$dir,workdir=$disk/work/$dir" disk "$root/$dir"
+        mount -t overlay -o "lowerdir=$lower,upperdir=$disk/upper/$dir,workdir=$disk/work/$dir" disk "$root/$dir"
     done
 
     # None of this system's services may start: some would set its clock or its kernel's parameters.
@@ -147,7 +163,8 @@ start_systemd() {
 
     mount -t tmpfs -o mode=755 dev dev
     for device in null zero full random urandom tty; do cp -a /dev/$device dev/; done
-    mkdir dev/pts
+    mkdir dev/pts dev/net
+    [ ! -e /dev/net/tun ] || cp -a /dev/net/tun dev/net/
     mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
     ln -s pts/ptmx dev/ptmx
 
@@ -156,7 +173,8 @@ start_systemd() {
     umount --lazy .
     cd /
     ldconfig -X
-    exec env -i container=other /lib/systemd/systemd --unit=multi-user.target
+    # Without the last argument, systemd 256 and later refuse cgroup v1.
+    exec env -i container=other /lib/systemd/systemd --unit=multi-user.target SYSTEMD_CGROUP_ENABLE_LEGACY_FORCE=1
 }
 
 # Each machine gets cgroups of its own, which its systemd takes for the root.
@@ -178,9 +196,12 @@ init_pid() { [ -s "$lab/$1.pid" ] && pgrep --parent "$(cat "$lab/$1.pid")"; }
 is_off() { [ ! -e "$lab/$1.on" ]; }
 
 add_network() {
+    local mtu
+    mtu=$(cat $lab/mtu)
     ip netns add "$1"
     # The same MAC address after every boot keeps the neighbours' ARP entries valid.
-    ip link add "$1" up type veth peer name eth0 address "$(printf '02:00:00:00:00:%02x' "${1#m}")" netns "$1"
+    ip link add "$1" up mtu "$mtu" type veth \
+        peer name eth0 mtu "$mtu" address "$(printf '02:00:00:00:00:%02x' "${1#m}")" netns "$1"
     [ -e "$lab/$1.disconnected" ] || ip link set "$1" master bridge
     printf '%s\n' "address add 192.0.2.${1#m}/24 dev eth0" "link set eth0 up" "link set lo up" \
         "route add default dev eth0" | ip -n "$1" -batch -
@@ -258,9 +279,9 @@ erase() {
 
 inside() {
     [ -e $lab/cgroup ] || die "not a lab"
-    [[ $1 =~ share|libraries || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
+    [[ $1 =~ share|libraries|mtu || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
     case $1 in
-        share | libraries | boot | firmware | on | erase | disconnect | connect) "$@" ;;
+        share | libraries | mtu | system | boot | firmware | on | erase | disconnect | connect) "$@" ;;
         power-cut) stop "$2" KILL ;;
         shutdown) stop "$2" RTMIN+4 ;;
         *) die "unknown command $1" ;;

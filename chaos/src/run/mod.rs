@@ -42,6 +42,8 @@ pub enum Cluster {
         options: Options,
         /// Put the masters' data on disks that can be broken, which keep names like this.
         disks: Option<NameDurability>,
+        /// Encrypt pod traffic between nodes before the first fault.
+        encrypt_traffic: bool,
     },
     /// One that runs already.
     Running {
@@ -109,11 +111,14 @@ pub async fn run(config: Config) -> Result<Report> {
 
 async fn start(config: &Config) -> Result<Target> {
     match &config.cluster {
-        Cluster::Temporary { options, disks } => {
+        Cluster::Temporary { options, disks, encrypt_traffic } => {
             let mut options = options.clone();
             options.clocks = true;
             options.environment.push(("QUORATE_LOG".to_owned(), logs::LEVELS.to_owned()));
             let target = Box::pin(Target::start(options, *disks)).await?;
+            if *encrypt_traffic {
+                target.encrypt_traffic().await?;
+            }
             target.create_marker().await?;
             Ok(target)
         }

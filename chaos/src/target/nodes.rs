@@ -1,10 +1,10 @@
-//! Node and pod operations on the cluster under test: picks a node, deletes a pod, drains and
-//! uncordons.
+//! Node and pod operations on the cluster under test: picks a node, deletes a pod, drains,
+//! uncordons, and encrypts pod traffic.
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_client::{DeleteOptions, ListOptions, PatchOptions, PatchType};
-use quorate_objects::Typed;
+use quorate_objects::{Typed, node, pod_network};
 use quorate_testkit::wait_for;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -57,6 +57,24 @@ impl Target {
         // A disruption budget may keep pods there: that is no failure of the fault.
         ensure!(object.spec.and_then(|spec| spec.unschedulable) == Some(true), "{output}");
         Ok(())
+    }
+
+    /// Turns on the encryption of pod traffic, and waits until every node reports it.
+    ///
+    /// # Errors
+    /// When the command fails, or a node does not report it in time.
+    pub async fn encrypt_traffic(&self) -> Result<()> {
+        let cluster = self.cluster();
+        cluster.quorate(&["network", "encrypt"]).await?.ok()?;
+        let encrypted = cluster.wait("every node encrypts pod traffic", async || {
+            let nodes: Vec<Node> = self.observer()?.list_as(&ListOptions::default()).await?;
+            for object in &nodes {
+                let condition = node::condition(object, pod_network::ENCRYPTED);
+                ensure!(condition.is_some_and(|one| one.status == "True"), "{condition:?}");
+            }
+            Ok(())
+        });
+        encrypted.await
     }
 
     /// Lets a node be used again.

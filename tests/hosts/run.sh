@@ -1,0 +1,350 @@
+#!/usr/bin/env bash
+# Follows the manual on Debian 13 machines (tests/machines) with a host firewall, on a network with an MTU
+# of 1450, and runs the guestbook from a registry with a password. Needs root.
+#
+#   QUORATE_BIN=FILE tests/hosts/run.sh [COMBINATION...]
+#
+# The combinations are 26-ufw, 26-firewalld, 28-ufw and 28-firewalld; the default is all four. The number is
+# Docker's version, and 28 uses the containerd image store. 28-firewalld also turns on encryption.
+#
+#   QUORATE_TEST_ENCRYPT=REGEX    the combinations that turn on encryption
+#   QUORATE_TEST_TIMEOUT=SECONDS  the timeout of each wait
+#   QUORATE_TEST_HOLD=1           after a failure, keeps the machines until this script is interrupted
+set -euo pipefail
+binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
+cd "$(dirname "$0")/../.."
+# shellcheck source=tests/hosts/checks.sh
+. tests/hosts/checks.sh
+
+combinations=("$@")
+[ $# -gt 0 ] || combinations=({26,28}-{ufw,firewalld})
+for combination in "${combinations[@]}"; do
+    [[ $combination =~ ^(26|28)-(ufw|firewalld)$ ]] || { echo "usage: see the top of $0" >&2 && exit 2; }
+done
+
+nodes=(1 2 3)
+# This machine has the registry, and is the client outside the cluster.
+outside=9
+registry=192.0.2.$outside:5000
+# At any offset, three tildes have a different encoding in each of base64's two alphabets.
+password='pass~~~word'
+# A server listens here on each node, and no rule opens it.
+closed_port=9999
+# What probe.yaml serves.
+marker=plaintext-marker large_bytes=16777216
+
+system=$(deploy/install-debian-root.sh)
+docker_28=$(deploy/install-debian-root.sh docker-28)
+images=$(deploy/install-compose-images.sh)
+image() { sed -n "s/^$1_IMAGE=//p" <<<"$images"; }
+logs=$(mktemp -d -t quorate-test-hosts.XXXXXX)
+
+# The lab ends when this script does, and so closes its standard input.
+coproc tests/machines/machines.sh serve
+server=$COPROC_PID input=${COPROC[1]}
+read -r lab_id <&"${COPROC[0]}"
+lab() { timeout 600 tests/machines/machines.sh "$lab_id" "$@"; }
+on() { lab on "m$1" "${@:2}"; } # on MACHINE COMMAND...
+quorate() { on 1 quorate "$@"; }
+
+diagnose() {
+    local n
+    for n in "${nodes[@]}"; do
+        step "m$n: the agent's last log lines"
+        on "$n" journalctl --no-pager --output cat --lines 20 --unit quorate-agent || continue
+        on "$n" journalctl --no-pager >"$logs/m$n.journal"
+        on "$n" sh -c 'ip address; ip route show table all; nft list ruleset; wg; docker ps --all' &>"$logs/m$n.network"
+    done
+    step "pods, warnings and status"
+    quorate get pods --all-namespaces -o wide
+    quorate get events --all-namespaces | grep Warning | tail -n 15
+    quorate status
+    printf '\nFAILED. The journals and firewall rules are in %s\n' "$logs"
+    if [ -n "${QUORATE_TEST_HOLD:-}" ]; then
+        echo "The machines are still running: tests/machines/machines.sh $lab_id on m1 COMMAND"
+        sleep infinity
+    fi
+}
+
+clean_up() {
+    local code=$?
+    set +e
+    if [ $code = 0 ]; then rmdir "$logs"; else diagnose; fi
+    exec {input}>&-
+    wait "$server"
+}
+trap clean_up EXIT
+
+configure_docker() { # configure_docker MACHINE CONTAINERD_STORE
+    on "$1" sh -c 'cat >/etc/docker/daemon.json && systemctl restart docker' \
+        <<<"{\"insecure-registries\": [\"$registry\"], \"features\": {\"containerd-snapshotter\": $2}}"
+}
+
+start_registry() {
+    on $outside env PASSWORD="$password" sh -e <<'SCRIPT'
+htpasswd -Bbc htpasswd tester "$PASSWORD"
+cat >registry.yml <<CONFIG
+version: 0.1
+storage: {filesystem: {rootdirectory: /var/lib/registry}}
+http: {addr: ":5000"}
+auth: {htpasswd: {realm: test, path: /root/htpasswd}}
+CONFIG
+systemd-run --unit registry --setenv OTEL_TRACES_EXPORTER=none docker-registry serve /root/registry.yml
+SCRIPT
+}
+
+push_images() {
+    docker save "$(image POSTGRES)" "$(image REDIS)" "$(image PYTHON)" | on $outside docker load || return
+    tar -c -C deploy/examples/guestbook/web . |
+        on $outside docker build --build-arg "PYTHON_IMAGE=$(image PYTHON)" --tag "$registry/web:1" - || return
+    on $outside sh -e <<SCRIPT
+docker tag $(image POSTGRES) $registry/postgres:1
+docker tag $(image REDIS) $registry/redis:1
+tar -C /usr -c bin/busybox | docker import - $registry/busybox:1
+echo '$password' | docker login --username tester --password-stdin $registry
+for name in busybox postgres redis web; do docker push $registry/\$name:1; done
+SCRIPT
+}
+
+# Prints the indented code under the firewall's heading in the manual.
+manual_commands() {
+    awk -v heading="### $firewall" '
+        /^## / { section = $0 }
+        /^#/ { wanted = section == "## Firewalls" && $0 == heading }
+        wanted && sub(/^    /, "") { print; found = 1 }
+        END { exit !found }' docs/hosts.md
+}
+
+start_firewall() { # start_firewall MACHINE
+    case $firewall in
+        ufw) on "$1" ufw --force enable ;;
+        firewalld) on "$1" systemctl start dbus firewalld ;;
+    esac
+}
+
+reload_firewall() { # reload_firewall MACHINE
+    case $firewall in
+        ufw) on "$1" ufw reload ;;
+        firewalld) on "$1" firewall-cmd --reload ;;
+    esac
+}
+
+# As at a real boot, Docker starts after the firewall.
+prepare() { # prepare MACHINE
+    local layers=$system containerd_store=false driver=overlay2
+    [ "$docker" = 26 ] || layers=$docker_28:$system containerd_store=true driver=overlayfs
+    lab system "m$1" "$layers"
+    check "m$1 boots" lab boot "m$1"
+    check "m$1 starts $firewall" start_firewall "$1"
+    check "m$1 restarts Docker" configure_docker "$1" $containerd_store
+    check "m$1 has Docker $docker with $driver" \
+        prints "^$docker\..* $driver$" on "$1" docker info --format '{{.ServerVersion}} {{.Driver}}'
+    check "m$1 runs the manual's commands for $firewall" on "$1" env NODES=192.0.2.0/24 sh -ec "$commands"
+    on "$1" systemd-run --quiet busybox httpd -f -p $closed_port -h /etc
+    on "$1" ln -s /srv/shared/quorate /usr/local/bin/
+}
+
+healthy() { prints '"health": *"healthy"' quorate status -o json; }
+probes_ready() { [ "$(quorate get pods -l app=probe --no-headers | grep -c '1/1 *Running')" = ${#nodes[@]} ]; }
+
+# Sets the container ID and the IP of each node's probe pod.
+find_probes() {
+    local n name
+    for n in "${nodes[@]}"; do
+        read -r name "probe_ip[n]" < <(quorate get pods -l app=probe -o json |
+            on 1 jq -r ".items[] | select(.spec.nodeName == \"m$n\") | .metadata.name + \" \" + .status.podIP")
+        probe_id[n]=$(on "$n" docker ps --quiet --filter label=quorate.dev/role=app --filter "label=quorate.dev/pod-name=$name")
+    done
+}
+
+in_probe() { on "$1" timeout 20 docker exec "${probe_id[$1]}" busybox "${@:2}"; } # in_probe MACHINE APPLET...
+downloads() { prints "^$large_bytes$" in_probe "$1" sh -c "busybox wget -qO- http://$2/large | busybox wc -c"; }
+fetch() { on $outside curl --fail --silent --show-error --max-time 20 "$@"; }
+
+# Several times, because the Service picks a local or a remote pod.
+node_port_serves() {
+    for _ in 1 2 3 4 5 6; do
+        prints "^$large_bytes$" fetch --output /dev/null --write-out '%{size_download}' "http://192.0.2.$1:30080/large" || return
+    done
+}
+
+guestbook_works() {
+    local entry=entry-$RANDOM-$RANDOM
+    fetch --data "text=$entry" "http://192.0.2.$1:8080/" && prints "<li>$entry</li>" fetch "http://192.0.2.$1:8080/"
+}
+
+stays_closed() {
+    local path=$closed_port/hostname neighbour=$(($1 % ${#nodes[@]} + 1))
+    local url=http://192.0.2.$1:$path bridge_url=http://${probe_ip[$1]%.*}.1:$path
+    prints "^m$1$" on "$1" curl --silent --show-error "$url" || return
+    ! fetch --connect-timeout 2 "$url" || { echo "it is open to other machines" && return 1; }
+    ! in_probe $neighbour timeout 2 busybox wget -qO- "$bridge_url" || { echo "it is open through the tunnel" && return 1; }
+    # Docker puts its bridges into a firewalld zone that accepts everything.
+    [ "$firewall" = ufw ] || return 0
+    ! in_probe "$1" timeout 2 busybox wget -qO- "$url" || { echo "it is open to the node's pods" && return 1; }
+}
+
+check_pod_traffic() {
+    local n other
+    for n in "${nodes[@]}"; do
+        check "m$n: a pod resolves a Service" \
+            eventually prints '10\.208\.' in_probe "$n" nslookup -type=a probe.default.svc.cluster.local.
+        for other in "${nodes[@]}"; do
+            [ "$n" = "$other" ] ||
+                check "m$n: a pod downloads 16 MiB from a pod on m$other" eventually downloads "$n" "${probe_ip[other]}:8000"
+        done
+        check "m$n: a pod downloads 16 MiB from a ClusterIP" eventually downloads "$n" probe
+    done
+}
+
+check_cluster() {
+    local n
+    check_pod_traffic
+    for n in "${nodes[@]}"; do
+        check "m$n: a pod downloads 16 MiB from outside the cluster" eventually downloads "$n" "192.0.2.$outside"
+        check "m$n: the NodePort serves 16 MiB to the outside" eventually node_port_serves "$n"
+        check "m$n: the guestbook stores and shows an entry" eventually guestbook_works "$n"
+        check "m$n: port $closed_port stays closed" stays_closed "$n"
+    done
+    check "the cluster is healthy" eventually healthy
+}
+
+add_pull_secret() { # add_pull_secret NAMESPACE
+    quorate apply -n "$1" -f - <<SECRET
+apiVersion: v1
+kind: Secret
+metadata: {name: registry}
+type: kubernetes.io/dockerconfigjson
+stringData:
+  .dockerconfigjson: '{"auths": {"$registry": {"username": "tester", "password": "$password"}}}'
+SECRET
+}
+
+# Without the `build` key, so that the front end comes from the registry too.
+start_guestbook() {
+    tar -c -C deploy/examples guestbook | on 1 tar -x || return
+    on 1 sed -i '/^    build:/,/PYTHON_IMAGE/d' guestbook/compose.yaml || return
+    quorate create namespace guestbook && add_pull_secret guestbook || return
+    quorate apply -n guestbook -f - \
+        <<<'{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "default"},
+            "imagePullSecrets": [{"name": "registry"}]}' || return
+    on 1 env WEB_IMAGE="$registry/web:1" POSTGRES_IMAGE="$registry/postgres:1" REDIS_IMAGE="$registry/redis:1" \
+        quorate compose -f guestbook/compose.yaml up
+}
+
+containers() {
+    local n
+    for n in "${nodes[@]}"; do
+        # shellcheck disable=SC2016 # The machine's shell expands it.
+        on "$n" sh -c 'docker inspect --format "{{.Name}} {{.Id}} {{.State.StartedAt}}" $(docker ps --quiet) | sort'
+    done
+}
+
+# Prints what m1's eth0 carries while its pod fetches the marker from m2's. A ping ends the capture, so
+# that the absence of the marker cannot be due to a capture that stopped early.
+capture() {
+    on 1 rm -f capture capture.log || return
+    on 1 systemd-run --quiet --collect --unit capture -p StandardOutput=file:/root/capture \
+        -p StandardError=file:/root/capture.log tcpdump -i eth0 -nlA --immediate-mode -B 32768 not tcp port '(7001 or 7101)' || return
+    eventually on 1 grep -q 'listening on' capture.log || return
+    prints $marker in_probe 1 wget -qO- "http://${probe_ip[2]}:8000/" >&2 || return
+    on 1 busybox ping -c 1 192.0.2.$outside >/dev/null || return
+    eventually on 1 grep -q "192.0.2.$outside > 192.0.2.1: ICMP echo reply" capture || return
+    on 1 systemctl stop capture && on 1 cat capture
+}
+
+captures_only_wireguard() {
+    local packets
+    packets=$(capture) || { echo "$packets" && return 1; }
+    ! grep -B 4 -e $marker -e 'GET / HTTP' <<<"$packets" || return
+    grep -q '192\.0\.2\.2\.7202 > 192\.0\.2\.1\.7202' <<<"$packets" || { echo "no WireGuard packet was captured" && return 1; }
+}
+
+# Prints the Mbit/s of one TCP stream from m1's pod to m2's.
+throughput() {
+    local n pid=()
+    for n in 1 2; do pid[n]=$(on $n docker inspect --format '{{.State.Pid}}' "${probe_id[n]}"); done
+    on 2 systemd-run --quiet nsenter --net --target "${pid[2]}" iperf3 --server --one-off
+    eventually prints 5201 on 2 nsenter --net --target "${pid[2]}" ss -Hltn >&2
+    on 1 nsenter --net --target "${pid[1]}" iperf3 --client "${probe_ip[2]}" --time 5 --json |
+        on 1 jq -e '.end.sum_received.bits_per_second / 1e6 | round'
+}
+
+check_encryption() {
+    local n before vxlan wireguard implementation=kernel
+    step "$combination: encryption"
+    check "a capture shows the pods' payload" prints $marker capture
+    vxlan=$(throughput)
+    before=$(containers)
+    check "the running containers are listed" test -n "$before"
+    check "quorate network encrypt" quorate network encrypt
+    check "a capture shows WireGuard and no payload" captures_only_wireguard
+    check_cluster
+    wireguard=$(throughput)
+    if on 1 pgrep wireguard >/dev/null; then implementation='wireguard-go'; fi
+    echo "      pod to pod, one TCP stream: VXLAN $vxlan Mbit/s, WireGuard ($implementation) $wireguard Mbit/s"
+
+    step "$combination: encryption, after a reload of $firewall"
+    for n in "${nodes[@]}"; do check "m$n reloads $firewall" reload_firewall "$n"; done
+    check_pod_traffic
+    check "no container has restarted" diff <(echo "$before") <(containers)
+
+    # Only by pod IP: the masters take the pods of a node without an agent out of their Services.
+    step "$combination: encryption, with an agent stopped"
+    on 2 systemctl stop quorate-agent
+    check "m1's pod downloads from m2's" downloads 1 "${probe_ip[2]}:8000"
+    check "m2's pod downloads from m1's" downloads 2 "${probe_ip[1]}:8000"
+    check "a capture shows WireGuard and no payload" captures_only_wireguard
+    on 2 systemctl start quorate-agent
+    check "the cluster is healthy again" eventually healthy
+    check "m1's pod still downloads from m2's" eventually downloads 1 "${probe_ip[2]}:8000"
+}
+
+run_combination() {
+    local n token
+    docker=${combination%-*} firewall=${combination#*-} probe_id=() probe_ip=()
+    step "$combination: machines"
+    check "docs/hosts.md has commands for $firewall" manual_commands
+    commands=$(manual_commands)
+    for n in "${nodes[@]}"; do prepare "$n"; done
+
+    step "$combination: installation"
+    check "init" quorate init --address 192.0.2.1
+    token=$(quorate token create --role master 2>/dev/null)
+    for n in "${nodes[@]:1}"; do check "join of m$n" on "$n" quorate join "$token" --address "192.0.2.$n"; done
+    check "the cluster is healthy" eventually healthy
+    check "the registry refuses a pull without the password" \
+        prints 'auth' on 1 sh -c "! docker pull $registry/busybox:1 2>&1"
+    check "a pull secret is created" add_pull_secret default
+    check "the probes are created" quorate apply -f - <tests/hosts/probe.yaml
+    check "each node pulls and runs its probe" eventually probes_ready
+    find_probes
+    check "the guestbook comes up from the registry" start_guestbook
+
+    step "$combination: traffic"
+    check_cluster
+
+    step "$combination: traffic after a reload of $firewall"
+    for n in "${nodes[@]}"; do check "m$n reloads $firewall" reload_firewall "$n"; done
+    check_cluster
+
+    if [[ $combination =~ ${QUORATE_TEST_ENCRYPT:-28-firewalld} ]]; then check_encryption; fi
+    for n in "${nodes[@]}"; do lab erase "m$n"; done
+}
+
+step "registry"
+lab mtu 1450
+lab share "$binary" quorate
+lab libraries "$binary"
+lab system m$outside "$system"
+check "m$outside boots" lab boot m$outside
+check "its MTU is 1450" prints '^1450$' on $outside cat /sys/class/net/eth0/mtu
+check "it restarts Docker" configure_docker $outside false
+check "it serves a large file" on $outside sh -c \
+    "mkdir www && head -c $large_bytes /dev/zero >www/large && systemd-run busybox httpd -f -h /root/www"
+check "it starts the registry" start_registry
+check "the registry answers" eventually fetch --user "tester:$password" "http://$registry/v2/"
+check "the images are built and pushed" push_images
+
+for combination in "${combinations[@]}"; do run_combination; done
+step "passed: ${combinations[*]}"
