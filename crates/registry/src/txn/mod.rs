@@ -22,6 +22,8 @@ use crate::write::request_id::Record;
 
 /// Space reserved in a command for everything but the object.
 const COMMAND_OVERHEAD_BYTES: usize = 16 * 1024;
+/// The part of it that an object may use while it is being deleted, for its marks and finalizers.
+const DELETION_BYTES: usize = 4 * 1024;
 
 /// Builder of a compare-and-swap transaction.
 #[derive(Debug, Default)]
@@ -132,13 +134,19 @@ pub(crate) struct Loaded {
 /// The bytes to store: without the resourceVersion, which is the key's revision.
 pub(crate) fn encode(value: &mut Value) -> Result<Bytes, RegistryError> {
     let stored = without_revision(value);
-    check_length(value["kind"].as_str().unwrap_or("the object"), &stored)?;
+    let is_deleting = !value["metadata"]["deletionTimestamp"].is_null();
+    check_length(value["kind"].as_str().unwrap_or("the object"), &stored, is_deleting)?;
     Ok(stored)
 }
 
 /// Refuses text that is too large to be stored.
-pub(crate) fn check_length(kind: &str, stored: &[u8]) -> Result<(), RegistryError> {
-    let limit = MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES;
+pub(crate) fn check_length(
+    kind: &str,
+    stored: &[u8],
+    is_deleting: bool,
+) -> Result<(), RegistryError> {
+    let extra = if is_deleting { DELETION_BYTES } else { 0 };
+    let limit = MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES + extra;
     if stored.len() > limit {
         let what = format!("{kind} as JSON");
         return Err(RegistryError::TooLarge { what, size: stored.len(), limit });
@@ -166,5 +174,24 @@ fn at_least(value: &Value) -> usize {
         Value::Object(map) => {
             map.iter().map(|(key, value)| key.len() + 4 + at_least(value)).sum::<usize>() + 1
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_object_at_the_limit_can_be_marked_for_deletion() {
+        let mut object = json!({"metadata": {"name": "a"}, "data": ""});
+        let room = MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES - object.to_string().len();
+        object["data"] = "x".repeat(room).into();
+        assert!(encode(&mut object).is_ok());
+        object["metadata"]["finalizers"] = json!(["foregroundDeletion"]);
+        assert!(encode(&mut object).is_err());
+        object["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();
+        assert!(encode(&mut object).is_ok());
     }
 }

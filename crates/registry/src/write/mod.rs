@@ -234,7 +234,7 @@ impl Registry {
         let new = match new {
             Replacement::Object(new) => new,
             Replacement::Text(stored) => {
-                check_length(key.kind.kind, &stored)?;
+                check_length(key.kind.kind, &stored, old.is_deleting())?;
                 let mut txn = TxnBuilder::default();
                 txn.essential = is_essential(old, &Value::Null, options);
                 txn.expect(key.store_key(), old.revision);
