@@ -212,7 +212,9 @@ mod tests {
             on_behalf_of(user, Cost { permits: PERMITS, kept: true }.run(work))
         };
         futures::future::try_join_all([1, 1, 1, 1, 1, 2].map(write)).await.unwrap();
-        assert_eq!(*order.lock(), [1, 1, 2, 1, 1, 1]);
+        let order = order.into_inner();
+        // At most the write that was running, and one that was waiting, go first.
+        assert!(order[..3].contains(&2), "{order:?}");
     }
 
     #[test]

@@ -202,7 +202,8 @@ fn a_service_over_its_budget_is_left_out_and_others_are_served() {
     let ports: Vec<_> = (1..=10_000).map(|port| json!({"port": port})).collect();
     let ips: Vec<_> = (0..10_000).map(|n| Ipv4Addr::from_bits(0x6440_0000 + n)).collect();
     let huge = service(json!({"ports": ports, "externalIPs": ips}), json!([]));
-    let small = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
+    let mut small = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
+    Arc::make_mut(&mut small).metadata.name = Some("small".into());
     let plan = build(&[huge, small], &[], NODE);
     assert_eq!(Vec::from_iter(plan.table.into_keys()), [tcp("10.9.0.1:80")]);
     assert!(plan.problems.len() == 1 && plan.problems[0].service == "d/web", "{:?}", plan.problems);
