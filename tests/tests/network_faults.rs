@@ -37,7 +37,7 @@ const NAMED: [(&str, &str, &str); 6] = [
     ("forward", "iifname qr-pods ct state new drop", "its pods reach no other node's"),
     ("input", "ip saddr 192.0.2.1 udp dport 7201 drop", "do not reach those of m1"),
     ("input", "udp dport 7201 meta length gt 1300 drop", "lower --mtu"),
-    ("input", "udp dport 53 drop", "cluster DNS does not answer"),
+    ("input", "udp dport 53 ct state new drop", "cluster DNS does not answer"),
     ("prerouting", "ip daddr 10.208.0.0/16 drop", "cannot connect to ClusterIPs"),
 ];
 

@@ -34,7 +34,6 @@ pub struct Probe {
     pub attachment: Attachment,
     listener: UdpSocket,
     sender: UdpSocket,
-    resolver: UdpSocket,
 }
 
 fn bind(port: u16) -> io::Result<UdpSocket> {
@@ -47,9 +46,9 @@ impl Probe {
     pub async fn create(attachment: Attachment) -> Result<Self, String> {
         let namespace = Namespace::create().await.map_err(|error| error.to_string())?;
         links::attach(&namespace, &attachment).await?;
-        let sockets = namespace.run(|| Ok((bind(PORT)?, bind(PORT + 1)?, bind(0)?))).await;
-        let (listener, sender, resolver) = sockets.map_err(|error| error.to_string())?;
-        Ok(Self { namespace, attachment, listener, sender, resolver })
+        let sockets = namespace.run(|| Ok((bind(PORT)?, bind(PORT + 1)?))).await;
+        let (listener, sender) = sockets.map_err(|error| error.to_string())?;
+        Ok(Self { namespace, attachment, listener, sender })
     }
 
     /// Whether its device is still as it was created.
@@ -75,17 +74,17 @@ impl Probe {
         Ok((from, Message { is_answer: flags[0] != 0, is_full_size: flags[1] != 0 }))
     }
 
-    /// Whether cluster DNS answers. A late answer to an earlier query counts too.
+    /// Whether cluster DNS answers. Each query has a new port, as a pod's has: a firewall would let
+    /// an established flow go on.
     pub async fn resolves(&self) -> bool {
         let query = async {
-            self.resolver.send_to(DNS_QUERY, (self.attachment.gateway, 53)).await?;
+            let socket = self.namespace.run(|| bind(0)).await?;
+            socket.send_to(DNS_QUERY, (self.attachment.gateway, 53)).await?;
             let mut header = [0; 4];
-            self.resolver.recv(&mut header).await?;
-            // Drains those that a stall has piled up, which would hide a later failure.
-            while self.resolver.try_recv(&mut [0]).is_ok() {}
+            timeout(TIMEOUT, socket.recv(&mut header)).await??;
             io::Result::Ok(header[3] & 0xf == 0)
         };
-        matches!(timeout(TIMEOUT, query).await, Ok(Ok(true)))
+        query.await.unwrap_or(false)
     }
 
     /// Whether one of the addresses accepts a TCP connection.
