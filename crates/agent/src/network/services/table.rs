@@ -148,6 +148,27 @@ impl Plan {
             !is_own
         });
         self.nodes.clone_from(nodes);
+        self.protect_node_ports();
+    }
+
+    /// An external IP does not take the port of a NodePort or load balancer on another node.
+    fn protect_node_ports(&mut self) {
+        let on_nodes = (self.table.iter())
+            .filter(|(_, one)| matches!(one.exposure, Exposure::NodePort | Exposure::OnNode));
+        let owners: BTreeMap<_, _> =
+            on_nodes.map(|(key, one)| ((key.0.port(), key.1), one.service.clone())).collect();
+        self.table.retain(|key, frontend| {
+            let is_taken = frontend.exposure == Exposure::External
+                && self.nodes.contains(key.0.ip())
+                && owners
+                    .get(&(key.0.port(), key.1))
+                    .is_some_and(|owner| *owner != frontend.service);
+            if is_taken {
+                let reason = "another Service has that port on all nodes";
+                self.problems.push(Problem::of_address(*key, frontend, reason));
+            }
+            !is_taken
+        });
     }
 
     /// The same for a UDP port that the nodes use only at times.

@@ -236,3 +236,16 @@ fn a_namespace_loses_its_largest_services() {
     let excess = over_budget(costs.map(|(space, name, cost)| ((space, name), cost)).collect());
     assert_eq!(Vec::from_iter(excess.into_keys()), [("a", "z")]);
 }
+
+#[test]
+fn an_external_ip_takes_no_port_from_a_load_balancer() {
+    let ingress = json!([{"ip": "192.0.2.1", "ipMode": "Proxy"}]);
+    let balancer = service(json!({"type": "LoadBalancer", "ports": [{"port": 80}]}), ingress);
+    let spec = json!({"externalIPs": ["192.0.2.2"], "ports": [{"port": 80}, {"port": 81}]});
+    let mut other = service(spec, json!([]));
+    Arc::make_mut(&mut other).metadata.name = Some("other".into());
+    let mut plan = build(&[other, balancer], &[], NODE);
+    plan.exempt_cluster_ports(&[1, 2].map(|last| Ipv4Addr::new(192, 0, 2, last)).into(), &[]);
+    assert_eq!(Vec::from_iter(plan.table.into_keys()), [tcp("192.0.2.1:80"), tcp("192.0.2.2:81")]);
+    assert!(matches!(&plan.problems[..], [problem] if problem.service == "d/other"));
+}
