@@ -107,6 +107,9 @@ impl MachineArgs {
 /// Parses an address that other machines can connect to.
 pub fn parse_advertised(text: &str) -> Result<Ipv4Addr, String> {
     match text.parse::<Ipv4Addr>() {
+        Ok(ip) if ip.is_loopback() => {
+            Err("other machines cannot reach a loopback address".to_owned())
+        }
         Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() && !ip.is_broadcast() => Ok(ip),
         _ => Err("must be the IPv4 address of one host".to_owned()),
     }
