@@ -24,6 +24,8 @@ use crate::write::request_id::Record;
 const COMMAND_OVERHEAD_BYTES: usize = 16 * 1024;
 /// The part of it that an object may use while it is being deleted, for its marks and finalizers.
 const DELETION_BYTES: usize = 4 * 1024;
+/// The deepest nesting that `serde_json` reads back.
+const MAX_LEVELS: usize = 127;
 
 /// Builder of a compare-and-swap transaction.
 #[derive(Debug, Default)]
@@ -133,10 +135,24 @@ pub(crate) struct Loaded {
 
 /// The bytes to store: without the resourceVersion, which is the key's revision.
 pub(crate) fn encode(value: &mut Value) -> Result<Bytes, RegistryError> {
+    if is_deeper_than(value, MAX_LEVELS) {
+        return Err(RegistryError::BadRequest(format!(
+            "with its managedFields, the object has more than {MAX_LEVELS} levels; nest it less deeply"
+        )));
+    }
     let stored = without_revision(value);
     let is_deleting = !value["metadata"]["deletionTimestamp"].is_null();
     check_length(value["kind"].as_str().unwrap_or("the object"), &stored, is_deleting)?;
     Ok(stored)
+}
+
+fn is_deeper_than(value: &Value, levels: usize) -> bool {
+    let is_deep = |member| is_deeper_than(member, levels - 1);
+    match value {
+        Value::Array(items) => levels == 0 || items.iter().any(is_deep),
+        Value::Object(members) => levels == 0 || members.values().any(is_deep),
+        _ => false,
+    }
 }
 
 /// Refuses text that is too large to be stored.
@@ -182,6 +198,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_what_can_be_read_back_is_stored() {
+        let mut object = json!({"metadata": {}});
+        for _ in 0..2 * MAX_LEVELS {
+            object = json!({"metadata": {}, "a": object});
+            let is_readable = serde_json::from_str::<Value>(&object.to_string()).is_ok();
+            assert_eq!(encode(&mut object).is_ok(), is_readable);
+        }
+    }
 
     #[test]
     fn an_object_at_the_limit_can_be_marked_for_deletion() {
