@@ -66,6 +66,14 @@ pub static IGNORED_ANNOTATIONS: &[IgnoredAnnotations] = &[
     },
 ];
 
+const OWN_PREFIX: &str = "quorate.dev/";
+/// The names after [`OWN_PREFIX`] that have an effect, by kind. Any other is probably misspelt, or
+/// on the wrong object.
+const OWN_ANNOTATIONS: [(&str, &str); 2] = [
+    ("Pod", "hollow-* keep-image-volumes populate-volumes rebalance"),
+    ("Service", "all-ports dns-aliases dns-prefer-ready dns-self"),
+];
+
 const fn ignored(
     kind: &'static str,
     names: &'static str,
@@ -87,16 +95,26 @@ pub(super) fn warnings<'a>(
 ) -> impl Iterator<Item = String> + 'a {
     let annotations = object["metadata"]["annotations"].as_object().into_iter().flatten();
     annotations.filter_map(move |(name, value)| {
-        let matches = |pattern: &str| match pattern.strip_suffix('*') {
-            Some(start) => name.starts_with(start),
-            None => name == pattern,
+        let note = if let Some(own) = name.strip_prefix(OWN_PREFIX) {
+            let (_, known) = OWN_ANNOTATIONS.iter().find(|(of, _)| *of == kind)?;
+            let list = || format!("the {OWN_PREFIX} annotations of a {kind} are: {known}");
+            (!is_listed(own, known)).then(list)?
+        } else {
+            let entry = IGNORED_ANNOTATIONS.iter().find(|entry| {
+                entry.kind == kind
+                    && is_listed(name, entry.names)
+                    && (entry.applies)(object, value.as_str().unwrap_or_default())
+            })?;
+            entry.note.to_owned()
         };
-        let entry = IGNORED_ANNOTATIONS.iter().find(|entry| {
-            entry.kind == kind
-                && entry.names.split_whitespace().any(matches)
-                && (entry.applies)(object, value.as_str().unwrap_or_default())
-        })?;
-        Some(format!("{prefix}metadata.annotations[{name}] is ignored: {}", entry.note))
+        Some(format!("{prefix}metadata.annotations[{name}] is ignored: {note}"))
+    })
+}
+
+fn is_listed(name: &str, patterns: &str) -> bool {
+    patterns.split_whitespace().any(|pattern| match pattern.strip_suffix('*') {
+        Some(start) => name.starts_with(start),
+        None => name == pattern,
     })
 }
 
@@ -106,6 +124,14 @@ mod tests {
 
     use super::super::warnings;
     use crate::kinds;
+
+    #[test]
+    fn a_misspelt_own_annotation_is_reported_with_the_known_ones() {
+        let service = |name: &str| json!({"metadata": {"annotations": {name: "db"}}, "spec": {}});
+        assert!(warnings(&kinds::SERVICE, &service("quorate.dev/dns-aliases")).is_empty());
+        let found = warnings(&kinds::SERVICE, &service("quorate.dev/dns-alias"));
+        assert!(found[0].contains("dns-alias] is ignored") && found[0].contains("dns-aliases"));
+    }
 
     #[test]
     fn ignored_annotations_are_reported_with_their_path() {
