@@ -4,9 +4,10 @@
 use std::cell::Cell;
 
 use k8s_openapi::api::core::v1::{Container, PodSpec};
+use quorate_objects::size::{MAX_CONTAINERS, MAX_VOLUMES};
 
 /// Checks the counts of what costs the node a process, a directory or a mount each, outside the
-/// pod's resource limits.
+/// pod's resource limits. Masters of earlier releases stored such pods.
 ///
 /// # Errors
 /// The message names the field, the limit and the remedy.
@@ -17,8 +18,8 @@ pub fn check_counts(spec: &PodSpec) -> Result<(), String> {
     let published =
         ports.filter(|port| spec.host_network != Some(true) && port.host_port > Some(0));
     let counts = [
-        ("containers and initContainers", containers().count(), 256),
-        ("volumes", spec.volumes.as_ref().map_or(0, Vec::len), 1024),
+        ("containers and initContainers", containers().count(), MAX_CONTAINERS),
+        ("volumes", spec.volumes.as_ref().map_or(0, Vec::len), MAX_VOLUMES),
         ("volumeMounts", containers().map(mounts).sum(), 4096),
         ("hostPorts", published.count(), 4096),
     ];

@@ -12,6 +12,11 @@ use crate::kind::{Kind, name_of};
 const MAX_POD_SPEC: usize = 32_000;
 /// Limit on the number of labels, and of annotations.
 const MAX_ENTRIES: usize = 4_096;
+/// Limit on a pod's containers and init containers together. Each costs its node a process outside
+/// the pod's resource limits.
+pub const MAX_CONTAINERS: usize = 256;
+/// Limit on a pod's volumes. Each costs its node a directory or a mount.
+pub const MAX_VOLUMES: usize = 1_024;
 
 /// Checks a client's write. A part of the `old` object that is over its limit may stay as large.
 ///
@@ -40,8 +45,15 @@ pub fn check(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), Invali
         let what = "values, where a map in a list counts as 16; use envFrom for many variables, or \
                     split the pod";
         limit(path, count::of_value, MAX_POD_SPEC, what);
+        let containers = |spec: &Value| items(&spec["containers"]) + items(&spec["initContainers"]);
+        limit(path, containers, MAX_CONTAINERS, "containers and initContainers; split the pod");
+        limit(&format!("{path}.volumes"), items, MAX_VOLUMES, "items; split the pod");
     }
     if errors.is_empty() { Ok(()) } else { Err(Invalid::new(kind, name_of(new), errors)) }
+}
+
+fn items(list: &Value) -> usize {
+    list.as_array().map_or(0, Vec::len)
 }
 
 #[cfg(test)]
@@ -50,6 +62,19 @@ mod tests {
 
     use super::*;
     use crate::kinds;
+
+    #[test]
+    fn a_pod_that_no_agent_would_start_is_refused() {
+        let list = |count: usize| vec![json!({}); count];
+        let error = |spec: Value| check(&kinds::POD, &json!({"spec": spec}), None).err();
+        assert!(error(json!({"containers": list(256), "volumes": list(1024)})).is_none());
+        for (spec, text) in [
+            (json!({"containers": list(256), "initContainers": list(1)}), "256 containers"),
+            (json!({"volumes": list(1025)}), "spec.volumes"),
+        ] {
+            assert!(error(spec).is_some_and(|error| error.to_string().contains(text)), "{text}");
+        }
+    }
 
     #[test]
     fn large_parts_are_refused_unless_already_stored() {
