@@ -50,7 +50,13 @@ impl AuditArgs {
             max_backups: self.max_backups.unwrap_or(DEFAULT_MAX_BACKUPS),
             max_age: days.map(|days| Duration::from_secs(u64::from(days) * 86_400)),
         };
-        let context = || format!("failed to open --audit-log-path {}", path.display());
+        let context = || {
+            format!(
+                "failed to open --audit-log-path {}; under systemd, make its directory writable \
+                 with LogsDirectory= in `systemctl edit quorate-master`",
+                path.display()
+            )
+        };
         Ok(Some(AuditLog::to_file(options).with_context(context)?))
     }
 }
