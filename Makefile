@@ -60,7 +60,7 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
 	$(CARGO_BUILD)
-	$(CARGO) test --workspace --test guards -- --ignored --nocapture
+	$(CARGO) test --workspace --test guards -- --ignored --nocapture --test-threads 1
 	$(CARGO) test --workspace --test flood -- --ignored --nocapture
 
 reference: deps ## Regenerates docs/reference from the binary

@@ -53,6 +53,37 @@ async fn objects_near_their_limits_stop_nothing() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "stores 150 MB: run `make test-guards`"]
+async fn a_pod_with_too_many_config_maps_fails_alone() -> Result<()> {
+    let options = Options { masters: 1, nodes: 1, ..Options::default() };
+    let cluster = Box::pin(TestCluster::start(options)).await?;
+    cluster.build_web_image(WEB_IMAGE).await?;
+    let test = Test { client: cluster.client_of("m1", REQUEST_TIMEOUT)?, cluster, seed: 0 };
+    let namespace = json!({"metadata": {"name": "greedy"}}).to_string();
+    test.ok(Method::POST, "/api/v1/namespaces", &namespace).await?;
+    let (text, mut variables) = ("x".repeat(1_000_000), Vec::new());
+    for name in (0..150).map(|number| format!("c{number}")) {
+        let map = json!({"metadata": {"name": name}, "data": {"small": "1", "large": text}});
+        test.ok(Method::POST, "/api/v1/namespaces/greedy/configmaps", &map.to_string()).await?;
+        let source = json!({"name": name, "key": "small", "optional": true});
+        variables.push(json!({"name": name, "valueFrom": {"configMapKeyRef": source}}));
+    }
+    let container = json!({"name": "c", "image": WEB_IMAGE, "env": variables});
+    let pod = json!({"metadata": {"name": "many"}, "spec": {"containers": [container]}});
+    test.ok(Method::POST, "/api/v1/namespaces/greedy/pods", &pod.to_string()).await?;
+    let explained = async || {
+        let text =
+            test.cluster.quorate(&["describe", "-n", "greedy", "pod", "many"]).await?.ok()?;
+        ensure!(text.contains("more than 64 MiB of ConfigMaps"), "no reason is given");
+        Ok(())
+    };
+    test.cluster.wait("the pod reports the limit", explained).await?;
+    Box::pin(test.canary(0)).await?;
+    println!("{:4?} MB  150 ConfigMaps of 1 MB in one pod", test.check_memory()?);
+    Ok(())
+}
+
 struct Test {
     cluster: TestCluster,
     client: Client,

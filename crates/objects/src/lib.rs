@@ -22,6 +22,7 @@ mod values;
 pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_with};
 pub use domain::{
     affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
+    withheld,
 };
 pub use domain::{flow_control, network_policy, pod_network, runtime_handler, service_account};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};

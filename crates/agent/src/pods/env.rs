@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::{
 };
 use quorate_objects::pod::Bound;
 use quorate_objects::quantity::{Quantity, parsed};
+use quorate_objects::withheld;
 
 use super::budget::Budget;
 use crate::assignments::lookup::Lookup;
@@ -226,7 +227,11 @@ pub(super) fn config_map(
 ) -> Result<Arc<ConfigMap>, String> {
     let found = lookup.config_map(namespace, name);
     let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
-    found.ok_or_else(|| format!("configmap \"{name}\" not found"))
+    let found = found.ok_or_else(|| format!("configmap \"{name}\" not found"))?;
+    match withheld::reason(&found.metadata) {
+        Some(reason) => Err(format!("configmap \"{name}\" is not available: {reason}")),
+        None => Ok(found),
+    }
 }
 
 /// A Secret; an empty one if it is optional and missing.
@@ -238,7 +243,11 @@ pub(super) fn secret(
 ) -> Result<Arc<Secret>, String> {
     let found = lookup.secret(namespace, name);
     let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
-    found.ok_or_else(|| format!("secret \"{name}\" not found"))
+    let found = found.ok_or_else(|| format!("secret \"{name}\" not found"))?;
+    match withheld::reason(&found.metadata) {
+        Some(reason) => Err(format!("secret \"{name}\" is not available: {reason}")),
+        None => Ok(found),
+    }
 }
 
 /// FOO_SERVICE_HOST, FOO_SERVICE_PORT, FOO_SERVICE_PORT_NAME for named ports, and link variables.

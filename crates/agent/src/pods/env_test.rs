@@ -17,8 +17,9 @@ impl Lookup for Fixed {
         (name == "cm")
             .then(|| Arc::new(serde_json::from_value(json!({"data": {"K": "v"}})).unwrap()))
     }
-    fn secret(&self, _namespace: &str, _name: &str) -> Option<Arc<Secret>> {
-        None
+    fn secret(&self, _namespace: &str, name: &str) -> Option<Arc<Secret>> {
+        let placeholder = json!({"metadata": {"annotations": {withheld::ANNOTATION: "too large"}}});
+        (name == "withheld").then(|| Arc::new(serde_json::from_value(placeholder).unwrap()))
     }
     fn claim(&self, _namespace: &str, _name: &str) -> Option<Arc<PersistentVolumeClaim>> {
         None
@@ -164,4 +165,11 @@ fn unclosed_references_stay_as_they_are() {
     assert_eq!(expand("$(A)$()$$(A)$(A"), "1$()$(A)$(A");
     let many = "$(".repeat(700_000);
     assert!(expand(&many) == many);
+}
+
+#[test]
+fn a_withheld_secret_fails_even_an_optional_reference() {
+    let from = json!([{"secretRef": {"name": "withheld", "optional": true}}]);
+    let error = resolve(json!({"name": "c", "envFrom": from})).unwrap_err();
+    assert!(error.contains("secret \"withheld\" is not available: too large"), "{error}");
 }

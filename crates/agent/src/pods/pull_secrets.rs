@@ -34,6 +34,10 @@ pub fn find(pod: &Pod, image: &str, lookup: &dyn Lookup) -> PullSecrets {
             problems.push(format!("Secret \"{name}\" does not exist"));
             continue;
         };
+        if let Some(reason) = quorate_objects::withheld::reason(&secret.metadata) {
+            problems.push(format!("Secret \"{name}\" is not available: {reason}"));
+            continue;
+        }
         let Some(entries) = entries(&secret) else {
             problems.push(format!("Secret \"{name}\" has no valid .dockerconfigjson"));
             continue;

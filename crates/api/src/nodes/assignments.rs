@@ -15,6 +15,7 @@ use quorate_registry::{Cache, Object, ObjectKey, View};
 use quorate_store::Term;
 use tonic::Status;
 
+use super::config_budget::ConfigBudget;
 use super::feeds::{Dirty, Subscription, cleanup_node, is_kind};
 use super::policy::{self, PolicyView};
 use super::sync_permit::SyncPermit;
@@ -131,6 +132,8 @@ struct AgentView {
     /// What the node's pods refer to, by pod.
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     policies: PolicyView,
+    /// `None` for an agent of release 0.2, which would take a placeholder for an empty object.
+    config_budget: Option<ConfigBudget>,
 }
 
 impl AgentView {
@@ -147,6 +150,7 @@ impl AgentView {
             sent: sent.collect(),
             references: BTreeMap::new(),
             policies: PolicyView::default(),
+            config_budget: session.chunked_assignments.then(ConfigBudget::default),
         }
     }
 
@@ -183,10 +187,11 @@ impl AgentView {
                 break;
             }
         }
-        let revision = cache.read(|view| {
-            self.complete(view, &wanted, &mut delta);
-            view.revision()
-        });
+        let (referenced, revision) =
+            cache.read(|view| (self.complete(view, &wanted, &mut delta), view.revision()));
+        if let Some(budget) = &mut self.config_budget {
+            budget.enforce(referenced, &mut delta.set);
+        }
         (delta, revision)
     }
 
@@ -303,12 +308,17 @@ impl AgentView {
         }
     }
 
-    /// Adds what pods refer to from now on, and takes out what none refers to any longer.
-    fn complete(&mut self, view: &View, wanted: &BTreeSet<ObjectKey>, delta: &mut Delta) {
-        for key in wanted {
-            if let Some(object) = view.get(key.kind, &key.namespace, &key.name) {
-                self.set(object, delta);
-            }
+    /// Adds the `wanted` objects, removes those that no pod refers to any more, and returns the former.
+    fn complete(
+        &mut self,
+        view: &View,
+        wanted: &BTreeSet<ObjectKey>,
+        delta: &mut Delta,
+    ) -> Vec<Arc<Object>> {
+        let found = wanted.iter().filter_map(|key| view.get(key.kind, &key.namespace, &key.name));
+        let referenced: Vec<_> = found.cloned().collect();
+        for object in &referenced {
+            self.set(object, delta);
         }
         let doomed = |key: &ObjectKey| {
             let object = view.get(key.kind, &key.namespace, &key.name);
@@ -320,6 +330,7 @@ impl AgentView {
         for key in unused {
             self.remove(&key, delta);
         }
+        referenced
     }
 }
 

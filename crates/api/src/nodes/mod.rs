@@ -5,6 +5,7 @@ mod admission;
 mod assignments;
 mod chunks;
 pub(crate) mod claim;
+mod config_budget;
 pub(crate) mod connect;
 mod feeds;
 mod policy;

@@ -15,3 +15,4 @@ pub mod pod_network;
 pub mod runtime_handler;
 pub mod service_account;
 pub mod storage;
+pub mod withheld;
