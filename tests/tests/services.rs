@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 fn main() -> ExitCode {
     let cases = cases![
+        a_host_sees_its_own_network_devices,
         a_cluster_ip_keeps_the_clients_address,
         a_service_without_endpoints_refuses,
         local_policies_keep_traffic_on_the_node,
@@ -101,6 +102,14 @@ async fn expect(
         Ok(())
     };
     cluster.wait(part, check).await
+}
+
+async fn a_host_sees_its_own_network_devices(cluster: Arc<TestCluster>) -> Result<()> {
+    let script = "ip link add probe mtu 1234 type bridge; cat /sys/class/net/probe/mtu; \
+                  ip link delete probe";
+    let output = cluster.host("n1")?.command("sh").args(["-c", script]).output().await?;
+    ensure!(output.stdout == b"1234\n", "{output:?}");
+    Ok(())
 }
 
 async fn a_cluster_ip_keeps_the_clients_address(cluster: Arc<TestCluster>) -> Result<()> {

@@ -14,6 +14,7 @@
 pub(crate) mod cleanup;
 mod docker;
 mod limits;
+mod mounts;
 mod network;
 
 use std::collections::BTreeMap;
@@ -110,6 +111,7 @@ impl Hosts {
             limits.apply(&host.name).await?;
         }
         network::make(&host, &self.bridge, self.gateway, ports).await?;
+        host.create_mounts().await?;
         host.start_docker().await?;
         Ok(host)
     }
@@ -202,10 +204,22 @@ impl Host {
     pub fn command(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = Command::new("nsenter");
         // Not `ip netns exec`, which hides the mounts of control groups.
-        command.arg(format!("--net={}", cleanup::namespace(&self.name).display())).arg(program);
+        command.arg(format!("--net={}", cleanup::namespace(&self.name).display()));
+        if self.has_docker {
+            command.arg(format!("--mount={}", mounts::namespace(&self.name).display()));
+            // Entering a mount namespace resets the working directory.
+            let dir = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
+            command.args(["env", "--chdir"]).arg(dir);
+        }
+        command.arg(program);
         // An agent keeps its pods in the host's cgroup. Not a flag, which older agents would refuse.
         command.env("QUORATE_CGROUP_ROOT", format!("/{}", self.name));
         command
+    }
+
+    /// A master's host keeps this machine's mounts, through which the chaos harness swaps its disk.
+    async fn create_mounts(&self) -> Result<()> {
+        if self.has_docker { mounts::create(self).await } else { Ok(()) }
     }
 
     /// Starts the daemon if it has one that does not run, and waits until it answers.
@@ -261,7 +275,8 @@ impl Host {
     pub async fn cut_power(&self) -> Result<()> {
         let name = self.name.clone();
         tokio::task::spawn_blocking(move || cleanup::kill_all(&name)).await??;
-        self.engine.clear_runtime_state()
+        self.engine.clear_runtime_state()?;
+        self.create_mounts().await
     }
 
     /// Cuts its link, as pulling the cable would.
