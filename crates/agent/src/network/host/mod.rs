@@ -49,6 +49,9 @@ impl Host {
     pub async fn run(mut self) {
         let (mut iptables, mut firewalld) = (Iptables::default(), Firewalld::default());
         let (mut pods_have, mut logged) = (None, None);
+        if let Some(fixed) = self.fixed_mtu {
+            mtu::warn_if_too_large(fixed, self.address).await;
+        }
         loop {
             let mtu = self.mtu().await;
             self.state.send_if_modified(|state| std::mem::replace(&mut state.mtu, mtu) != mtu);

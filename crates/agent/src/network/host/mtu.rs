@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use tracing::debug;
+use tracing::{debug, warn};
 
 use crate::network::netns::Namespace;
 use crate::network::{links, netlink};
@@ -25,6 +25,19 @@ pub async fn detect(address: IpAddr) -> Result<u32, String> {
         mtu = mtu.min(links::get(&interface).await?.mtu);
     }
     Ok(mtu.saturating_sub(TUNNEL_OVERHEAD))
+}
+
+/// `--mtu` is honoured even then, because the operator may be about to raise the interface's.
+pub async fn warn_if_too_large(mtu: u32, address: IpAddr) {
+    let Some(interface) = netlink::interface_with(address) else { return };
+    let Ok(link) = links::get(&interface).await else { return };
+    let limit = link.mtu.saturating_sub(TUNNEL_OVERHEAD);
+    if mtu > limit {
+        warn!(
+            mtu,
+            limit, interface, "--mtu exceeds the interface's; tunnel packets will be fragmented"
+        );
+    }
 }
 
 /// Gives the MTU to the running sandboxes among `records`. Where that fails, TCP is still clamped.
