@@ -16,6 +16,8 @@ use crate::output::print;
 
 /// A WireGuard failure may date from an earlier attempt, so agents get this long to try again.
 const FAILURE_GRACE: Duration = Duration::from_secs(10);
+/// How often a wait names the nodes that it is waiting for.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(15);
 
 /// The state that all nodes must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +119,7 @@ fn check_tunnels(nodes: &[Node]) -> Result<()> {
 /// Polls the nodes until all have reached `goal`. The error names those that have not.
 async fn wait(client: &Client, goal: Goal, timeout: Duration) -> Result<()> {
     let start = Instant::now();
+    let mut reported = start;
     loop {
         let (lines, failed) = match list_nodes(client).await {
             Ok(nodes) => (pending(&nodes, goal), nodes.iter().any(has_failed)),
@@ -131,6 +134,10 @@ async fn wait(client: &Client, goal: Goal, timeout: Duration) -> Result<()> {
         }
         if start.elapsed() >= timeout {
             return Err(CliError::local(format!("--timeout {timeout:?} expired:\n  {details}")));
+        }
+        if reported.elapsed() >= PROGRESS_INTERVAL {
+            eprintln!("still waiting for:\n  {details}");
+            reported = Instant::now();
         }
         sleep(POLL_INTERVAL).await;
     }
