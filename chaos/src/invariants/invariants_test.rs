@@ -39,9 +39,7 @@ fn steps_of_windows_add_up() {
     let window = |late: &[u64]| {
         let mut findings = Findings::default();
         for late_ms in late {
-            if findings.counts_step(*late_ms) {
-                findings.count_check();
-            }
+            findings.step(*late_ms, |step| step.expect(*late_ms == 0, String::new));
         }
         verdict(&cluster::elections::INVARIANT, findings)
     };

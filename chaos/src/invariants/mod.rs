@@ -60,7 +60,7 @@ pub struct Verdict {
 pub struct Steps {
     /// Judged.
     pub judged: usize,
-    /// Left out, because the machine stood still.
+    /// Skipped, because they failed while the test machine was stalled.
     pub stalled: usize,
 }
 
@@ -123,13 +123,19 @@ impl Findings {
         self.checked += 1;
     }
 
-    /// Counts a step as checked or as stalled. Returns whether it is to be checked.
-    fn counts_step(&mut self, late_ms: u64) -> bool {
+    /// Runs the checks of one step. A stall of the test machine can explain a failure but not a
+    /// success, so the step is skipped only if the machine stalled and a check failed.
+    fn step(&mut self, late_ms: u64, check: impl FnOnce(&mut Self)) {
+        let mut step = Self::default();
+        check(&mut step);
         let steps = self.steps.get_or_insert_default();
-        let on_time = late_ms < STALL_MS;
-        let count = if on_time { &mut steps.judged } else { &mut steps.stalled };
-        *count += 1;
-        on_time
+        if late_ms >= STALL_MS && !step.violations.is_empty() {
+            steps.stalled += 1;
+            return;
+        }
+        steps.judged += 1;
+        self.checked += step.checked;
+        self.violations.append(&mut step.violations);
     }
 
     fn violation(&mut self, text: String) {

@@ -1,5 +1,5 @@
 //! Stall detector: measures how late a sleeping task is woken. While the test machine is stalled,
-//! masters, agents and pods all miss their deadlines, so timing checks are skipped for those steps.
+//! masters, agents and pods all miss their deadlines, so a failed timing check is not a violation.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};

@@ -13,12 +13,11 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
 fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for step in &evidence.quiet {
-        if !findings.counts_step(step.late_ms) {
-            continue;
-        }
-        findings.expect(step.before == step.after, || {
-            let (before, after) = (step.before, step.after);
-            format!("the term went from {before} to {after} after: {}", step.faults)
+        findings.step(step.late_ms, |findings| {
+            findings.expect(step.before == step.after, || {
+                let (before, after) = (step.before, step.after);
+                format!("the term went from {before} to {after} after: {}", step.faults)
+            });
         });
     }
     findings

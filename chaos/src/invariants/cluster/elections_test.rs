@@ -13,7 +13,7 @@ fn a_new_term_without_a_cause_is_a_violation() {
 }
 
 #[test]
-fn a_step_in_which_the_machine_stood_still_is_not_judged() {
+fn a_failure_during_a_stall_is_skipped() {
     let step = |after, late_ms| QuietStep { faults: String::new(), before: 4, after, late_ms };
     let evidence = Evidence { quiet: vec![step(5, STALL_MS)], ..Evidence::default() };
     let stalled = verdict(&INVARIANT, check(&evidence));
@@ -23,4 +23,11 @@ fn a_step_in_which_the_machine_stood_still_is_not_judged() {
     assert!(matches!(&mixed.outcome, Outcome::Violated(texts) if texts.len() == 1));
     let said = "2 checked in 2 steps; 1 skipped: the machine stalled";
     assert_eq!(mixed.extent(), said);
+}
+
+#[test]
+fn a_success_during_a_stall_counts() {
+    let step = QuietStep { faults: String::new(), before: 4, after: 4, late_ms: STALL_MS };
+    let held = verdict(&INVARIANT, check(&Evidence { quiet: vec![step], ..Evidence::default() }));
+    assert_eq!((held.outcome, held.checked), (Outcome::Held, 1));
 }

@@ -32,17 +32,19 @@ fn check(evidence: &Evidence) -> Findings {
     }
     let mut totals: BTreeMap<&str, u64> = BTreeMap::new();
     for step in steps {
-        let expects_responses = findings.counts_step(step.late_ms) && step.active_ms >= SILENCE_MS;
-        for (flow, responses) in &step.responses {
-            *totals.entry(flow.as_str()).or_default() += responses;
-            let failed = failures.iter().any(|failure| failure.flow == *flow);
-            if expects_responses && *responses == 0 && !failed {
-                findings.violation(format!(
-                    "{flow} got no response for {} ms during: {}",
-                    step.active_ms, step.faults
-                ));
+        let expects_responses = step.active_ms >= SILENCE_MS;
+        findings.step(step.late_ms, |findings| {
+            for (flow, responses) in &step.responses {
+                *totals.entry(flow.as_str()).or_default() += responses;
+                let failed = failures.iter().any(|failure| failure.flow == *flow);
+                if expects_responses && *responses == 0 && !failed {
+                    findings.violation(format!(
+                        "{flow} got no response for {} ms during: {}",
+                        step.active_ms, step.faults
+                    ));
+                }
             }
-        }
+        });
     }
     if totals.values().all(|total| *total >= MIN_RESPONSES) {
         findings.checked = usize::try_from(totals.values().sum::<u64>()).unwrap_or(usize::MAX);

@@ -17,35 +17,36 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
 fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for window in &evidence.steady {
-        if !findings.counts_step(window.late_ms) {
-            continue;
-        }
-        // A node that is wrongly taken for unreachable keeps its containers until these are ready.
-        for pod in &window.replacements {
-            findings
-                .violation(format!("the replacement {pod} was created during: {}", window.faults));
-        }
-        let after: BTreeMap<&str, _> =
-            window.after.iter().map(|container| (container.id.as_str(), container)).collect();
-        // One that has ended is waiting to be removed.
-        for before in window.before.iter().filter(|container| container.running) {
-            let problem = match after.get(before.id.as_str()) {
-                None => Some("is gone"),
-                Some(now) if !now.running => Some("has stopped"),
-                Some(now) if now.started_at != before.started_at => Some("was restarted"),
-                Some(_) => None,
-            };
-            findings.expect(problem.is_none(), || {
-                format!(
-                    "{}/{} on {} {} during: {}",
-                    before.pod,
-                    before.name,
-                    before.node,
-                    problem.unwrap_or_default(),
+        findings.step(window.late_ms, |findings| {
+            // A node that is wrongly taken for unreachable keeps its containers until these are ready.
+            for pod in &window.replacements {
+                findings.violation(format!(
+                    "the replacement {pod} was created during: {}",
                     window.faults
-                )
-            });
-        }
+                ));
+            }
+            let after: BTreeMap<&str, _> =
+                window.after.iter().map(|container| (container.id.as_str(), container)).collect();
+            // One that has ended is waiting to be removed.
+            for before in window.before.iter().filter(|container| container.running) {
+                let problem = match after.get(before.id.as_str()) {
+                    None => Some("is gone"),
+                    Some(now) if !now.running => Some("has stopped"),
+                    Some(now) if now.started_at != before.started_at => Some("was restarted"),
+                    Some(_) => None,
+                };
+                findings.expect(problem.is_none(), || {
+                    format!(
+                        "{}/{} on {} {} during: {}",
+                        before.pod,
+                        before.name,
+                        before.node,
+                        problem.unwrap_or_default(),
+                        window.faults
+                    )
+                });
+            }
+        });
     }
     findings
 }

@@ -48,7 +48,7 @@ fn what_had_ended_before_may_go() {
 }
 
 #[test]
-fn a_step_in_which_the_machine_stood_still_is_not_judged() {
+fn a_failure_during_a_stall_is_skipped() {
     let mut evidence = window(Vec::new());
     evidence.steady[0].late_ms = STALL_MS;
     assert_eq!(violations(&INVARIANT, &evidence), Vec::<String>::new());

@@ -12,19 +12,18 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
 fn check(evidence: &Evidence) -> Findings {
     let mut findings = Findings::default();
     for window in &evidence.traffic {
-        if !findings.counts_step(window.late_ms) {
-            continue;
-        }
-        findings.checked += usize::try_from(window.sent).unwrap_or(usize::MAX);
-        if window.failed > 0 {
-            findings.violation(format!(
-                "{} of {} requests failed during: {}; {}",
-                window.failed,
-                window.sent,
-                window.faults,
-                window.messages.join("; ")
-            ));
-        }
+        findings.step(window.late_ms, |findings| {
+            findings.checked += usize::try_from(window.sent).unwrap_or(usize::MAX);
+            if window.failed > 0 {
+                findings.violation(format!(
+                    "{} of {} requests failed during: {}; {}",
+                    window.failed,
+                    window.sent,
+                    window.faults,
+                    window.messages.join("; ")
+                ));
+            }
+        });
     }
     findings
 }
