@@ -7,6 +7,7 @@ mod cluster;
 mod disk;
 mod failover_proxy;
 mod finding;
+mod firewall;
 mod installation;
 mod membership;
 mod network;
@@ -124,6 +125,7 @@ async fn check_host(context: &Context, plan: &Preflight, docker: &str) -> Vec<Fi
             }
             findings.push(daemon);
             findings.extend(system::node_requirements());
+            findings.extend(firewall::check().await);
         }
         findings.extend(network::cidrs(plan.address, &plan.cidrs, networks));
         findings
