@@ -1,6 +1,7 @@
 //! Watch cache: an in-memory copy of every object that this master has applied, with a ring buffer
 //! of recent changes per kind.
 
+mod history;
 pub(crate) mod indexer;
 pub(crate) mod pending_writes;
 pub(crate) mod position;
@@ -8,7 +9,7 @@ mod prefetch;
 pub(crate) mod reflector;
 pub(crate) mod watcher;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,22 +17,11 @@ use parking_lot::RwLock;
 use quorate_objects::{Kind, kinds};
 use tokio::sync::watch;
 
+pub(crate) use self::history::Change;
+use self::history::History;
 use self::indexer::View;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
-
-/// What happened to an object.
-#[derive(Clone, Debug)]
-pub(crate) struct Change {
-    /// Counts changes of all kinds; cursors of watchers point at it.
-    pub seq: u64,
-    /// The revision of the change.
-    pub revision: u64,
-    /// Before; `None` when it was created.
-    pub old: Option<Arc<Object>>,
-    /// After; `None` when it was deleted.
-    pub new: Option<Arc<Object>>,
-}
 
 /// A change that happened before the initial list.
 pub(crate) struct HistoricChange {
@@ -41,21 +31,9 @@ pub(crate) struct HistoricChange {
     pub new: Option<Arc<Object>>,
 }
 
-/// The last changes of one kind.
-#[derive(Default)]
-struct Ring {
-    changes: VecDeque<Change>,
-    /// Changes up to this revision may be missing.
-    floor: u64,
-    /// The number of the last change that is missing.
-    floor_seq: u64,
-}
-
-#[derive(Default)]
 struct State {
     view: View,
-    rings: HashMap<&'static Kind, Ring>,
-    seq: u64,
+    history: History,
     synced: bool,
 }
 
@@ -67,7 +45,6 @@ pub struct Cache {
     revision: watch::Sender<u64>,
     /// How many wait for a revision: it may have changed no object, so only who asks is told of it.
     waiting: watch::Sender<usize>,
-    capacity: usize,
 }
 
 /// Counts one task as waiting for a revision, until dropped.
@@ -95,12 +72,13 @@ impl Drop for WaiterGuard<'_> {
 impl Cache {
     pub(crate) fn new(capacity: usize) -> Self {
         let (revision, waiting) = (watch::Sender::new(0), watch::Sender::new(0));
-        Self { state: RwLock::default(), revision, waiting, capacity }
+        let state = State { view: View::default(), history: History::new(capacity), synced: false };
+        Self { state: RwLock::new(state), revision, waiting }
     }
 
     /// How many changes of a kind are kept.
     pub(crate) fn capacity(&self) -> usize {
-        self.capacity
+        self.state.read().history.capacity
     }
 
     /// One object; `namespace` is ignored for kinds without.
@@ -202,13 +180,13 @@ impl Cache {
     ) {
         let mut state = self.state.write();
         for kind in kinds() {
-            state.rings.entry(kind).or_default().floor = floor;
+            state.history.rings.entry(kind).or_default().floor = floor;
         }
         for (key, object) in list {
             state.view.replace(&key, Some(object));
         }
         for HistoricChange { kind, revision, old, new } in history {
-            state.record(kind, revision, (old, new), self.capacity);
+            state.history.record(kind, revision, old, new);
         }
         state.synced = true;
         state.view.revision = revision;
@@ -224,7 +202,7 @@ impl Cache {
     ) {
         let mut state = self.state.write();
         for (key, at, new) in changes {
-            state.apply_one(&key, at, new, self.capacity);
+            state.apply_one(&key, at, new);
             if *key.kind == kinds::CUSTOM_RESOURCE_DEFINITION {
                 state.view.refresh_custom_resources(&key.name);
             }
@@ -242,17 +220,17 @@ impl Cache {
         let gone: Vec<_> =
             state.view.keys().into_iter().filter(|key| !list.contains_key(key)).collect();
         for key in gone {
-            state.apply_one(&key, revision, None, self.capacity);
+            state.apply_one(&key, revision, None);
         }
         for (key, object) in list {
             match state.view.get(key.kind, &key.namespace, &key.name) {
                 Some(old) if *old == object => continue,
                 Some(old) if old.uid() != object.uid() => {
-                    state.apply_one(&key, revision, None, self.capacity);
+                    state.apply_one(&key, revision, None);
                 }
                 _ => {}
             }
-            state.apply_one(&key, revision, Some(object), self.capacity);
+            state.apply_one(&key, revision, Some(object));
         }
         state.view.revision = revision;
         drop(state);
@@ -271,7 +249,7 @@ impl Cache {
         let newest = state.view.revision;
         let revision = revision.unwrap_or(newest);
         let mut before = BTreeMap::new();
-        if let Some(ring) = state.rings.get(kind) {
+        if let Some(ring) = state.history.rings.get(kind) {
             if revision < ring.floor {
                 return Err(RegistryError::Gone { requested: revision, oldest: ring.floor });
             }
@@ -310,12 +288,12 @@ impl Cache {
         let state = self.state.read();
         let wanted = kinds().into_iter().filter(|k| kind.is_none_or(|kind| kind == *k));
         let list = wanted.flat_map(|k| state.view.iter(k, namespace)).cloned().collect();
-        (list, state.view.revision, state.seq)
+        (list, state.view.revision, state.history.seq)
     }
 
     /// Are there changes after this number?
     pub(crate) fn list_is_behind(&self, seq: u64) -> bool {
-        self.state.read().seq > seq
+        self.state.read().history.seq > seq
     }
 
     /// Up to `limit` changes after the cursor, in order, with the revision up to which nothing
@@ -328,7 +306,7 @@ impl Cache {
     ) -> Result<(Vec<Change>, u64, u64), RegistryError> {
         let state = self.state.read();
         let mut found = Vec::new();
-        for (ring_kind, ring) in &state.rings {
+        for (ring_kind, ring) in &state.history.rings {
             if kind.is_some_and(|kind| kind != *ring_kind) {
                 continue;
             }
@@ -355,7 +333,7 @@ impl Cache {
         let (seq, revision) = match found.last() {
             // There may be more behind a full answer.
             Some(last) if found.len() == limit => (last.seq, last.revision.saturating_sub(1)),
-            _ => (state.seq, state.view.revision),
+            _ => (state.history.seq, state.view.revision),
         };
         Ok((found, seq, revision))
     }
@@ -375,29 +353,11 @@ pub(crate) enum Cursor {
 }
 
 impl State {
-    fn apply_one(&mut self, key: &ObjectKey, revision: u64, new: Option<Arc<Object>>, cap: usize) {
+    fn apply_one(&mut self, key: &ObjectKey, revision: u64, new: Option<Arc<Object>>) {
         let old = self.view.replace(key, new.clone());
         if old.is_some() || new.is_some() {
-            self.record(key.kind, revision, (old, new), cap);
+            self.history.record(key.kind, revision, old, new);
         }
-    }
-
-    fn record(
-        &mut self,
-        kind: &'static Kind,
-        revision: u64,
-        (old, new): (Option<Arc<Object>>, Option<Arc<Object>>),
-        cap: usize,
-    ) {
-        self.seq += 1;
-        let ring = self.rings.entry(kind).or_default();
-        if ring.changes.len() >= cap.max(1)
-            && let Some(lost) = ring.changes.pop_front()
-        {
-            ring.floor = ring.floor.max(lost.revision);
-            ring.floor_seq = lost.seq;
-        }
-        ring.changes.push_back(Change { seq: self.seq, revision, old, new });
     }
 }
 

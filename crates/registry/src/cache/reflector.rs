@@ -14,6 +14,7 @@ use quorate_store::{
 };
 use tokio_util::sync::CancellationToken;
 
+use crate::cache::history::{MAX_BYTES, retained_bytes};
 use crate::cache::pending_writes::PendingWrites;
 use crate::cache::prefetch::Prefetcher;
 use crate::cache::{Cache, HistoricChange};
@@ -125,9 +126,8 @@ async fn relist(
     Ok(())
 }
 
-/// The changes that led to the first list, and the revision after which they begin: as many as the
-/// cache keeps, as far as the store still has them. So whoever has watched another master, or this
-/// one before it was started again, goes on where it was.
+/// Loads the changes that led to the first list, so that watches can resume after a restart or from
+/// another master. Returns them with the revision after which they begin.
 async fn history(
     store: &SharedStore,
     keys: &Keys,
@@ -136,14 +136,31 @@ async fn history(
     capacity: usize,
 ) -> Result<(u64, Vec<HistoricChange>), SyncError> {
     let oldest = revision.saturating_sub(u64::try_from(capacity).unwrap_or(u64::MAX));
-    let floor = oldest.max(store.status().compact_revision).min(revision);
+    let mut floor = oldest.max(store.status().compact_revision).min(revision);
+    loop {
+        if let Some(changes) = read_changes(store, keys, list, floor, revision).await? {
+            return Ok((floor, changes));
+        }
+        // Halving bounds the work at startup, however much was written.
+        floor += (revision - floor).div_ceil(2);
+    }
+}
+
+/// The changes after `floor` up to `revision`; `None` if they exceed the history's memory limit.
+async fn read_changes(
+    store: &SharedStore,
+    keys: &Keys,
+    list: &BTreeMap<ObjectKey, Arc<Object>>,
+    floor: u64,
+    revision: u64,
+) -> Result<Option<Vec<HistoricChange>>, SyncError> {
     let mut watcher = store.watch(WatchRequest {
         range: KeyRange::prefix(PREFIX),
         start_revision: floor + 1,
         prev_kv: true,
         ..WatchRequest::default()
     })?;
-    let (mut history, mut reached) = (Vec::new(), floor);
+    let (mut history, mut reached, mut bytes) = (Vec::new(), floor, 0);
     // What is there twice is decoded once.
     let mut newest: HashMap<ObjectKey, Arc<Object>> = HashMap::new();
     while reached < revision {
@@ -163,6 +180,10 @@ async fn history(
             };
             let old = at(event.prev_kv.as_ref())?;
             let new = at(Some(&event.kv).filter(|_| event.kind == EventType::Put))?;
+            bytes += retained_bytes(old.as_deref());
+            if bytes > MAX_BYTES {
+                return Ok(None);
+            }
             match &new {
                 Some(object) => newest.insert(key.clone(), Arc::clone(object)),
                 None => newest.remove(&key),
@@ -173,7 +194,7 @@ async fn history(
             }
         }
     }
-    Ok((floor, history))
+    Ok(Some(history))
 }
 
 /// Registers all CRDs, without which the keys of custom resources cannot be parsed. A CRD created

@@ -114,3 +114,18 @@ async fn a_cache_that_starts_knows_no_more_than_the_store_or_its_room() {
     assert_eq!(watched(&compacted, from, to).await.unwrap_err().code(), Code::Gone);
     assert_eq!(watched(&compacted, to - 2, to).await.unwrap().len(), 2);
 }
+
+#[tokio::test]
+async fn startup_loads_only_the_history_that_fits_in_memory() {
+    let store = MemoryStore::new();
+    let key = ObjectKey::new(&kinds::CONFIG_MAP, "default", "large").store_key();
+    let mut large = map("large", "x");
+    large["data"]["key"] = "x".repeat(1 << 20).into();
+    let (text, mut last) = (large.to_string(), 0);
+    for _ in 0..100 {
+        last = store.txn(TxnRequest::put(key.clone(), text.clone())).await.unwrap().revision;
+    }
+    let registry = start(&store, 1024).await;
+    assert_eq!(watched(&registry, last - 2, last).await.unwrap().len(), 2);
+    assert_eq!(watched(&registry, last - 80, last).await.unwrap_err().code(), Code::Gone);
+}

@@ -124,6 +124,8 @@ impl<B: Backend> History for BackendHistory<B> {
             if range.contains(change.key) {
                 matched += 1;
                 let event = event(&view, change, moment, prev_kv)?;
+                // A deletion is small, but its previous value may not be.
+                bytes += event.prev_kv.as_ref().map_or(0, |previous| previous.value.len());
                 match found.last_mut() {
                     Some((revision, events)) if *revision == last => events.push(event),
                     _ => found.push((last, vec![event])),

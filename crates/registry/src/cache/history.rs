@@ -1,0 +1,133 @@
+//! Change history of the watch cache: a ring buffer per kind, limited in length and, over all kinds,
+//! in memory.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use quorate_objects::Kind;
+
+use crate::object::Object;
+
+/// Limit on the replaced and deleted objects that the history keeps alive.
+pub(super) const MAX_BYTES: usize = 64 << 20;
+/// Memory of a decoded label, annotation or other metadata item, apart from its text.
+const METADATA_ITEM_BYTES: usize = 128;
+
+/// A creation, update or deletion.
+#[derive(Clone, Debug)]
+pub(crate) struct Change {
+    /// Position among the changes of all kinds, which watchers use as their cursor.
+    pub seq: u64,
+    pub revision: u64,
+    /// `None` for a creation.
+    pub old: Option<Arc<Object>>,
+    /// `None` for a deletion.
+    pub new: Option<Arc<Object>>,
+}
+
+/// The latest changes of one kind.
+#[derive(Default)]
+pub(super) struct Ring {
+    pub changes: VecDeque<Change>,
+    /// Changes up to this revision may be missing.
+    pub floor: u64,
+    /// `seq` of the last evicted change.
+    pub floor_seq: u64,
+    bytes: usize,
+}
+
+impl Ring {
+    /// Evicts the oldest change, and returns the bytes that were charged for it.
+    fn evict(&mut self) -> usize {
+        let Some(change) = self.changes.pop_front() else { return 0 };
+        self.floor = self.floor.max(change.revision);
+        self.floor_seq = change.seq;
+        let bytes = retained_bytes(change.old.as_deref());
+        self.bytes -= bytes;
+        bytes
+    }
+}
+
+/// The memory that a change keeps alive. Only the old object counts, because the new one is either
+/// current or the old object of a later change.
+pub(super) fn retained_bytes(old: Option<&Object>) -> usize {
+    old.map_or(0, |Object { json, meta, .. }| {
+        let maps = meta.labels.iter().chain(&meta.annotations).flatten();
+        let text = maps.map(|(key, value)| key.len() + value.len());
+        let finalizers = meta.finalizers.iter().flatten().map(String::len);
+        let owners = meta.owner_references.iter().flatten().map(|owner| owner.name.len());
+        let items = text.chain(finalizers).chain(owners);
+        json.len() + items.map(|bytes| bytes + METADATA_ITEM_BYTES).sum::<usize>()
+    })
+}
+
+/// The rings of all kinds.
+pub(super) struct History {
+    pub rings: HashMap<&'static Kind, Ring>,
+    /// `seq` of the latest change.
+    pub seq: u64,
+    /// Limit on the changes of one kind.
+    pub capacity: usize,
+    bytes: usize,
+}
+
+impl History {
+    pub fn new(capacity: usize) -> Self {
+        Self { rings: HashMap::new(), seq: 0, capacity, bytes: 0 }
+    }
+
+    /// Appends a change. Over [`MAX_BYTES`], the kind that uses the most memory loses its oldest
+    /// changes, so large objects of one kind do not shorten the history of the others.
+    pub fn record(
+        &mut self,
+        kind: &'static Kind,
+        revision: u64,
+        old: Option<Arc<Object>>,
+        new: Option<Arc<Object>>,
+    ) {
+        self.seq += 1;
+        let ring = self.rings.entry(kind).or_default();
+        if ring.changes.len() >= self.capacity.max(1) {
+            self.bytes -= ring.evict();
+        }
+        let bytes = retained_bytes(old.as_deref());
+        ring.changes.push_back(Change { seq: self.seq, revision, old, new });
+        ring.bytes += bytes;
+        self.bytes += bytes;
+        while self.bytes > MAX_BYTES
+            && let Some(largest) = self.rings.values_mut().max_by_key(|ring| ring.bytes)
+        {
+            self.bytes -= largest.evict();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use quorate_objects::kinds;
+    use serde_json::json;
+
+    use super::*;
+
+    fn object(kind: &'static Kind, bytes: usize) -> Arc<Object> {
+        let value = json!({"apiVersion": "v1", "kind": kind.kind,
+            "metadata": {"name": "a", "namespace": "default"}, "data": {"a": "x".repeat(bytes)}});
+        Arc::new(Object::from_value(kind, value, 1).unwrap())
+    }
+
+    #[test]
+    fn large_objects_evict_only_their_own_kind() {
+        let (small, large) = (object(&kinds::SECRET, 4), object(&kinds::CONFIG_MAP, 1 << 20));
+        let mut history = History::new(1000);
+        history.record(small.kind, 1, Some(Arc::clone(&small)), None);
+        for revision in 2..=200 {
+            history.record(large.kind, revision, Some(Arc::clone(&large)), None);
+        }
+        let ring = &history.rings[large.kind];
+        assert_eq!((ring.changes.len(), ring.floor, ring.floor_seq), (63, 137, 137));
+        assert_eq!(history.rings[small.kind].changes.len(), 1);
+        assert_eq!(history.bytes, history.rings.values().map(|ring| ring.bytes).sum::<usize>());
+    }
+}
