@@ -32,16 +32,13 @@ async fn objects_near_their_limits_stop_nothing() -> Result<()> {
     let seed = std::env::var("GUARDS_SEED").map_or_else(|_| Ok(rand::random()), |v| v.parse())?;
     let rounds: u16 = std::env::var("GUARDS_ROUNDS").map_or(Ok(4), |text| text.parse())?;
     println!("GUARDS_SEED={seed}");
-    let options = Options { masters: 1, nodes: 1, ..Options::default() };
-    let cluster = Box::pin(TestCluster::start(options)).await?;
-    cluster.build_web_image(WEB_IMAGE).await?;
+    let test = Box::pin(Test::start(seed)).await?;
     for name in growth::NAMESPACES {
-        cluster
+        test.cluster
             .apply(&format!("{{apiVersion: v1, kind: Namespace, metadata: {{name: {name}}}}}"))
             .await?;
     }
-    cluster.apply(&growth::definition().to_string()).await?;
-    let test = Test { client: cluster.client_of("m1", REQUEST_TIMEOUT)?, cluster, seed };
+    test.cluster.apply(&growth::definition().to_string()).await?;
     let blobs = "/apis/guards.example.com/v1/blobs";
     test.cluster.wait("the CRD is served", async || test.ok(Method::GET, blobs, "").await).await?;
     for round in 0..rounds {
@@ -56,10 +53,7 @@ async fn objects_near_their_limits_stop_nothing() -> Result<()> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "stores 150 MB: run `make test-guards`"]
 async fn a_pod_with_too_many_config_maps_fails_alone() -> Result<()> {
-    let options = Options { masters: 1, nodes: 1, ..Options::default() };
-    let cluster = Box::pin(TestCluster::start(options)).await?;
-    cluster.build_web_image(WEB_IMAGE).await?;
-    let test = Test { client: cluster.client_of("m1", REQUEST_TIMEOUT)?, cluster, seed: 0 };
+    let test = Box::pin(Test::start(0)).await?;
     let namespace = json!({"metadata": {"name": "greedy"}}).to_string();
     test.ok(Method::POST, "/api/v1/namespaces", &namespace).await?;
     let (text, mut variables) = ("x".repeat(1_000_000), Vec::new());
@@ -79,9 +73,27 @@ async fn a_pod_with_too_many_config_maps_fails_alone() -> Result<()> {
         Ok(())
     };
     test.cluster.wait("the pod reports the limit", explained).await?;
-    Box::pin(test.canary(0)).await?;
     println!("{:4?} MB  150 ConfigMaps of 1 MB in one pod", test.check_memory()?);
-    Ok(())
+    test.restart().await?;
+    Box::pin(test.canary(0)).await?;
+    test.check_memory().map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "writes 1.2 GB: run `make test-guards`"]
+async fn updates_of_a_large_object_do_not_add_up() -> Result<()> {
+    let test = Box::pin(Test::start(0)).await?;
+    let maps = "/api/v1/namespaces/default/configmaps";
+    let map = json!({"metadata": {"name": "large"}, "data": {"large": "x".repeat(1_000_000)}});
+    test.ok(Method::POST, maps, &map.to_string()).await?;
+    for number in 0..1200 {
+        let patch = json!({"data": {"number": number.to_string()}}).to_string();
+        test.ok(Method::PATCH, &format!("{maps}/large"), &patch).await?;
+    }
+    println!("{:4?} MB  1,200 updates of a ConfigMap of 1 MB", test.check_memory()?);
+    test.restart().await?;
+    Box::pin(test.canary(0)).await?;
+    test.check_memory().map(drop)
 }
 
 struct Test {
@@ -91,6 +103,24 @@ struct Test {
 }
 
 impl Test {
+    async fn start(seed: u64) -> Result<Self> {
+        let options = Options { masters: 1, nodes: 1, ..Options::default() };
+        let cluster = Box::pin(TestCluster::start(options)).await?;
+        cluster.build_web_image(WEB_IMAGE).await?;
+        Ok(Self { client: cluster.client_of("m1", REQUEST_TIMEOUT)?, cluster, seed })
+    }
+
+    /// Kills and restarts the master, and then the agent.
+    async fn restart(&self) -> Result<()> {
+        for (name, _) in PROCESSES {
+            self.check_memory()?;
+            self.cluster.kill(name).await?;
+            self.cluster.start_again(name)?;
+            self.cluster.wait_ready().await.with_context(|| format!("failed to restart {name}"))?;
+        }
+        Ok(())
+    }
+
     /// Stores one grown object of each kind, and describes each in `stored`.
     async fn round(&self, round: u16, stored: &mut Vec<String>) -> Result<()> {
         let (pass, shape) = (usize::from(round) / SHAPES.len(), usize::from(round) % SHAPES.len());
@@ -108,12 +138,7 @@ impl Test {
             let peaks = self.check_memory().with_context(|| format!("after storing {what}"))?;
             println!("{peaks:4?} MB  {what}");
         }
-        for (name, _) in PROCESSES {
-            self.check_memory()?;
-            self.cluster.kill(name).await?;
-            self.cluster.start_again(name)?;
-            self.cluster.wait_ready().await.with_context(|| format!("failed to restart {name}"))?;
-        }
+        self.restart().await?;
         Box::pin(self.canary(round)).await?;
         for sample in &samples {
             self.ok(Method::GET, &sample.collection, "").await?;

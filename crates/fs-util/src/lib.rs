@@ -1,7 +1,7 @@
 //! Atomic, durable file replacement: readers see the old content or the new, never a partial write.
 
 use std::fs::{self, File, OpenOptions, Permissions, TryLockError};
-use std::io::{self, Write as _};
+use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 use std::thread;
@@ -19,6 +19,18 @@ const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// then still in place.
 pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     DirectoryLock::beside(path)?.write(path, content, Access { mode, owner: None })
+}
+
+/// Like [`replace_file`], for content that is too large to assemble in memory first.
+///
+/// # Errors
+/// As for [`replace_file`], or when `fill` fails.
+pub fn replace_file_with(
+    path: &Path,
+    mode: u32,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<()> {
+    DirectoryLock::beside(path)?.write_with(path, Access { mode, owner: None }, fill)
 }
 
 /// Like [`replace_file`], but keeps the owner and mode of the file that it replaces. A new file
@@ -85,6 +97,15 @@ impl DirectoryLock {
     /// # Errors
     /// When a write fails. The old content is then still in place.
     pub fn write(&self, path: &Path, content: &[u8], access: Access) -> io::Result<()> {
+        self.write_with(path, access, |file| file.write_all(content))
+    }
+
+    fn write_with(
+        &self,
+        path: &Path,
+        access: Access,
+        fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+    ) -> io::Result<()> {
         // Writers take turns, so one temporary name is enough, and a process that is killed leaves
         // at most one such file.
         let temporary = path.with_extension("new");
@@ -92,10 +113,12 @@ impl DirectoryLock {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
         }
-        let mut file =
+        let file =
             OpenOptions::new().write(true).create_new(true).mode(access.mode).open(&temporary)?;
         access.apply(&file)?;
-        file.write_all(content)?;
+        let mut buffered = BufWriter::new(&file);
+        fill(&mut buffered)?;
+        buffered.flush()?;
         file.sync_all()?;
         self.rename(&temporary, path)
     }

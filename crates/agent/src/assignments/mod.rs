@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use quorate_fs_util::replace_file;
+use quorate_fs_util::replace_file_with;
 use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_proto::v1;
 use serde::de::DeserializeOwned;
@@ -143,9 +143,11 @@ impl Assignments {
                 return Ok(Self::default());
             }
         };
+        drop(text);
         let mut all = Self { fence: stored.fence, routes: stored.routes, ..Self::default() };
         all.policies = stored.policies.map(Arc::new);
-        for record in stored.objects.iter().filter_map(|json| Record::parse(json.get().as_bytes()))
+        for record in
+            stored.objects.into_iter().filter_map(|json| Record::parse(json.get().as_bytes()))
         {
             all.put(record, &mut Change::default());
         }
@@ -179,7 +181,8 @@ impl Assignments {
             routes: self.routes.clone(),
             policies: self.policies.as_deref().cloned(),
         };
-        replace_file(path, &serde_json::to_vec(&stored)?, PRIVATE_FILE_MODE).and(in_memory)
+        replace_file_with(path, PRIVATE_FILE_MODE, |file| Ok(serde_json::to_writer(file, &stored)?))
+            .and(in_memory)
     }
 
     /// Whether the node held this Secret before a reboot and has not received it again.

@@ -5,7 +5,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use quorate_fs_util::replace_file;
+use quorate_fs_util::replace_file_with;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -34,7 +34,7 @@ pub(super) fn load(assignments: &Path) -> Vec<Record> {
     let memory = assignments.parent().and_then(memory_dir);
     let text = memory.and_then(|memory| fs::read(memory.join(FILE)).ok());
     let all: Option<Vec<Box<RawValue>>> = text.and_then(|text| serde_json::from_slice(&text).ok());
-    all.iter().flatten().filter_map(|json| Record::parse(json.get().as_bytes())).collect()
+    all.into_iter().flatten().filter_map(|json| Record::parse(json.get().as_bytes())).collect()
 }
 
 /// Replaces the Secrets that belong to an assignments file.
@@ -44,5 +44,5 @@ pub(super) fn save(assignments: &Path, secrets: &[&Record]) -> io::Result<()> {
         return Ok(());
     }
     let file = create_memory_dir(data_dir)?.join(FILE);
-    replace_file(&file, &serde_json::to_vec(secrets)?, PRIVATE_FILE_MODE)
+    replace_file_with(&file, PRIVATE_FILE_MODE, |file| Ok(serde_json::to_writer(file, secrets)?))
 }
