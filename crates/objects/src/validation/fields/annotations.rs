@@ -73,6 +73,7 @@ const OWN_ANNOTATIONS: [(&str, &str); 2] = [
     ("Pod", "hollow-* keep-image-volumes populate-volumes rebalance"),
     ("Service", "all-ports dns-aliases dns-prefer-ready dns-self"),
 ];
+const BOOLEAN_ANNOTATIONS: &str = "all-ports dns-prefer-ready dns-self keep-image-volumes";
 
 const fn ignored(
     kind: &'static str,
@@ -97,8 +98,13 @@ pub(super) fn warnings<'a>(
     annotations.filter_map(move |(name, value)| {
         let note = if let Some(own) = name.strip_prefix(OWN_PREFIX) {
             let (_, known) = OWN_ANNOTATIONS.iter().find(|(of, _)| *of == kind)?;
-            let list = || format!("the {OWN_PREFIX} annotations of a {kind} are: {known}");
-            (!is_listed(own, known)).then(list)?
+            if !is_listed(own, known) {
+                format!("the {OWN_PREFIX} annotations of a {kind} are: {known}")
+            } else if is_listed(own, BOOLEAN_ANNOTATIONS) && value != "true" && value != "false" {
+                "its value must be \"true\" or \"false\"".to_owned()
+            } else {
+                return None;
+            }
         } else {
             let entry = IGNORED_ANNOTATIONS.iter().find(|entry| {
                 entry.kind == kind
@@ -131,6 +137,8 @@ mod tests {
         assert!(warnings(&kinds::SERVICE, &service("quorate.dev/dns-aliases")).is_empty());
         let found = warnings(&kinds::SERVICE, &service("quorate.dev/dns-alias"));
         assert!(found[0].contains("dns-alias] is ignored") && found[0].contains("dns-aliases"));
+        let found = warnings(&kinds::SERVICE, &service("quorate.dev/all-ports"));
+        assert!(found[0].ends_with(r#"must be "true" or "false""#), "{found:?}");
     }
 
     #[test]
