@@ -41,8 +41,8 @@ impl Findings {
             format!("the machine no longer has the node's address {address}; restore it")
         });
         let tunnel = format!(
-            "check that UDP port {tunnel_port} is open between the nodes, and that forwarding is \
-             allowed; {FIREWALLS}"
+            "check that UDP port {tunnel_port} is open between the nodes, that forwarding is \
+             allowed, and that a machine behind NAT has --advertise-address; {FIREWALLS}"
         );
         if self.peers == Verdict::Isolated {
             let message = format!("its pods reach no other node's: {}", lost.unwrap_or(tunnel));
@@ -62,7 +62,8 @@ impl Findings {
             Verdict::LargePacketsLost(nodes) => Some((
                 "LargePacketsLost",
                 format!(
-                    "packets of {mtu} bytes are lost between its pods and those of {}; lower --mtu",
+                    "packets of {mtu} bytes are lost between its pods and those of {}; lower --mtu \
+                     where it is too large, which may be on the other side",
                     name_list(nodes)
                 ),
             )),

@@ -102,6 +102,12 @@ pub async fn listening(address: Ipv4Addr, master: bool, agent: bool) -> Vec<Find
     for (_, service, socket) in sockets.into_iter().filter(|(expected, ..)| *expected) {
         findings.push(match handshake(socket).await {
             Ok(_) => Finding::ok("ports", format!("the {service} is listening on {socket}")),
+            // Without a firewall, the kernel would refuse the connection at once.
+            Err(error) if error.kind() == io::ErrorKind::TimedOut => Finding::failure(
+                "ports",
+                format!("connections from this machine to the {service} on {socket} time out"),
+                "let the firewall accept loopback traffic; see \"Firewalls\" in docs/hosts.md",
+            ),
             Err(error) => Finding::failure(
                 "ports",
                 format!("the {service} is not listening on {socket}: {error}"),
