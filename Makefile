@@ -13,7 +13,7 @@ CARGO_BUILD := $(CARGO) build --workspace --bins
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade test-failover test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-upgrade test-failover test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -116,6 +116,9 @@ test-network-faults: deps ## Breaks a machine's network in many ways; each must 
 test-cgroup2: deps ## Limits, OOM kills and eviction on cgroup v2, in a virtual machine
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/hosts/cgroup2.sh
+
+release-check: ## Everything that CI does not run, one line for each part; resumes. PARTS="chaos fuzz" selects
+	@tests/release-check.sh $(PARTS)
 
 verify: lint test ## Everything that CI checks; changes no file of the checkout
 
