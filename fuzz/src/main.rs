@@ -5,7 +5,7 @@
 
 mod dns;
 // Private modules of quorate-api that depend on nothing else in it.
-#[path = "../../crates/api/src/connections/h2_authority.rs"]
+#[path = "../../crates/serve/src/connections/h2_authority.rs"]
 mod h2_authority;
 #[allow(dead_code)]
 #[path = "../../crates/pod-streams/src/spdy.rs"]

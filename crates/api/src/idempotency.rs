@@ -5,9 +5,8 @@ use axum::http::HeaderMap;
 use bytes::Bytes;
 use quorate_proto::failover::{IDEMPOTENCY_KEY, RETRY};
 use quorate_registry::{RegistryError, RequestId};
+use quorate_serve::auth::User;
 use ring::digest::{Context, SHA256};
-
-use crate::auth::User;
 
 /// What gRPC libraries send with a retry.
 const GRPC_RETRY: &str = "grpc-previous-rpc-attempts";

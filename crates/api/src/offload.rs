@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use quorate_objects::{Kind, count, kinds};
 use quorate_registry::{Registry, RegistryError};
+use quorate_serve::concurrency::USER_BUCKETS;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{Mutex, Semaphore};
 
-use crate::concurrency::USER_BUCKETS;
 use crate::served_kind::ServedKind;
 
 /// A write that exceeds this, in its body and the stored object together, is expensive.

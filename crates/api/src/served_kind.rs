@@ -10,7 +10,7 @@ use quorate_registry::{
 };
 use serde_json::Value;
 
-use crate::rest::Version;
+use crate::versions::Version;
 
 /// Attempts of one patch or apply against concurrent writers.
 pub(crate) const MAX_PATCH_ATTEMPTS: usize = 32;

@@ -8,6 +8,10 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
 use futures::future::Either;
+use quorate_dashboard::Dashboard;
+use quorate_dispatcher::NodesService;
+use quorate_etcd_api as etcd;
+use quorate_etcd_api::{Etcd, EtcdOptions, GatewayLayer};
 use quorate_metrics::Collect;
 use quorate_operations::Operations;
 use quorate_pki::Gate;
@@ -21,6 +25,10 @@ use quorate_proto::v1::objects_server::ObjectsServer;
 use quorate_proto::v1::restore_server::RestoreServer;
 use quorate_proto::v1::scheduler_server::SchedulerServer;
 use quorate_registry::Registry;
+use quorate_serve::auth::Auth;
+use quorate_serve::concurrency::Metrics;
+use quorate_serve::connections;
+use quorate_serve::limits::{MAX_LINKS, MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
 use quorate_store::SharedStore;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -29,11 +37,6 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::{Layer as _, Service as _};
 
-use crate::auth::Auth;
-use crate::concurrency::Metrics;
-use crate::connections;
-use crate::error::ApiError;
-use crate::etcd::{self, Etcd, EtcdOptions, GatewayLayer};
 use crate::grpc::backups::BackupsService;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::credentials::CredentialsService;
@@ -43,13 +46,10 @@ use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
 use crate::grpc::restore::RestoreService;
 use crate::grpc::scheduler::{Explain, SchedulerService};
-use crate::limits::{MAX_LINKS, MAX_REQUEST_BYTES, MAX_SESSIONS, max_connections};
 use crate::middleware::{AuditLog, RequestFilterLayer};
-use crate::nodes::NodesService;
 use crate::outbound::Outbound;
 use crate::prometheus;
 use crate::rest::{Backends, Outage, Rest};
-use crate::ui::Dashboard;
 
 /// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
 const BACKLOG: i32 = 4096;
@@ -66,6 +66,29 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Restore",
     "quorate.v1.Scheduler",
 ];
+
+/// Why the server cannot run.
+#[derive(Debug, thiserror::Error)]
+pub enum ApiError {
+    /// Plain HTTP where others can listen.
+    #[error(
+        "{0} is not a loopback address: plain HTTP is for loopback only; configure TLS \
+         certificates"
+    )]
+    PlainText(std::net::SocketAddr),
+    /// The listener is broken.
+    #[error("cannot listen: {0}")]
+    Listen(#[from] std::io::Error),
+    /// The certificates cannot be used.
+    #[error("invalid TLS configuration: {0}")]
+    Certificates(String),
+    /// The descriptors of our own services are broken.
+    #[error("failed to set up gRPC reflection: {0}")]
+    Reflection(#[from] tonic_reflection::server::Error),
+    /// The users of the etcd API cannot be read.
+    #[error("failed to load etcd API users: {0}")]
+    Etcd(String),
+}
 
 /// Settings of a [`Server`].
 pub struct ApiOptions {
@@ -158,7 +181,14 @@ impl Server {
         let etcd = self.etcd(&auth, &cancel).await?;
         let routes = self.routes(nodes, &etcd, &reporter, &auth, &cancel)?.into_axum_router();
         let audit = self.options.audit.clone();
+        let filter = RequestFilterLayer::new(
+            self.metrics(),
+            Arc::clone(&auth),
+            self.registry.clone(),
+            audit.clone(),
+        );
         let mut others = self.options.collectors.clone();
+        others.push(filter.request_metrics());
         others.extend(audit.clone().map(|log| Arc::new(log) as Arc<dyn Collect>));
         let sources = prometheus::Sources {
             store: Arc::clone(&self.store),
@@ -174,17 +204,14 @@ impl Server {
         let (mut kv, mut routes) = (etcd.kv(), routes);
         // The router allocates more for a request than KV does. Both are always ready.
         let routes = tower::service_fn(move |request: Request<Body>| {
-            if etcd::is_kv(request.uri().path()) {
+            if connections::is_etcd_kv(request.uri().path()) {
                 Either::Left(kv.call(request).map_ok(|response| response.map(Body::new)))
             } else {
                 Either::Right(Box::pin(routes.call(request).map_ok(objects_list::encode)))
             }
         });
         let health = report_health(&reporter, &self.registry, &cancel);
-        let roles = Arc::clone(&auth);
-        let beside = async { tokio::join!(health, roles.catch_up(), dashboard.run()).0 };
-        let filter =
-            RequestFilterLayer::new(self.metrics(), auth, self.registry.clone(), audit.clone());
+        let beside = async { tokio::join!(health, auth.catch_up(), dashboard.run()).0 };
         let service = GatewayLayer.layer(filter.layer(routes));
         // Itself, not a copy: when it is dropped nobody may listen any more, or clients that come
         // then wait for a master that is going away.

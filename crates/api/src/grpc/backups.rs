@@ -5,9 +5,8 @@ use std::sync::Arc;
 use quorate_operations::backup::Backups;
 use quorate_proto::v1;
 use quorate_proto::v1::backups_server;
+use quorate_serve::error::{operations_status, status};
 use tonic::{Code, Request, Response, Status};
-
-use crate::error::{operations_status, status};
 
 /// Both calls are limited by the timeouts of [`Backups`], which exceed those of ordinary requests.
 pub(crate) struct BackupsService {

@@ -5,13 +5,17 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::Node;
-use quorate_objects::{kinds, node};
+use quorate_objects::kinds;
 use quorate_operations::Operations;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 use quorate_proto::v1::cluster_server::Cluster;
-use quorate_registry::{Object, Registry};
+use quorate_registry::Registry;
+use quorate_serve::auth::Auth;
+use quorate_serve::auth::call::caller;
+use quorate_serve::error::{bad_request, status, store_status, unavailable};
+use quorate_serve::limits::{Effect, within};
+use quorate_serve::messages::{alarm_name, is_ready};
 use quorate_store::{
     Alarm, AlarmKind, Member, MemberId, MemberStatus, NEWEST_VERSION, NewMember, Role, SharedStore,
     StoreError, StoreStatus,
@@ -20,12 +24,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status};
 
-use crate::auth::Auth;
-use crate::error::{bad_request, registry_status, status, unavailable};
-use crate::etcd::alarm_name;
-use crate::grpc::caller;
 use crate::grpc::leader::Leader;
-use crate::limits::{Effect, within};
 
 /// The leader counts as having a quorum if a majority acknowledged it within this time.
 const MAX_QUORUM_ACK_AGE_MS: u64 = 2_000;
@@ -355,22 +354,6 @@ impl ClusterService {
     }
 }
 
-pub(crate) fn store_status(error: StoreError) -> Status {
-    match error {
-        StoreError::Unsupported(_) => {
-            status(Code::Unimplemented, "NotImplemented", error.to_string())
-        }
-        StoreError::MemberNotFound(_) => status(Code::NotFound, "NotFound", error.to_string()),
-        StoreError::MemberExists(_) => {
-            status(Code::AlreadyExists, "AlreadyExists", error.to_string())
-        }
-        StoreError::Membership(_) => {
-            status(Code::FailedPrecondition, "Membership", error.to_string())
-        }
-        error => registry_status(error.into()),
-    }
-}
-
 pub(crate) fn members(s: &StoreStatus) -> Vec<v1::Member> {
     s.members.iter().map(|member| describe_member(s, member)).collect()
 }
@@ -396,8 +379,4 @@ fn role(role: Role) -> &'static str {
         Role::Candidate => "candidate",
         Role::Learner => "learner",
     }
-}
-
-pub(crate) fn is_ready(object: &Object) -> bool {
-    object.typed::<Node>().is_ok_and(|node| node::is_ready(&node))
 }

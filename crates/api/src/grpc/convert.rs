@@ -2,15 +2,15 @@
 
 use bytes::Bytes;
 use prost_types::Struct;
-use quorate_objects::{FieldSelector, FieldValidation, Kind, Selector};
+use quorate_objects::{FieldSelector, FieldValidation, Selector};
 use quorate_proto::v1;
-use quorate_registry::metrics::{NodeUsage, PodUsage, Usage};
 use quorate_registry::{Consistency, Object, PatchKind, Propagation, RegistryError, Subresource};
+use quorate_serve::error::{bad_request, registry_status};
+use quorate_serve::messages::{json, object};
 use serde_json::Value;
 use tonic::Status;
 
 use super::structured;
-use crate::error::{bad_request, registry_status};
 use crate::served_kind::ServedKind;
 
 /// The object or patch of a request.
@@ -66,7 +66,7 @@ impl Encoder {
     }
 
     pub fn object(&self, stored: &Object) -> v1::Object {
-        crate::auth::Target::note_response(stored.name());
+        quorate_serve::auth::Target::note_response(stored.name());
         let mut message = object(stored);
         if self.is_verbatim() {
             return message;
@@ -89,68 +89,6 @@ impl Encoder {
 pub(super) fn kind_of(value: &Value) -> v1::KindRef {
     let text = |field: &str| value[field].as_str().unwrap_or_default().to_owned();
     v1::KindRef { api_version: text("apiVersion"), kind: text("kind") }
-}
-
-pub(crate) fn kind_ref(kind: &Kind) -> v1::KindRef {
-    v1::KindRef { api_version: kind.api_version(), kind: kind.kind.to_owned() }
-}
-
-pub(crate) fn object(object: &Object) -> v1::Object {
-    v1::Object {
-        kind: Some(kind_ref(object.kind)),
-        namespace: object.namespace().to_owned(),
-        name: object.name().to_owned(),
-        uid: object.uid().to_owned(),
-        revision: object.revision,
-        json: object.json.clone(),
-        content: None,
-    }
-}
-
-pub(crate) fn node_usage(report: v1::UsageReport) -> NodeUsage {
-    let usage = |usage: Option<v1::Usage>| {
-        let v1::Usage { cpu_nanocores, memory_bytes } = usage.unwrap_or_default();
-        Usage { cpu_nanocores, memory_bytes }
-    };
-    let pod = |pod: v1::PodUsage| PodUsage {
-        namespace: pod.namespace,
-        name: pod.name,
-        uid: pod.uid,
-        containers: pod.containers.into_iter().map(|c| (c.name, usage(c.usage))).collect(),
-    };
-    NodeUsage {
-        time_ms: report.time_ms,
-        window_ms: report.window_ms,
-        node: usage(report.node),
-        pods: report.pods.into_iter().map(pod).collect(),
-    }
-}
-
-pub(crate) fn usage_report(measured: &NodeUsage) -> v1::UsageReport {
-    let usage = |usage: Usage| {
-        let Usage { cpu_nanocores, memory_bytes } = usage;
-        Some(v1::Usage { cpu_nanocores, memory_bytes })
-    };
-    let pod = |pod: &PodUsage| v1::PodUsage {
-        namespace: pod.namespace.clone(),
-        name: pod.name.clone(),
-        uid: pod.uid.clone(),
-        containers: pod
-            .containers
-            .iter()
-            .map(|(name, used)| v1::ContainerUsage { name: name.clone(), usage: usage(*used) })
-            .collect(),
-    };
-    v1::UsageReport {
-        time_ms: measured.time_ms,
-        window_ms: measured.window_ms,
-        node: usage(measured.node),
-        pods: measured.pods.iter().map(pod).collect(),
-    }
-}
-
-pub(crate) fn json(bytes: &[u8], what: &str) -> Result<Value, Status> {
-    serde_json::from_slice(bytes).map_err(|e| bad_request(format!("{what} is not JSON: {e}")))
 }
 
 pub(crate) fn consistency(stale: bool) -> Consistency {

@@ -8,11 +8,10 @@ use quorate_operations::OperationsError;
 use quorate_operations::credentials::Credentials;
 use quorate_pki::Presented;
 use quorate_proto::v1;
+use quorate_serve::error::{bad_request, operations_status, status};
+use quorate_serve::limits::{Effect, within};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
-
-use crate::error::{bad_request, operations_status, status};
-use crate::limits::{Effect, within};
 
 pub(crate) struct CredentialsService {
     /// `None` without TLS.

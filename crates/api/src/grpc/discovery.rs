@@ -9,8 +9,9 @@ use quorate_objects::{Kind, kinds};
 use quorate_proto::v1;
 use quorate_registry::Registry;
 
-use crate::rest::{Version, rank};
+use crate::rest::rank;
 use crate::served_kind::ServedKind;
+use crate::versions::Version;
 
 /// How long discovery waits for CRDs that other masters already know.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(1);

@@ -7,11 +7,10 @@ use quorate_operations::OperationsError;
 use quorate_operations::encryption::Encryption;
 use quorate_proto::v1;
 use quorate_proto::v1::encryption_server;
+use quorate_serve::error::{operations_status, status};
+use quorate_serve::limits::{Effect, within_limit};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
-
-use crate::error::{operations_status, status};
-use crate::limits::{Effect, within_limit};
 
 /// Time limit of a step, which may rewrite every Secret or all of a master's files.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1_800);

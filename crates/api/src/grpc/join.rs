@@ -5,21 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
+use quorate_dispatcher::claim::NodeClaim;
 use quorate_objects::kinds;
 use quorate_objects::names::dns1123_subdomain;
 use quorate_operations::credentials::Credentials;
 use quorate_proto::v1;
 use quorate_proto::v1::join_request::Machine;
 use quorate_registry::{Consistency, Object, WriteOptions};
+use quorate_serve::auth::call::require;
+use quorate_serve::auth::{Attributes, GROUP, User};
+use quorate_serve::error::store_status;
+use quorate_serve::error::{bad_request, operations_status, registry_status, status, unavailable};
+use quorate_serve::messages::is_ready;
 use quorate_store::Member;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use crate::auth::{Attributes, GROUP, User};
-use crate::error::{bad_request, operations_status, registry_status, status, unavailable};
-use crate::grpc::cluster::{ClusterService, is_ready, members, store_status};
-use crate::grpc::require;
-use crate::nodes::claim::NodeClaim;
+use super::cluster::{ClusterService, members};
 
 /// The default bindings that let join tokens do their work.
 const JOIN_BINDINGS: [&str; 2] = ["system:quorate:join-as-master", "system:quorate:join-as-node"];

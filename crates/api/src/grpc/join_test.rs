@@ -4,6 +4,7 @@ use quorate_objects::bootstrap_token;
 use quorate_operations::Operations;
 use quorate_pki::Subject;
 use quorate_registry::{Registry, RegistryOptions};
+use quorate_serve::auth::Auth;
 use quorate_store::MemoryStore;
 use serde_json::json;
 use tempfile::TempDir;
@@ -12,7 +13,6 @@ use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::*;
-use crate::auth::Auth;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 

@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use quorate_pki::Gate;
 use quorate_registry::RegistryError;
+use quorate_serve::error::{registry_status, status};
+use quorate_serve::limits::Effect;
 use quorate_store::SharedStore;
 use tonic::metadata::{MetadataMap, MetadataValue};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt as _;
-
-use crate::error::{registry_status, status};
-use crate::limits::Effect;
 
 /// Marks a forwarded call. It is not forwarded again, so masters that disagree about the leader
 /// cannot form a loop.

@@ -7,13 +7,14 @@ use k8s_openapi::api::core::v1::Node;
 use quorate_objects::kinds;
 use quorate_proto::v1;
 use quorate_registry::{Consistency, DeleteOptions, Object, RegistryError, WriteOptions};
+use quorate_serve::auth::User;
+use quorate_serve::error::{registry_status, status};
+use quorate_serve::messages::is_ready;
 use quorate_store::Feature;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
-use crate::auth::User;
-use crate::error::{registry_status, status};
-use crate::grpc::cluster::{ClusterService, is_ready};
+use super::cluster::ClusterService;
 
 /// How long one call evicts pods; the next call goes on.
 const EVICTION_TIME: Duration = Duration::from_secs(1);

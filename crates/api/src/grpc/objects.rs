@@ -12,6 +12,10 @@ use quorate_registry::{
     Consistency, DeleteOptions, Deleted, ListOptions, Object, ObjectKey, Registry, RegistryError,
     RequestId, Warnings, WatchOptions, WriteOptions,
 };
+use quorate_serve::auth::call::{authenticated, caller, forbidden, require, unauthenticated};
+use quorate_serve::auth::{Attributes, Auth, User, authorization_namespace};
+use quorate_serve::error::{bad_request, registry_status, status};
+use quorate_serve::limits::{Effect, admission_timeout, deadline, within, within_limit};
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -22,14 +26,8 @@ use super::convert::{
     Body, Encoder, consistency, field_validation, fields, kind_of, labels, patch_kind, propagation,
     some, some_revision, subresource,
 };
-use super::{
-    authenticated, caller, discovery, forbidden, objects_list, objects_watch, require,
-    unauthenticated,
-};
-use crate::auth::{Attributes, Auth, User, authorization_namespace};
-use crate::error::{bad_request, registry_status, status};
+use super::{discovery, objects_list, objects_watch};
 use crate::idempotency;
-use crate::limits::{Effect, admission_timeout, deadline, within, within_limit};
 use crate::offload::{Cost, Size};
 use crate::served_kind::ServedKind;
 use crate::writes::{Grant, Writer};
@@ -422,3 +420,7 @@ fn add_warnings(metadata: &mut MetadataMap, warnings: &Warnings) {
         }
     }
 }
+
+#[cfg(test)]
+#[path = "objects_test.rs"]
+mod tests;

@@ -14,11 +14,11 @@ use http_body_util::StreamBody;
 use prost::Message as _;
 use quorate_proto::v1::ListResponse;
 use quorate_registry::{List, Object};
+use quorate_serve::error::status;
+use quorate_serve::response_body::{CHUNK_BYTES, Chunked};
 use tonic::{Code, Status};
 
 use super::convert::Encoder;
-use crate::error::status;
-use crate::response_body::{CHUNK_BYTES, Chunked};
 
 /// Response extension: the real message, which [`encode`] substitutes for the empty one.
 #[derive(Clone)]

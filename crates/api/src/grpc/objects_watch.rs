@@ -4,11 +4,11 @@ use futures::stream::BoxStream;
 use quorate_proto::v1;
 use quorate_proto::v1::watch_event::Type;
 use quorate_registry::{EventKind, ObjectWatcher, Registry, RegistryError};
+use quorate_serve::error::{registry_status, unavailable};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::convert::Encoder;
-use crate::error::{registry_status, unavailable};
 
 /// The state of one watch.
 pub(super) struct Events {

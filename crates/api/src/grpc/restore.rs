@@ -9,11 +9,11 @@ use quorate_operations::restore::{Restorer, Selection};
 use quorate_proto::v1;
 use quorate_proto::v1::restore_client::RestoreClient;
 use quorate_proto::v1::restore_server::Restore;
+use quorate_serve::error::{bad_request, operations_status, status};
+use quorate_serve::limits::{Effect, REQUEST_TIMEOUT, within_limit};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::leader::Leader;
-use crate::error::{bad_request, operations_status, status};
-use crate::limits::{Effect, REQUEST_TIMEOUT, within_limit};
 
 /// Time limit of a forwarded restore: the upload, a backup and the restore itself.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(3_600);

@@ -7,11 +7,11 @@ use quorate_proto::v1;
 use quorate_proto::v1::scheduler_client::SchedulerClient;
 use quorate_proto::v1::scheduler_server::Scheduler;
 use quorate_registry::RegistryError;
+use quorate_serve::error::{bad_request, registry_status, unavailable};
+use quorate_serve::limits::{Effect, within};
 use tonic::{Request, Response, Status};
 
 use super::leader::Leader;
-use crate::error::{bad_request, registry_status, unavailable};
-use crate::limits::{Effect, within};
 
 /// Asks the local scheduler to explain its decision for the pod with this namespace and name.
 pub type Explain = Arc<

@@ -8,12 +8,11 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use quorate_serve::error::status;
+use quorate_serve::limits::REQUEST_TIMEOUT;
 use tokio::time::Sleep;
 use tonic::Code;
 use tower::BoxError;
-
-use crate::error::status;
-use crate::limits::REQUEST_TIMEOUT;
 
 /// A request body that fails unless it arrives completely within [`REQUEST_TIMEOUT`]. The handler's
 /// own deadline starts only afterwards.

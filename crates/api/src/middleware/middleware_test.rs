@@ -5,6 +5,9 @@ use axum::http::request::Builder;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use quorate_registry::{Consistency, RegistryOptions, WriteOptions};
+use quorate_serve::auth::User;
+use quorate_serve::concurrency::{LIST_SEATS, USER_SHARE_DIVISOR};
+use quorate_serve::limits::{MAX_IN_FLIGHT, MAX_STREAMS, REQUEST_TIMEOUT};
 use quorate_store::MemoryStore;
 use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -13,9 +16,6 @@ use tracing::span::{Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
 use super::*;
-use crate::auth::User;
-use crate::concurrency::{LIST_SEATS, USER_SHARE_DIVISOR};
-use crate::limits::{MAX_IN_FLIGHT, MAX_STREAMS, REQUEST_TIMEOUT};
 
 const GRPC: (&str, &str) = ("content-type", "application/grpc");
 const PODS: &str = "/api/v1/namespaces/default/pods";
@@ -83,7 +83,7 @@ async fn a_master_that_has_not_caught_up_neither_admits_nor_refuses_by_role() {
     let master = Fixture::new();
     // As where objects are known.
     let service = tower::service_fn(|_: Request<Body>| async {
-        Ok::<_, Infallible>(rest::StatusError::forbidden("no role allows it").into_response())
+        Ok::<_, Infallible>(StatusError::forbidden("no role allows it").into_response())
     });
     let filter = master.layer(None).layer(service);
     let codes = async || {

@@ -17,18 +17,20 @@ use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Request, Response, StatusCode};
 use axum::response::IntoResponse as _;
+use quorate_dashboard as ui;
+use quorate_etcd_api as etcd;
 use quorate_registry::Registry;
+use quorate_serve::auth::{Attributes, Auth, Caller, MASTERS, Peer, Target};
+use quorate_serve::concurrency::{Classifier, Metrics, Overloaded, Permit, Schema};
+use quorate_serve::connections::Connection;
+use quorate_serve::error::{status, unavailable};
+use quorate_serve::kubernetes_status::StatusError;
+use quorate_serve::limits::MAX_REQUEST_BYTES;
+use quorate_serve::response_body::attach_guard;
 use tonic::{Code, Status};
 use tower::{BoxError, Layer, Service};
 
-use crate::auth::{Attributes, Auth, Caller, MASTERS, Peer, Target};
-use crate::concurrency::{Classifier, Metrics, Overloaded, Permit, Schema};
-use crate::connections::Connection;
-use crate::error::{status, unavailable};
-use crate::etcd;
-use crate::limits::MAX_REQUEST_BYTES;
-use crate::response_body::attach_guard;
-use crate::{offload, rest, ui};
+use crate::{offload, rest};
 use audit::AuditEntry;
 pub use audit::{AuditFileOptions, AuditLog};
 use body_timeout::DeadlineBody;
@@ -120,7 +122,7 @@ impl RequestClass {
         if self.grpc {
             return status(Code::Unauthenticated, "Unauthorized", text).into_http();
         }
-        rest::StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", text).into_response()
+        StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", text).into_response()
     }
 
     /// This master does not know yet whether the caller may do this.
@@ -130,11 +132,11 @@ impl RequestClass {
             return unavailable(text).into_http();
         }
         if auth.age() < SYNC_GRACE {
-            return rest::StatusError::unavailable(text).into_response();
+            return StatusError::unavailable(text).into_response();
         }
         // Without Retry-After, so that kubectl reports it instead of trying ten more times.
         let text = "this master has not reached a quorum since it started; see `quorate status`";
-        rest::StatusError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
+        StatusError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
             .into_response()
     }
 
@@ -143,7 +145,7 @@ impl RequestClass {
         if self.grpc {
             return status(Code::PermissionDenied, "Forbidden", text).into_http();
         }
-        rest::StatusError::forbidden(text).into_response()
+        StatusError::forbidden(text).into_response()
     }
 
     fn overloaded(&self, path: &str) -> Response<Body> {
@@ -151,7 +153,7 @@ impl RequestClass {
         match (self.grpc, etcd::is_etcd(path)) {
             (true, true) => etcd::too_many_requests().into_http(),
             (true, false) => status(Code::ResourceExhausted, "Overloaded", text).into_http(),
-            (false, _) => rest::StatusError::too_many(text).into_response(),
+            (false, _) => StatusError::too_many(text).into_response(),
         }
     }
 
@@ -169,6 +171,7 @@ pub(crate) struct RequestFilterLayer(Arc<Shared>);
 
 struct Shared {
     metrics: Arc<Metrics>,
+    by_route: Arc<RequestMetrics>,
     auth: Arc<Auth>,
     classifier: Classifier,
     audit: Option<AuditLog>,
@@ -181,7 +184,13 @@ impl RequestFilterLayer {
         registry: Registry,
         audit: Option<AuditLog>,
     ) -> Self {
-        Self(Arc::new(Shared { metrics, auth, classifier: Classifier::new(registry), audit }))
+        let (by_route, classifier) = (Arc::default(), Classifier::new(registry));
+        Self(Arc::new(Shared { metrics, by_route, auth, classifier, audit }))
+    }
+
+    /// Response codes and latency, by route and method.
+    pub(crate) fn request_metrics(&self) -> Arc<RequestMetrics> {
+        Arc::clone(&self.0.by_route)
     }
 }
 
@@ -237,7 +246,7 @@ where
         let class = RequestClass::of(&request);
         let metrics = Arc::clone(&self.shared.metrics);
         metrics.requests.inc();
-        let observation = Observation::start(&metrics.by_route, &class, &request);
+        let observation = Observation::start(&self.shared.by_route, &class, &request);
         let mut entry = AuditEntry::new(&request, &class, self.shared.audit.as_ref());
         if let Err(mut refused) =
             authenticate(&self.shared.auth, &class, &request, &mut entry.caller)

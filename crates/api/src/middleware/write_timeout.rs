@@ -12,11 +12,10 @@ use axum::http::Response;
 use bytes::Bytes;
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
+use quorate_serve::connections::Connection;
+use quorate_serve::response_body::{CHUNK_BYTES, Chunked};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-
-use crate::connections::Connection;
-use crate::response_body::{CHUNK_BYTES, Chunked};
 
 /// The client must take each chunk within this time, and the whole response within the next.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,6 +15,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use quorate_dispatcher::{Shared, streams};
 use quorate_proto::v1;
 use quorate_registry::Registry;
 use quorate_registry::remote::{Remote, Target};
@@ -30,7 +31,6 @@ use tokio_util::task::AbortOnDropHandle;
 use self::route::Route;
 pub(crate) use self::route::{Endpoint, ready_endpoints};
 pub(crate) use self::tunnel::Tunnel;
-use crate::nodes::{Shared, streams};
 
 /// Endpoints that one call tries to connect to.
 const MAX_ATTEMPTS: usize = 3;

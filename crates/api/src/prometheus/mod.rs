@@ -9,13 +9,12 @@ use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use quorate_etcd_api::has_leader;
 use quorate_metrics::{CONTENT_TYPE as FORMAT, Collect, Scrape};
 use quorate_operations::Operations;
 use quorate_registry::Registry;
+use quorate_serve::concurrency::Metrics;
 use quorate_store::{Role, SharedStore, StoreStatus};
-
-use crate::concurrency::Metrics;
-use crate::etcd::has_leader;
 
 /// Everything that `/metrics` reports on.
 pub(crate) struct Sources {
@@ -104,7 +103,6 @@ fn requests(scrape: &mut Scrape, metrics: &Metrics) {
         "Open watch, session and log streams.",
         metrics.open_streams(),
     );
-    metrics.by_route.write_metrics(scrape);
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
+use quorate_serve::faulty_store::FaultyStore;
 use quorate_store::MemoryStore;
 
 use super::*;
-use crate::testing::faulty_store::FaultyStore;
 
 struct Other;
 

@@ -2,8 +2,7 @@
 
 use axum::http::header::ACCEPT;
 use axum::http::{HeaderMap, StatusCode};
-
-use super::status::{Result, StatusError};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 
 /// How objects are represented in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -6,12 +6,12 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
 use quorate_objects::{count, manifest};
+use quorate_serve::kubernetes_status::{Result, StatusError};
+use quorate_serve::limits::MAX_REQUEST_BYTES;
 use serde_json::{Map, Value};
 
 use super::accept::MediaType;
 use super::query::Validation;
-use super::status::{Result, StatusError};
-use crate::limits::MAX_REQUEST_BYTES;
 use crate::offload::Size;
 use crate::protobuf::{self, MEDIA_TYPE as PROTOBUF};
 

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use quorate_objects::{FieldError, Kind, custom};
 use quorate_registry::Object;
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::Value;
 
 use super::Call;
-use super::status::{Result, StatusError};
 use super::write::may_create_on_update;
 use crate::served_kind::ServedKind;
 

@@ -9,6 +9,7 @@ use quorate_objects::{FieldError, kinds};
 use quorate_registry::{
     Consistency, DeleteOptions, ListOptions, Object, Propagation, WriteOptions,
 };
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
 use super::Call;
@@ -16,7 +17,6 @@ use super::body::{decode_optional, media_type};
 use super::list::ListMeta;
 use super::query::dry_run;
 use super::render::respond;
-use super::status::{Result, StatusError};
 
 /// Deletions of a collection that are under way at once.
 const CONCURRENCY: usize = 64;

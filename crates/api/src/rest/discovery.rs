@@ -7,14 +7,14 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use quorate_objects::{Kind, kinds};
+use quorate_serve::auth::Review;
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
 use super::accept::{Accept, MediaType};
 use super::metrics;
 use super::render::respond;
-use super::status::{Result, StatusError};
-use super::versions::Version;
-use crate::auth::Review;
+use crate::versions::Version;
 
 /// What can be done with nearly every kind.
 const VERBS: &[&str] =

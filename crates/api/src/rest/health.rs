@@ -5,13 +5,13 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 
+use quorate_etcd_api::has_leader;
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use quorate_store::AlarmKind;
 use serde_json::json;
 
 use super::Rest;
 use super::query::Query;
-use super::status::{Result, StatusError};
-use crate::etcd::has_leader;
 
 /// Liveness does not depend on other masters: their absence is no reason to restart this one.
 const LIVENESS_CHECKS: &[&str] = &["ping"];

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use quorate_dispatcher::NodesService;
 use quorate_registry::{Registry, RegistryOptions};
+use quorate_serve::auth::Auth;
+use quorate_serve::faulty_store::FaultyStore;
 use quorate_store::{MemoryStore, SharedStore};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::auth::Auth;
-use crate::nodes::NodesService;
-use crate::testing::faulty_store::FaultyStore;
 
 async fn rest(store: SharedStore) -> Rest {
     let cancel = CancellationToken::new();

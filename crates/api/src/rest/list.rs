@@ -7,12 +7,12 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use quorate_registry::Object;
+use quorate_serve::kubernetes_status::{Result, StatusError};
+use quorate_serve::response_body::{CHUNK_BYTES, Chunked};
 use serde_json::{Value, json};
 
 use super::accept::ResponseFormat;
 use super::render::{Renderer, to_yaml};
-use super::status::{Result, StatusError};
-use crate::response_body::{CHUNK_BYTES, Chunked};
 
 /// What a list's metadata says.
 #[derive(Clone, Debug, Default)]

@@ -9,12 +9,12 @@ use k8s_openapi::jiff::Timestamp;
 use quorate_objects::{Kind, kinds};
 use quorate_registry::metrics::{NodeUsage, PodUsage, Usage};
 use quorate_registry::{Consistency, ListOptions, Object};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
 use super::accept::Accept;
 use super::discovery::ApiResource;
 use super::render::respond;
-use super::status::{Result, StatusError};
 use super::{Call, Rest};
 
 pub(super) const GROUP: &str = "metrics.k8s.io";

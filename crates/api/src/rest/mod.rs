@@ -23,9 +23,7 @@ mod read;
 mod render;
 mod review;
 mod scale;
-mod status;
 mod streams;
-mod versions;
 mod watch;
 mod write;
 
@@ -38,35 +36,36 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
+use quorate_dashboard as ui;
+use quorate_dispatcher as nodes;
+use quorate_etcd_api::ETCD_VERSION;
 use quorate_objects::{Kind, kinds};
 use quorate_proto::failover::NO_RETRY;
 use quorate_registry::{Consistency, Registry, RequestId, Subresource, Warnings};
+use quorate_serve::auth::{Attributes, Auth, Review, User};
+use quorate_serve::kubernetes_status::{Result, StatusError};
+use quorate_serve::limits::{REQUEST_TIMEOUT, admission_timeout};
 use quorate_store::SharedStore;
 use serde_json::json;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tonic::{Code, Status};
+use tonic::Code;
 
 use accept::Accept;
 use path::{ResourceRequest, Target};
 use query::Query;
 use render::{IncludeObject, Renderer, respond};
-use status::Result;
 
+use crate::versions::Version;
 pub(crate) use aggregation::Backends;
 pub(crate) use discovery::rank;
 pub(crate) use outage::Outage;
 pub(crate) use path::{connects, is_public, is_stream, resource_request};
-pub(crate) use status::StatusError;
-pub(crate) use versions::Version;
 
-use crate::auth::{Attributes, Auth, Review, User};
-use crate::etcd::ETCD_VERSION;
-use crate::limits::{REQUEST_TIMEOUT, admission_timeout};
+use crate::idempotency;
 use crate::offload::{Cost, Overloaded};
 use crate::outbound::Outbound;
 use crate::writes::Grant;
-use crate::{idempotency, nodes, ui};
 
 /// The version of Kubernetes whose API this is.
 const KUBERNETES: (&str, &str) = ("1", "37");
@@ -118,7 +117,8 @@ impl Rest {
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
             let path = request.uri().path();
             let text = format!("unknown service or method {path}");
-            return crate::error::status(Code::Unimplemented, "Unimplemented", text).into_http();
+            return quorate_serve::error::status(Code::Unimplemented, "Unimplemented", text)
+                .into_http();
         }
         let arrived = Instant::now();
         let result = Arc::clone(&self).route(request).await;
@@ -425,23 +425,5 @@ fn go_arch() -> &'static str {
 impl From<Overloaded> for StatusError {
     fn from(error: Overloaded) -> Self {
         Self::too_many(error.to_string())
-    }
-}
-
-/// What a status of the gRPC side is over HTTP.
-impl From<Status> for StatusError {
-    fn from(status: Status) -> Self {
-        let text = status.message();
-        match status.code() {
-            Code::NotFound => Self::new(StatusCode::NOT_FOUND, "NotFound", text),
-            Code::InvalidArgument | Code::FailedPrecondition => Self::bad_request(text),
-            Code::PermissionDenied => Self::forbidden(text),
-            Code::Unavailable => {
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
-            }
-            Code::DeadlineExceeded => Self::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text),
-            Code::ResourceExhausted => Self::too_many(text),
-            _ => Self::internal(text),
-        }
     }
 }

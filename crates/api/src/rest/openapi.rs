@@ -9,6 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
 use quorate_objects::Kind;
 use quorate_objects::kinds::kinds;
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
@@ -16,9 +17,8 @@ use super::accept::{Accept, MediaType};
 use super::discovery::{verbs, versions};
 use super::openapi_v2;
 use super::render::respond;
-use super::status::{Result, StatusError};
-use super::versions::Version;
 use crate::offload::Cost;
+use crate::versions::Version;
 
 /// Clients find the schema of a kind by this field, not by its name.
 const GVK_EXTENSION: &str = "x-kubernetes-group-version-kind";

@@ -9,8 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-
-use super::status::{Retryable, StatusError};
+use quorate_serve::kubernetes_status::{Retryable, StatusError};
 
 /// Clients are asked to retry for this long after the first failed request arrived.
 const RETRY_WINDOW: Duration = Duration::from_secs(5);

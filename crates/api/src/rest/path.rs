@@ -2,12 +2,12 @@
 
 use axum::http::{Method, Uri};
 use percent_encoding::percent_decode_str;
+use quorate_dashboard as ui;
 use quorate_objects::{FieldSelector, kinds};
+use quorate_serve::auth::{Attributes, authorization_namespace};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 
 use super::query::Query;
-use super::status::{Result, StatusError};
-use crate::auth::{Attributes, authorization_namespace};
-use crate::ui;
 
 /// Pod subresources that upgrade to a streaming connection.
 const CONNECT_SUBRESOURCES: [&str; 3] = ["exec", "attach", "portforward"];

@@ -7,6 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use quorate_objects::kinds;
 use quorate_registry::{Subresource, WriteOptions};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::json;
 
 use super::Call;
@@ -14,7 +15,6 @@ use super::body::{decode, media_type};
 use super::delete::parse_options;
 use super::query::Validation;
 use super::render::respond;
-use super::status::{Result, StatusError};
 
 const CREATE_OPTIONS: &str = "CreateOptions.meta.k8s.io";
 

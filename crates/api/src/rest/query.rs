@@ -5,8 +5,7 @@ use std::str::FromStr;
 use axum::http::Uri;
 use quorate_objects::{FieldError, FieldSelector, FieldValidation, Selector};
 use quorate_registry::RegistryError;
-
-use super::status::{Result, StatusError};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 
 /// The decoded query string.
 #[derive(Clone, Debug, Default)]

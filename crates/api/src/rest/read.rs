@@ -6,11 +6,11 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_objects::FieldError;
 use quorate_registry::{Consistency, ListOptions, ListRevision, Object, RegistryError};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 
 use super::Call;
 use super::list::ListMeta;
 use super::query::Query;
-use super::status::{Result, StatusError};
 
 impl Call {
     pub(super) async fn get(&self) -> Result<Response> {

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use k8s_openapi::jiff::Timestamp;
 use quorate_objects::Kind;
 use quorate_registry::{EventKind, Object, ObjectEvent};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
 use super::accept::{Accept, ResponseFormat};
-use super::status::{Result, StatusError};
-use super::versions::Version;
+use crate::versions::Version;
 
 /// Which object goes with each row of a table.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl Renderer {
     /// # Errors
     /// When its metadata cannot be encoded, which is a bug.
     pub fn object(&self, object: &Object) -> Result<Vec<u8>> {
-        crate::auth::Target::note_response(object.name());
+        quorate_serve::auth::Target::note_response(object.name());
         match self.accept.form {
             ResponseFormat::Object => Ok(self.json(object).to_vec()),
             ResponseFormat::Partial => partial(object).map(String::into_bytes),

@@ -8,6 +8,9 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use quorate_objects::time;
+use quorate_serve::auth::issue_token;
+use quorate_serve::auth::{Review, TokenError, TokenRequest, User};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
 use super::accept::Accept;
@@ -15,11 +18,8 @@ use super::body::{self, decode, media_type};
 use super::path::ResourceRequest;
 use super::query::Validation;
 use super::render::respond;
-use super::status::{Result, StatusError};
 use super::{Call, Rest};
-use crate::auth::{Review, TokenError, TokenRequest, User};
 use crate::offload::Cost;
-use crate::writes::issue_token;
 
 impl Rest {
     pub(super) async fn review(

@@ -8,13 +8,13 @@ use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use quorate_objects::{FieldError, ScalePaths, Selector};
 use quorate_registry::{Object, PatchKind, apply_patch};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
 use super::Call;
 use super::body::{decode, media_type};
 use super::query::Validation;
 use super::render::respond;
-use super::status::{Result, StatusError};
 use crate::writes::Writer;
 
 const KIND: &str = "Scale.autoscaling";

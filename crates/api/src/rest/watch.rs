@@ -13,13 +13,13 @@ use quorate_proto::failover::WATCH_POSITION;
 use quorate_registry::{
     Consistency, EventKind, ObjectWatcher, Registry, RegistryError, WatchOptions, WatchPosition,
 };
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Call;
 use super::read::revision;
 use super::render::{Renderer, frame};
-use super::status::{Result, StatusError};
 
 /// Without `timeoutSeconds`, a watch ends after a random time between this and twice this.
 const DEFAULT_WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);

@@ -10,12 +10,12 @@ use quorate_objects::{FieldErrorKind, FieldValidation, Kind, decode_with, manife
 use quorate_registry::{
     Object, PatchKind, RegistryError, Subresource, WriteOptions, check_manager,
 };
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::Value;
 
 use super::Call;
 use super::body::{decode, media_type};
 use super::query::Validation;
-use super::status::{Result, StatusError};
 use crate::writes::{self, Writer};
 
 /// The media type of configurations that are applied.

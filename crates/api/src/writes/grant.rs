@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use quorate_objects::Kind;
 use quorate_registry::{ObjectKey, RegistryError};
-
-use crate::auth::{Attributes, Auth, User};
+use quorate_serve::auth::{Attributes, Auth, User};
 
 /// A user, and the request that the authorizer has allowed them.
 pub(crate) struct Grant {

@@ -7,7 +7,6 @@
 //! can skip authorization, policies or webhooks. `tests/api/deny_all.rs`.
 
 mod grant;
-mod token;
 
 use std::sync::Arc;
 
@@ -15,11 +14,10 @@ use quorate_registry::{
     Applied, ApplyOptions, DeleteOptions, Deleted, Object, ObjectKey, PatchKind, Registry,
     RegistryError, Subresource, WriteOptions,
 };
+use quorate_serve::auth::{Auth, User};
 use serde_json::Value;
 
 pub(crate) use self::grant::Grant;
-pub(crate) use self::token::issue_token;
-use crate::auth::{Auth, User};
 use crate::served_kind::ServedKind;
 
 type Result<T> = std::result::Result<T, RegistryError>;

@@ -8,11 +8,11 @@ use axum::http::header::USER_AGENT;
 use axum::http::{HeaderValue, Request, Uri};
 use jiff::Timestamp;
 use quorate_objects::{kinds, time};
+use quorate_serve::auth::{Attributes, Caller, Target, User};
+use quorate_serve::connections::Connection;
 use serde_json::{Value, json};
 
 use super::sink::AuditLog;
-use crate::auth::{Attributes, Caller, Target, User};
-use crate::connections::Connection;
 use crate::middleware::RequestClass;
 use crate::rest;
 

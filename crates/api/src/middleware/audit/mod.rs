@@ -7,11 +7,12 @@ mod sink;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Method, Request, Response};
+use quorate_etcd_api as etcd;
+use quorate_serve::auth::{Caller, Target};
 use tonic::Status;
 
 use super::RequestClass;
-use crate::auth::{Caller, Target};
-use crate::{etcd, rest};
+use crate::rest;
 use event::{Outcome, PendingEvent};
 pub use file::AuditFileOptions;
 pub use sink::AuditLog;

@@ -173,7 +173,7 @@ async fn a_stream_is_counted_when_it_ends_with_the_code_of_its_trailers() {
 #[test]
 fn every_streaming_method_is_known() {
     let server = Server::default();
-    for path in crate::middleware::STREAMS.iter().chain(crate::etcd::STREAMS) {
+    for path in crate::middleware::STREAMS.iter().chain(quorate_etcd_api::STREAMS) {
         drop(server.call(path));
     }
     let started = server.samples("grpc_server_started_total");

@@ -4,8 +4,7 @@
 use axum::http::header::{CONTENT_SECURITY_POLICY, X_CONTENT_TYPE_OPTIONS};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-
-use crate::auth::User;
+use quorate_serve::auth::User;
 
 const REQUEST_HEADERS: &[&str] = &[
     "accept",

@@ -25,6 +25,9 @@ use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use quorate_objects::kinds;
 use quorate_registry::remote::{Aggregator, Availability, Destination, FRONT_PROXY_SECRET, Target};
+use quorate_serve::auth::{MASTERS, User};
+use quorate_serve::kubernetes_status::{Result, StatusError};
+use quorate_serve::response_body;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio_rustls::rustls::crypto::ring::sign::any_supported_type;
@@ -33,10 +36,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::status::{Result, StatusError};
 use super::{Rest, body, discovery, path, within};
-use crate::auth::{MASTERS, User};
-use crate::response_body;
 
 /// Requests proxied at once, watches included. Each has its own connection.
 const MAX_REQUESTS: usize = 512;

@@ -8,18 +8,18 @@ use axum::http::header::UPGRADE;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use hyper::upgrade::OnUpgrade;
+use quorate_dispatcher::streams::{Resume, open_link};
 use quorate_pod_streams::switch_protocols;
 use quorate_proto::failover::{LINK_PORT, LINK_PROTOCOL};
 use quorate_proto::v1;
 use quorate_proto::v1::stream_request::Kind;
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use tokio::io::{copy, split};
 
 use super::hold;
 use crate::idempotency;
-use crate::nodes::streams::{Resume, open_link};
 use crate::outbound::Tunnel;
 use crate::rest::Call;
-use crate::rest::status::{Result, StatusError};
 
 impl Call {
     pub(super) fn wants_link(&self) -> bool {

@@ -1,5 +1,5 @@
 //! Streaming subresources of pods: logs, exec, attach, port-forward and proxy. Bridges the
-//! protocols of Kubernetes clients to the agent streams in [`crate::nodes`].
+//! protocols of Kubernetes clients to the agent streams in [`quorate_dispatcher`].
 
 mod link;
 mod node_proxy;
@@ -10,29 +10,18 @@ use std::sync::Arc;
 use axum::body::Body;
 use axum::http::request::Parts;
 use axum::response::Response;
+use quorate_dispatcher::{connect, streams};
 use quorate_objects::{FieldError, kinds};
-use quorate_pod_streams::{
-    PodStream, PortDialer, StdioOptions, Upgrade, UpgradeError, parse_ports,
-};
+use quorate_pod_streams::{PodStream, PortDialer, StdioOptions, Upgrade, parse_ports};
 use quorate_proto::v1;
 use quorate_proto::v1::stream_request::Kind as StreamKind;
 use quorate_registry::{ObjectKey, WriteOptions};
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
 use super::Call;
-use super::status::{Result, StatusError};
-use crate::nodes::{connect, streams};
-
-impl From<UpgradeError> for StatusError {
-    fn from(error: UpgradeError) -> Self {
-        match error {
-            UpgradeError::BadRequest(text) => Self::bad_request(text),
-            UpgradeError::UnsupportedProtocol(text) => Self::forbidden(text),
-        }
-    }
-}
 
 /// Runs `serve` until it ends or the master does, and holds the permit meanwhile.
 async fn hold(

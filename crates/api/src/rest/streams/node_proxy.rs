@@ -5,12 +5,12 @@ use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
 use axum::response::{IntoResponse as _, Response};
+use quorate_dispatcher::streams;
 use quorate_proto::v1;
 use quorate_registry::ObjectKey;
+use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::json;
 
-use crate::nodes::streams;
-use crate::rest::status::{Result, StatusError};
 use crate::rest::{Call, within};
 
 /// The port on which a kubelet serves these endpoints.

@@ -15,12 +15,12 @@ use k8s_openapi::api::core::v1::{Pod, Service};
 use quorate_objects::kinds;
 use quorate_pod_streams::PodStream;
 use quorate_registry::Consistency;
+use quorate_serve::kubernetes_status::{Result, StatusError};
+use quorate_serve::response_body;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::hold;
 use crate::outbound::{Endpoint, Tunnel, ready_endpoints};
-use crate::response_body;
-use crate::rest::status::{Result, StatusError};
 use crate::rest::{Call, within};
 
 /// Headers that are about one connection (RFC 9110, 7.6.1), beside those that `Connection` names.

@@ -1,5 +1,5 @@
 //! Diagnosis of Ready nodes from their conditions, for `status`, `doctor`, `init` and `join`.
-//! The dashboard applies the same rules in `api/src/ui/lib/node-notices.js`.
+//! The dashboard applies the same rules in `dashboard/src/lib/node-notices.js`.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

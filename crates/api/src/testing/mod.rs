@@ -1,3 +1,0 @@
-//! Test doubles shared by the unit tests of this crate.
-
-pub(crate) mod faulty_store;

@@ -1,0 +1,164 @@
+//! Admission of node agents: negotiates the protocol version, and allows one machine per node name.
+//!
+//! Each master decides independently, from the ownership annotation on the Node (`claim.rs`) and
+//! the heartbeats that all masters receive. Only the leader writes that annotation, and it sends
+//! assignments only afterwards.
+
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quorate_objects::kinds;
+use quorate_proto::v1;
+use quorate_registry::{Consistency, EventRecord, EventType};
+use quorate_serve::error::{status, unavailable};
+use tonic::{Code, Status};
+
+use crate::Shared;
+use crate::claim::NodeClaim;
+
+/// Versions of the node protocol that this master speaks.
+const PROTOCOLS: RangeInclusive<u32> = 1..=2;
+/// A name's holder is considered dead after missing this many heartbeats on all masters.
+const DEAD_AFTER_INTERVALS: u32 = 4;
+/// A holder is alive when it has sent heartbeats in this many separate intervals. One would not do:
+/// a stalled master still reads those of an agent that has exited.
+const ALIVE_AFTER_INTERVALS: u32 = 3;
+/// Heartbeat intervals after which an undecided agent has to reconnect.
+const MAX_ROUNDS: u32 = 8;
+/// How long a quorum may take to confirm that the cached claim is current.
+const CLAIM_READ_TIMEOUT: Duration = Duration::from_secs(1);
+/// Refused agents retry every second; each refusal is reported at most this often.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// When each refusal was last reported, by reason and node.
+#[derive(Default)]
+pub(crate) struct RefusalThrottle(Mutex<HashMap<(&'static str, String), Instant>>);
+
+impl RefusalThrottle {
+    fn is_due(&self, reason: &'static str, node: &str) -> bool {
+        let (mut last, key) = (self.0.lock(), (reason, node.to_owned()));
+        if last.get(&key).is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
+            return false;
+        }
+        last.retain(|_, at| at.elapsed() < REPORT_INTERVAL);
+        last.insert(key, Instant::now());
+        true
+    }
+}
+
+/// The newest protocol version that both sides speak.
+pub(crate) fn negotiate(shared: &Shared, register: &v1::Register) -> Result<u32, Status> {
+    let (min, max) = (register.protocol_min.max(1), register.protocol_max.max(1));
+    let version = max.min(*PROTOCOLS.end());
+    if version >= min.max(*PROTOCOLS.start()) {
+        return Ok(version);
+    }
+    let text = format!(
+        "the agent of node {:?} speaks node protocol versions {min} to {max}, this master {} to {}; \
+         upgrade the older of the two, masters first",
+        register.node_name,
+        PROTOCOLS.start(),
+        PROTOCOLS.end()
+    );
+    // With this code agents of every version keep serving their pods, and retry.
+    Err(refuse(shared, &register.node_name, Code::Unimplemented, "UnsupportedProtocol", text))
+}
+
+/// Decides whether the agent with `claim` may act as its node. Returns the recorded claim that it
+/// replaces, if it is a later boot or another address of the machine that held the name.
+pub(crate) async fn admit(
+    shared: &Shared,
+    register: &v1::Register,
+    claim: &NodeClaim,
+) -> Result<Option<NodeClaim>, Status> {
+    let node = register.node_name.as_str();
+    if recorded(shared, node).is_some_and(|holder| holder.is_same_instance(claim)) {
+        return Ok(None);
+    }
+    let sync_cache = shared.registry.sync_cache(Consistency::Linearizable);
+    let current = matches!(tokio::time::timeout(CLAIM_READ_TIMEOUT, sync_cache).await, Ok(Ok(())));
+    let was_refused = register.identity.as_ref().is_some_and(|identity| identity.duplicate);
+    let mut liveness = Liveness::default();
+    for round in 0..MAX_ROUNDS {
+        let recorded = recorded(shared, node);
+        let connected = || shared.table.now(node).map(|session| session.claim.clone());
+        let holder = recorded.clone().or_else(connected);
+        let Some(holder) = holder.filter(|holder| !holder.is_same_instance(claim)) else {
+            return Ok(None);
+        };
+        let other_machine = was_refused || !holder.may_be_same_machine(claim);
+        if liveness.intervals >= ALIVE_AFTER_INTERVALS || (other_machine && recorded.is_some()) {
+            // The refusal is final, so it needs a claim that is known to be current.
+            if current && recorded.is_some() {
+                return Err(duplicate(shared, node, &holder, claim));
+            }
+            break;
+        }
+        let key = holder.heartbeat_key(node);
+        // After a stall of this master, the holder's heartbeats may still be unread.
+        let unread = round == 0 && shared.table.now(node).is_some();
+        if liveness.is_gone(shared, &key).await && !unread {
+            shared.registry.heartbeats().remove(&key);
+            return Ok(recorded);
+        }
+        // Either agent is the node's: it must not count as unreachable while this is decided.
+        shared.registry.heartbeats().record(node);
+        tokio::time::sleep(shared.heartbeat_interval).await;
+    }
+    Err(unavailable(format!("another agent may be running as node {node:?}; retry")))
+}
+
+/// The claim on the cached Node.
+pub(crate) fn recorded(shared: &Shared, node: &str) -> Option<NodeClaim> {
+    let node = shared.registry.cache().get(&kinds::NODE, "", node)?;
+    NodeClaim::recorded(&node.meta, &shared.cluster_id)
+}
+
+/// Observations of a holder's heartbeats.
+#[derive(Default)]
+struct Liveness {
+    last: Option<Instant>,
+    /// Intervals in which a new one arrived.
+    intervals: u32,
+}
+
+impl Liveness {
+    /// Asks all masters for the last heartbeat recorded under `key`.
+    async fn is_gone(&mut self, shared: &Shared, key: &str) -> bool {
+        let (interval, registry) = (shared.heartbeat_interval, &shared.registry);
+        registry.query_peer_heartbeats(vec![key.to_owned()], interval, interval / 2).await;
+        let last = registry.heartbeats().last(key);
+        // Ages from other masters vary by a round trip.
+        if let (Some(before), Some(last)) = (self.last, last) {
+            self.intervals += u32::from(last > before + interval / 2);
+        }
+        self.last = last;
+        // After a restart of all masters the holder needs time to reconnect.
+        last.unwrap_or(shared.started).elapsed() >= interval * DEAD_AFTER_INTERVALS
+    }
+}
+
+fn duplicate(shared: &Shared, node: &str, holder: &NodeClaim, claim: &NodeClaim) -> Status {
+    let text = format!(
+        "refused a second agent for node {node:?} at {}: the name belongs to the machine at {}. \
+         Join the second machine under another --name; to replace the first one, shut it down and \
+         run `quorate delete node {node}`",
+        claim.address, holder.address
+    );
+    refuse(shared, node, Code::AlreadyExists, "DuplicateNode", text)
+}
+
+/// Logs a refusal and records it as an event on the Node.
+fn refuse(shared: &Shared, node: &str, code: Code, reason: &'static str, text: String) -> Status {
+    if shared.reports.is_due(reason, node) {
+        tracing::warn!(node, reason, error = text, "refused an agent");
+        if let Some(object) = shared.registry.cache().get(&kinds::NODE, "", node) {
+            let (warning, source) = (EventType::Warning, "node-admission");
+            let event = EventRecord::about(&object, warning, reason, &text, source, None);
+            shared.registry.events().record(event);
+        }
+    }
+    status(code, reason, text)
+}

@@ -1,0 +1,363 @@
+//! Assignment stream to a node's agent: its pods and the objects they need, first in full and then
+//! as deltas.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use quorate_objects::pod_network::{SETTINGS_NAME, SETTINGS_NAMESPACE};
+use quorate_objects::{Kind, kinds, storage};
+use quorate_proto::v1;
+use quorate_proto::v1::master_message::Message as ToAgent;
+use quorate_registry::pod_references::references;
+use quorate_registry::{Cache, Object, ObjectKey, View};
+use quorate_serve::messages;
+use quorate_store::Term;
+use tonic::Status;
+
+use crate::config_budget::ConfigBudget;
+use crate::feeds::{Dirty, Subscription, cleanup_node};
+use crate::is_kind;
+use crate::policy;
+use crate::policy::PolicyView;
+use crate::sync_permit::SyncPermit;
+use crate::table::Session;
+use crate::{Shared, chunks, projection};
+
+/// How long the cache may take to reach the store's applied revision.
+const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Waits until everything that a leader's term begins with is in the cache.
+pub(crate) async fn caught_up(shared: &Shared) {
+    loop {
+        let applied = *shared.store.applied().borrow();
+        match shared.registry.cache().wait(applied, CACHE_SYNC_TIMEOUT).await {
+            Ok(()) => return,
+            Err(error) => tracing::warn!(%error, "watch cache is lagging; delaying assignments"),
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+/// Sends the node's assignments while this master leads in `term`; returns why it ended.
+pub(crate) async fn send(
+    shared: &Shared,
+    session: &Session,
+    term: Term,
+    mut sync: SyncPermit<'_>,
+) -> Status {
+    let holding = sync.wait_for(session.holding(term)).await;
+    let mut subscription = shared.feeds.subscribe(&session.node, session.without_services);
+    let cache = shared.registry.cache();
+    let incarnation = shared.store.incarnation();
+    let mut full = holding.is_none();
+    let mut known = AgentView::new(session, holding.unwrap_or_default());
+    let mut dirty = Dirty::All;
+    loop {
+        let complete = dirty == Dirty::All;
+        if complete {
+            sync.reacquire().await;
+        }
+        let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
+        let tell = complete || !delta.is_empty();
+        let message = tell.then(|| v1::Assignments {
+            incarnation,
+            ..delta.encode(term, revision, full, complete)
+        });
+        // It is not held while the agent is waited for.
+        sync.release();
+        known.policies.report_oversized(shared.registry.events(), term);
+        let messages = match message {
+            Some(message) if session.chunked_assignments => chunks::split(message),
+            message => Vec::from_iter(message),
+        };
+        for message in messages {
+            if session.send(ToAgent::Assignments(message)).await.is_none() {
+                return session.reason();
+            }
+        }
+        dirty = subscription.feed().changes().await;
+        full = dirty == Dirty::All;
+        if full {
+            known = AgentView::new(session, v1::Holding::default());
+        }
+    }
+}
+
+/// What one message carries.
+#[derive(Default)]
+struct Delta {
+    set: BTreeMap<ObjectKey, Arc<Object>>,
+    removed: BTreeMap<ObjectKey, String>,
+    routes: Vec<v1::NodeRoute>,
+    policies: Option<v1::NetworkPolicies>,
+}
+
+impl Delta {
+    fn is_empty(&self) -> bool {
+        self.set.is_empty()
+            && self.removed.is_empty()
+            && self.routes.is_empty()
+            && self.policies.is_none()
+    }
+
+    fn encode(&self, term: Term, revision: u64, full: bool, complete: bool) -> v1::Assignments {
+        let removed = self.removed.iter().map(|(key, uid)| v1::ObjectKey {
+            kind: Some(messages::kind_ref(key.kind)),
+            namespace: key.namespace.clone(),
+            name: key.name.clone(),
+            uid: uid.clone(),
+        });
+        v1::Assignments {
+            term,
+            revision,
+            full,
+            complete,
+            set: self.set.values().map(|object| projection::object(object)).collect(),
+            removed: removed.collect(),
+            routes: self.routes.clone(),
+            incarnation: None,
+            continued: false,
+            policies: self.policies.clone(),
+        }
+    }
+}
+
+/// The objects that the agent has been sent, or is about to be.
+struct AgentView {
+    node: String,
+    without_services: bool,
+    /// Revision and uid of each object.
+    sent: HashMap<ObjectKey, (u64, String)>,
+    /// What the node's pods refer to, by pod.
+    references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
+    policies: PolicyView,
+    /// `None` for an agent of release 0.2, which would take a placeholder for an empty object.
+    config_budget: Option<ConfigBudget>,
+}
+
+impl AgentView {
+    fn new(session: &Session, holding: v1::Holding) -> Self {
+        let sent = holding.objects.into_iter().filter_map(|held| {
+            let kind = held.kind.unwrap_or_default();
+            let kind = Kind::by_gvk(&kind.api_version, &kind.kind)?;
+            let key = ObjectKey::new(kind, &held.namespace, &held.name);
+            Some((key, (held.revision, held.uid)))
+        });
+        Self {
+            node: session.node.clone(),
+            without_services: session.without_services,
+            sent: sent.collect(),
+            references: BTreeMap::new(),
+            policies: PolicyView::default(),
+            config_budget: session.chunked_assignments.then(ConfigBudget::default),
+        }
+    }
+
+    /// The delta that the agent needs for `dirty`, and the revision it was computed at.
+    fn diff(
+        &mut self,
+        cache: &Cache,
+        subscription: &mut Subscription,
+        dirty: &Dirty,
+    ) -> (Delta, u64) {
+        let mut delta = Delta { routes: subscription.routes(dirty), ..Delta::default() };
+        let policies = cache.read(|view| {
+            match dirty {
+                Dirty::Nothing => {}
+                Dirty::All => self.everything(view, &mut delta),
+                Dirty::Keys(keys) => keys.iter().for_each(|key| self.take(view, key, &mut delta)),
+            }
+            self.select_policies(view, dirty, &mut delta)
+        });
+        if !self.without_services {
+            let changes = self.policies.diff(policies, subscription.peers(), cache);
+            let send = *dirty == Dirty::All || changes != v1::NetworkPolicies::default();
+            delta.policies = send.then_some(changes);
+        }
+        let mut direct: BTreeSet<ObjectKey> = self.references.values().flatten().cloned().collect();
+        direct.extend(self.network_settings());
+        // First noted, then read: a change in between is noted. What claims are bound to is read
+        // from them, so they are looked at again once they are noted.
+        let mut wanted = direct.clone();
+        loop {
+            wanted.extend(cache.read(|view| volumes(view, &direct)));
+            subscription.refer(wanted.clone());
+            if cache.read(|view| volumes(view, &direct)).iter().all(|key| wanted.contains(key)) {
+                break;
+            }
+        }
+        let (referenced, revision) =
+            cache.read(|view| (self.complete(view, &wanted, &mut delta), view.revision()));
+        if let Some(budget) = &mut self.config_budget {
+            budget.enforce(referenced, &mut delta.set);
+        }
+        (delta, revision)
+    }
+
+    /// The policies that select the node's pods; `None` if they cannot have changed.
+    ///
+    /// The feed lags behind the cache, so this also brings all of the node's pods to the revision of
+    /// `view`. Otherwise the agent could combine a pod's old labels with newer policies.
+    fn select_policies(
+        &mut self,
+        view: &View,
+        dirty: &Dirty,
+        delta: &mut Delta,
+    ) -> Option<Vec<Arc<Object>>> {
+        let unused = || view.iter(&kinds::NETWORK_POLICY, None).next().is_none();
+        if self.without_services || (self.policies.is_empty() && unused()) {
+            return None;
+        }
+        if let Dirty::Keys(keys) = dirty
+            && !keys.iter().any(|key| is_kind(key.kind, &kinds::NETWORK_POLICY))
+            && !delta
+                .set
+                .keys()
+                .chain(delta.removed.keys())
+                .any(|key| is_kind(key.kind, &kinds::POD))
+        {
+            return None;
+        }
+        let current = view.pods_on(&self.node).map(|pod| pod.key());
+        let pods: BTreeSet<ObjectKey> = current.chain(self.references.keys().cloned()).collect();
+        for key in &pods {
+            let revision = view.get(key.kind, &key.namespace, &key.name).map(|pod| pod.revision);
+            if revision != self.sent.get(key).map(|(revision, _)| *revision) {
+                self.take(view, key, delta);
+            }
+        }
+        Some(policy::selecting(view, &self.node))
+    }
+
+    fn everything(&mut self, view: &View, delta: &mut Delta) {
+        let node = self.node.clone();
+        let held: Vec<_> = self.sent.keys().cloned().collect();
+        if !self.without_services {
+            let services = view.iter(&kinds::SERVICE, None);
+            for object in services.chain(view.iter(&kinds::ENDPOINT_SLICE, None)) {
+                self.set(object, delta);
+            }
+        }
+        for object in view.pods_on(&node).chain(view.get(&kinds::NODE, "", &node)) {
+            self.set(object, delta);
+        }
+        let doomed = view.iter(&kinds::PERSISTENT_VOLUME, None);
+        for object in doomed.filter(|object| needs_cleanup_on(object, &node)) {
+            self.set(object, delta);
+        }
+        // What is referred to and is there is looked at when all that pods refer to is known.
+        let gone = |key: &ObjectKey| view.get(key.kind, &key.namespace, &key.name).is_none();
+        for key in held.iter().filter(|key| !is_referred_to(key.kind) || gone(key)) {
+            self.take(view, key, delta);
+        }
+    }
+
+    fn take(&mut self, view: &View, key: &ObjectKey, delta: &mut Delta) {
+        match view.get(key.kind, &key.namespace, &key.name) {
+            Some(object) if self.concerns(object, key) => self.set(object, delta),
+            _ => self.remove(key, delta),
+        }
+    }
+
+    /// The ConfigMap that every node with a network receives.
+    fn network_settings(&self) -> Option<ObjectKey> {
+        let key = || ObjectKey::new(&kinds::CONFIG_MAP, SETTINGS_NAMESPACE, SETTINGS_NAME);
+        (!self.without_services).then(key)
+    }
+
+    fn concerns(&self, object: &Object, key: &ObjectKey) -> bool {
+        let kind = object.kind;
+        if is_kind(kind, &kinds::POD) {
+            return object.field("spec.nodeName") == Some(self.node.as_str());
+        }
+        if is_kind(kind, &kinds::NODE) {
+            return key.name == self.node;
+        }
+        if needs_cleanup_on(object, &self.node) {
+            return true;
+        }
+        if is_referred_to(kind) {
+            return self.references.values().any(|references| references.contains(key))
+                || self.network_settings().as_ref() == Some(key);
+        }
+        // Their keys only announce a change of policies or peers.
+        !is_kind(kind, &kinds::NETWORK_POLICY) && !is_kind(kind, &kinds::NAMESPACE)
+    }
+
+    fn set(&mut self, object: &Arc<Object>, delta: &mut Delta) {
+        let key = object.key();
+        if is_kind(object.kind, &kinds::POD) {
+            self.references.insert(key.clone(), references(object, self.without_services));
+        }
+        // What an agent holds is newer only when it was lost with a majority of the masters.
+        let told =
+            |(revision, uid): &(u64, String)| uid == object.uid() && *revision == object.revision;
+        if !self.sent.get(&key).is_some_and(told) {
+            self.sent.insert(key.clone(), (object.revision, object.uid().to_owned()));
+            delta.removed.remove(&key);
+            delta.set.insert(key, Arc::clone(object));
+        }
+    }
+
+    fn remove(&mut self, key: &ObjectKey, delta: &mut Delta) {
+        self.references.remove(key);
+        if let Some((_, uid)) = self.sent.remove(key) {
+            delta.set.remove(key);
+            delta.removed.insert(key.clone(), uid);
+        }
+    }
+
+    /// Adds the `wanted` objects, removes those that no pod refers to any more, and returns the former.
+    fn complete(
+        &mut self,
+        view: &View,
+        wanted: &BTreeSet<ObjectKey>,
+        delta: &mut Delta,
+    ) -> Vec<Arc<Object>> {
+        let found = wanted.iter().filter_map(|key| view.get(key.kind, &key.namespace, &key.name));
+        let referenced: Vec<_> = found.cloned().collect();
+        for object in &referenced {
+            self.set(object, delta);
+        }
+        let doomed = |key: &ObjectKey| {
+            let object = view.get(key.kind, &key.namespace, &key.name);
+            object.is_some_and(|object| needs_cleanup_on(object, &self.node))
+        };
+        let unused =
+            |key: &&ObjectKey| is_referred_to(key.kind) && !wanted.contains(*key) && !doomed(key);
+        let unused: Vec<_> = self.sent.keys().filter(unused).cloned().collect();
+        for key in unused {
+            self.remove(&key, delta);
+        }
+        referenced
+    }
+}
+
+fn is_referred_to(kind: &'static Kind) -> bool {
+    let kinds = [
+        &kinds::CONFIG_MAP,
+        &kinds::SECRET,
+        &kinds::PERSISTENT_VOLUME_CLAIM,
+        &kinds::PERSISTENT_VOLUME,
+    ];
+    kinds.into_iter().any(|one| is_kind(kind, one))
+}
+
+fn needs_cleanup_on(object: &Object, node: &str) -> bool {
+    cleanup_node(object).is_some_and(|on| on == node)
+}
+
+/// The volumes of claims among what is referred to.
+fn volumes(view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
+    let claims = wanted.iter().filter(|key| is_kind(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM));
+    let bound = |key: &ObjectKey| {
+        let claim = view.get(key.kind, &key.namespace, &key.name)?;
+        let claim = claim.typed::<PersistentVolumeClaim>().ok()?;
+        let name = storage::volume_of(&claim)?;
+        Some(ObjectKey::new(&kinds::PERSISTENT_VOLUME, "", name))
+    };
+    claims.filter_map(bound).collect()
+}

@@ -1,0 +1,48 @@
+//! Admission of exec, attach and port-forward connections, for REST and gRPC callers.
+
+use quorate_objects::kinds;
+use quorate_proto::v1::stream_request::Kind;
+use quorate_registry::{ObjectKey, Registry, RegistryError, WriteOptions};
+use serde_json::{Value, json};
+
+/// Passes a pod stream through admission. Reading logs is not a connection, and node reads
+/// are admitted as `nodes/proxy`.
+pub async fn admit(
+    registry: &Registry,
+    namespace: &str,
+    pod: &str,
+    kind: &Kind,
+    options: &WriteOptions,
+) -> Result<(), RegistryError> {
+    let (subresource, connection) = match kind {
+        Kind::Logs(_) | Kind::NodeRead(_) => return Ok(()),
+        Kind::Exec(exec) => {
+            let connection = json!({
+                "apiVersion": "v1", "kind": "PodExecOptions", "container": exec.container,
+                "command": exec.command,
+                "stdin": exec.stdin, "stdout": exec.stdout, "stderr": exec.stderr, "tty": exec.tty,
+            });
+            ("exec", connection)
+        }
+        Kind::Attach(attach) => {
+            let connection = json!({
+                "apiVersion": "v1", "kind": "PodAttachOptions", "container": attach.container,
+                "stdin": attach.stdin, "stdout": attach.stdout, "stderr": attach.stderr,
+                "tty": attach.tty,
+            });
+            ("attach", connection)
+        }
+        Kind::PortForward(forward) => ("portforward", port_forward_options(&[forward.port])),
+    };
+    let key = ObjectKey::new(&kinds::POD, namespace, pod);
+    registry.admit_connect(&key, subresource, &connection, options).await
+}
+
+/// A PodPortForwardOptions. SPDY clients name their ports only after they have connected.
+pub fn port_forward_options(ports: &[u32]) -> Value {
+    let mut options = json!({"apiVersion": "v1", "kind": "PodPortForwardOptions"});
+    if !ports.is_empty() {
+        options["ports"] = json!(ports);
+    }
+    options
+}

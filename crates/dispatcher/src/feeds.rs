@@ -1,0 +1,265 @@
+//! Change fan-out to node sessions. One watch per master marks changed keys as dirty for each
+//! affected node, and the node's session then reads their current state from the cache. So a slow
+//! agent costs only a set of keys, and repeated changes to one object become one message.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use parking_lot::Mutex;
+use quorate_objects::{Selector, kinds, storage};
+use quorate_proto::v1;
+use quorate_registry::{EventKind, Object, ObjectKey, Registry, RegistryError};
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+
+use crate::is_kind;
+use crate::policy::PeerIndex;
+use crate::routes::Routes;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// What a session has yet to look at.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) enum Dirty {
+    /// Nothing.
+    #[default]
+    Nothing,
+    /// These objects.
+    Keys(BTreeSet<ObjectKey>),
+    /// Everything: changes were missed.
+    All,
+}
+
+/// One session's part.
+#[derive(Default)]
+pub(crate) struct Feed {
+    dirty: Mutex<Dirty>,
+    changed: Notify,
+    without_services: bool,
+}
+
+impl Feed {
+    /// Waits for changes and takes them. Cancel-safe.
+    pub async fn changes(&self) -> Dirty {
+        loop {
+            let dirty = std::mem::take(&mut *self.dirty.lock());
+            if dirty != Dirty::Nothing {
+                return dirty;
+            }
+            self.changed.notified().await;
+        }
+    }
+
+    fn mark(&self, key: &ObjectKey) {
+        match &mut *self.dirty.lock() {
+            Dirty::All => return,
+            Dirty::Keys(keys) => drop(keys.insert(key.clone())),
+            nothing => *nothing = Dirty::Keys(BTreeSet::from([key.clone()])),
+        }
+        self.changed.notify_one();
+    }
+
+    fn mark_all(&self) {
+        *self.dirty.lock() = Dirty::All;
+        self.changed.notify_one();
+    }
+}
+
+#[derive(Default)]
+struct State {
+    nodes: HashMap<String, Arc<Feed>>,
+    /// Which nodes' pods refer to an object.
+    references: HashMap<ObjectKey, BTreeSet<String>>,
+    /// The ways to all nodes.
+    routes: Routes,
+}
+
+impl State {
+    /// Marks a key for all nodes but hollow ones.
+    fn mark_networked(&self, key: &ObjectKey) {
+        self.nodes.values().filter(|feed| !feed.without_services).for_each(|feed| feed.mark(key));
+    }
+}
+
+/// The feeds of all nodes that take assignments from this master.
+#[derive(Default)]
+pub(crate) struct Feeds {
+    state: Mutex<State>,
+    peers: PeerIndex,
+}
+
+/// A node's place among the feeds, until it is dropped.
+pub(crate) struct Subscription {
+    feeds: Arc<Feeds>,
+    node: String,
+    feed: Arc<Feed>,
+    references: BTreeSet<ObjectKey>,
+}
+
+impl Feeds {
+    /// Feeds with their watch.
+    pub fn start(registry: Registry, cancel: CancellationToken) -> Arc<Self> {
+        let feeds = Arc::new(Self::default());
+        let watching = Arc::clone(&feeds);
+        let work = async move { watching.watch(&registry).await };
+        // Task "assignment feeds": ends with the master; a watch that fails begins again.
+        tokio::spawn(cancel.run_until_cancelled_owned(work));
+        feeds
+    }
+
+    /// From now on the node's changes are noted.
+    pub fn subscribe(self: &Arc<Self>, node: &str, without_services: bool) -> Subscription {
+        let feed = Arc::new(Feed { without_services, ..Feed::default() });
+        self.state.lock().nodes.insert(node.to_owned(), Arc::clone(&feed));
+        Subscription {
+            feeds: Arc::clone(self),
+            node: node.to_owned(),
+            feed,
+            references: BTreeSet::new(),
+        }
+    }
+
+    async fn watch(&self, registry: &Registry) {
+        loop {
+            let revision = registry.cache().revision();
+            self.begin(registry);
+            // Before the first sync, the watch is expected to fail.
+            let synced = registry.cache().synced();
+            if let Err(error) = self.follow(registry, revision).await
+                && synced
+            {
+                tracing::warn!(%error, "assignment watch failed; resyncing all nodes");
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// What came before the watch: whoever has subscribed already looks again.
+    fn begin(&self, registry: &Registry) {
+        self.peers.reload(registry.cache());
+        let routes = registry.cache().read(|view| Routes::of(view.iter(&kinds::NODE, None)));
+        let mut state = self.state.lock();
+        state.routes = routes;
+        state.nodes.values().for_each(|feed| feed.mark_all());
+    }
+
+    async fn follow(&self, registry: &Registry, revision: u64) -> Result<(), RegistryError> {
+        let mut watcher = registry.watch(None, None, Selector::everything(), revision)?;
+        loop {
+            let event = watcher.next().await?;
+            if let Some(object) = &event.object {
+                self.dispatch(object, event.kind == EventKind::Deleted);
+                if self.peers.update(registry.cache(), object)
+                    || is_kind(object.kind, &kinds::NETWORK_POLICY)
+                {
+                    self.state.lock().mark_networked(&object.key());
+                }
+            }
+        }
+    }
+
+    fn dispatch(&self, object: &Object, gone: bool) {
+        let key = object.key();
+        let mut state = self.state.lock();
+        if is_kind(key.kind, &kinds::POD) {
+            let node = object.field("spec.nodeName").unwrap_or_default();
+            if let Some(feed) = state.nodes.get(node) {
+                feed.mark(&key);
+            }
+        } else if is_kind(key.kind, &kinds::NODE) {
+            // All others go another way to its pods, if that has changed.
+            let moved = state.routes.note(object, gone);
+            let concerned = |(node, feed): &(&String, &Arc<Feed>)| {
+                *node == object.name() || (moved && !feed.without_services)
+            };
+            state.nodes.iter().filter(concerned).for_each(|(_, feed)| feed.mark(&key));
+        } else if is_kind(key.kind, &kinds::SERVICE) || is_kind(key.kind, &kinds::ENDPOINT_SLICE) {
+            state.mark_networked(&key);
+        } else {
+            let doomed = cleanup_node(object).and_then(|node| state.nodes.get(&node));
+            doomed.into_iter().for_each(|feed| feed.mark(&key));
+            let nodes = state.references.get(&key).into_iter().flatten();
+            nodes.filter_map(|node| state.nodes.get(node)).for_each(|feed| feed.mark(&key));
+        }
+    }
+}
+
+impl Subscription {
+    /// The node's changes.
+    pub fn feed(&self) -> &Feed {
+        &self.feed
+    }
+
+    /// The peers of NetworkPolicies. A change of any group wakes this feed.
+    pub fn peers(&self) -> &PeerIndex {
+        &self.feeds.peers
+    }
+
+    /// The ways to other nodes of which `dirty` tells.
+    pub fn routes(&self, dirty: &Dirty) -> Vec<v1::NodeRoute> {
+        if self.feed.without_services {
+            return Vec::new();
+        }
+        let others = |name: &&String| **name != self.node;
+        let state = self.feeds.state.lock();
+        match dirty {
+            Dirty::Nothing => Vec::new(),
+            Dirty::All => state.routes.nodes().filter(others).map(|n| state.routes.to(n)).collect(),
+            Dirty::Keys(keys) => {
+                let nodes = keys.iter().filter(|key| is_kind(key.kind, &kinds::NODE));
+                nodes.map(|key| &key.name).filter(others).map(|n| state.routes.to(n)).collect()
+            }
+        }
+    }
+
+    /// What the node's pods refer to now. Whoever reads the cache after this misses nothing.
+    pub fn refer(&mut self, wanted: BTreeSet<ObjectKey>) {
+        if wanted == self.references {
+            return;
+        }
+        let mut state = self.feeds.state.lock();
+        forget(&mut state, &self.node, self.references.difference(&wanted));
+        for key in wanted.difference(&self.references) {
+            state.references.entry(key.clone()).or_default().insert(self.node.clone());
+        }
+        drop(state);
+        self.references = wanted;
+    }
+}
+
+/// The node that must remove the data of a deleted PersistentVolume.
+pub(crate) fn cleanup_node(object: &Object) -> Option<String> {
+    if !is_kind(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
+        return None;
+    }
+    let volume = object.typed::<PersistentVolume>().ok()?;
+    storage::data_to_remove(&volume).map(|data| data.node.to_owned())
+}
+
+fn forget<'a>(state: &mut State, node: &str, keys: impl Iterator<Item = &'a ObjectKey>) {
+    for key in keys {
+        if let Some(nodes) = state.references.get_mut(key) {
+            nodes.remove(node);
+            if nodes.is_empty() {
+                state.references.remove(key);
+            }
+        }
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut state = self.feeds.state.lock();
+        // A newer session of the node may have taken the place.
+        if state.nodes.get(&self.node).is_some_and(|feed| Arc::ptr_eq(feed, &self.feed)) {
+            state.nodes.remove(&self.node);
+            forget(&mut state, &self.node, self.references.iter());
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "feeds_test.rs"]
+mod tests;

@@ -1,0 +1,78 @@
+//! Projection of objects for agents: leaves out bookkeeping that no agent reads, and that can be
+//! larger and deeper than the object itself.
+
+use std::collections::BTreeMap;
+
+use quorate_objects::kinds;
+use quorate_proto::v1;
+use quorate_registry::Object;
+use quorate_serve::messages;
+use serde_json::value::{RawValue, to_raw_value};
+
+const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
+
+/// A JSON object whose values stay unparsed.
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+/// The object as an agent receives it.
+pub(crate) fn object(stored: &Object) -> v1::Object {
+    let mut message = messages::object(stored);
+    // The downward API exposes all of a pod's annotations.
+    let annotation = (*stored.kind != kinds::POD).then_some(LAST_APPLIED);
+    if let Ok(Some(json)) = without_bookkeeping(&message.json, annotation) {
+        message.json = json.into();
+    }
+    message
+}
+
+/// `None` if there is nothing to remove.
+fn without_bookkeeping(
+    json: &[u8],
+    annotation: Option<&str>,
+) -> serde_json::Result<Option<Vec<u8>>> {
+    let (kept_annotations, kept_metadata);
+    let mut object: Fields<'_> = serde_json::from_slice(json)?;
+    let mut metadata = fields(&object, "metadata")?;
+    let mut annotations = fields(&metadata, "annotations")?;
+    let is_annotated = annotation.and_then(|name| annotations.remove(name)).is_some();
+    if metadata.remove("managedFields").is_none() && !is_annotated {
+        return Ok(None);
+    }
+    if is_annotated {
+        kept_annotations = to_raw_value(&annotations)?;
+        metadata.insert("annotations".into(), &kept_annotations);
+    }
+    kept_metadata = to_raw_value(&metadata)?;
+    object.insert("metadata".into(), &kept_metadata);
+    serde_json::to_vec(&object).map(Some)
+}
+
+fn fields<'a>(parent: &Fields<'a>, name: &str) -> serde_json::Result<Fields<'a>> {
+    parent.get(name).copied().map_or(Ok(Fields::new()), |value| serde_json::from_str(value.get()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn managed_fields_are_removed_and_only_pods_keep_the_last_applied_annotation() {
+        let annotations = json!({"a": "b", LAST_APPLIED: "{}"});
+        for (kind, kept) in
+            [(&kinds::SERVICE, json!({"a": "b"})), (&kinds::POD, annotations.clone())]
+        {
+            let value = json!({"apiVersion": "v1", "kind": kind.kind, "spec": {"x": 1}, "metadata": {
+                "name": "a", "namespace": "d", "annotations": annotations,
+                "managedFields": [{"manager": "m", "fieldsV1": {"f:spec": {}}}]}});
+            let sent = object(&Object::from_value(kind, value, 7).unwrap());
+            let sent: Value = serde_json::from_slice(&sent.json).unwrap();
+            let metadata = &sent["metadata"];
+            assert!(metadata["managedFields"].is_null() && metadata["resourceVersion"] == "7");
+            assert_eq!((&metadata["annotations"], &sent["spec"]["x"]), (&kept, &json!(1)));
+        }
+    }
+}

@@ -1,0 +1,197 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
+#![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
+
+mod access;
+mod auth;
+mod cluster;
+mod convert;
+mod election;
+mod error;
+mod gateway;
+mod kv;
+mod lease;
+mod lock;
+mod maintenance;
+#[cfg(test)]
+mod model_test;
+mod protected;
+mod queue;
+mod require_leader;
+#[cfg(test)]
+mod testing;
+mod watch;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::TryFutureExt as _;
+use quorate_encryption::Keys;
+use quorate_objects::fnv;
+use quorate_proto::etcd::etcdserverpb as pb;
+use quorate_proto::etcd::etcdserverpb::auth_server::AuthServer;
+use quorate_proto::etcd::etcdserverpb::cluster_server::ClusterServer;
+use quorate_proto::etcd::etcdserverpb::kv_server::KvServer;
+use quorate_proto::etcd::etcdserverpb::lease_server::LeaseServer;
+use quorate_proto::etcd::etcdserverpb::maintenance_server::MaintenanceServer;
+use quorate_proto::etcd::etcdserverpb::watch_server::WatchServer;
+use quorate_proto::etcd::v3electionpb::election_server::ElectionServer;
+use quorate_proto::etcd::v3lockpb::lock_server::LockServer;
+use quorate_registry::Sealer;
+use quorate_serve::auth::Auth;
+use quorate_serve::limits::{MAX_REQUEST_BYTES, deadline};
+use quorate_store::{Leadership, MemberId, Revision, SharedStore};
+use tokio::sync::watch as channel;
+use tokio_util::sync::CancellationToken;
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+use tonic::service::RoutesBuilder;
+
+/// Names of the services, for health checks.
+pub const SERVICES: &[&str] =
+    &["etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Cluster", "etcdserverpb.Maintenance"];
+
+/// Calls that stay open as long as the client likes.
+pub const STREAMS: &[&str] = &[
+    "/etcdserverpb.Watch/Watch",
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    "/etcdserverpb.Maintenance/Snapshot",
+    "/etcdserverpb.Maintenance/Defragment",
+    "/v3electionpb.Election/Campaign",
+    "/v3electionpb.Election/Observe",
+    "/v3lockpb.Lock/Lock",
+];
+
+/// A watch that asked for progress hears of it this often, as in etcd.
+const PROGRESS_NOTIFY: Duration = Duration::from_secs(10 * 60);
+
+/// Is this a path of etcd's API?
+pub fn is_etcd(path: &str) -> bool {
+    ["/etcdserverpb.", "/v3electionpb.", "/v3lockpb."].iter().any(|p| path.starts_with(p))
+}
+
+use auth::{AuthCache, Hasher};
+pub use error::{too_large, too_many_requests};
+pub use gateway::{GatewayLayer, http_code};
+pub use maintenance::ETCD_VERSION;
+pub use require_leader::has_leader;
+
+/// Settings of the etcd API.
+#[derive(Clone)]
+pub struct EtcdOptions {
+    /// Identity of the cluster; clients see a number made of it.
+    pub cluster_id: String,
+    /// Version of the binary.
+    pub version: String,
+    /// What callers are to the cluster. `None`: plain HTTP on loopback, whoever reaches it may
+    /// manage the etcd API, as with etcd.
+    pub auth: Option<Arc<Auth>>,
+    /// Without `auth`, every caller is a cluster admin, too.
+    pub all_admins: bool,
+    /// Interval of progress notifications.
+    pub progress_notify: Duration,
+    /// The keys that encrypt users and roles at rest; the same as the registry's.
+    pub keys: Keys,
+}
+
+impl EtcdOptions {
+    pub fn new(cluster_id: &str, version: &str) -> Self {
+        Self {
+            cluster_id: cluster_id.to_owned(),
+            version: version.to_owned(),
+            auth: None,
+            all_admins: false,
+            progress_notify: PROGRESS_NOTIFY,
+            keys: Keys::default(),
+        }
+    }
+}
+
+/// etcd's services on a store.
+#[derive(Clone)]
+pub struct Etcd {
+    store: SharedStore,
+    sealer: Sealer,
+    options: Arc<EtcdOptions>,
+    cluster_id: u64,
+    member_id: MemberId,
+    leadership: channel::Receiver<Leadership>,
+    /// Tells streams whose clients want a leader that there is none any more.
+    leader_lost: Arc<channel::Sender<()>>,
+    auth: AuthCache,
+    hasher: Hasher,
+    cancel: CancellationToken,
+}
+
+impl Etcd {
+    /// Reads users and roles, and follows them and the leader until `cancel`.
+    ///
+    /// # Errors
+    /// When they cannot be read.
+    pub async fn start(
+        store: SharedStore,
+        options: EtcdOptions,
+        cancel: CancellationToken,
+    ) -> Result<Self, Status> {
+        let etcd = Self {
+            // etcd's clusters have numbers, ours have texts; all members say the same.
+            cluster_id: fnv(options.cluster_id.as_bytes()),
+            member_id: store.status().id,
+            leadership: store.leadership(),
+            sealer: Sealer::new(Arc::clone(&store), options.keys.clone()),
+            store,
+            options: Arc::new(options),
+            leader_lost: Arc::new(channel::Sender::new(())),
+            auth: AuthCache::default(),
+            hasher: Hasher::default(),
+            cancel,
+        };
+        etcd.read_users().await?;
+        tokio::spawn(etcd.clone().watch_users());
+        tokio::spawn(etcd.clone().monitor_leader());
+        Ok(etcd)
+    }
+
+    /// The service KV.
+    pub fn kv(&self) -> KvServer<Self> {
+        KvServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES)
+    }
+
+    /// Adds all services.
+    pub fn register(&self, routes: &mut RoutesBuilder) {
+        macro_rules! add {
+            ($($server:ident),+) => {$(
+                routes.add_service(
+                    $server::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES),
+                );
+            )+};
+        }
+        routes.add_service(self.kv());
+        add!(WatchServer, LeaseServer, ClusterServer, MaintenanceServer);
+        add!(AuthServer, ElectionServer, LockServer);
+    }
+
+    /// The header of every response.
+    fn header(&self, revision: Revision) -> Option<pb::ResponseHeader> {
+        Some(pb::ResponseHeader {
+            cluster_id: self.cluster_id,
+            member_id: self.member_id,
+            revision: convert::signed(revision),
+            raft_term: self.leadership.borrow().term,
+        })
+    }
+
+    /// The same for what does not depend on a revision.
+    fn header_now(&self) -> Option<pb::ResponseHeader> {
+        self.header(*self.store.applied().borrow())
+    }
+
+    /// Carries out `work` within the request's deadline.
+    fn within<T>(
+        &self,
+        metadata: &MetadataMap,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> impl Future<Output = Result<T, Status>> {
+        deadline(metadata, work).unwrap_or_else(|_| Err(error::timed_out()))
+    }
+}

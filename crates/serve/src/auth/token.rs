@@ -1,0 +1,482 @@
+//! Bearer tokens: issues and verifies service account tokens (JWTs signed by the cluster), and
+//! verifies join tokens (Kubernetes bootstrap tokens).
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use k8s_openapi::jiff::Timestamp;
+use parking_lot::Mutex;
+use quorate_objects::bootstrap_token::{self, BootstrapToken};
+use quorate_objects::kinds;
+use quorate_objects::service_account::{KEY_FIELD, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD};
+use quorate_operations::credentials::new_signing_key_secret;
+use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, Object, Registry, RegistryError, WriteOptions};
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
+use serde::{Deserialize, Serialize};
+
+use super::{SERVICE_ACCOUNT_PREFIX, User};
+
+/// Whom tokens are for when the request does not say.
+pub(crate) const AUDIENCE: &str = "https://kubernetes.default.svc";
+const ISSUER: &str = AUDIENCE;
+/// Seconds that a token lives when the request does not say.
+const DEFAULT_SECONDS: i64 = 3600;
+/// Kubernetes' bounds on what may be asked for; the upper one is 136 years.
+const MIN_SECONDS: i64 = 600;
+const MAX_SECONDS: i64 = 1 << 32;
+/// Seconds by which clocks of masters may differ.
+const LEEWAY: i64 = 5;
+/// Size of the cache of verified tokens: the number of workloads expected to use the API at once.
+const MAX_CACHED_TOKENS: usize = 4096;
+
+/// Why there is no token, or why it does not count.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenError {
+    /// The token is not valid; what is wrong is for the log only.
+    #[error("the token is not valid: {0}")]
+    Invalid(String),
+    /// The request for one is wrong.
+    #[error("{field}: Invalid value: {value}: {message}")]
+    Request { field: &'static str, value: String, message: String },
+    #[error(transparent)]
+    Registry(#[from] RegistryError),
+    #[error("service account signing key error: {0}")]
+    Key(String),
+}
+
+/// What a token says. Times are in seconds since 1970.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Claims {
+    aud: Vec<String>,
+    exp: i64,
+    iat: i64,
+    nbf: i64,
+    iss: String,
+    sub: String,
+    #[serde(rename = "kubernetes.io")]
+    bound: Bound,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Bound {
+    namespace: String,
+    serviceaccount: Reference,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pod: Option<Reference>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secret: Option<Reference>,
+}
+
+/// An object that must still be there.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Reference {
+    name: String,
+    uid: String,
+}
+
+impl Reference {
+    /// To an object that must have this uid, when one is given.
+    fn to(object: &Object, uid: &str) -> Result<Self, RegistryError> {
+        if !uid.is_empty() && object.uid() != uid {
+            return Err(RegistryError::Conflict {
+                resource: object.kind.resource(),
+                name: object.name().to_owned(),
+                message: format!(
+                    "the UID in the bound object reference ({uid}) does not match the UID in \
+                     record ({})",
+                    object.uid()
+                ),
+            });
+        }
+        Ok(Self { name: object.name().to_owned(), uid: object.uid().to_owned() })
+    }
+}
+
+/// A request for a service account token.
+#[derive(Clone, Debug, Default)]
+pub struct TokenRequest {
+    pub namespace: String,
+    pub account: String,
+    pub audiences: Vec<String>,
+    pub seconds: Option<i64>,
+    /// Name and uid of the pod with which it ends. Without a uid it is the one of that name.
+    pub pod: Option<(String, String)>,
+    /// The same of a Secret.
+    pub secret: Option<(String, String)>,
+}
+
+impl TokenRequest {
+    /// The seconds that the token is to be valid.
+    pub fn lifetime(&self) -> i64 {
+        self.seconds.unwrap_or(DEFAULT_SECONDS)
+    }
+}
+
+/// A token and its expiry.
+#[derive(Clone, Debug)]
+pub struct IssuedToken {
+    pub token: String,
+    pub expires: Timestamp,
+    pub audiences: Vec<String>,
+    pub seconds: i64,
+}
+
+/// SHA-256 of a token.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Digest([u8; 32]);
+
+impl Digest {
+    fn of(token: &str) -> Self {
+        let mut bytes = [0; 32];
+        let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
+        // SHA-256 has 32 bytes.
+        bytes.iter_mut().zip(digest.as_ref()).for_each(|(to, from)| *to = *from);
+        Self(bytes)
+    }
+}
+
+struct Keys {
+    /// Revision of the Secret.
+    revision: u64,
+    /// Tokens that these keys have verified, and what they say.
+    known: Mutex<HashMap<Digest, Arc<Claims>>>,
+    signing: EncodingKey,
+    verifying: DecodingKey,
+    /// The key that a rotation in progress has replaced.
+    previous: Option<DecodingKey>,
+}
+
+pub(crate) struct Tokens {
+    registry: Registry,
+    keys: Mutex<Option<Arc<Keys>>>,
+}
+
+/// Makes tokens that are kept in Secrets: given such a Secret and the name of its account. They end
+/// with either of these, and not by time.
+pub fn secret_token(
+    registry: Registry,
+) -> impl Fn(Arc<Object>, String) -> BoxFuture<'static, Result<String, RegistryError>> + Send + Sync
+{
+    let tokens = Arc::new(Tokens::new(registry));
+    move |secret, account| {
+        let tokens = Arc::clone(&tokens);
+        Box::pin(async move {
+            let wanted = TokenRequest {
+                namespace: secret.namespace().to_owned(),
+                account,
+                seconds: Some(MAX_SECONDS),
+                secret: Some((secret.name().to_owned(), secret.uid().to_owned())),
+                ..TokenRequest::default()
+            };
+            match tokens.issue(&wanted, None).await {
+                Ok(issued) => Ok(issued.token),
+                Err(TokenError::Registry(error)) => Err(error),
+                Err(other) => Err(RegistryError::Internal(other.to_string())),
+            }
+        })
+    }
+}
+
+/// The groups of every service account in a namespace.
+pub(crate) fn account_groups(namespace: &str) -> [String; 2] {
+    ["system:serviceaccounts".into(), format!("system:serviceaccounts:{namespace}")]
+}
+
+impl Tokens {
+    pub fn new(registry: Registry) -> Self {
+        Self { registry, keys: Mutex::new(None) }
+    }
+
+    /// Whose token this is.
+    pub fn authenticate(&self, token: &str) -> Result<User, TokenError> {
+        self.check(token, &[AUDIENCE.to_owned()]).map(|(user, _)| user)
+    }
+
+    /// Whose token this is when it is for one of `audiences`, and for which of them it is.
+    pub fn check(
+        &self,
+        token: &str,
+        audiences: &[String],
+    ) -> Result<(User, Vec<String>), TokenError> {
+        if !token.contains("..") && token.matches('.').count() == 1 {
+            return self.bootstrap(token).map(|user| (user, Vec::new()));
+        }
+        let claims = self.verified(token)?;
+        let now = quorate_objects::time::timestamp().as_second();
+        if claims.exp + LEEWAY < now || claims.nbf - LEEWAY > now {
+            return Err(invalid("it has expired, or is not valid yet"));
+        }
+        let fitting = claims.aud.iter().filter(|aud| audiences.contains(aud));
+        let fitting: Vec<String> = fitting.cloned().collect();
+        if fitting.is_empty() {
+            return Err(invalid("audience does not match"));
+        }
+        Ok((self.bound_user(&claims)?, fitting))
+    }
+
+    /// What a token with a good signature says. Whether that still holds is not looked at: the
+    /// answer is kept, because the same token comes with each request of its owner.
+    fn verified(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
+        let keys = self
+            .stored_keys()?
+            .ok_or_else(|| invalid("no signing key exists, so no token has been issued"))?;
+        let digest = Digest::of(token);
+        if let Some(claims) = keys.known.lock().get(&digest) {
+            return Ok(Arc::clone(claims));
+        }
+        let mut validation = Validation::new(Algorithm::ES256);
+        validation.set_issuer(&[ISSUER]);
+        validation.validate_exp = false;
+        validation.validate_aud = false;
+        let decode = |key: &DecodingKey| jsonwebtoken::decode::<Claims>(token, key, &validation);
+        let data = decode(&keys.verifying)
+            .or_else(|error| keys.previous.as_ref().map_or(Err(error), decode))
+            .map_err(|error| invalid(error.to_string()))?;
+        let claims = Arc::new(data.claims);
+        let mut known = keys.known.lock();
+        if known.len() >= MAX_CACHED_TOKENS {
+            known.clear();
+        }
+        known.insert(digest, Arc::clone(&claims));
+        Ok(claims)
+    }
+
+    /// The account, and what else the token is bound to, must still be the same objects.
+    fn bound_user(&self, claims: &Claims) -> Result<User, TokenError> {
+        let Bound { namespace, serviceaccount: account, pod, secret } = &claims.bound;
+        let same = |kind, reference: &Reference| {
+            let found = self.registry.cache().get(kind, namespace, &reference.name);
+            found.is_some_and(|object| object.uid() == reference.uid)
+        };
+        if !same(&kinds::SERVICE_ACCOUNT, account) {
+            return Err(invalid("its service account no longer exists"));
+        }
+        if pod.as_ref().is_some_and(|pod| !same(&kinds::POD, pod)) {
+            return Err(invalid("its pod no longer exists"));
+        }
+        if secret.as_ref().is_some_and(|secret| !same(&kinds::SECRET, secret)) {
+            return Err(invalid("its Secret no longer exists"));
+        }
+        let mut user = User {
+            name: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{}", account.name),
+            uid: account.uid.clone(),
+            ..User::default()
+        };
+        if let Some(pod) = pod {
+            let extra = [("pod-name", &pod.name), ("pod-uid", &pod.uid)];
+            for (key, value) in extra {
+                user.extra
+                    .insert(format!("authentication.kubernetes.io/{key}"), vec![value.clone()]);
+            }
+        }
+        Ok(user.with_groups(account_groups(namespace)))
+    }
+
+    /// `ID.SECRET`, as in the Secret `bootstrap-token-ID` of kube-system.
+    fn bootstrap(&self, token: &str) -> Result<User, TokenError> {
+        let unknown = || invalid("no such token");
+        let (id, secret) = token.split_once('.').ok_or_else(unknown)?;
+        let (name, kind) = (BootstrapToken::name_of(id), &kinds::SECRET);
+        let object = self.registry.cache().get(kind, bootstrap_token::NAMESPACE, &name);
+        let stored = object.ok_or_else(unknown)?.typed::<Secret>()?;
+        let counts = |known: &BootstrapToken| {
+            known.id == id
+                && known.authenticates
+                && !secret.is_empty()
+                && same_secret(&known.secret, secret)
+                && !known.is_expired(quorate_objects::time::timestamp())
+        };
+        let known = BootstrapToken::of(&stored).filter(counts).ok_or_else(unknown)?;
+        let groups = [bootstrap_token::GROUP.to_owned()].into_iter().chain(known.groups);
+        let user = User { name: format!("system:bootstrap:{id}"), ..User::default() };
+        Ok(user.with_groups(groups))
+    }
+
+    /// Makes a token; for the agent of `node`, when that is given.
+    pub(super) async fn issue(
+        &self,
+        wanted: &TokenRequest,
+        node: Option<&str>,
+    ) -> Result<IssuedToken, TokenError> {
+        let seconds = wanted.lifetime();
+        let wrong = |message: &str| TokenError::Request {
+            field: "spec.expirationSeconds",
+            value: seconds.to_string(),
+            message: message.into(),
+        };
+        if seconds < MIN_SECONDS {
+            return Err(wrong("may not specify a duration less than 10 minutes"));
+        }
+        if seconds > MAX_SECONDS {
+            return Err(wrong("may not specify a duration larger than 2^32 seconds"));
+        }
+        let account =
+            self.existing(&kinds::SERVICE_ACCOUNT, &wanted.namespace, &wanted.account).await?;
+        let pod = self.pod(wanted, node).await?;
+        let secret = match &wanted.secret {
+            None => None,
+            Some((name, uid)) => {
+                let secret = self.existing(&kinds::SECRET, &wanted.namespace, name).await?;
+                Some(Reference::to(&secret, uid)?)
+            }
+        };
+        let audiences = match wanted.audiences.as_slice() {
+            [] => vec![AUDIENCE.to_owned()],
+            some => some.to_vec(),
+        };
+        let now = quorate_objects::time::timestamp().as_second();
+        let claims = Claims {
+            aud: audiences.clone(),
+            exp: now + seconds,
+            iat: now,
+            nbf: now,
+            iss: ISSUER.into(),
+            sub: format!("{SERVICE_ACCOUNT_PREFIX}{}:{}", wanted.namespace, wanted.account),
+            bound: Bound {
+                namespace: wanted.namespace.clone(),
+                serviceaccount: Reference {
+                    name: wanted.account.clone(),
+                    uid: account.uid().to_owned(),
+                },
+                pod,
+                secret,
+            },
+        };
+        let keys = self.ensured_keys().await?;
+        let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &keys.signing)
+            .map_err(|error| TokenError::Key(error.to_string()))?;
+        let expires = Timestamp::from_second(claims.exp)
+            .map_err(|error| TokenError::Key(error.to_string()))?;
+        Ok(IssuedToken { token, expires, audiences, seconds })
+    }
+
+    /// The pod with which a token is to end.
+    async fn pod(
+        &self,
+        wanted: &TokenRequest,
+        node: Option<&str>,
+    ) -> Result<Option<Reference>, TokenError> {
+        let Some((name, uid)) = &wanted.pod else {
+            return match node {
+                Some(_) => Err(forbidden(wanted, "node requested token not bound to a pod")),
+                None => Ok(None),
+            };
+        };
+        let pod = self.existing(&kinds::POD, &wanted.namespace, name).await;
+        // A node must not learn which pods exist elsewhere.
+        let is_foreign = |node| match &pod {
+            Ok(pod) => pod.field("spec.nodeName") != Some(node),
+            Err(error) => error.is_not_found(),
+        };
+        if node.is_some_and(is_foreign) {
+            let text = "node requested token bound to a pod that does not exist or is scheduled on \
+                        a different node";
+            return Err(forbidden(wanted, text));
+        }
+        let pod = pod?;
+        let reference = Reference::to(&pod, uid)?;
+        let own = account_of(&pod)?;
+        if own != wanted.account {
+            return Err(TokenError::Registry(RegistryError::BadRequest(format!(
+                "cannot bind token for serviceaccount {:?} to pod running with different \
+                 serviceaccount name {own:?}",
+                wanted.account
+            ))));
+        }
+        Ok(Some(reference))
+    }
+
+    async fn existing(
+        &self,
+        kind: &'static quorate_objects::Kind,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Arc<Object>, RegistryError> {
+        self.registry.get(kind, namespace, name, quorate_registry::Consistency::Linearizable).await
+    }
+
+    fn stored_keys(&self) -> Result<Option<Arc<Keys>>, TokenError> {
+        let cache = self.registry.cache();
+        let stored = cache.get(&kinds::SECRET, KEY_NAMESPACE, KEY_SECRET);
+        stored.map(|object| self.parse(&object)).transpose()
+    }
+
+    /// The keys of the Secret, parsed once.
+    fn parse(&self, object: &Object) -> Result<Arc<Keys>, TokenError> {
+        let mut known = self.keys.lock();
+        if let Some(keys) = known.as_ref().filter(|keys| keys.revision == object.revision) {
+            return Ok(Arc::clone(keys));
+        }
+        let secret = object.typed::<Secret>()?;
+        let field = |name: &str| secret.data.as_ref().and_then(|data| data.get(name));
+        let der = field(KEY_FIELD)
+            .ok_or_else(|| TokenError::Key(format!("the Secret has no {KEY_FIELD}")))?;
+        let keys = Arc::new(Keys {
+            revision: object.revision,
+            known: Mutex::default(),
+            signing: EncodingKey::from_ec_der(&der.0),
+            verifying: public_key(&der.0)?,
+            previous: field(PREVIOUS_KEY_FIELD).map(|der| public_key(&der.0)).transpose()?,
+        });
+        *known = Some(Arc::clone(&keys));
+        Ok(keys)
+    }
+
+    /// The keys; made when there are none. When two masters make them at once, the first counts.
+    async fn ensured_keys(&self) -> Result<Arc<Keys>, TokenError> {
+        if let Some(keys) = self.stored_keys()? {
+            return Ok(keys);
+        }
+        let secret =
+            new_signing_key_secret().map_err(|error| TokenError::Key(error.to_string()))?;
+        // The signing key is never sent to a webhook.
+        let options = WriteOptions { skip_plugins: true, ..WriteOptions::default() };
+        match self.registry.create_typed(&secret, &options).await {
+            Ok(object) => self.parse(&object),
+            Err(RegistryError::AlreadyExists { .. }) => {
+                let object = self.existing(&kinds::SECRET, KEY_NAMESPACE, KEY_SECRET).await?;
+                self.parse(&object)
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+/// The public half of a signing key in PKCS #8.
+fn public_key(der: &[u8]) -> Result<DecodingKey, TokenError> {
+    let pair =
+        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &SystemRandom::new())
+            .map_err(|error| TokenError::Key(error.to_string()))?;
+    Ok(DecodingKey::from_ec_der(pair.public_key().as_ref()))
+}
+
+/// The name of the service account that a pod runs with.
+pub fn account_of(pod: &Object) -> Result<String, RegistryError> {
+    let pod = pod.typed::<Pod>()?;
+    let account = pod.spec.as_ref().and_then(|spec| spec.service_account_name.clone());
+    Ok(account.unwrap_or_else(|| DEFAULT_SERVICE_ACCOUNT.to_owned()))
+}
+
+fn forbidden(wanted: &TokenRequest, text: &str) -> TokenError {
+    let text = format!("serviceaccounts {:?} is forbidden: {text}", wanted.account);
+    TokenError::Registry(RegistryError::Forbidden(text))
+}
+
+fn invalid(reason: impl Into<String>) -> TokenError {
+    TokenError::Invalid(reason.into())
+}
+
+/// Compares without telling by its duration where they differ.
+fn same_secret(one: &str, other: &str) -> bool {
+    let (one, other) = (one.as_bytes(), other.as_bytes());
+    one.len() == other.len()
+        && one.iter().zip(other).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
+}
+
+#[cfg(test)]
+#[path = "token_test.rs"]
+mod tests;

@@ -1,0 +1,271 @@
+//! Listener and connection handling: TLS, HTTP/1.1 and HTTP/2 on one port, keepalives, the
+//! connection limit and graceful shutdown.
+
+mod cork;
+mod executor;
+mod h2_authority;
+mod slots;
+mod yield_first;
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::http::{Request, Response, Version};
+use hyper::body::Incoming;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use quorate_net_util::Severable;
+use quorate_pki::Gate;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tower::{Service, ServiceExt as _};
+
+use crate::auth::Peer;
+use crate::concurrency::Metrics;
+use cork::Corked;
+use executor::InlineExecutor;
+use h2_authority::AuthorityRewrite;
+pub use slots::Connection;
+use slots::{Slot, Slots};
+use yield_first::YieldBeforePoll;
+
+/// HTTP/2 ping interval and timeout: a dead connection is detected within twice this.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
+/// The same for HTTP/1.1, which has no pings: TCP's own.
+const TCP_IDLE: Duration = Duration::from_secs(10);
+const TCP_INTERVAL: Duration = Duration::from_secs(5);
+/// Sent data must be acknowledged within this time.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the TLS handshake, and again for the first bytes that reveal the HTTP version. After
+/// that a client may stay idle.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a caller with a revoked certificate stays connected, to be told why it is refused.
+const REFUSED_LINGER: Duration = Duration::from_secs(10);
+/// Longest gap between two requests on an HTTP/1.1 connection.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
+/// How long in-flight requests may take to finish at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// At shutdown, a new connection has this long from its start to send its first request.
+const FIRST_REQUEST_GRACE: Duration = Duration::from_millis(200);
+/// Delay after a failed accept, typically for lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Requests in flight at which connections start to batch responses; see [`YieldBeforePoll`].
+const BATCHING_THRESHOLD: usize = 4;
+/// Open calls at which a connection batches even on an idle master, because one write can wake all
+/// of its watches.
+const BATCHING_CALLS: usize = 16;
+/// Open requests on one connection.
+const MAX_CALLS_PER_CONNECTION: u32 = 4096;
+
+/// Whether the path is of etcd's KV service, whose calls are frequent and cheap.
+pub fn is_etcd_kv(path: &str) -> bool {
+    path.starts_with("/etcdserverpb.KV/")
+}
+
+/// Serves until `cancel`, then takes no more connections and waits a moment for open requests.
+pub async fn serve<S>(
+    listener: TcpListener,
+    tls: Option<Gate>,
+    service: S,
+    metrics: Arc<Metrics>,
+    max_connections: usize,
+    cancel: CancellationToken,
+) where
+    S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send + 'static,
+{
+    let (slots, tasks) = (Slots::new(max_connections), TaskTracker::new());
+    let start = |stream: TcpStream, slot: Option<Slot>, service: S| {
+        let Some(slot) = slot else { return };
+        let (cancel, tls) = (cancel.clone(), tls.clone());
+        let (metrics, calls) = (Arc::clone(&metrics), InlineExecutor::default());
+        let open = calls.clone();
+        let is_busy = move || {
+            metrics.in_flight() >= BATCHING_THRESHOLD || open.spawned_calls() >= BATCHING_CALLS
+        };
+        // Task "connection": ends with its connection; what fails is the peer's matter.
+        let connection = async move {
+            let handle = Arc::clone(&slot.connection);
+            let service = service.map_request(move |mut request: Request<Incoming>| {
+                request.extensions_mut().insert(Arc::clone(&handle));
+                request
+            });
+            let ended = tokio::select! {
+                biased;
+                () = slot.connection.closing() => Err("closed by the server".into()),
+                ended = connection(stream, tls, service, calls, cancel) => ended,
+            };
+            if let Err(error) = ended {
+                tracing::debug!(address = %slot.connection.client, %error, "connection closed with an error");
+            }
+            drop(slot);
+        };
+        tasks.spawn(YieldBeforePoll::new(connection, is_busy));
+    };
+    loop {
+        let accepted = tokio::select! {
+            biased;
+            () = cancel.cancelled() => break,
+            accepted = listener.accept() => accepted,
+        };
+        match accepted {
+            Ok((stream, address)) => start(stream, slots.take(address).await, service.clone()),
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept connection");
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
+            }
+        }
+    }
+    // Who has connected already may have sent something: to close the port resets them.
+    for (stream, address) in waiting(listener, max_connections) {
+        start(stream, slots.take(address).await, service.clone());
+    }
+    tasks.close();
+    if tokio::time::timeout(DRAIN_TIMEOUT, tasks.wait()).await.is_err() {
+        tracing::warn!("API server shut down with requests still in flight");
+    }
+}
+
+/// The connections that wait to be accepted, as the system has them and not only as far as the runtime
+/// has heard of them. Nobody listens afterwards.
+fn waiting(listener: TcpListener, most: usize) -> Vec<(TcpStream, SocketAddr)> {
+    let Ok(listener) = listener.into_std() else { return Vec::new() };
+    let accept = || {
+        // It does not block, and ends with the first that is not there.
+        let (stream, address) = listener.accept().ok()?;
+        stream.set_nonblocking(true).ok()?;
+        Some((TcpStream::from_std(stream).ok()?, address))
+    };
+    std::iter::from_fn(accept).take(most).collect()
+}
+
+type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
+
+async fn connection<S>(
+    stream: TcpStream,
+    tls: Option<Gate>,
+    service: S,
+    calls: InlineExecutor,
+    cancel: CancellationToken,
+) -> Result<(), ConnectionError>
+where
+    S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send + 'static,
+{
+    prepare(&stream)?;
+    let first_request = Instant::now() + FIRST_REQUEST_GRACE;
+    let end = async move {
+        cancel.cancelled().await;
+        first_request
+    };
+    let Some(gate) = tls else {
+        return http(stream, Peer::plain(), service, calls, end).await;
+    };
+    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(gate.accept(stream)));
+    let (stream, presented) = handshake.await??;
+    let peer = presented.map(|presented| Peer::certified(presented, gate)).unwrap_or_default();
+    http(Severable::new(stream, invalidated(&peer)), peer, service, calls, end).await
+}
+
+/// Resolves when the connection must end because its certificate is revoked, has expired or has
+/// lost its CA.
+fn invalidated(peer: &Peer) -> impl Future<Output = String> + use<> {
+    let (certificate, refused) = (peer.certificate.clone(), peer.refusal().is_some());
+    async move {
+        let Some((presented, gate)) = certificate else { return std::future::pending().await };
+        if refused {
+            tokio::time::sleep(REFUSED_LINGER).await;
+        }
+        gate.refused(&presented).await.to_string()
+    }
+}
+
+fn prepare(stream: &TcpStream) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
+    let socket = SockRef::from(stream);
+    socket
+        .set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_IDLE).with_interval(TCP_INTERVAL))?;
+    socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
+}
+
+/// `end` says when the connection is to end, and until when a first request is waited for.
+async fn http<I, S>(
+    stream: I,
+    peer: Peer,
+    service: S,
+    calls: InlineExecutor,
+    end: impl Future<Output = Instant>,
+) -> Result<(), ConnectionError>
+where
+    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible>
+        + Clone
+        + Send
+        + 'static,
+    S::Future: Send + 'static,
+{
+    let (peer, begun, known) = (Arc::new(peer), Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let stream = Corked::new(stream);
+    let (heard, socket, executor) = (Arc::clone(&begun), stream.clone(), calls.clone());
+    let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
+        heard.notify_one();
+        if request.version() == Version::HTTP_2 {
+            socket.cork();
+            if is_etcd_kv(request.uri().path()) {
+                executor.next_is_light();
+            }
+        }
+        request.extensions_mut().insert(Arc::clone(&peer));
+        service.clone().oneshot(request)
+    });
+    let mut builder = Builder::new(calls.clone());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEPALIVE_INTERVAL)
+        .keep_alive_timeout(KEEPALIVE_INTERVAL)
+        .max_concurrent_streams(MAX_CALLS_PER_CONNECTION);
+    let io = TokioIo::new(AuthorityRewrite::new(stream.clone(), Arc::clone(&known)));
+    let connection = builder.serve_connection_with_upgrades(io, service);
+    tokio::pin!(connection);
+    let silent = async {
+        if tokio::time::timeout(HANDSHAKE_TIMEOUT, known.notified()).await.is_ok() {
+            std::future::pending::<()>().await;
+        }
+    };
+    let end = async {
+        let first_request = end.await;
+        // hyper drops a connection on which nothing has been read, and with it what has just been
+        // sent on it.
+        let _ = tokio::time::timeout_at(first_request, begun.notified()).await;
+    };
+    let served = std::pin::pin!(async {
+        tokio::select! {
+            ended = connection.as_mut() => return ended,
+            () = silent => return Err("timed out waiting for the client's first bytes".into()),
+            () = end => {}
+        }
+        connection.as_mut().graceful_shutdown();
+        connection.await
+    });
+    calls.beside(stream.flushing(served)).await?
+}
+
+#[cfg(test)]
+#[path = "connections_test.rs"]
+mod tests;
