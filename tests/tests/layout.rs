@@ -1,5 +1,8 @@
 //! The workspace's layout: which crate may depend on which, and that every test file is run.
 
+#[path = "layout/cycles.rs"]
+mod cycles;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use cargo_metadata::{DependencyKind, MetadataCommand};
