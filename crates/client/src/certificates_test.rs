@@ -4,9 +4,9 @@ use quorate_pki::{CertificateAuthority, Profile, Refusal, save_bundle};
 use tonic::{Request, Response, Status};
 
 use super::*;
-use crate::attempt::AttemptChannel;
-use crate::call::{RetryPolicy, call};
-use crate::pool::Pool;
+use crate::transport::attempt::AttemptChannel;
+use crate::transport::call::{RetryPolicy, call};
+use crate::transport::pool::Pool;
 use crate::{ClientError, ClientOptions};
 
 /// A pool that follows the files in the returned directory. It never connects.

@@ -2,54 +2,38 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
-mod apply;
-mod attempt;
-mod backups;
-mod call;
+mod admin;
 mod certificates;
-mod cluster;
-mod cluster_file;
-mod cluster_refresh;
-mod credentials;
-mod discovery;
-mod encryption;
 mod error;
-mod http;
-mod join_token;
-mod list_watch;
-mod membership;
-mod monitor;
+mod masters;
 mod node;
-mod object;
-mod objects;
-mod pool;
-mod probe;
-mod restore;
-mod scheduler;
+mod resources;
 #[cfg(test)]
 mod testing;
-mod watch;
+mod transport;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_pki::{LiveTls, Tls};
 
-pub use apply::{Applied, Change};
-pub use cluster_file::{
+use transport::pool;
+
+pub use error::{Attempt, ClientError, Field};
+pub use masters::cluster_file::{
     ClusterFile, ClusterFileError, EndpointEntry, FAILOVER_PORT_OFFSET, MasterEntry, NodeEntry,
 };
-pub use error::{Attempt, ClientError, Field};
-pub use join_token::JoinToken;
-pub use list_watch::{Difference, ListWatch};
-pub use monitor::{Health, MasterState, Monitor};
+pub use masters::join_token::JoinToken;
+pub use masters::monitor::{Health, MasterState, Monitor};
 pub use node::{LogStream, PodInput, PodOutput, PodStream};
-pub use object::{Deleted, List, Object};
-pub use objects::{DeleteOptions, ListOptions, PatchOptions, PatchType, WriteOptions};
 pub use quorate_proto::v1;
+pub use resources::apply::{Applied, Change};
+pub use resources::list_watch::{Difference, ListWatch};
+pub use resources::object::{Deleted, List, Object};
+pub use resources::objects::{DeleteOptions, ListOptions, PatchOptions, PatchType, WriteOptions};
+pub use resources::watch::{Event, Watch, WatchOptions};
 pub use tonic::Code;
 pub use tonic::body::Body;
-pub use watch::{Event, Watch, WatchOptions};
 
 /// How long one attempt of a read may take before the next master is asked.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -8,9 +8,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Streaming};
 
-use crate::attempt::AttemptChannel;
-use crate::call::{RetryPolicy, call};
 use crate::error::{Outcome, classify};
+use crate::transport::attempt::AttemptChannel;
+use crate::transport::call::{RetryPolicy, call};
 use crate::{Client, ClientError, MAX_RESPONSE_BYTES};
 
 fn nodes(channel: AttemptChannel) -> NodesClient<AttemptChannel> {

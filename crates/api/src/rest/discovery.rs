@@ -11,9 +11,9 @@ use quorate_serve::auth::Review;
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
-use super::accept::{Accept, MediaType};
 use super::metrics;
-use super::render::respond;
+use super::request::accept::{Accept, MediaType};
+use super::response::render::respond;
 use crate::versions::Version;
 
 /// What can be done with nearly every kind.

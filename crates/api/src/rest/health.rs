@@ -11,7 +11,7 @@ use quorate_store::AlarmKind;
 use serde_json::json;
 
 use super::Rest;
-use super::query::Query;
+use super::request::query::Query;
 
 /// Liveness does not depend on other masters: their absence is no reason to restart this one.
 const LIVENESS_CHECKS: &[&str] = &["ping"];

@@ -12,9 +12,9 @@ use quorate_registry::{Consistency, ListOptions, Object};
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
 
-use super::accept::Accept;
 use super::discovery::ApiResource;
-use super::render::respond;
+use super::request::accept::Accept;
+use super::response::render::respond;
 use super::{Call, Rest};
 
 pub(super) const GROUP: &str = "metrics.k8s.io";

@@ -4,28 +4,17 @@
 //! the request, call the registry or the write service, and render the result. Kind-specific
 //! behaviour belongs to the kind's definition; only subresources are special-cased here.
 
-mod accept;
 mod aggregation;
-mod body;
-mod conversion;
-mod delete;
 mod discovery;
 mod health;
-mod list;
 mod metrics;
 mod openapi;
 mod openapi_v2;
-mod outage;
-mod path;
-mod pods;
-mod query;
-mod read;
-mod render;
-mod review;
-mod scale;
+mod request;
+mod response;
 mod streams;
-mod watch;
-mod write;
+mod subresources;
+mod verbs;
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -51,16 +40,17 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-use accept::Accept;
-use path::{ResourceRequest, Target};
-use query::Query;
-use render::{IncludeObject, Renderer, respond};
+use request::accept::Accept;
+use request::path::{ResourceRequest, Target};
+use request::query::Query;
+use request::{accept, body, path};
+use response::render::{IncludeObject, Renderer, respond};
 
 use crate::versions::Version;
 pub(crate) use aggregation::Backends;
 pub(crate) use discovery::rank;
-pub(crate) use outage::Outage;
-pub(crate) use path::{connects, is_public, is_stream, resource_request};
+pub(crate) use request::path::{connects, is_public, is_stream, resource_request};
+pub(crate) use response::outage::Outage;
 
 use crate::idempotency;
 use crate::offload::{Cost, Overloaded};

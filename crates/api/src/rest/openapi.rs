@@ -13,10 +13,10 @@ use quorate_serve::kubernetes_status::{Result, StatusError};
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
 
-use super::accept::{Accept, MediaType};
 use super::discovery::{verbs, versions};
 use super::openapi_v2;
-use super::render::respond;
+use super::request::accept::{Accept, MediaType};
+use super::response::render::respond;
 use crate::offload::Cost;
 use crate::versions::Version;
 

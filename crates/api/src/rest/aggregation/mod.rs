@@ -36,7 +36,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::{Rest, body, discovery, path, within};
+use super::request::{body, path};
+use super::{Rest, discovery, within};
 
 /// Requests proxied at once, watches included. Each has its own connection.
 const MAX_REQUESTS: usize = 512;

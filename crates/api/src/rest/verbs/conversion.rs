@@ -1,0 +1,68 @@
+//! Applies [`ServedKind`] to a REST request, and adds the rules that only REST has.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use quorate_objects::{FieldError, Kind, custom};
+use quorate_registry::Object;
+use quorate_serve::kubernetes_status::{Result, StatusError};
+use serde_json::Value;
+
+use super::write::may_create_on_update;
+use crate::rest::Call;
+use crate::served_kind::ServedKind;
+
+impl Call {
+    pub(in crate::rest) fn served_kind(&self) -> ServedKind {
+        ServedKind { stored: self.kind, version: self.version }
+    }
+
+    /// The kind; a custom one in the version of the request.
+    pub(in crate::rest) fn requested_kind(&self) -> &'static Kind {
+        self.served_kind().requested()
+    }
+
+    /// An object for the response, converted if its CRD has a webhook.
+    pub(in crate::rest) async fn served(&self, object: Arc<Object>) -> Result<Arc<Object>> {
+        Ok(self.rest.registry.convert(object, self.requested_kind()).await?)
+    }
+
+    /// [`Self::served`] for a list.
+    pub(in crate::rest) async fn all_served(
+        &self,
+        objects: Vec<Arc<Object>>,
+    ) -> Result<Vec<Arc<Object>>> {
+        Ok(self.rest.registry.convert_all(objects, self.requested_kind()).await?)
+    }
+
+    /// Custom resources and the kinds of some groups have no unconditional update.
+    pub(in crate::rest) async fn require_resource_version(&self, value: &Value) -> Result<()> {
+        const GROUPS: [&str; 3] =
+            ["admissionregistration.k8s.io", "apiregistration.k8s.io", "node.k8s.io"];
+        let given = value["metadata"]["resourceVersion"].as_str().unwrap_or_default();
+        if !given.is_empty() || !(self.kind.is_custom() || GROUPS.contains(&self.kind.group)) {
+            return Ok(());
+        }
+        // An object that does not exist is created, or reported first.
+        if let Err(error) = self.load_stored().await {
+            let creates =
+                error.code == StatusCode::NOT_FOUND && may_create_on_update(self.kind, value);
+            return if creates { Ok(()) } else { Err(error) };
+        }
+        let text = "must be specified for an update";
+        let error = FieldError::invalid("metadata.resourceVersion", 0, text);
+        Err(StatusError::invalid(&self.kind.resource(), &self.request.name, error))
+    }
+
+    pub(in crate::rest) fn check_field_selector(&self) -> Result<()> {
+        let selector = self.query.get("fieldSelector").unwrap_or_default();
+        Ok(self.served_kind().check_field_selector(selector)?)
+    }
+
+    /// Adds the warning of a deprecated version.
+    pub(in crate::rest) fn warn_if_deprecated(&self) {
+        if let Some(text) = custom::deprecation_warning(self.requested_kind()) {
+            self.warnings.add(text);
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Handlers of the standard verbs, for all kinds.
+
+pub(super) mod conversion;
+pub(super) mod delete;
+pub(super) mod read;
+pub(super) mod watch;
+pub(super) mod write;

@@ -1,0 +1,8 @@
+//! Calls that administer the cluster.
+
+pub(crate) mod backups;
+pub(crate) mod cluster;
+pub(crate) mod credentials;
+pub(crate) mod encryption;
+pub(crate) mod restore;
+pub(crate) mod scheduler;

@@ -1,0 +1,98 @@
+//! Restore in place: uploads a snapshot file to the leader.
+
+use std::path::{Path, PathBuf};
+
+use bytes::BytesMut;
+use quorate_proto::v1;
+use quorate_proto::v1::restore_client::RestoreClient;
+use tokio::fs::File;
+use tokio::io::AsyncReadExt as _;
+use tokio::sync::mpsc;
+use tokio_stream::StreamExt as _;
+use tokio_stream::wrappers::ReceiverStream;
+
+use crate::transport::call::{RetryPolicy, call};
+use crate::{Client, ClientError};
+
+const CHUNK_BYTES: usize = 256 << 10;
+
+impl Client {
+    /// Rolls the cluster back to the snapshot in `file`, or with `dry_run` reports what that would
+    /// change. The client's timeout must cover the upload and a backup.
+    ///
+    /// # Errors
+    /// When the leader refuses the file. A file that cannot be read to its end is refused as
+    /// incomplete.
+    pub async fn restore(
+        &self,
+        file: &Path,
+        dry_run: bool,
+    ) -> Result<v1::RestoreResponse, ClientError> {
+        let (what, path) = ("restore the snapshot", file.to_owned());
+        call(&self.pool, &self.options, what, RetryPolicy::Unsafe, path, move |channel, request| {
+            let request = request.map(|path| chunks(path, dry_run));
+            async move { RestoreClient::new(channel).restore(request).await }
+        })
+        .await
+    }
+
+    /// Like [`Self::restore`], but only for one namespace or some objects.
+    ///
+    /// # Errors
+    /// Also [`crate::Code::Unimplemented`], and no change, if the leader is older than release 0.3.
+    pub async fn restore_selected(
+        &self,
+        file: &Path,
+        selection: v1::RestoreSelection,
+        dry_run: bool,
+    ) -> Result<v1::RestoreResponse, ClientError> {
+        let (what, input) = ("restore from the snapshot", (file.to_owned(), selection));
+        call(
+            &self.pool,
+            &self.options,
+            what,
+            RetryPolicy::Unsafe,
+            input,
+            move |channel, request| {
+                let request = request.map(|(path, selection)| {
+                    let mut selection = Some(selection);
+                    chunks(path, dry_run).map(move |chunk| v1::RestoreSelectedChunk {
+                        selection: selection.take(),
+                        chunk: Some(chunk),
+                    })
+                });
+                async move { RestoreClient::new(channel).restore_selected(request).await }
+            },
+        )
+        .await
+    }
+}
+
+fn chunks(path: PathBuf, dry_run: bool) -> ReceiverStream<v1::RestoreChunk> {
+    let (sender, receiver) = mpsc::channel(2);
+    // Task "snapshot upload": ends with the file or the call. After a failure the master finds the
+    // file incomplete.
+    tokio::spawn(async move {
+        if let Err(error) = send_file(&path, dry_run, sender).await {
+            tracing::error!(path = %path.display(), %error, "failed to read the snapshot file");
+        }
+    });
+    ReceiverStream::new(receiver)
+}
+
+async fn send_file(
+    path: &Path,
+    dry_run: bool,
+    sender: mpsc::Sender<v1::RestoreChunk>,
+) -> std::io::Result<()> {
+    let mut file = File::open(path).await?;
+    loop {
+        let mut data = BytesMut::with_capacity(CHUNK_BYTES);
+        if file.read_buf(&mut data).await? == 0 {
+            return Ok(());
+        }
+        if sender.send(v1::RestoreChunk { dry_run, data: data.freeze() }).await.is_err() {
+            return Ok(());
+        }
+    }
+}

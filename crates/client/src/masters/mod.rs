@@ -1,0 +1,7 @@
+//! Finding the masters, and following their membership and health.
+
+pub(crate) mod cluster_file;
+pub(crate) mod cluster_refresh;
+pub(crate) mod join_token;
+pub(crate) mod membership;
+pub(crate) mod monitor;

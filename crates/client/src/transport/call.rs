@@ -1,0 +1,328 @@
+//! Retry and failover loop: tries a call on one master after another until it succeeds, fails
+//! permanently or reaches its deadline.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_net_util::never_sent;
+use quorate_pki::Tls;
+use quorate_proto::failover::{IDEMPOTENCY_KEY, RETRY};
+use quorate_proto::v1;
+use quorate_proto::v1::cluster_client::ClusterClient;
+use rand::Rng as _;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tonic::metadata::{AsciiMetadataValue, MetadataMap};
+use tonic::{Code, Request, Response, Status};
+
+use super::attempt::AttemptChannel;
+use super::pool::{HOST_UNREACHABLE, PROBE_AFTER, Pool};
+use super::probe::Verdict;
+use crate::certificates::{Certificates, is_rejection};
+use crate::error::{Attempt, Outcome, all_masters_failed, classify};
+use crate::{ClientError, ClientOptions};
+
+/// How long to retry when every master refuses connections. Restarting all of them takes less, and
+/// users should not wait long for a cluster that is down.
+const ALL_REFUSED_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to retry when a majority of masters refuses connections: enough for one to restart, and
+/// less than one attempt at a master that waits in vain for a quorum.
+const MAJORITY_REFUSED_TIMEOUT: Duration = Duration::from_millis(2_500);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Whether a call may be retried when it is unknown if it was applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RetryPolicy {
+    /// It changes nothing.
+    Safe,
+    /// It changes something, and twice is the same as once as long as nobody else changes the
+    /// same in between: repeated, but when no attempt has an answer the outcome is unknown. It
+    /// carries an idempotency key too, for the masters and methods that honour one.
+    Idempotent,
+    /// It carries an idempotency key, so it is repeated if all masters honour those, and otherwise
+    /// treated as [`Self::Unsafe`].
+    Keyed,
+    /// Twice is not once: report that the outcome is unknown.
+    Unsafe,
+}
+
+impl RetryPolicy {
+    fn verdict(self) -> Verdict {
+        match self {
+            Self::Safe | Self::Keyed => Verdict::Stalled,
+            Self::Idempotent | Self::Unsafe => Verdict::Failed,
+        }
+    }
+}
+
+/// The last result at each endpoint within one call.
+struct CallState<'a> {
+    pool: &'a Pool,
+    what: &'a str,
+    attempts: Vec<Option<Attempt>>,
+    leader: Option<String>,
+    /// A write that may have been carried out: where, and what happened there.
+    in_doubt: Option<(String, String)>,
+    /// The oldest certificates that an attempt may have used.
+    tls: Option<Arc<Tls>>,
+}
+
+impl<'a> CallState<'a> {
+    fn new(pool: &'a Pool, what: &'a str) -> Self {
+        let tls = pool.certificates().map(Certificates::current);
+        Self { pool, what, attempts: vec![None; pool.len()], leader: None, in_doubt: None, tls }
+    }
+
+    /// Whether the certificate files have been replaced, so that a refusal may not be repeated.
+    fn has_new_certificates(&mut self) -> bool {
+        let current = self.pool.certificates().map(Certificates::reload);
+        std::mem::replace(&mut self.tls, current) != self.tls
+    }
+
+    /// Whether waiting is pointless, because most masters fail the handshake over a certificate.
+    fn is_rejected(&mut self) -> bool {
+        let rejected = self.attempts.iter().flatten().filter(|one| is_rejection(&one.problem));
+        rejected.count() > self.attempts.len() / 2 && !self.has_new_certificates()
+    }
+
+    /// A master drops a caller whose certificate has expired, and its alert often gets lost.
+    fn expiry_error(&mut self) -> Option<ClientError> {
+        let certificates = self.pool.certificates()?;
+        let problem = certificates.expiry_problem()?;
+        let text = format!("{}: {problem}", self.what);
+        (self.in_doubt.is_none() && !self.has_new_certificates())
+            .then(|| ClientError::new(Code::Unauthenticated, "Unauthenticated", text))
+    }
+
+    fn note(&mut self, index: usize, reached: bool, problem: String) {
+        let endpoint = self.pool.get(index).url.clone();
+        self.attempts[index] = Some(Attempt { endpoint, reached, problem });
+    }
+
+    fn reached(&self) -> usize {
+        self.attempts.iter().flatten().filter(|attempt| attempt.reached).count()
+    }
+
+    fn refused(&self) -> usize {
+        self.attempts.iter().flatten().filter(|attempt| !attempt.reached).count()
+    }
+
+    fn should_give_up(&self, waited: Duration) -> bool {
+        let total = self.attempts.len();
+        (self.refused() == total && waited >= ALL_REFUSED_TIMEOUT)
+            || (self.refused() > total / 2 && waited >= MAJORITY_REFUSED_TIMEOUT)
+    }
+
+    fn into_error(self) -> ClientError {
+        if let Some((endpoint, problem)) = &self.in_doubt {
+            return ClientError::outcome_unknown_at(endpoint, self.what, problem);
+        }
+        let pool = self.pool;
+        let attempt = |(index, attempt): (usize, Option<Attempt>)| {
+            attempt.unwrap_or_else(|| Attempt {
+                endpoint: pool.get(index).url.clone(),
+                reached: false,
+                problem: "not tried before the deadline".into(),
+            })
+        };
+        let reached = self.reached();
+        let tried: Vec<_> = self.attempts.into_iter().enumerate().map(attempt).collect();
+        tracing::debug!(what = self.what, reached, "failed to complete the request on any master");
+        all_masters_failed(self.what, tried, self.leader, pool.fallback.as_deref())
+    }
+}
+
+/// Carries `send` out at one master after the other. `send` gets a channel and the request.
+pub(crate) async fn call<Q, R, F, Fut>(
+    pool: &Pool,
+    options: &ClientOptions,
+    what: &str,
+    retry_policy: RetryPolicy,
+    request: Q,
+    send: F,
+) -> Result<R, ClientError>
+where
+    Q: Clone,
+    F: Fn(AttemptChannel, Request<Q>) -> Fut,
+    Fut: Future<Output = Result<Response<R>, Status>>,
+{
+    let start = Instant::now();
+    let deadline = start + options.timeout;
+    let mut pause = INITIAL_BACKOFF;
+    let mut tries = CallState::new(pool, what);
+    let key = matches!(retry_policy, RetryPolicy::Keyed | RetryPolicy::Idempotent)
+        .then(new_key)
+        .flatten();
+    loop {
+        let first = pool.preferred();
+        for index in (first..first + pool.len()).map(|i| i % pool.len()) {
+            if timeout_at(deadline, pool.is_still_unreachable(index)).await == Ok(true) {
+                tries.note(index, false, HOST_UNREACHABLE.into());
+                continue;
+            }
+            if retry_policy == RetryPolicy::Keyed && tries.in_doubt.is_some() {
+                let limit = deadline.min(Instant::now() + options.attempt_timeout);
+                match timeout_at(limit, Box::pin(honours_keys(pool, index))).await {
+                    Ok(Ok(true)) => {}
+                    Ok(Ok(false)) => return Err(tries.into_error()),
+                    Ok(Err(outcome)) => {
+                        let reached = !matches!(outcome, Outcome::NotSent(_));
+                        tries.note(index, reached, "failed to get its status".into());
+                        continue;
+                    }
+                    Err(_) => continue,
+                }
+            }
+            let now = Instant::now();
+            if now >= deadline {
+                return Err(tries.into_error());
+            }
+            // A master that hangs must not use up the time of the others.
+            let attempt_timeout = match retry_policy {
+                RetryPolicy::Safe | RetryPolicy::Idempotent => {
+                    (deadline - now).min(options.attempt_timeout)
+                }
+                RetryPolicy::Keyed | RetryPolicy::Unsafe => deadline - now,
+            };
+            let mut request = Request::new(request.clone());
+            request.set_timeout(attempt_timeout);
+            if let Some(key) = &key {
+                request.metadata_mut().insert(IDEMPOTENCY_KEY, key.clone());
+                if tries.in_doubt.is_some() {
+                    request.metadata_mut().insert(RETRY, AsciiMetadataValue::from_static("true"));
+                }
+            }
+            let channel = AttemptChannel::new(pool.get(index).channel());
+            let sent = Box::pin(send(channel.clone(), request));
+            let sent = pool.wait_or_probe(index, PROBE_AFTER, retry_policy.verdict(), sent);
+            let outcome = match timeout(attempt_timeout, sent).await {
+                Ok(Some(Ok(response))) => {
+                    pool.prefer(index);
+                    report_warnings(response.metadata(), options.on_warning);
+                    return Ok(response.into_inner());
+                }
+                Ok(Some(Err(status))) if !timed_out(&status) => {
+                    report_warnings(status.metadata(), options.on_warning);
+                    classify(status)
+                }
+                Ok(None) if channel.withdraw() => Outcome::NotSent(HOST_UNREACHABLE.into()),
+                Ok(None) => Outcome::Interrupted(HOST_UNREACHABLE.into()),
+                Ok(Some(Err(_))) | Err(_) => Outcome::Interrupted("request timed out".into()),
+            };
+            if let Some(error) = handle_outcome(&mut tries, index, retry_policy, outcome) {
+                return Err(error);
+            }
+        }
+        let now = Instant::now();
+        if tries.is_rejected() || tries.should_give_up(now - start) || now >= deadline {
+            return Err(tries.into_error());
+        }
+        sleep_until((now + jittered(pause)).min(deadline)).await;
+        pause = (pause * 2).min(MAX_BACKOFF);
+    }
+}
+
+/// Never `None`: hexadecimal digits are valid metadata.
+fn new_key() -> Option<AsciiMetadataValue> {
+    format!("{:032x}", rand::random::<u128>()).parse().ok()
+}
+
+/// Asks a master whether it, and the one that got the earlier attempt, honour idempotency keys.
+/// Earlier releases ignore them.
+async fn honours_keys(pool: &Pool, index: usize) -> Result<bool, Outcome> {
+    let mut cluster = ClusterClient::new(pool.get(index).channel());
+    let asked = Box::pin(cluster.status(v1::StatusRequest {}));
+    match pool.wait_or_probe(index, PROBE_AFTER, Verdict::Stalled, asked).await {
+        Some(Ok(status)) => Ok(status.into_inner().idempotency_keys),
+        Some(Err(status)) => match classify(status) {
+            Outcome::Final(_) => Ok(false),
+            outcome => Err(outcome),
+        },
+        None => Err(Outcome::NotSent(HOST_UNREACHABLE.into())),
+    }
+}
+
+/// The failure of the whole call, or `None`: go on with the next master.
+fn handle_outcome(
+    tries: &mut CallState<'_>,
+    index: usize,
+    retry_policy: RetryPolicy,
+    outcome: Outcome,
+) -> Option<ClientError> {
+    let endpoint = tries.pool.get(index).url.clone();
+    if matches!(outcome, Outcome::NotSent(_) | Outcome::Interrupted(_))
+        && let Some(mut error) = tries.expiry_error()
+    {
+        if retry_policy != RetryPolicy::Safe && matches!(outcome, Outcome::Interrupted(_)) {
+            // It may have expired while the master was handling the request.
+            error = ClientError::outcome_unknown_at(&endpoint, tries.what, "connection closed")
+                .followed_by(&error.message);
+        }
+        return Some(error);
+    }
+    match outcome {
+        Outcome::Final(error)
+            if error.code == Code::Unauthenticated && tries.has_new_certificates() =>
+        {
+            tries.note(index, true, error.message);
+        }
+        Outcome::Final(error) => {
+            tries.pool.prefer(index);
+            // Perhaps it is refused because of what the attempt before has done.
+            // With a key, the master has looked for that attempt before it gives one of these.
+            let is_definite = retry_policy == RetryPolicy::Keyed
+                && matches!(
+                    error.code,
+                    Code::NotFound | Code::AlreadyExists | Code::InvalidArgument
+                );
+            let in_doubt = tries.in_doubt.as_ref().filter(|_| !is_definite);
+            return Some(in_doubt.map_or(error, |(endpoint, problem)| {
+                ClientError::outcome_unknown_at(endpoint, tries.what, problem)
+            }));
+        }
+        Outcome::Unavailable(error) => {
+            // Followers forward by themselves; the hint only says whom to ask first next time.
+            if let Some(leader) = error.leader.as_deref().and_then(|l| tries.pool.position(l)) {
+                tries.pool.prefer(leader);
+            }
+            tries.leader = error.leader;
+            tries.note(index, true, error.message);
+        }
+        Outcome::NotSent(problem) => tries.note(index, false, problem),
+        Outcome::Interrupted(problem) if retry_policy == RetryPolicy::Unsafe => {
+            tries.pool.prefer(index + 1);
+            return Some(ClientError::outcome_unknown_at(&endpoint, tries.what, &problem));
+        }
+        Outcome::Interrupted(problem) => {
+            if retry_policy == RetryPolicy::Keyed {
+                tries.pool.prefer(index + 1);
+            }
+            if retry_policy != RetryPolicy::Safe {
+                tries.in_doubt = Some((endpoint, problem.clone()));
+            }
+            tries.note(index, true, problem);
+        }
+    }
+    None
+}
+
+/// Our own deadline, not one that a master reports, and not a connection that gave the call back.
+fn timed_out(status: &Status) -> bool {
+    use std::error::Error as _;
+    let local = matches!(status.code(), Code::DeadlineExceeded | Code::Cancelled);
+    local && status.source().is_some() && never_sent(status).is_none()
+}
+
+/// Between half of `pause` and all of it, so that many clients do not come back at once.
+pub(crate) fn jittered(pause: Duration) -> Duration {
+    pause.mul_f64(rand::rng().random_range(0.5..1.0))
+}
+
+fn report_warnings(metadata: &MetadataMap, on_warning: fn(&str)) {
+    let warnings = metadata.get_all("warning").into_iter();
+    warnings.filter_map(|value| value.to_str().ok()).for_each(on_warning);
+}
+
+#[cfg(test)]
+#[path = "call_test.rs"]
+mod tests;
