@@ -148,7 +148,7 @@ fn machines<'h>(
     Ok([a?, b?, c?])
 }
 
-/// As docs/operations.md has it under "Certificates"; there is no agent on that computer.
+/// As docs/certificates.md has it under "Remote administration"; there is no agent on that computer.
 fn copy_for_administrator(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.join("pki"))?;
     for file in ["pki/ca.crt", "pki/admin.crt", "pki/admin.key"] {
@@ -251,7 +251,7 @@ async fn a_deleted_token_opens_nothing(
     expired.fails_with(&["Unauthorized", "quorate token create"]).map(drop)
 }
 
-/// As docs/operations.md has it under "Most masters are lost"; that of `a` is dead already.
+/// As docs/recovery.md has it under "Most masters are lost"; that of `a` is dead already.
 async fn go_on_from<'h>(
     c: &mut Machine<'h>,
     a: &mut Machine<'h>,

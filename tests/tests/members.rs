@@ -286,7 +286,7 @@ async fn a_master_that_is_not_admitted_names_no_members(cluster: Arc<TestCluster
     Ok(())
 }
 
-/// As docs/operations.md has it: certificates, a master, and a file that only names it.
+/// As docs/certificates.md has it: certificates, a master, and a file that only names it.
 async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<()> {
     let (place, admin) = (MasterSpec::find()?, cluster.dir().join("admin"));
     let (dir, pki) = (admin.display().to_string(), admin.join("pki").display().to_string());

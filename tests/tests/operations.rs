@@ -1,4 +1,4 @@
-//! Follows `docs/operations.md`, and runs the Ansible role, on machines with real systemd and Docker.
+//! Follows the manual, and runs the Ansible role, on machines with real systemd and Docker.
 
 #[path = "operations/lab.rs"]
 mod lab;

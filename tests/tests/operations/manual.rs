@@ -1,11 +1,21 @@
-//! Reads the commands of `docs/operations.md`: the lines of indented code blocks that start with a
-//! prompt such as `m1#`.
+//! Reads the commands of the manual: the lines of indented code blocks that start with a prompt
+//! such as `m1#`.
 
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 
 use crate::lab::source;
+
+/// The pages that have prompts. A heading with prompts under it must be unique among them.
+const PAGES: [&str; 6] = [
+    "docs/setup.md",
+    "docs/operations.md",
+    "docs/backup.md",
+    "docs/recovery.md",
+    "docs/certificates.md",
+    "docs/encryption.md",
+];
 
 /// One command of the manual.
 #[derive(Clone, Debug)]
@@ -19,7 +29,11 @@ pub struct Manual(BTreeMap<(String, usize), Vec<Line>>);
 
 impl Manual {
     pub fn read() -> Result<Self> {
-        let text = std::fs::read_to_string(source("docs/operations.md"))?;
+        let mut text = String::new();
+        for page in PAGES {
+            text.push_str(&std::fs::read_to_string(source(page))?);
+            text.push('\n');
+        }
         let mut blocks = BTreeMap::new();
         let (mut heading, mut position) = ("", 0);
         for paragraph in text.split("\n\n") {
